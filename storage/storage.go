@@ -45,9 +45,17 @@ var (
 	// ErrUnavailable: the store cannot answer now and nothing was applied.
 	// Retry as is.
 	ErrUnavailable = errors.New("store unavailable, nothing was applied; retry")
+	// ErrBusy: the store is up, but a row lock, repeated conflicts or a full
+	// connection pool kept this call from running. Nothing was applied. It also
+	// matches ErrUnavailable, so test for it first: it is not an outage.
+	ErrBusy = fmt.Errorf("store is busy: %w", ErrUnavailable)
 	// ErrUnknown: the call may or may not have been applied. Resend it with the
 	// same attempt ID.
 	ErrUnknown = errors.New("outcome unknown; resend with the same attempt ID")
+	// ErrNotDurable: the store holds a record for the key, but cannot confirm
+	// that it has reached the required replicas. It also matches ErrUnknown. The
+	// key may be completed, so the claim must not fail open.
+	ErrNotDurable = fmt.Errorf("the record is not replicated yet: %w", ErrUnknown)
 	// ErrFull: the store is short of space and refuses new claims; nothing was
 	// applied. Completions, extensions and releases are still taken.
 	ErrFull = errors.New("store is short of disk space and takes no new claims; free space or add some")
