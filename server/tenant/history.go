@@ -87,7 +87,7 @@ func (s *Syncer) look(ctx context.Context, began time.Time) {
 			slog.Int64("revision", int64(s.rows.Revision())), slog.Int64("missing", int64(s.past.trusted.revision)))
 		s.restored(s.past.trusted)
 		s.past.lost = true
-	default:
+	case !s.past.lost:
 		s.trust(began)
 	}
 }

@@ -67,9 +67,13 @@ func (h *history) step() {
 	for _, k := range rows.Keys {
 		stored[k.ID] = k
 	}
-	k, text := h.keys[h.rng.IntN(historyKeys)], "put"
+	k, text := h.keys[len(h.keys)-1-h.rng.IntN(historyKeys)], "put"
 	if old, ok := stored[k.ID]; ok {
 		k, text = old, []string{"revoke", "delete"}[h.rng.IntN(2)]
+	} else { // a new ID, because a revoked one stays revoked
+		secret, created := NewKey("test")
+		k.ID, k.Secret = created.ID, created.SecretSHA256
+		h.keys, h.texts[k.ID] = append(h.keys, k), secret
 	}
 	c := registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(k)}}
 	switch {
@@ -79,7 +83,7 @@ func (h *history) step() {
 	case text == "delete":
 		c.Keys = []registry.Write[registry.Key]{registry.Delete(k)}
 	case text == "revoke":
-		c.Keys[0].Row.Revoked = 1 - min(k.Revoked, 1) // or takes it back
+		c.Keys[0].Row.Revoked = 1
 	}
 	h.apply(c)
 }
@@ -131,7 +135,7 @@ func (h *history) read() {
 func (h *history) settled(why string) {
 	h.Helper()
 	h.registry.set(func() { h.registry.mu.broken, h.registry.mu.auditBroken = nil, nil })
-	h.wait(historyInterval + 5*time.Second)
+	h.wait(historyInterval + writeBackDelay + 5*time.Second)
 	h.calm = true
 	h.read()
 	h.calm = false
@@ -220,7 +224,7 @@ func TestRestore(t *testing.T) {
 				restore := h.registry.Backup()
 				lost := h.keys[1]
 				lost.Version, lost.Revoked = 1, 1
-				put(lost) // undone
+				put(lost) // lost by the registry, retained by the server
 				put(h.keys[2])
 				h.job(c.jobs)
 				h.wait(1500 * time.Millisecond)
@@ -249,7 +253,7 @@ func TestRestore(t *testing.T) {
 				}
 				h.registry.set(func() { h.registry.mu.broken = nil })
 				h.wait(c.within)
-				for i, want := range []bool{true, true, c.again, c.since > 1 || c.since == 1 && !c.again, false} {
+				for i, want := range []bool{true, false, c.again, c.since > 1 || c.since == 1 && !c.again, false} {
 					if got := h.in(h.texts[h.keys[i].ID]); got != want {
 						t.Errorf("key %d is let in: %v", i, got)
 					}

@@ -13,7 +13,7 @@ import (
 // and each from the revision of the one before. Where the registry was restored
 // from a backup in between, whatever was changed since, its Load returns
 // everything. What that costs is one look into the audit log for a Load that
-// brings rows, or that comes historyInterval after the last look.
+// finds a new revision, or that comes historyInterval after the last look.
 //
 // A Syncer does the same in another order: what a Load brings it puts in force
 // before it looks.
@@ -35,7 +35,7 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 	if err != nil {
 		return c, err
 	}
-	if !c.Full && (rowsOf(&c) > 0 || now.Sub(r.proven) >= historyInterval) {
+	if !c.Full && (c.Revision != since || now.Sub(r.proven) >= historyInterval) {
 		from := min(since, r.trusted.revision)
 		if there, err := has(ctx, r.Registry, r.trusted); err != nil || !there {
 			from = 0 // what cannot be proved is not relied on

@@ -90,13 +90,17 @@ type SyncConfig struct {
 //
 // A registry that was restored from a backup is followed without a restart: what
 // the backup does not have goes, also where so much was changed since that its
-// revision is past the one that was known.
+// revision is past the one that was known. Revocations are the exception: they stay
+// in effect and are written back.
 type Syncer struct {
 	cfg   SyncConfig
 	rows  *Rows
 	began time.Time // this Syncer
 	kick  chan struct{}
 	gone  chan witness // what restores took, for the findings
+
+	revocations  *revocations
+	writeBackDue chan struct{}
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
 
@@ -150,7 +154,10 @@ func NewSyncer(cfg SyncConfig) (*Syncer, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Syncer{cfg: cfg, rows: rows, began: cfg.Clock(), kick: make(chan struct{}, 1), gone: make(chan witness, goneMax), timeout: LoadTimeout}, nil
+	return &Syncer{
+		cfg: cfg, rows: rows, began: cfg.Clock(), kick: make(chan struct{}, 1), gone: make(chan witness, goneMax), timeout: LoadTimeout,
+		revocations: newRevocations(), writeBackDue: make(chan struct{}, 1),
+	}, nil
 }
 
 // Run keeps the directory up to date until ctx ends. It can be called once.
@@ -165,6 +172,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 	var notes sync.WaitGroup
 	notes.Go(func() { s.noteUses(ctx) })
 	notes.Go(func() { s.reportRestores(ctx) })
+	notes.Go(func() { s.writeBackRevocations(ctx) })
 	defer notes.Wait()
 	defer s.stop()
 	for ctx.Err() == nil {
@@ -300,7 +308,15 @@ func (s *Syncer) accept(ctx context.Context, c *registry.Changes, marks *Marks, 
 // take puts what was loaded in force.
 func (s *Syncer) take(ctx context.Context, c *registry.Changes) {
 	before := s.rows.Revision()
-	s.logFaults(ctx, s.rows.Merge(c))
+	loaded := s.revocations.enforce(c)
+	s.logFaults(ctx, s.rows.Merge(&loaded.Changes))
+	s.past.lost = s.past.lost || loaded.reload
+	if loaded.writeBack {
+		select {
+		case s.writeBackDue <- struct{}{}:
+		default: // already due
+		}
+	}
 	if some := rowsOf(c) > 0; some || c.Revision != before || !s.known {
 		s.known, s.past.doubt = true, s.past.doubt || some
 		s.cfg.OnChange(c)

@@ -1,0 +1,74 @@
+package tenant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// writeBackDelay is the minimum interval between write-backs.
+const writeBackDelay = 2 * time.Second
+
+// writeBackRevocations stores lost revocations again, so that other and restarted
+// servers learn them. It runs apart from Loads, which a slow write must not delay.
+func (s *Syncer) writeBackRevocations(ctx context.Context) {
+	warned := false
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.writeBackDue:
+		}
+		err := s.writeBack(ctx)
+		// A conflict usually means that another server wrote the same revocation.
+		failed := err != nil && ctx.Err() == nil && !errors.Is(err, registry.ErrConflict)
+		if failed && !warned {
+			s.cfg.Logger.WarnContext(ctx, "cannot write lost key revocations back to the registry; this server enforces them and retries",
+				slog.String("cause", err.Error()))
+		}
+		warned = failed
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(writeBackDelay):
+		}
+	}
+}
+
+// writeBack only shortens the validity of existing keys, guarded by the version
+// just read, so any number of servers and administrators may write concurrently.
+func (s *Syncer) writeBack(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, LoadTimeoutMax)
+	defer cancel()
+	stored, err := s.cfg.Registry.Load(ctx, 0)
+	if err != nil {
+		return fmt.Errorf("load keys: %w", err)
+	}
+	var failed error
+	for _, key := range stored.Keys {
+		if !s.revocations.end(key.ID).apply(&key) {
+			continue
+		}
+		if _, err := s.cfg.Registry.Apply(ctx, writeBackChange(&key)); err != nil {
+			failed = fmt.Errorf("write key %s: %w", key.ID, err)
+			continue
+		}
+		s.cfg.Logger.WarnContext(ctx, "wrote a lost key revocation or expiry back to the registry", slog.String("key_id", key.ID))
+	}
+	return failed
+}
+
+func writeBackChange(key *registry.Key) registry.Change {
+	entry := registry.AuditEntry{
+		Tenant: key.Tenant, Actor: "warifu", Action: "key.revoke", Target: key.ID,
+		Reason: "a failover or restore lost this key's revocation or its tenant's deletion",
+	}
+	if key.Revoked == 0 {
+		entry.Action, entry.Reason = "key.expire", "a failover or restore lost the expiry set by this key's rotation"
+	}
+	return registry.Change{ID: registry.NewID(), Keys: []registry.Write[registry.Key]{registry.Put(*key)}, Audit: []registry.AuditEntry{entry}}
+}
