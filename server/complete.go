@@ -43,9 +43,9 @@ func (s *Server) transition(ctx context.Context, e *edge, ts []claim.Transition)
 	rs := s.arbiter.Transition(ctx, ts)
 	for i := range ts {
 		switch err := rs[i].Err; {
-		case err != nil && unanswered(err):
-			interceptor.CallFrom(ctx).Unanswered()
-		case err == nil && s.quotas != nil:
+		case err != nil:
+			noteFailure(interceptor.CallFrom(ctx), err)
+		case s.quotas != nil:
 			s.quotas.NoteTransition(e.tenant.ID, &ts[i], &rs[i].Reply)
 		}
 	}

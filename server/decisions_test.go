@@ -229,8 +229,8 @@ func TestFailurePolicy(t *testing.T) {
 	}{
 		{storage.ErrUnavailable, true, connect.CodeUnavailable, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true, true},
 		{storage.ErrUnknown, true, connect.CodeUnavailable, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false, true},
-		{storage.ErrFull, true, connect.CodeResourceExhausted, warifuv1.Reason_REASON_STORE_FULL, true, true},
-		{storage.ErrClockSuspect, true, connect.CodeUnavailable, warifuv1.Reason_REASON_CLOCK_SUSPECT, true, true},
+		{storage.ErrFull, false, connect.CodeResourceExhausted, warifuv1.Reason_REASON_STORE_FULL, true, true},
+		{storage.ErrClockSuspect, false, connect.CodeUnavailable, warifuv1.Reason_REASON_CLOCK_SUSPECT, true, true},
 		{storage.ErrDamaged, true, connect.CodeInternal, warifuv1.Reason_REASON_INTERNAL, false, false},
 		{storage.ErrClosed, false, connect.CodeUnavailable, warifuv1.Reason_REASON_SHUTTING_DOWN, true, true},
 	}

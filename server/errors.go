@@ -18,24 +18,30 @@ import (
 type row struct {
 	sentinel error
 	reason   warifuv1.Reason
-	// unanswered: the store cannot answer, so a claim of a FAIL_OPEN consumer
-	// is UNPROTECTED. Overload and shutdown are not of this kind: this server
-	// asks to come back, and says when.
-	unanswered bool
-	message    string
+	// outage: the store is unavailable and nothing is known about the key. Only
+	// such errors may fail open.
+	outage  bool
+	message string
 }
 
-// rows are looked through in order. ErrUnknown is first: it may wrap any of the
-// others, and then none of their promises holds.
+// rows are searched in order, because an error may match several sentinels.
+// Those that rule out an outage come first. ErrUnknown may accompany any of
+// them, so their messages do not promise that nothing was applied.
 var rows = []row{
+	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
+		"the store is short of space and takes no new claims"},
+	{storage.ErrClockSuspect, warifuv1.Reason_REASON_CLOCK_SUSPECT, false,
+		"the store's clock is not trusted, and this decision depends on it"},
+	{storage.ErrNotDurable, warifuv1.Reason_REASON_OVERLOADED, false,
+		"the record is not replicated yet; resend with the same attempt ID after retry_after"},
+	{storage.ErrBusy, warifuv1.Reason_REASON_OVERLOADED, false,
+		"the key is locked or the store is busy; resend the request after retry_after"},
+	{storage.ErrKeySeen, warifuv1.Reason_REASON_OVERLOADED, false,
+		"the store failed after it found a record of this event; resend the request after retry_after"},
 	{storage.ErrUnknown, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, true,
 		"the change may or may not be applied; resend with the same attempt ID"},
 	{storage.ErrUnavailable, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true,
 		"the store cannot answer now; nothing was applied, ask again after retry_after"},
-	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, true,
-		"the store is short of space and takes no new claims; nothing was applied"},
-	{storage.ErrClockSuspect, warifuv1.Reason_REASON_CLOCK_SUSPECT, true,
-		"the store's clock jumped, and this answer depends on it; nothing was applied"},
 	{storage.ErrDamaged, warifuv1.Reason_REASON_INTERNAL, true,
 		"the store is damaged and answers nothing; its operator has to restore it"},
 	{storage.ErrClosed, warifuv1.Reason_REASON_SHUTTING_DOWN, false,
@@ -85,24 +91,41 @@ func writeFault(err error) *fault.Fault {
 	if !known {
 		return fault.Internal(err)
 	}
-	return fault.New(r.reason, r.message).WithCause(err)
+	f = fault.New(r.reason, r.message).WithCause(err)
+	if errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrDamaged) {
+		return f.MaybeApplied()
+	}
+	var open awayError
+	if errors.As(err, &open) {
+		return f.After(open.after)
+	}
+	return f
 }
 
 // readFault is the fault of a call that changes nothing: an unknown outcome is
 // only a missing answer.
 func readFault(err error) *fault.Fault {
-	if errors.Is(err, storage.ErrUnknown) {
-		return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not answer; ask again").WithCause(err)
+	if !errors.Is(err, storage.ErrUnknown) {
+		return writeFault(err)
 	}
-	return writeFault(err)
+	if r, _ := errorRow(err); !r.outage {
+		return fault.New(r.reason, r.message).WithCause(err)
+	}
+	return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not answer; ask again").WithCause(err)
 }
 
-// unanswered reports whether err means that the store cannot answer, as
-// opposed to a refusal that was received: those are never turned into
-// UNPROTECTED.
-func unanswered(err error) bool {
-	r, known := errorRow(err)
-	return known && r.unanswered
+// noteFailure tells the concurrency limiter that part of a call failed in the
+// store.
+func noteFailure(call *interceptor.Call, err error) {
+	if errors.Is(err, storage.ErrBusy) {
+		call.Contended()
+		return
+	}
+	for _, sentinel := range []error{storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged} {
+		if errors.Is(err, sentinel) {
+			call.Unanswered()
+		}
+	}
 }
 
 var errAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,

@@ -34,7 +34,8 @@ var sentinels = map[string]error{
 	"storage.ErrFull": storage.ErrFull, "storage.ErrClockSuspect": storage.ErrClockSuspect,
 	"storage.ErrDamaged": storage.ErrDamaged, "storage.ErrClosed": storage.ErrClosed,
 	"storage.ErrRepeatedKey": storage.ErrRepeatedKey, "storage.ErrBatchTooLarge": storage.ErrBatchTooLarge,
-	"storage.ErrCursor":     storage.ErrCursor,
+	"storage.ErrCursor": storage.ErrCursor, "storage.ErrKeySeen": storage.ErrKeySeen,
+	"storage.ErrBusy": storage.ErrBusy, "storage.ErrNotDurable": storage.ErrNotDurable,
 	"arbiter.ErrOverloaded": arbiter.ErrOverloaded, "arbiter.ErrNotSent": arbiter.ErrNotSent,
 	"tenant.ErrUnknownConsumer": tenant.ErrUnknownConsumer, "tenant.ErrFaultyConsumer": tenant.ErrFaultyConsumer,
 }
@@ -170,20 +171,6 @@ func TestNotApplied(t *testing.T) {
 	}
 	if f := interceptor.Ended(context.DeadlineExceeded); f.Reason != warifuv1.Reason_REASON_DEADLINE_EXCEEDED || !f.NotApplied() {
 		t.Errorf("an ended deadline became %v", f)
-	}
-}
-
-// TestOverloadIsNoOutage: what asks the caller to come back never becomes
-// UNPROTECTED.
-func TestOverloadIsNoOutage(t *testing.T) {
-	t.Parallel()
-	for _, err := range []error{
-		arbiter.ErrOverloaded, arbiter.ErrNotSent, storage.ErrClosed, storage.ErrRepeatedKey, storage.ErrCursor,
-		context.Canceled, context.DeadlineExceeded, tenant.ErrUnknownConsumer, errors.New("never seen before"),
-	} {
-		if unanswered(fmt.Errorf("some action: %w", err)) {
-			t.Errorf("%v would fail open", err)
-		}
 	}
 }
 

@@ -30,6 +30,7 @@ func (s *claims) Lookup(ctx context.Context, m *warifuv1.LookupRequest) (*warifu
 		return nil, readFault(err)
 	}
 	if found[0].Err != nil {
+		noteFailure(call, found[0].Err)
 		return nil, readFault(found[0].Err)
 	}
 	record := recordMessage(&found[0].Record, found[0].Now)

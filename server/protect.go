@@ -10,10 +10,10 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/breaker"
-	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -55,9 +55,8 @@ func (s *Server) answer(ctx context.Context, e *edge, call *interceptor.Call, rs
 	return as
 }
 
-// protect applies the failure policy: a claim that the store cannot answer is
-// UNPROTECTED where its consumer is FAIL_OPEN and its client no stricter, somebody is
-// there to hear it, and the journal has taken it. A refusal that was received is never opened.
+// protect makes the claims that fail open (see failsOpen) UNPROTECTED, once the
+// journal has recorded them.
 //
 // It is for claims that the store was asked about, or was not because it is away:
 // a look at the quotas that failed opens nothing.
@@ -69,11 +68,17 @@ func (s *Server) protect(ctx context.Context, e *edge, call *interceptor.Call, r
 	var open []int
 	var entries []journal.Entry
 	for i := range as {
-		if as[i].Err == nil || ctx.Err() != nil || !unanswered(as[i].Err) {
+		if as[i].Err == nil {
 			continue
 		}
-		call.Unanswered()
-		if !e.opens(&rs[i]) {
+		if e.seen[rs[i].Key] {
+			as[i].Err = storage.KeySeen(as[i].Err)
+		}
+		noteFailure(call, as[i].Err)
+		_, closed := e.closed[rs[i].Attempt]
+		if !failsOpen(failedClaim{
+			err: as[i].Err, policy: e.policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
+		}) {
 			continue
 		}
 		open = append(open, i)
@@ -86,22 +91,13 @@ func (s *Server) protect(ctx context.Context, e *edge, call *interceptor.Call, r
 	}
 	if err := s.journal.Append(ctx, entries); err != nil {
 		for _, i := range open {
-			as[i].Err = because(as[i].Err, err) // the answer is that of the store; the log says why it is closed
+			as[i].Err = errors.Join(as[i].Err, err) // the answer is that of the store; the log says why it is closed
 		}
 		return
 	}
 	for _, i := range open {
 		as[i] = arbiter.Answered{Answer: claim.Answer{Decision: claim.Unprotected}}
 	}
-}
-
-// because adds a cause to an answer.
-func because(answer, cause error) error {
-	var f *fault.Fault
-	if errors.As(answer, &f) {
-		return f.WithCause(errors.Join(f.Unwrap(), cause))
-	}
-	return errors.Join(answer, cause)
 }
 
 // guard is an arbiter whose claims do not wait for a store that is away: they are
@@ -157,8 +153,13 @@ func (g guard) ClaimWait(ctx context.Context, r claim.Request, wait time.Duratio
 	return g.Arbiter.ClaimWait(ctx, r, wait, asking)
 }
 
-// away is the answer to a claim that was not asked.
-func away(after time.Duration) error { return writeFault(breaker.ErrAway).After(after) }
+// awayError fails a claim that the open circuit breaker kept from the store.
+type awayError struct{ after time.Duration }
+
+func away(retryAfter time.Duration) error { return awayError{retryAfter} }
+
+func (awayError) Error() string { return breaker.ErrAway.Error() }
+func (awayError) Unwrap() error { return breaker.ErrAway }
 
 // limit is the limiter, except that claims need no slot while the store is away:
 // they are answered from memory and the journal, and would else be refused for

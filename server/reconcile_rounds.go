@@ -79,7 +79,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 			r.err = found[n].Err
 		}
 		if r.err != nil {
-			w.failed(r)
+			noteFailure(w.call, r.err)
 			r.err = readFault(r.err)
 			continue
 		}
@@ -89,7 +89,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 		case !step.Writes():
 			r.settlement = step.Settlement
 		case w.looks[i] == looksMax:
-			r.err = fmt.Errorf("%w: its key is written all the time", storage.ErrUnavailable)
+			r.err = fmt.Errorf("%w: its key is written all the time", storage.ErrBusy)
 		case step.Insert:
 			next.inserts, next.inserted = append(next.inserts, w.runs[i].Claim), append(next.inserted, i)
 		case step.Complete != nil:
@@ -135,7 +135,7 @@ func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open
 		switch {
 		case r.err != nil:
 			r.err = sure(r.err)
-			w.failed(r)
+			noteFailure(w.call, r.err)
 		case run.Applied(&found[n].Record):
 			r.settlement = claim.RunRecorded
 			if q := w.server.quotas; q != nil {
@@ -157,7 +157,7 @@ func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
 		switch reply := &replied[n]; {
 		case reply.Err != nil:
 			r.err = reply.Err
-			w.failed(r)
+			noteFailure(w.call, r.err)
 		case reply.Status == claim.OK:
 			r.settlement = claim.RunCompleted
 			if q := w.server.quotas; q != nil {
@@ -168,13 +168,6 @@ func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
 		}
 	}
 	return open
-}
-
-// failed tells the limiter that the store did not answer.
-func (w *reconciling) failed(r *reconciled) {
-	if unanswered(r.err) {
-		w.call.Unanswered()
-	}
 }
 
 // sure passes on what a store says for sure; after anything else a write may have

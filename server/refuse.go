@@ -30,7 +30,7 @@ func (s *Server) refuse(ctx context.Context, e *edge, rs []claim.Request) []erro
 		}
 	}
 	if standing.Tight() {
-		copy(errs, s.quotas.Screen(ctx, s.arbiter, standing, rs[:n]))
+		copy(errs, s.quotas.Screen(ctx, preread{s.arbiter.Arbiter, e}, standing, rs[:n]))
 	}
 	return errs
 }

@@ -189,6 +189,7 @@ func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, 
 	doubts := map[claim.Key]bool{}
 	for i := range vs {
 		if last = found[i]; last.Err != nil {
+			noteFailure(of.call, last.Err)
 			return n, last, readFault(last.Err)
 		}
 		ruling, sw := vs[i].Rule(&last.Record, last.Now)
@@ -229,6 +230,7 @@ func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, 
 		case last.Err == nil:
 			n.movedOn++
 		default:
+			noteFailure(of.call, last.Err)
 			faults = append(faults, writeFault(last.Err))
 		}
 		entries[i].Action += amended(last.Err)

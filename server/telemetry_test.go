@@ -102,12 +102,12 @@ func TestClaimsByClass(t *testing.T) {
 	}
 	_, err := c.Claim(t.Context(), item("orders", ""))
 	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
-	r.failing(failAll(storage.ErrFull))
+	r.failing(failAll(storage.ErrUnavailable))
 	if _, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{item("held", "6"), item("anything", "7"), item("open", "8")}}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = c.Claim(t.Context(), item("held", "9"))
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_FULL)
+	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 	for labels, want := range map[string]float64{
 		`consumer="declared",decision="granted",on_lease_loss="regrant"`:     2,
 		`consumer="declared",decision="granted",on_lease_loss="hold"`:        1,

@@ -57,6 +57,8 @@ type edge struct {
 	// closed are the attempts whose clients fail closed where their consumers
 	// would not; nil for none.
 	closed map[claim.AttemptID]struct{}
+	// seen are the keys for which an earlier read of this call found a record.
+	seen map[claim.Key]bool
 }
 
 // key checks what names an event and finds the consumer's policy.
@@ -101,12 +103,6 @@ func (e *edge) close(a claim.AttemptID) {
 		e.closed = map[claim.AttemptID]struct{}{}
 	}
 	e.closed[a] = struct{}{}
-}
-
-// opens reports whether a claim that the store cannot answer is UNPROTECTED.
-func (e *edge) opens(r *claim.Request) bool {
-	_, closed := e.closed[r.Attempt]
-	return !closed && e.policy(r.Key.Consumer).OnUnavailable == tenant.FailOpen
 }
 
 func validEventID(s string) bool {

@@ -19,6 +19,7 @@ type item[Q, A any] struct {
 	next int32 // next item with the same key, or none
 	last int32 // of a head: the last item of its chain
 	done bool  // answered
+	seen bool  // the store has responded about its key in an earlier pass
 }
 
 // batch is what one sender takes through the store together. It is reused and
@@ -51,7 +52,7 @@ func (b *batch[Q, A]) add(c *call[Q, A]) {
 	b.calls = append(b.calls, c)
 	if len(c.open) > 0 {
 		for _, at := range c.open {
-			b.items = append(b.items, item[Q, A]{call: c, at: at, next: none})
+			b.items = append(b.items, item[Q, A]{call: c, at: at, next: none, seen: true})
 		}
 		c.open = c.open[:0]
 		return
@@ -139,8 +140,15 @@ func (b *batch[Q, A]) answer(i int32) *A {
 // failChain answers item i and all behind it with err.
 func (b *batch[Q, A]) failChain(i int32, err error) {
 	for ; i != none; i = b.items[i].next {
-		b.lane.fail(b.answer(i), err)
+		b.fail(i, err)
 	}
+}
+
+func (b *batch[Q, A]) fail(i int32, err error) {
+	if b.items[i].seen {
+		err = storage.KeySeen(err)
+	}
+	b.lane.fail(b.answer(i), err)
 }
 
 // failChains is failChain for each of is, after a store call that failed as a
@@ -176,7 +184,7 @@ func (b *batch[Q, A]) lost(i int32) {
 	if c.lose = true; c.lost < lostRacesMax {
 		return
 	}
-	b.lane.fail(b.answer(i), fmt.Errorf("%s: %w (others kept writing the key)", b.lane.action, storage.ErrUnavailable))
+	b.fail(i, fmt.Errorf("%s: %w (others kept writing the key)", b.lane.action, storage.ErrBusy))
 }
 
 // reopen notes in each call which of its items have no answer yet.

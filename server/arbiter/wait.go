@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -45,12 +46,9 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 	defer a.waits.leave(w)
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	for {
-		ans := ask()
-		if ans.Err != nil || ans.Decision != claim.HeldByOther {
-			return ans
-		}
-		if !a.hold(w, ans.RetryAfter) {
+	ans := ask()
+	for ans.Err == nil && ans.Decision == claim.HeldByOther {
+		if !a.hold(w, &ans.Answer) {
 			return ans // going down: the caller asks elsewhere
 		}
 		select {
@@ -58,14 +56,37 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 			if v.Decision != claim.Undecided {
 				return v
 			}
+			ans = a.waits.orLastSeen(ctx, w, ask())
 		case <-timer.C:
-			return ask()
+			return a.waits.orLastSeen(ctx, w, ask())
 		case <-ctx.Done():
 			return Answered{Err: fmt.Errorf("claim: %w", notSent(ctx))}
 		case <-a.waits.closing:
 			return ans
 		}
 	}
+	return ans
+}
+
+// orLastSeen replaces the failure of a waiter's repeated claim with IN_PROGRESS
+// while the lease that it last saw is live. Otherwise the failure stays, marked
+// so that it does not fail open.
+func (ws *waits) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
+	// With ErrKeySeen, the failed claim read something newer than the lease.
+	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
+		return ans
+	}
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	left := w.leaseEnd.Sub(monotonic())
+	if left <= 0 || ctx.Err() != nil {
+		return Answered{Err: storage.KeySeen(ans.Err)}
+	}
+	return Answered{Answer: claim.Answer{Decision: claim.HeldByOther, RetryAfter: left, ExpiresAt: w.expiresAt}}
+}
+
+func monotonic() time.Time {
+	return time.Now() //nolint:forbidigo // measures a wait, on the same clock as its timers
 }
 
 // waits keeps who waits for which key.
@@ -102,6 +123,15 @@ type waiter struct {
 	held    bool // waits; else it is asking the store itself
 	turn    bool // was let through, and the others stay until it leaves or waits again
 	missed  bool // the watch looked while it was asking
+
+	// The other attempt's lease and record expiry, as last read.
+	leaseEnd  time.Time
+	expiresAt claim.Time
+}
+
+// saw notes the latest decision. Only IN_PROGRESS has any lease left.
+func (w *waiter) saw(a *claim.Answer) {
+	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
 }
 
 func newWaits(perKeyMax, most int) *waits {
@@ -156,8 +186,8 @@ func (ws *waits) forget(k *watch) {
 
 // hold marks a waiter as waiting and starts the watch of its key. False: the
 // arbiter is closing.
-func (a *Arbiter) hold(w *waiter, leaseLeft time.Duration) bool {
-	ws, k := a.waits, w.watch
+func (a *Arbiter) hold(w *waiter, held *claim.Answer) bool {
+	ws, k, leaseLeft := a.waits, w.watch, held.RetryAfter
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.mu.closed {
@@ -167,6 +197,7 @@ func (a *Arbiter) hold(w *waiter, leaseLeft time.Duration) bool {
 		k.wake()
 	}
 	w.held, w.turn, w.missed = true, false, false
+	w.saw(held)
 	if !k.running {
 		k.running = true
 		ws.watches.Go(func() { a.watch(k, leaseLeft) })
@@ -257,6 +288,7 @@ func (ws *waits) serve(k *watch, found *storage.Found) time.Duration {
 			continue
 		}
 		step := claim.Decide(&found.Record, w.req, found.Now)
+		w.saw(&step.Answer)
 		ask := step.Insert || step.Swap.Kind != claim.NoSwap || step.Answer.Decision == claim.Granted
 		switch {
 		case ask && !through:

@@ -70,7 +70,9 @@ func (w *claimWork) replace(ctx context.Context, b *claimBatch) {
 		case w.swaps[n].Kind == claim.Slide && (err != nil || !found[n].Applied):
 			stand(b, first, w.read[n])
 		case err != nil:
-			b.failChain(first, err)
+			b.failChain(first, storage.KeySeen(err))
+		case found[n].Err != nil:
+			b.failChain(first, storage.KeySeen(fmt.Errorf("claim: %w", b.lane.known(found[n].Err))))
 		default:
 			if found[n].Applied {
 				w.a.waits.wake(&b.req(first).Key)

@@ -9,9 +9,8 @@
 // that nobody waits behind a probe that hangs; the Store that Breaker.Watch
 // returns is behind it, for what was queued before the breaker opened.
 //
-// An answer is whatever the store says by itself, also that it is full or that its
-// clock is suspect. Only storage.ErrUnavailable, storage.ErrUnknown and errors of
-// no known meaning count as silence.
+// An open breaker makes claims fail open, so only an outage may open it. A store
+// that is full, busy, waiting for replication or unsure of its clock has responded.
 //
 // Readiness does not look at it, and asks the store itself: a breaker that is open
 // for a moment longer must not keep claims away, which are its probes.

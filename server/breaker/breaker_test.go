@@ -92,7 +92,11 @@ func TestWhatIsSilence(t *testing.T) {
 	}{
 		"unavailable":           {err: storage.ErrUnavailable, opens: true},
 		"unknown":               {err: storage.ErrUnknown, opens: true},
-		"unknown for fullness":  {err: fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrFull), opens: true},
+		"unknown for fullness":  {err: fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrFull)},
+		"busy":                  {err: storage.ErrBusy},
+		"items busy":            {item: storage.ErrBusy},
+		"not replicated":        {err: storage.ErrNotDurable},
+		"outage after a read":   {item: storage.KeySeen(storage.ErrUnknown), opens: true},
 		"deadline":              {err: context.DeadlineExceeded, opens: true},
 		"something":             {err: errors.New("?"), opens: true},
 		"items unavailable":     {item: storage.ErrUnavailable, opens: true},

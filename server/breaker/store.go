@@ -3,6 +3,7 @@ package breaker
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/warifu/warifu/sdk/go/breaker"
 	"github.com/warifu/warifu/storage"
@@ -68,18 +69,17 @@ func answered(found []storage.Found, err error) bool {
 	return len(found) == 0
 }
 
-// silent reports whether an error means that there is no answer. ErrUnknown is
-// first: it may wrap any of the others.
+// silent reports whether an error means that the store did not respond. The
+// first group may also match ErrUnknown or ErrUnavailable.
 func silent(err error) bool {
-	if errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable) {
+	is := func(sentinels ...error) bool {
+		return slices.ContainsFunc(sentinels, func(s error) bool { return errors.Is(err, s) })
+	}
+	switch {
+	case is(storage.ErrBusy, storage.ErrNotDurable, storage.ErrFull, storage.ErrClockSuspect):
+		return false
+	case is(storage.ErrUnknown, storage.ErrUnavailable):
 		return true
 	}
-	for _, said := range []error{
-		storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged, storage.ErrClosed, storage.ErrRepeatedKey, storage.ErrBatchTooLarge,
-	} {
-		if errors.Is(err, said) {
-			return false
-		}
-	}
-	return true
+	return !is(storage.ErrDamaged, storage.ErrClosed, storage.ErrRepeatedKey, storage.ErrBatchTooLarge)
 }

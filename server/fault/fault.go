@@ -30,6 +30,7 @@ type Fault struct {
 	Limit   string // INVALID_FIELD: the limit or rule
 	cause   error
 	after   time.Duration // 0: as the reason says
+	unknown bool          // the call may have been applied, whatever the reason says
 }
 
 // kind is what a reason means for the caller.
@@ -105,6 +106,13 @@ func (f *Fault) After(d time.Duration) *Fault {
 	return &with
 }
 
+// MaybeApplied returns f without the promise that nothing was applied.
+func (f *Fault) MaybeApplied() *Fault {
+	with := *f
+	with.unknown = true
+	return &with
+}
+
 // Error returns the text for the caller and the cause: it is for logs.
 func (f *Fault) Error() string {
 	if f.cause == nil {
@@ -120,7 +128,7 @@ func (f *Fault) Unwrap() error { return f.cause }
 func (f *Fault) Code() connect.Code { return f.kind().code }
 
 // NotApplied reports whether the call certainly changed nothing.
-func (f *Fault) NotApplied() bool { return f.kind().notApplied }
+func (f *Fault) NotApplied() bool { return !f.unknown && f.kind().notApplied }
 
 // RetryAfter is when asking again may help; 0 when it does not.
 func (f *Fault) RetryAfter() time.Duration {

@@ -1,0 +1,53 @@
+package server
+
+import (
+	"context"
+
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// failedClaim holds everything that the decision to fail open depends on.
+type failedClaim struct {
+	err          error
+	policy       tenant.OnUnavailable
+	clientClosed bool // the request asked for FAIL_CLOSED
+	callerGone   bool
+}
+
+// failsOpen reports whether a failed claim becomes UNPROTECTED. That requires
+// an unavailable store and no knowledge of the key. The same row of the error
+// table picks the wire reason, so an SDK never sees an outage reason for a
+// failure that is no outage here.
+func failsOpen(c failedClaim) bool {
+	r, _ := errorRow(c.err)
+	return r.outage && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
+}
+
+// preread looks keys up before they are claimed, and notes on the edge which of
+// them have a record.
+type preread struct {
+	arbiter *arbiter.Arbiter
+	edge    *edge
+}
+
+// Lookup implements quota.Reader.
+func (p preread) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	found, err := p.arbiter.Lookup(ctx, keys)
+	for i := range found {
+		if found[i].Err != nil {
+			noteFailure(interceptor.CallFrom(ctx), found[i].Err)
+		}
+		if found[i].Record.State == claim.Absent {
+			continue
+		}
+		if p.edge.seen == nil {
+			p.edge.seen = map[claim.Key]bool{}
+		}
+		p.edge.seen[keys[i]] = true
+	}
+	return found, err
+}

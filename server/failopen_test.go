@@ -1,0 +1,74 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+)
+
+func TestFailsOpen(t *testing.T) {
+	t.Parallel()
+	const overloaded = warifuv1.Reason_REASON_OVERLOADED
+	for _, row := range []struct {
+		err        error
+		opens      bool
+		reason     warifuv1.Reason // of the error, if the claim stays closed
+		notApplied bool
+	}{
+		{storage.ErrUnavailable, true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
+		{away(0), true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
+		{storage.ErrUnknown, true, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false},
+		{storage.ErrDamaged, true, warifuv1.Reason_REASON_INTERNAL, false},
+
+		// Something is known about the key.
+		{storage.KeySeen(storage.ErrUnavailable), false, overloaded, true},
+		{storage.KeySeen(away(0)), false, overloaded, true},
+		{storage.KeySeen(storage.ErrUnknown), false, overloaded, false},
+		{storage.KeySeen(storage.ErrDamaged), false, overloaded, false},
+		{storage.KeySeen(storage.ErrClosed), false, overloaded, true},
+		{storage.KeySeen(storage.ErrClockSuspect), false, warifuv1.Reason_REASON_CLOCK_SUSPECT, true},
+		{storage.KeySeen(errRestored), false, warifuv1.Reason_REASON_RESTORED, true},
+		{storage.ErrNotDurable, false, overloaded, false},
+
+		// The store is up.
+		{storage.ErrBusy, false, overloaded, true},
+		{errors.Join(storage.ErrUnknown, storage.ErrBusy), false, overloaded, false},
+		{storage.ErrFull, false, warifuv1.Reason_REASON_STORE_FULL, true},
+		{errors.Join(storage.ErrUnknown, storage.ErrFull), false, warifuv1.Reason_REASON_STORE_FULL, false},
+		{storage.ErrClockSuspect, false, warifuv1.Reason_REASON_CLOCK_SUSPECT, true},
+		{errRestored, false, warifuv1.Reason_REASON_RESTORED, true},
+
+		// The store is not the cause.
+		{arbiter.ErrOverloaded, false, overloaded, true},
+		{arbiter.ErrNotSent, false, warifuv1.Reason_REASON_CANCELED, true},
+		{context.Canceled, false, warifuv1.Reason_REASON_CANCELED, true},
+		{context.DeadlineExceeded, false, warifuv1.Reason_REASON_DEADLINE_EXCEEDED, true},
+		{storage.ErrClosed, false, warifuv1.Reason_REASON_SHUTTING_DOWN, true},
+		{tenant.ErrUnknownConsumer, false, warifuv1.Reason_REASON_UNKNOWN_CONSUMER, true},
+		{storage.ErrRepeatedKey, false, warifuv1.Reason_REASON_INTERNAL, false},
+		{errors.New("unclassified"), false, warifuv1.Reason_REASON_INTERNAL, false},
+	} {
+		err := fmt.Errorf("claim: %w", row.err)
+		if got := failsOpen(failedClaim{err: err, policy: tenant.FailOpen}); got != row.opens {
+			t.Errorf("%v: fails open = %t", err, got)
+		}
+		if f := writeFault(err); f.Reason != row.reason || f.NotApplied() != row.notApplied {
+			t.Errorf("%v: reason %v, not applied = %t", err, f.Reason, f.NotApplied())
+		}
+		for _, c := range []failedClaim{
+			{err: err, policy: tenant.FailClosed},
+			{err: err, policy: tenant.FailOpen, clientClosed: true},
+			{err: err, policy: tenant.FailOpen, callerGone: true},
+		} {
+			if failsOpen(c) {
+				t.Errorf("%+v fails open", c)
+			}
+		}
+	}
+}
