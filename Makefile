@@ -63,7 +63,7 @@ run: build ## build and start `warifu dev` (LISTEN=127.0.0.1:8080 DATA=./warifu-
 
 .PHONY: test
 test: ## generated code, API, format, modules, and all tests with the race detector
-	@.ci/install gcc curl redis-server postgres chromium
+	@.ci/install gcc curl redis-server postgres pgbouncer chromium
 	@$(MAKE) --no-print-directory gen-check api-check fmt-check mod-check
 	@echo "== tests, race detector on"
 	@# Processes of tests need not sleep for a second at their ends, as the detector would have them.
@@ -308,7 +308,7 @@ fuzz: ## every fuzz target for a while (FUZZTIME=20s)
 
 .PHONY: soak
 soak: ts-build ## all tests again and again, the long form of those that have one, new seeds each round (SOAK=30m)
-	@.ci/install gcc curl redis-server postgres chromium
+	@.ci/install gcc curl redis-server postgres pgbouncer chromium
 	@until=$$(( $$(date +%s) + $$(echo $(SOAK) | sed -E 's/h$$/*3600/; s/m$$/*60/; s/s$$//') )); round=0; \
 	  while [ $$(date +%s) -lt $$until ]; do \
 	    round=$$((round + 1)); echo "== round $$round"; \

@@ -69,6 +69,13 @@ func (s *Server) create(ctx context.Context) error {
 	if err := s.initdb(ctx); err != nil {
 		return err
 	}
+	if err := s.startOnFreePort(ctx); err != nil {
+		return err
+	}
+	return s.execIn(ctx, "postgres", "CREATE DATABASE "+role)
+}
+
+func (s *Server) startOnFreePort(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := errPortTaken
@@ -77,10 +84,7 @@ func (s *Server) create(ctx context.Context) error {
 			err = s.start(ctx)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return s.execIn(ctx, "postgres", "CREATE DATABASE "+role)
+	return err
 }
 
 func (s *Server) initdb(ctx context.Context) error {

@@ -1,0 +1,85 @@
+package pgtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// NewStandby starts a streaming standby from a base backup of s. It is
+// asynchronous until RequireStandby is called on s. The caller closes it.
+func (s *Server) NewStandby(ctx context.Context) (*Server, error) {
+	standby, err := prepare(ctx, s.cfg)
+	if err != nil {
+		return nil, fmt.Errorf("new standby: %w", err)
+	}
+	if err := standby.follow(ctx, s); err != nil {
+		return nil, fmt.Errorf("new standby: %w", errors.Join(err, standby.Close()))
+	}
+	return standby, nil
+}
+
+func (s *Server) follow(ctx context.Context, primary *Server) error {
+	ctx, cancel := context.WithTimeout(ctx, initWait)
+	defer cancel()
+	program := filepath.Join(filepath.Dir(s.programs.postgres), "pg_basebackup")
+	output, err := s.account.command(ctx, s.dataDir(), program,
+		"-D", s.dataDir(), "-d", primary.URL(), "--write-recovery-conf", "--checkpoint=fast", "--no-sync").CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("pg_basebackup: %w; output:\n%s", err, lastLines(output))
+	}
+	if err := s.startOnFreePort(ctx); err != nil {
+		return err
+	}
+	return primary.Await(ctx, "EXISTS (SELECT FROM pg_stat_replication WHERE state = 'streaming')")
+}
+
+// RequireStandby makes commits wait for a standby. One must be connected.
+func (s *Server) RequireStandby(ctx context.Context) error {
+	// The checkpointer publishes the setting to backends, so the checkpoint
+	// proves that it is in effect.
+	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()", "CHECKPOINT"} {
+		if err := s.execIn(ctx, role, sql); err != nil {
+			return fmt.Errorf("require a standby: %w", err)
+		}
+	}
+	return s.Await(ctx, "EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')")
+}
+
+// Promote turns a standby into a primary and waits until it accepts writes.
+func (s *Server) Promote(ctx context.Context) error {
+	if err := s.execIn(ctx, role, "SELECT pg_promote(false)"); err != nil {
+		return fmt.Errorf("promote: %w", err)
+	}
+	return s.Await(ctx, "NOT pg_is_in_recovery()")
+}
+
+// Await polls a SQL condition until it is true, for at most two minutes.
+func (s *Server) Await(ctx context.Context, condition string) error {
+	return await(ctx, s.URL(), condition)
+}
+
+func await(ctx context.Context, url, condition string) error {
+	ctx, cancel := context.WithTimeout(ctx, readyWait)
+	defer cancel()
+	for {
+		met := false
+		conn, err := pgx.Connect(ctx, url)
+		if err == nil {
+			err = conn.QueryRow(ctx, "SELECT "+condition, pgx.QueryExecModeSimpleProtocol).Scan(&met)
+			err = errors.Join(err, conn.Close(ctx))
+		}
+		if met {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %s: %w", condition, errors.Join(ctx.Err(), err))
+		case <-time.After(readyPoll):
+		}
+	}
+}
