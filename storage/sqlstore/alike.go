@@ -35,7 +35,7 @@ func alike(reqs []claim.Request) bool {
 // since is told as one of which nothing is stored, like one that has vanished.
 func (s *Store) insertAlike(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
 	args := append(alikeArgs(k, reqs), k.n)
-	return s.trip(ctx, s.traffic, writes, func(b storetime.Bounds) []query {
+	return s.trip(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
 		clear(f.items) // what a try has read before: a key without a row is to have vanished
 		clear(f.aside)
 		g := &grants{reading: s.reading(k, b, f), reqs: reqs}

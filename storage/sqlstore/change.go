@@ -51,7 +51,7 @@ func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []chang
 // one may have been by the first: unless it shows, nobody can say.
 func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done func(int) bool) error {
 	mine := k.only(g.places)
-	again, err := s.tripAgain(ctx, s.traffic, writes, func(b storetime.Bounds) []query {
+	again, err := s.tripAgain(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
 		for _, p := range g.places {
 			f.set(k.order[p], storage.Found{})
 		}
@@ -62,7 +62,7 @@ func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done f
 	}
 	for _, p := range g.places {
 		if i := k.order[p]; !f.items[i].Applied && !done(i) {
-			f.set(i, storage.Found{Err: storage.ErrUnknown})
+			f.set(i, storage.Found{Err: storage.KeySeen(storage.ErrUnknown)})
 		}
 	}
 	return nil
@@ -117,12 +117,11 @@ func (g *change) queries(k, mine *keys, b storetime.Bounds, f *found) []query {
 
 // Transition implements storage.Store: one trip.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+	return onKeys(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
+}
+
+func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	key := func(i int) *claim.Key { return &ts[i].Key }
-	leave, err := s.begin(ctx, len(ts), key)
-	if err != nil || leave == nil {
-		return nil, err
-	}
-	defer leave()
 	for i := range ts {
 		if ts[i].Kind == claim.Complete && noOutcome(ts[i].Completion) {
 			return nil, errNoOutcome

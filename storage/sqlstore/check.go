@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/warifu/warifu/storage/storetime"
 )
 
@@ -28,8 +26,8 @@ var ErrEncoding = errors.New("the database's encoding is not UTF8")
 // clock for the first time.
 func (s *Store) check(ctx context.Context) error {
 	var announced, encoding string
-	err := s.try(ctx, s.traffic, reads, func(_ context.Context, conn *pgxpool.Conn) error {
-		pg := conn.Conn().PgConn()
+	err := s.try(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
+		pg := t.conn.Conn().PgConn()
 		if announced = pg.ParameterStatus("crdb_version"); announced == "" {
 			announced = pg.ParameterStatus("server_version")
 		}
@@ -49,7 +47,26 @@ func (s *Store) check(ctx context.Context) error {
 	if s.dialect == Postgres && encoding != "UTF8" {
 		return fmt.Errorf("sqlstore: %w: it is %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
 	}
-	_, err = s.readClock(ctx)
+	if err := s.try(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
+		return err
+	}
+	// The schema or a standby may be missing. Claims repeat this before they return.
+	if err := s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, false) }); err != nil {
+		s.cfg.Logger.DebugContext(ctx, "the clock is not compared with other servers yet", "error", err)
+	}
+	return nil
+}
+
+// start takes the first readings of the database's clock and WAL.
+func (s *Store) start(ctx context.Context, t *txn) error {
+	if _, err := t.now(ctx, s.bounds()); err != nil || s.dialect != Postgres {
+		return err
+	}
+	err := s.verifyHistory(ctx, t.conn)
+	if c, _ := classify(err); err != nil && c == fails {
+		s.cfg.Logger.WarnContext(ctx, "the database does not report WAL positions, so lossy failovers will not be detected", "error", err)
+		return nil
+	}
 	return err
 }
 
@@ -62,9 +79,8 @@ func (s *Store) Ready(ctx context.Context) error {
 	defer leave()
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	// Not a connection for traffic: that all of them are in use is no reason
-	// to send callers elsewhere.
-	return s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	// Neither load nor slow background work is a reason to send callers elsewhere.
+	return s.trip(ctx, s.probe, reads, func(storetime.Bounds) []query {
 		return []query{{sql: sqlReady, row: func(r row) error {
 			if r.text() != "off" {
 				return errReadOnly

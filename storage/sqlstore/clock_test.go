@@ -127,6 +127,7 @@ func (h *hands) open() *sqlstore.Store {
 	began := time.Now()
 	return open(h.t, h.url, nil, jumpGrace, func(c *sqlstore.Config) {
 		c.Monotonic = func() time.Duration { return time.Since(began) + time.Duration(h.mono.Load()) }
+		c.WallClock = func() time.Time { return began.Add(c.Monotonic()) }
 	})
 }
 

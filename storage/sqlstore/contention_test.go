@@ -130,7 +130,7 @@ func TestAllConnectionsBusy(t *testing.T) {
 	} {
 		began := time.Now()
 		err := call(t.Context())
-		if took := time.Since(began); !errors.Is(err, storage.ErrUnavailable) || took < acquire || took > most {
+		if took := time.Since(began); !errors.Is(err, storage.ErrUnavailable) || !errors.Is(err, storage.ErrBusy) || took < acquire || took > most {
 			t.Errorf("a %s is answered %v after %v, want %v after %v", name, err, took, storage.ErrUnavailable, acquire)
 		}
 	}
@@ -147,7 +147,7 @@ func TestAllConnectionsBusy(t *testing.T) {
 func TestLateForClose(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s, err := sqlstore.Open(t.Context(), sqlstore.Config{URL: url, Conns: 1, SweepConns: 1, AcquireTimeout: time.Minute, CallTimeout: time.Minute})
+	s, err := sqlstore.Open(t.Context(), sqlstore.Config{URL: url, Conns: 1, SweepConns: 1, AcquireTimeout: time.Minute, CallTimeout: time.Minute, LockTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

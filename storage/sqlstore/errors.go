@@ -3,9 +3,12 @@ package sqlstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/storage"
 )
 
 // class is what is done about an error. None of them says "not committed": an
@@ -28,8 +31,8 @@ const (
 	// broken: the connection is gone or its node is going; run it again at once
 	// on another.
 	broken
-	// replan: a prepared statement is older than the schema; run it again at
-	// once, it is prepared anew.
+	// replan: a prepared statement is older than the schema, or the server has
+	// changed; run it again at once.
 	replan
 	// overloaded: run it again after a longer pause.
 	overloaded
@@ -38,6 +41,15 @@ const (
 	busy
 	// damaged: what is stored cannot be read back.
 	damaged
+)
+
+// SQLSTATE codes that mean more than their class.
+const (
+	uniqueViolation    = "23505"
+	lockNotAvailable   = "55P03"
+	diskFull           = "53100"
+	tooManyConnections = "53300"
+	licenseRequired    = "XXC02" // CockroachDB throttles a cluster without a valid licence
 )
 
 // classes are the SQLSTATE codes and what is done about them.
@@ -54,6 +66,7 @@ var classes = map[string]class{
 	"25006": broken,   // read-only: a standby; another host may be the primary
 	"25P03": broken,   // idle in transaction for too long
 	"08000": broken, "08001": broken, "08003": broken, "08004": broken, "08006": broken, "08007": broken,
+	"08P01": broken,     // every error of PgBouncer
 	"08C00": broken,     // CockroachDB's proxy
 	"58C01": broken,     // CockroachDB: internal connection failure
 	"58C00": overloaded, // range unavailable
@@ -61,6 +74,7 @@ var classes = map[string]class{
 	"53200": overloaded, // out of memory
 	"53300": overloaded, // too many connections
 	"53400": overloaded, // a configured limit
+	"XXC02": overloaded, // licence throttling
 	"XX000": conflict,   // internal error: mostly a race within the server
 	"XX001": damaged,    // data corrupted
 	"XX002": damaged,    // index corrupted
@@ -83,7 +97,11 @@ func classify(err error) (c class, sent bool) {
 	switch {
 	case errors.Is(err, errRow), errors.Is(err, ErrMismatch):
 		return fails, sent
-	case !sent && errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, errServerChanged):
+		return replan, sent
+	case errors.Is(err, errNotReplicated), errors.As(err, new(afterCommitError)):
+		return conflict, true
+	case errors.Is(err, errPaused), !sent && errors.Is(err, context.DeadlineExceeded):
 		return busy, false
 	}
 	// Everything else is about the connection: closed, reset, timed out.
@@ -105,3 +123,57 @@ func classOf(pg *pgconn.PgError) class {
 	}
 	return fails
 }
+
+// sqlState returns the SQLSTATE of err, or "".
+func sqlState(err error) string {
+	var pg *pgconn.PgError
+	if errors.As(err, &pg) {
+		return pg.Code
+	}
+	return ""
+}
+
+// afterCommitError is a failure that followed a successful commit. It hides its
+// cause, which may claim that nothing was applied.
+type afterCommitError struct{ error }
+
+var errClockChanged = afterCommitError{errors.New("other servers use another time")}
+
+// outcome is what a call that is given up says about itself.
+func outcome(e effect, c class, sent bool, err error) error {
+	switch {
+	case e.changes() && sent:
+		return fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err})
+	case c == damaged, errors.Is(err, errRow):
+		return fmt.Errorf("%w: %w", storage.ErrDamaged, engineError{err})
+	case c == fails && sent:
+		return engineError{err}
+	}
+	return fmt.Errorf("%w: %w", storage.ErrUnavailable, engineError{err})
+}
+
+// engineError is an error of the database under the sentinel that says what it
+// means: nobody above is to act on the database's own codes, or on its contexts
+// as if they were the caller's. What this package says itself stays visible.
+type engineError struct{ cause error }
+
+func (e engineError) Is(target error) bool {
+	switch target {
+	case storage.ErrBusy:
+		return contended(e.cause)
+	case storage.ErrFull:
+		return sqlState(e.cause) == diskFull || errors.Is(e.cause, target)
+	case ErrMismatch, errLocked, storage.ErrNotDurable:
+		return errors.Is(e.cause, target)
+	}
+	return false
+}
+
+// contended reports whether err comes from a database that is up and busy.
+func contended(err error) bool {
+	code := sqlState(err)
+	return classes[code] == undone || code == tooManyConnections || code == licenseRequired ||
+		errors.Is(err, errPoolFull) || errors.Is(err, errPaused) || errors.Is(err, storage.ErrBusy) || errors.As(err, new(afterCommitError))
+}
+
+func (e engineError) Error() string { return e.cause.Error() }

@@ -38,10 +38,10 @@ func (s *Store) Setting(ctx context.Context, name string) (traffic, sweeps strin
 	return traffic, sweeps, err
 }
 
-// OnSweeps runs a statement on every connection for sweeps that is idle, as an
+// OnProbe runs a statement on every readiness connection that is idle, as an
 // administrator's change of a setting reaches those that are open.
-func (s *Store) OnSweeps(ctx context.Context, sql string) error {
-	for _, conn := range s.sweeps.AcquireAllIdle(ctx) {
+func (s *Store) OnProbe(ctx context.Context, sql string) error {
+	for _, conn := range s.probe.AcquireAllIdle(ctx) {
 		_, err := conn.Exec(ctx, sql, pgx.QueryExecModeSimpleProtocol)
 		conn.Release()
 		if err != nil {

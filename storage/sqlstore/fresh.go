@@ -2,13 +2,10 @@ package sqlstore
 
 import (
 	"context"
-	"errors"
 	"sync"
 
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
@@ -70,14 +67,15 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 		inserted int64
 		at, now  claim.Time
 	)
-	_, err := s.tries(ctx, s.traffic, writes, func(ctx context.Context, conn *pgxpool.Conn) error {
-		b := s.bounds()
-		g := s.reading(k, b, f)
-		err := s.send(ctx, conn, []query{{sql: sqlInsertFresh, args: append(held(b), args...), row: func(r row) error {
-			inserted, at, now = r.int8(), claim.Time(r.int8()), g.asOf(r.time())
-			return r.end()
-		}}})
-		if taken(err) {
+	err := s.try(ctx, s.traffic, writesKeys, func(ctx context.Context, t *txn) error {
+		err := t.trip(ctx, writesKeys, func(b storetime.Bounds) []query {
+			g := s.reading(k, b, f)
+			return []query{{sql: sqlInsertFresh, args: append(held(b), args...), row: func(r row) error {
+				inserted, at, now = r.int8(), claim.Time(r.int8()), g.asOf(r.time())
+				return r.end()
+			}}}
+		})
+		if sqlState(err) == uniqueViolation {
 			inserted = 0
 			return nil
 		}
@@ -93,11 +91,4 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 		}
 	}
 	return nil
-}
-
-// taken reports whether an insert has failed because of a key that is stored.
-func taken(err error) bool {
-	const uniqueViolation = "23505"
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && pg.Code == uniqueViolation
 }

@@ -95,33 +95,18 @@ func (g *reading) asOf(clock claim.Time) claim.Time {
 
 // Get implements storage.Store.
 func (s *Store) Get(ctx context.Context, ids []claim.Key) ([]storage.Found, error) {
+	return onKeys(ctx, s, ids, func(k *claim.Key) *claim.Key { return k }, s.get)
+}
+
+func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, error) {
 	key := func(i int) *claim.Key { return &ids[i] }
-	leave, err := s.begin(ctx, len(ids), key)
-	if err != nil || leave == nil {
-		return nil, err
-	}
-	defer leave()
 	k, f := sorted(len(ids), key), newFound(len(ids))
-	err = s.trip(ctx, s.traffic, reads, func(b storetime.Bounds) []query { return []query{s.readBack(k, b, f)} })
+	err := s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(k, b, f)} })
 	if err != nil {
 		return nil, err
 	}
 	s.finish(ctx, k, f, key, func(int) *claim.Completion { return nil }, storage.ErrUnavailable)
 	return f.items, nil
-}
-
-// begin is the beginning of every call on keys. No leave and no error: there is
-// nothing to do.
-func (s *Store) begin(ctx context.Context, n int, key func(int) *claim.Key) (leave func(), err error) {
-	leave, err = s.enter(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := storage.CheckBatch(n, func(i int) claim.Key { return *key(i) }); err != nil || n == 0 {
-		leave()
-		return nil, err
-	}
-	return leave, nil
 }
 
 // finish names the records and reads the bodies that are stored aside, but for
@@ -143,7 +128,7 @@ func (s *Store) finish(ctx context.Context, k *keys, f *found, key func(int) *cl
 	}
 	for i, size := range f.aside {
 		if size > 0 {
-			f.items[i] = storage.Found{Err: otherwise}
+			f.items[i] = storage.Found{Err: storage.KeySeen(otherwise)}
 		}
 	}
 }
@@ -159,7 +144,7 @@ func (s *Store) bodies(ctx context.Context, k *keys, f *found, key func(int) *cl
 			return err
 		}
 		again, before := k.only(lost), slices.Clone(f.items)
-		err = s.trip(ctx, s.traffic, reads, func(b storetime.Bounds) []query { return []query{s.readBack(again, b, f)} })
+		err = s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(again, b, f)} })
 		if err != nil {
 			return err
 		}
@@ -170,7 +155,7 @@ func (s *Store) bodies(ctx context.Context, k *keys, f *found, key func(int) *cl
 				rec.Key = *key(i)
 			}
 			if f.aside[i] > 0 && rec.Version == before[i].Record.Version {
-				f.set(i, storage.Found{Err: fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged)})
+				f.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged))})
 			}
 		}
 	}
@@ -222,7 +207,7 @@ func (s *Store) readSomeBodies(ctx context.Context, k *keys, f *found, places []
 		fences[j] = int64(f.items[k.order[p]].Record.Fence)
 	}
 	bodies := map[int][]byte{}
-	err = s.trip(ctx, s.traffic, reads, func(storetime.Bounds) []query {
+	err = s.trip(ctx, s.traffic, peeks, func(storetime.Bounds) []query {
 		clear(bodies)
 		return []query{{sql: sqlBodies, args: append(some.args(), fences), row: func(r row) error {
 			i, err := k.item(r.int2())

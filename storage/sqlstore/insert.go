@@ -12,12 +12,11 @@ import (
 // InsertOrGet implements storage.Store: one trip, and one more for results that
 // are stored aside.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	return onKeys(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
+}
+
+func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	key := func(i int) *claim.Key { return &reqs[i].Key }
-	leave, err := s.begin(ctx, len(reqs), key)
-	if err != nil || leave == nil {
-		return nil, err
-	}
-	defer leave()
 	k, f := sorted(len(reqs), key), newFound(len(reqs))
 	send := s.insert
 	if alike(reqs) {
@@ -28,8 +27,8 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	}
 	for n := range lookAgainMax {
 		if err := send(ctx, k, f, reqs); err != nil {
-			if n > 0 { // an earlier round has stored the others
-				err = fmt.Errorf("%w: %v", storage.ErrUnknown, err) //nolint:errorlint // its class would deny that
+			if n > 0 { // an earlier round has stored or found the other keys
+				err = storage.KeySeen(fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err}))
 			}
 			return nil, err
 		}
@@ -52,7 +51,7 @@ func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Requ
 		cs.add(p, reqs[i].Record)
 	}
 	rest := append(append(k.args(), rs.args()...), cs.args()...)
-	return s.trip(ctx, s.traffic, writes, func(b storetime.Bounds) []query {
+	return s.trip(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
 		queries := append([]query{{sql: sqlInsert, args: append(held(b), rest...)}}, cs.put(k, b)...)
 		return append(queries, s.readBack(k, b, f))
 	})
@@ -79,7 +78,7 @@ func (s *Store) judge(f *found, reqs []claim.Request) {
 		switch {
 		case it.Record.State != claim.Absent:
 		case it.Now < reqs[i].InsertBefore:
-			*it = storage.Found{Err: storage.ErrUnknown}
+			*it = storage.Found{Err: storage.KeySeen(storage.ErrUnknown)}
 		case suspect:
 			*it = storage.Found{Err: storage.ErrClockSuspect}
 		}

@@ -7,21 +7,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
-const (
-	// maintenanceName is the application name of what is not a store.
-	maintenanceName = "warifu-maintenance"
-	// maintenanceConns is what package migrate needs: a statement and, beside
-	// it, the renewal of the lease.
-	maintenanceConns = 2
-	// lockTimeout is how long a migration waits for a lock, on PostgreSQL,
-	// where everybody else waits behind it.
-	lockTimeout = "5s"
-	// pings is how often the clock is read: the shortest round trip counts.
-	pings = 5
-)
+// pings is how often the clock is read: the shortest round trip counts.
+const pings = 5
 
 // Inspection is what a connection shows of a database, right or wrong: Open
 // would refuse most of what is wrong here, and says less about it.
@@ -44,6 +34,14 @@ type Inspection struct {
 	Offset, RoundTrip time.Duration
 
 	Connections Connections
+
+	// Pooled: a connection pooler is in between, so the store applies its
+	// settings in each transaction.
+	Pooled bool
+	// Durability is zero on CockroachDB, which always commits to a quorum.
+	Durability Durability
+	// MissingGrants are the GRANT statements that the role still needs.
+	MissingGrants string
 }
 
 // Connections are how many there may be. They are zero on CockroachDB, which
@@ -68,6 +66,9 @@ func Inspect(ctx context.Context, c Config, now func() time.Time) (Inspection, e
 		if err := out.read(ctx, conn); err != nil {
 			return err
 		}
+		if err := out.readSafety(ctx, conn); err != nil {
+			return err
+		}
 		return out.measure(ctx, conn, now)
 	})
 	return out, err
@@ -81,7 +82,8 @@ func announcement(c Config, conn *pgx.Conn) Inspection {
 		Address: pg.Conn().RemoteAddr().String(), TLS: tlsVersion(pg.Conn()),
 		Dialect: announced(pg), Named: named,
 		Version: pg.ParameterStatus("server_version"), Wanted: named.isolation(c.Isolation),
-		Connections: Connections{Server: int64(c.Conns) + int64(c.SweepConns)},
+		Connections: Connections{Server: int64(c.Conns) + int64(c.SweepConns) + probeConns},
+		Pooled:      behindPooler(conn),
 	}
 	oldest := version{PostgresMajorMin, 0}
 	if out.Dialect == Cockroach {
@@ -140,68 +142,34 @@ func (i *Inspection) measure(ctx context.Context, conn *pgx.Conn, now func() tim
 	return nil
 }
 
-// onConn does something on a connection that is set up like a store's.
+// onConn runs do on a connection that is set up like a store's. It prefers the
+// primary, and accepts a standby if there is none. Behind a pooler do starts
+// inside a transaction, which is never committed.
 func onConn(ctx context.Context, c Config, do func(context.Context, *pgx.Conn) error) (err error) {
-	dialect, url, err := parseURL(c.URL)
+	k, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return err
 	}
-	cfg, err := pgxpool.ParseConfig(url) // also for one connection: the URL may have a pool's settings
-	if err != nil {
-		return fmt.Errorf("sqlstore: read the URL: %w", err)
+	k.pinned["lock_timeout"] = millis(c.CallTimeout) // nothing here is retried
+	conn, err := k.connect(ctx)
+	if errors.Is(err, pgconn.ErrReadOnlyConnection) {
+		k.config.ConnConfig.ValidateConnect = nil
+		conn, err = k.connect(ctx)
 	}
-	cfg.ConnConfig.ConnectTimeout = c.ConnectTimeout
-	settings(cfg.ConnConfig.RuntimeParams, dialect, c, poolTraffic, c.CallTimeout)
-	cfg.ConnConfig.RuntimeParams["client_encoding"] = "UTF8" // whatever the database's is
-	ctx, cancel := context.WithTimeout(ctx, c.ConnectTimeout+c.SweepTimeout)
-	defer cancel()
-	conn, err := pgx.ConnectConfig(ctx, cfg.ConnConfig)
 	if err != nil {
 		return fmt.Errorf("sqlstore: connect: %w", err)
 	}
 	defer func() { err = errors.Join(err, conn.Close(context.WithoutCancel(ctx))) }()
-	return do(ctx, conn)
-}
-
-// NewMaintenancePool returns a pool for package migrate and for whoever looks
-// after a database: nothing ends a statement that takes its time, and on
-// PostgreSQL one that waits for a lock gives up soon. It connects when it is
-// first used, and refuses the other dialect then with ErrMismatch. The caller
-// closes it.
-func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
-	c, err := c.withDefaults()
-	if err != nil {
-		return nil, fmt.Errorf("sqlstore: %w", err)
-	}
-	dialect, url, err := parseURL(c.URL)
-	if err != nil {
-		return nil, err
-	}
-	cfg, err := pgxpool.ParseConfig(url)
-	if err != nil {
-		return nil, fmt.Errorf("sqlstore: read the URL: %w", err)
-	}
-	cfg.MinConns, cfg.MaxConns, cfg.PingTimeout = 0, maintenanceConns, pingTimeout
-	cfg.ConnConfig.ConnectTimeout = c.ConnectTimeout
-	// What runs here runs seldom. A named statement whose preparation was cut off
-	// would stay, and its name be taken for whoever tries again on the connection.
-	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
-	params := cfg.ConnConfig.RuntimeParams
-	params["application_name"], params["timezone"], params["statement_timeout"] = maintenanceName, "UTC", "0"
-	if dialect == Postgres {
-		params["lock_timeout"] = lockTimeout
-	}
-	cfg.AfterConnect = func(_ context.Context, conn *pgx.Conn) error {
-		if got := announced(conn.PgConn()); got != dialect {
-			return fmt.Errorf("sqlstore: %w: the URL says %s, the server is %s", ErrMismatch, dialect, got)
+	ctx, cancel := context.WithTimeout(ctx, c.SweepTimeout)
+	defer cancel()
+	if behindPooler(conn) {
+		for _, q := range []query{k.begin(), k.setLocal()} {
+			if _, err := conn.Exec(ctx, q.sql.postgres, q.args...); err != nil {
+				return fmt.Errorf("sqlstore: apply the settings: %w", err)
+			}
 		}
-		return nil
 	}
-	p, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg)
-	if err != nil {
-		return nil, fmt.Errorf("sqlstore: make a pool: %w", err)
-	}
-	return p, nil
+	return do(ctx, conn)
 }
 
 // DialectOf returns the dialect that a URL names.

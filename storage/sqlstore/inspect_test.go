@@ -26,7 +26,7 @@ func TestInspect(t *testing.T) {
 	if seen.RoundTrip <= 0 || seen.RoundTrip > time.Minute {
 		t.Errorf("round trip %v", seen.RoundTrip)
 	}
-	if seen.Connections.Server != 8 || seen.Connections.Max < 10 || seen.Connections.InUse < 1 {
+	if seen.Connections.Server != 9 || seen.Connections.Max < 10 || seen.Connections.InUse < 1 {
 		t.Errorf("connections %+v", seen.Connections)
 	}
 	seen.Offset, seen.RoundTrip, seen.Connections = 0, 0, sqlstore.Connections{}
@@ -35,7 +35,7 @@ func TestInspect(t *testing.T) {
 	}
 	want := sqlstore.Inspection{
 		Address: server.Addr(), Dialect: sqlstore.Postgres, Named: sqlstore.Postgres, Version: seen.Version, VersionMin: "15.0",
-		Isolation: sqlstore.Serializable, Wanted: sqlstore.Serializable, Encoding: "UTF8",
+		Isolation: sqlstore.Serializable, Wanted: sqlstore.Serializable, Encoding: "UTF8", Durability: sqlstore.Durability{SynchronousCommit: "on"},
 	}
 	if seen != want {
 		t.Errorf("got  %+v\nwant %+v", seen, want)

@@ -61,7 +61,7 @@ func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, behind posit
 			return r.end()
 		},
 	}
-	err := s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err := s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
 		out, last = storage.Lapses{Now: now}, claim.Record{}
 		return []query{read}
 	})

@@ -50,7 +50,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	// The state that decisions see depends on the time, so that is read first.
 	p.now, err = s.readClock(ctx)
 	if err == nil {
-		err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query { return p.queries() })
+		err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query { return p.queries() })
 	}
 	if err != nil {
 		return storage.Page{}, err

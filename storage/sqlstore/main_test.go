@@ -170,7 +170,7 @@ func opener(change func(*sqlstore.Config)) storagetest.Opener {
 
 func open(t storagetest.T, url string, clock *storagetest.Clock, grace time.Duration, change func(*sqlstore.Config)) *sqlstore.Store {
 	t.Helper()
-	c := sqlstore.Config{URL: url, SweepGrace: grace, Conns: 2, SweepConns: 1, AcquireTimeout: 20 * time.Second, CallTimeout: 20 * time.Second, SweepTimeout: 20 * time.Second}
+	c := sqlstore.Config{URL: url, SweepGrace: grace, Conns: 2, SweepConns: 1, AcquireTimeout: 20 * time.Second, CallTimeout: 20 * time.Second, SweepTimeout: 20 * time.Second, LockTimeout: 20 * time.Second}
 	if clock != nil {
 		c.Clock = clock.Now
 	}

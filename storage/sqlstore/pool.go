@@ -4,127 +4,75 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// purpose is what a pool is for: traffic never waits behind sweeps.
-type purpose int
-
 const (
-	poolTraffic purpose = iota
-	poolSweeps
+	// probeConns serves readiness checks.
+	probeConns = 1
+	// maintenanceConns runs a migration and, beside it, renews its lease.
+	maintenanceConns = 2
 )
 
-var poolNames = [...]string{"warifu", "warifu-sweep"}
+// errPoolFull means that all connections to a responsive database are in use.
+var errPoolFull = errors.New("all database connections are in use")
 
-// pool is a connection pool with its own patience.
+// pool is a connection pool with its own timeouts.
 type pool struct {
 	*pgxpool.Pool
 	acquire time.Duration
 	connect time.Duration
 	call    time.Duration
+	// begin and setLocal start each transaction behind a pooler.
+	begin, setLocal query
+	calls           atomic.Int32 // that hold a connection
+	// unresponsive is set while the latest call lost its connection or timed out.
+	// A full pool then indicates an outage and not load.
+	unresponsive atomic.Bool
 }
 
-// ErrMismatch says that the database is not what its URL says, or is set up in a way
-// that the store does not work with.
-var ErrMismatch = errors.New("the database is not as configured")
-
-// newPool makes the pool for a purpose. It connects in the background.
-func newPool(ctx context.Context, c Config, why purpose) (*pool, error) {
-	dialect, url, err := parseURL(c.URL)
+// newPool creates one of a store's pools. It connects in the background.
+func newPool(ctx context.Context, c Config, why purpose, r *route) (*pool, error) {
+	k, err := newConnector(c, why, r)
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := pgxpool.ParseConfig(url)
-	if err != nil {
-		return nil, fmt.Errorf("sqlstore: read the URL: %w", err)
-	}
+	cfg := k.config
 	mode := cfg.ConnConfig.DefaultQueryExecMode
 	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeCacheDescribe {
-		return nil, fmt.Errorf("sqlstore: %w: default_query_exec_mode is cache_statement, or cache_describe behind a transaction pooler", ErrMismatch)
+		return nil, fmt.Errorf("sqlstore: %w: default_query_exec_mode must be cache_statement or cache_describe", ErrMismatch)
 	}
-	cfg.MaxConns = c.Conns
-	timeout := c.CallTimeout
-	if why == poolSweeps {
-		cfg.MaxConns, timeout = c.SweepConns, c.SweepTimeout
+	p := &pool{acquire: c.AcquireTimeout, connect: c.ConnectTimeout, call: c.timeout(why), begin: k.begin(), setLocal: k.setLocal()}
+	switch why {
+	case poolSweeps:
+		cfg.MaxConns = c.SweepConns
+	case poolProbe:
+		cfg.MaxConns, p.acquire = probeConns, readyTimeout
+	case poolTraffic, poolMaintenance:
+		cfg.MaxConns = c.Conns
 	}
-	cfg.MinConns = cfg.MaxConns // an idle connection is cheaper than making one under load
+	cfg.MinConns = cfg.MaxConns // an idle connection is cheaper than creating one under load
 	cfg.MaxConnLifetime = c.ConnLifetime
 	cfg.MaxConnLifetimeJitter = time.Duration(lifetimeJitter * float64(c.ConnLifetime))
 	cfg.MaxConnIdleTime = c.ConnLifetime
 	cfg.HealthCheckPeriod = healthCheckPeriod
-	cfg.PingTimeout = pingTimeout // 0 would wait for ever on a half-open connection
-	cfg.ConnConfig.ConnectTimeout = c.ConnectTimeout
-	settings(cfg.ConnConfig.RuntimeParams, dialect, c, why, timeout)
-	if v := strings.ToLower(cfg.ConnConfig.RuntimeParams["synchronous_commit"]); dialect == Postgres && slices.Contains(offs, v) {
-		return nil, fmt.Errorf("sqlstore: %w: with synchronous_commit=off what was acknowledged can be lost", ErrMismatch)
-	}
-	if cfg.ConnConfig.ValidateConnect == nil {
-		// A standby answers reads with what it has heard of.
-		cfg.ConnConfig.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
-	}
-	isolation := dialect.isolation(c.Isolation)
-	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return checkConn(ctx, conn, dialect, isolation) }
-	p, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg)
-	if err != nil {
-		return nil, fmt.Errorf("sqlstore: make a pool: %w", err)
-	}
-	return &pool{Pool: p, acquire: c.AcquireTimeout, connect: c.ConnectTimeout, call: timeout}, nil
-}
-
-// offs are PostgreSQL's ways to say off.
-var offs = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}
-
-// settings pins what the store depends on, for the life of each connection. A
-// role or a database may have other defaults.
-func settings(params map[string]string, d Dialect, c Config, why purpose, timeout time.Duration) {
-	set := func(name, value string) {
-		if _, ok := params[name]; !ok {
-			params[name] = value
+	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
+		if err := k.checkDialect(ctx, conn); err != nil || k.dialect == Postgres { // readBack has checked PostgreSQL
+			return err
 		}
+		return checkIsolation(ctx, conn, k.dialect.isolation(c.Isolation))
 	}
-	set("application_name", poolNames[why])
-	params["default_transaction_isolation"] = string(d.isolation(c.Isolation))
-	params["timezone"] = "UTC"
-	params["client_encoding"] = "UTF8" // or one event ID is two keys
-	// The client gives up first; this ends what it left behind.
-	set("statement_timeout", fmt.Sprintf("%dms", (timeout+time.Second).Milliseconds()))
-	set("idle_in_transaction_session_timeout", idleInTransactionLimit)
-	if d == Cockroach && why == poolSweeps {
-		set("default_transaction_quality_of_service", "background")
+	if p.Pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg); err != nil {
+		return nil, fmt.Errorf("sqlstore: create a pool: %w", err)
 	}
-	if d == Postgres {
-		// An answer that can be lost is none. What is stronger may be asked for.
-		set("synchronous_commit", "on")
-		// A client that vanishes within a pipeline holds its locks until the
-		// server notices; no timeout for statements counts that.
-		set("tcp_keepalives_idle", "5")
-		set("tcp_keepalives_interval", "3")
-		set("tcp_keepalives_count", "3")
-		set("tcp_user_timeout", "15000")
-		// The statements are written for look-ups by key. While a table is new
-		// its statistics say that reading all of it is cheaper; at
-		// SERIALIZABLE that makes all of it conflict.
-		set("enable_seqscan", "off")
-		set("enable_hashjoin", "off")
-		set("enable_mergejoin", "off")
-		set("plan_cache_mode", "force_generic_plan")
-		set("jit", "off") // look-ups by key are done before code is compiled
-	}
+	return p, nil
 }
 
-// checkConn refuses a connection to another kind of database, and one whose
-// isolation something between here and there has changed.
-func checkConn(ctx context.Context, conn *pgx.Conn, d Dialect, want Isolation) error {
-	if got := announced(conn.PgConn()); got != d {
-		return fmt.Errorf("sqlstore: %w: the URL says %s, the server is %s", ErrMismatch, d, got)
-	}
+func checkIsolation(ctx context.Context, conn *pgx.Conn, want Isolation) error {
 	var got string
 	if err := conn.QueryRow(ctx, "SHOW transaction_isolation").Scan(&got); err != nil {
 		return fmt.Errorf("sqlstore: read the isolation level: %w", err)
@@ -135,32 +83,68 @@ func checkConn(ctx context.Context, conn *pgx.Conn, d Dialect, want Isolation) e
 	return nil
 }
 
-// announced is the dialect that a server says it speaks: only CockroachDB sends
-// crdb_version.
-func announced(c *pgconn.PgConn) Dialect {
-	if c.ParameterStatus("crdb_version") != "" {
-		return Cockroach
+// NewMaintenancePool returns a pool for package migrate and other
+// administration. Statements have no timeout, and on PostgreSQL they wait only
+// briefly for locks; behind a pooler the role's settings apply instead. Of
+// several hosts it uses the primary. It connects on first use, and rejects the
+// other dialect then with ErrMismatch. The caller closes it.
+func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
+	c, err := c.withDefaults()
+	if err != nil {
+		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	return Postgres
+	k, err := newConnector(c, poolMaintenance, &route{})
+	if err != nil {
+		return nil, err
+	}
+	cfg := k.config
+	cfg.MinConns, cfg.MaxConns, cfg.AfterConnect = 0, maintenanceConns, k.checkDialect
+	// A named statement whose preparation was cut off would block its name for
+	// the retry.
+	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	if !multiHost(&cfg.ConnConfig.Config) {
+		cfg.ConnConfig.ValidateConnect = nil // the schema of a standby may be inspected
+	}
+	var discovered atomic.Bool
+	cfg.BeforeConnect = func(ctx context.Context, conn *pgx.ConnConfig) error {
+		if !discovered.Load() {
+			if err := k.discover(ctx); err != nil {
+				return err
+			}
+			discovered.Store(true)
+		}
+		k.prepare(conn)
+		return nil
+	}
+	p, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg)
+	if err != nil {
+		return nil, fmt.Errorf("sqlstore: create a pool: %w", err)
+	}
+	return p, nil
 }
 
-// take takes a connection. It waits for one in use no longer than the acquire
-// timeout; for one that is being made, as long as that may take.
+// take acquires a connection. It waits for one in use no longer than the acquire
+// timeout, and for a new one no longer than the connect timeout.
 func (p *pool) take(ctx context.Context) (*pgxpool.Conn, error) {
-	patience := p.acquire
+	timeout := p.acquire
 	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() {
-		patience = p.connect
+		timeout = p.connect
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	calls := p.calls.Load()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := p.Acquire(ctx)
-	if err != nil {
-		return nil, notSentError{err}
+	if err == nil {
+		return conn, nil
 	}
-	return conn, nil
+	// Without other calls, Acquire timed out on a ping or a connection attempt.
+	if ctx.Err() != nil && max(calls, p.calls.Load()) > 0 && !p.unresponsive.Load() {
+		err = fmt.Errorf("%w: %w", errPoolFull, err)
+	}
+	return nil, notSentError{err}
 }
 
-// notSentError marks an error before anything was sent.
+// notSentError marks an error before anything could commit.
 type notSentError struct{ error }
 
 func (e notSentError) Unwrap() error { return e.error }

@@ -83,7 +83,7 @@ func tenantNamed(name string) (claim.TenantID, error) {
 	return claim.TenantID(n), nil
 }
 
-// Apply implements registry.Registry: three trips and a commit.
+// Apply implements registry.Registry in one transaction.
 func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	p, err := c.Prepare()
 	if err != nil {

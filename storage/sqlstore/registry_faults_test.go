@@ -226,7 +226,7 @@ func TestRegistryTrips(t *testing.T) {
 			changes++
 			_, err := f.Apply(t.Context(), registry.Change{ID: registry.ID{changes}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}})
 			return err
-		}, 4},
+		}, 5},
 		{"Lease", func() error { _, _, err := f.Lease(t.Context(), "a", "me", time.Minute); return err }, 1},
 	} {
 		if err := c.call(); err != nil { // statements are prepared

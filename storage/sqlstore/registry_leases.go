@@ -85,7 +85,7 @@ func (s registryStore) Leases(ctx context.Context) (out registry.Leases, err err
 		return out, err
 	}
 	defer leave()
-	err = s.trip(ctx, s.sweeps, reads, func(b storetime.Bounds) []query {
+	err = s.trip(ctx, s.sweeps, peeks, func(b storetime.Bounds) []query {
 		out = registry.Leases{}
 		return []query{{sql: sqlRegistryLeases, args: []any{int64(registry.LeasesMax)}, row: func(r row) error {
 			none := len(r.values) > 1 && r.values[1] == nil
@@ -141,7 +141,7 @@ func (s registryStore) Used(ctx context.Context, keys []string) (used map[string
 			ids = append(ids, id)
 		}
 	}
-	err = s.trip(ctx, s.traffic, reads, func(storetime.Bounds) []query {
+	err = s.trip(ctx, s.traffic, peeks, func(storetime.Bounds) []query {
 		used = map[string]claim.Time{}
 		return []query{{sql: sqlRegistrySeen, args: []any{ids}, row: func(r row) error {
 			id, at := r.text(), r.time()

@@ -166,7 +166,11 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 		sql, args = sqlRegistryList, append(args, int64(tenant))
 	}
 	args = append(args, after.at, after.name, l.States, int64(l.Limit+1))
-	err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	p := s.sweeps
+	if l.Kind == registry.KindJob && l.Scope == registry.Platform() {
+		p = s.traffic // restore marks: revocations and readiness wait for this read
+	}
+	err = s.trip(ctx, p, reads, func(storetime.Bounds) []query {
 		rows, cursor = nil, nil
 		return []query{{sql: sql, args: args, row: func(r row) error {
 			row, err := r.stored()

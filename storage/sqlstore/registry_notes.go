@@ -80,7 +80,7 @@ func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.N
 		return out, err
 	}
 	defer leave()
-	err = s.trip(ctx, s.sweeps, reads, func(b storetime.Bounds) []query {
+	err = s.trip(ctx, s.sweeps, peeks, func(b storetime.Bounds) []query {
 		out = registry.Notes{}
 		args := leaseArgs(b, prefix, registry.NotesBehind(prefix), int64(registry.NotesMax))
 		return []query{{sql: sqlRegistryNotes, args: args, row: func(r row) error {

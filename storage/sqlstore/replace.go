@@ -17,12 +17,11 @@ var swapKinds = []claim.SwapKind{
 
 // Replace implements storage.Store: one trip.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	return onKeys(ctx, s, swaps, func(sw *claim.Swap) *claim.Key { return &sw.Key }, s.replace)
+}
+
+func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	key := func(i int) *claim.Key { return &swaps[i].Key }
-	leave, err := s.begin(ctx, len(swaps), key)
-	if err != nil || leave == nil {
-		return nil, err
-	}
-	defer leave()
 	k, f := sorted(len(swaps), key), newFound(len(swaps))
 	suspect := s.time.Suspect()
 	var groups []change

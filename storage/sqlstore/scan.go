@@ -43,7 +43,7 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 		return nil, 0, err
 	}
 	defer leave()
-	err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
 		page = page[:0]
 		return []query{{
 			sql: sqlScan, args: []any{shard, int64(after.Tenant), after.Consumer, after.EventID, int64(scanPage)},
@@ -72,7 +72,7 @@ func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
 	if s.dialect != Postgres {
 		return out, nil
 	}
-	err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
 		return []query{{sql: sqlSize, row: func(r row) error {
 			out.RecordsEstimate, out.DiskBytes = max(r.int8(), -1), r.int8()
 			return r.end()

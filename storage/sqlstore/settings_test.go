@@ -161,7 +161,7 @@ func TestReadOnlyDatabase(t *testing.T) {
 	byDefault(t, url, "database", readOnly)
 	mustRefuse(t, plain(url), storage.ErrUnavailable)
 
-	if err := old.OnSweeps(t.Context(), "SET "+readOnly); err != nil {
+	if err := old.OnProbe(t.Context(), "SET "+readOnly); err != nil {
 		t.Fatal(err)
 	}
 	watch := newSession(t, url)

@@ -8,8 +8,8 @@
 // "not committed": the attempt ID in the record is the proof, so what failed is
 // run again, and what cannot be found out is storage.ErrUnknown.
 //
-// Statements are in queries/, one in each file, and migrations/ holds the
-// schema.
+// Statements on records are in queries/, one in each file, and migrations/ holds
+// the schema. Those about PostgreSQL's sessions, WAL and locks are beside their code.
 package sqlstore
 
 import (
@@ -22,6 +22,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storetime"
@@ -32,6 +34,7 @@ const (
 	ConnsDefault           = 16
 	SweepConnsDefault      = 2
 	AcquireTimeoutDefault  = 250 * time.Millisecond
+	LockTimeoutDefault     = 100 * time.Millisecond
 	ConnectTimeoutDefault  = 5 * time.Second
 	CallTimeoutDefault     = 5 * time.Second
 	SweepTimeoutDefault    = 30 * time.Second
@@ -56,13 +59,17 @@ type Config struct {
 	// SweepGrace is how long expired records are kept; claim.SweepGrace.
 	SweepGrace time.Duration
 	// Conns and SweepConns bound the connections for traffic and for sweeps.
+	// Ready uses one more.
 	// All services together should have no more than four active ones for each
 	// vCPU of the database.
 	Conns, SweepConns int32
 	// AcquireTimeout is how long a call waits for a connection when all are in
-	// use, before it fails with storage.ErrUnavailable.
+	// use, before it fails with storage.ErrBusy.
 	AcquireTimeout time.Duration
-	// ConnectTimeout bounds the making of a connection.
+	// LockTimeout is how long a statement waits for a lock. A key that is still
+	// locked then fails with storage.ErrBusy, and the rest of its batch goes on.
+	LockTimeout time.Duration
+	// ConnectTimeout bounds a connection attempt to one host.
 	ConnectTimeout time.Duration
 	// CallTimeout bounds a call with all its retries, beside the deadline of
 	// its context. Calls do not end when their context is cancelled: what was
@@ -75,10 +82,16 @@ type Config struct {
 	// ConnLifetime is when a connection is replaced, so that traffic finds the
 	// nodes that were added behind a load balancer.
 	ConnLifetime time.Duration
+	// PauseOnLoss makes writes to claims fail with storage.ErrBusy from the
+	// moment a HistoryLoss is detected until AcknowledgeLoss clears it.
+	PauseOnLoss bool
 
 	// Monotonic is elapsed time from anywhere; with it a database clock that
 	// jumps ahead is noticed. Nil turns that off.
 	Monotonic func() time.Duration
+	// WallClock is the host's time. With it and Monotonic, Open notices a jump
+	// that no running store has reported. Nil turns that off.
+	WallClock func() time.Time
 	// Clock replaces the database's time by another: for tests of stores only.
 	Clock func() time.Time
 	// Rand draws from [0, 1) for the jitter of retries; rand.Float64.
@@ -90,6 +103,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.SweepGrace = or(c.SweepGrace, claim.SweepGrace)
 	c.Conns, c.SweepConns = or(c.Conns, ConnsDefault), or(c.SweepConns, SweepConnsDefault)
 	c.AcquireTimeout = or(c.AcquireTimeout, AcquireTimeoutDefault)
+	c.LockTimeout = or(c.LockTimeout, LockTimeoutDefault)
 	c.ConnectTimeout = or(c.ConnectTimeout, ConnectTimeoutDefault)
 	c.CallTimeout = or(c.CallTimeout, CallTimeoutDefault)
 	c.SweepTimeout = or(c.SweepTimeout, SweepTimeoutDefault)
@@ -118,7 +132,7 @@ func (c Config) withDefaults() (Config, error) {
 	check(c.Conns > 0 && c.SweepConns > 0, "Conns %d and SweepConns %d; both must be positive", c.Conns, c.SweepConns)
 	for name, d := range map[string]time.Duration{
 		"AcquireTimeout": c.AcquireTimeout, "ConnectTimeout": c.ConnectTimeout, "CallTimeout": c.CallTimeout,
-		"SweepTimeout": c.SweepTimeout, "ConnLifetime": c.ConnLifetime,
+		"SweepTimeout": c.SweepTimeout, "ConnLifetime": c.ConnLifetime, "LockTimeout": c.LockTimeout,
 	} {
 		check(d > 0, "%s %v is not positive", name, d)
 	}
@@ -140,7 +154,11 @@ type Store struct {
 	dialect Dialect
 	traffic *pool
 	sweeps  *pool
+	probe   *pool
 	time    *storetime.Clock
+	shared  sharedClock
+	history history
+	locked  lockedKeys
 	trust   trust
 
 	// life is held for reading by every call, and for writing by Close.
@@ -152,34 +170,32 @@ var _ storage.Store = (*Store)(nil)
 
 // Open connects to the database, checks that it is what the URL says, that its
 // version and settings are supported and that its schema is not too old, and
-// reads its clock. It changes nothing: see package migrate for the schema.
+// reads its clock. It does not change the schema: see package migrate.
 func Open(ctx context.Context, c Config) (*Store, error) {
 	c, err := c.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	dialect, _, err := parseURL(c.URL)
+	k, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: c, dialect: dialect, time: storetime.New(c.Monotonic)}
-	if s.traffic, err = newPool(ctx, c, poolTraffic); err != nil {
-		return nil, err
+	// check retries other errors, but has no time to wait for silent hosts again.
+	if err := k.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
+		return nil, fmt.Errorf("sqlstore: connect: %w", outcome(peeks, broken, false, err))
 	}
-	if s.sweeps, err = newPool(ctx, c, poolSweeps); err != nil {
-		s.traffic.Close()
-		return nil, err
+	s := &Store{cfg: c, dialect: k.dialect, time: storetime.New(c.Monotonic)}
+	s.history.mu.xids = make([]int64, c.Conns+c.SweepConns+probeConns)
+	for why, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe} {
+		if *p, err = newPool(ctx, c, purpose(why), k.route); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
 	}
 	if err := s.check(ctx); err != nil {
-		s.traffic.Close()
-		s.sweeps.Close()
-		return nil, err
+		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
-
-// ConfirmClock makes a suspect clock trusted: an operator says it is right.
-func (s *Store) ConfirmClock() { s.time.Confirm() }
 
 // Close implements storage.Store. It waits for calls under way, which are
 // bounded by their timeouts.
@@ -187,8 +203,11 @@ func (s *Store) Close() error {
 	s.closing.Store(true)
 	s.life.Lock()
 	defer s.life.Unlock()
-	s.traffic.Close()
-	s.sweeps.Close()
+	for _, p := range []*pool{s.traffic, s.sweeps, s.probe} {
+		if p != nil {
+			p.Close()
+		}
+	}
 	return nil
 }
 
@@ -203,23 +222,4 @@ func (s *Store) enter(ctx context.Context) (leave func(), err error) {
 		return nil, storage.ErrClosed
 	}
 	return s.life.RUnlock, nil
-}
-
-// bounds are what a statement holds the database's time to. A clock that stepped
-// back is followed, not held at the high-water mark of this process: others that
-// were started after the step have none, and whoever is ahead of them would take
-// over their leases. Leases last longer by the step, and expire nothing early.
-func (s *Store) bounds() storetime.Bounds {
-	if s.cfg.Clock == nil {
-		return storetime.Bounds{Expected: s.time.Bounds().Expected}
-	}
-	now, _ := s.time.Read(claim.FromTime(s.cfg.Clock()))
-	return storetime.Bounds{Low: now, Expected: 1} // any reading has jumped, and is held to Low
-}
-
-// saw takes a reading of the database's clock.
-func (s *Store) saw(reading claim.Time) {
-	if s.cfg.Clock == nil {
-		s.time.Read(reading)
-	}
 }

@@ -1,7 +1,9 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/warifu/warifu/storage"
@@ -45,19 +47,6 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	return out, nil
 }
 
-// readClock reads the store's time.
-func (s *Store) readClock(ctx context.Context) (now claim.Time, err error) {
-	err = s.trip(ctx, s.sweeps, reads, func(b storetime.Bounds) []query {
-		return []query{{sql: sqlClock, row: func(r row) error {
-			reading := r.time()
-			s.saw(reading)
-			now = b.Hold(reading)
-			return r.end()
-		}}}
-	})
-	return now, err
-}
-
 // candidates reads what a step looks at, with the store's time and the earliest
 // expiry of what is left.
 func (s *Store) candidates(ctx context.Context, sw storage.Sweep, after position) (out storage.Swept, seen []position, err error) {
@@ -90,7 +79,7 @@ func (s *Store) candidates(ctx context.Context, sw storage.Sweep, after position
 		trips = [][]query{{oldest}, {scan}} // a statement about the past is alone
 	}
 	for _, queries := range trips {
-		err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query { seen = seen[:0]; return queries })
+		err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query { seen = seen[:0]; return queries })
 		if err != nil {
 			return out, nil, err
 		}
@@ -101,16 +90,32 @@ func (s *Store) candidates(ctx context.Context, sw storage.Sweep, after position
 	return out, seen, nil
 }
 
-// sweepDelete deletes what may go, with its bodies.
+// sweepDelete deletes what may go, with its bodies. It leaves locked rows to a
+// later sweep.
 func (s *Store) sweepDelete(ctx context.Context, seen []position, out *storage.Swept) error {
-	k := sorted(len(seen), func(i int) *claim.Key { return &seen[i].key })
-	return s.trip(ctx, s.sweeps, writes, func(storetime.Bounds) []query {
-		return []query{
-			{
-				sql: sqlSweepDelete, args: append(append([]any{floor(out.Now)}, k.named()...), s.cfg.SweepGrace),
-				tag: func(n int64) { out.Deleted = int(n) },
-			},
-			{sql: sqlBodyDelete, args: k.named()},
+	b := batch[position]{s: s, pool: s.sweeps, items: seen, key: func(p *position) *claim.Key { return &p.key }}
+	b.call = func(ctx context.Context, some []position) ([]storage.Found, error) {
+		k, deleted := sorted(len(some), func(i int) *claim.Key { return &some[i].key }), 0
+		err := s.trip(ctx, s.sweeps, writesKeys, func(storetime.Bounds) []query {
+			return []query{
+				{
+					sql: sqlSweepDelete, args: append(append([]any{floor(out.Now)}, k.named()...), s.cfg.SweepGrace),
+					tag: func(n int64) { deleted = int(n) },
+				},
+				{sql: sqlBodyDelete, args: k.named()},
+			}
+		})
+		if err != nil {
+			return nil, err
 		}
-	})
+		out.Deleted += deleted
+		return make([]storage.Found, len(some)), nil
+	}
+	results, err := b.run(ctx)
+	for i := range results {
+		if !errors.Is(results[i].Err, errLocked) {
+			err = cmp.Or(err, results[i].Err)
+		}
+	}
+	return err
 }

@@ -82,7 +82,7 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 		return storage.Tallied{}, err
 	}
 	counted := make([]tallied, len(parts))
-	err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
 		queries := make([]query, len(parts))
 		for i := range parts {
 			counted[i] = tallied{counts: map[string]storage.Counts{}}

@@ -1,9 +1,9 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -29,13 +29,19 @@ type query struct {
 	tag func(int64)
 }
 
-// effect says whether a trip may change anything.
-type effect bool
+// effect is what a transaction does, which determines its safeguards.
+type effect uint8
 
 const (
-	reads  effect = false
-	writes effect = true
+	peeks effect = iota // reads that no acknowledgement depends on; they may see unreplicated commits
+	reads
+	writes
+	readsKeys // a batch of claims, see type batch
+	writesKeys
 )
+
+func (e effect) changes() bool { return e == writes || e == writesKeys }
+func (e effect) onKeys() bool  { return e == readsKeys || e == writesKeys }
 
 // trip sends the statements that build returns as one implicit transaction,
 // again until it has succeeded or may not be tried any longer. build is called
@@ -49,9 +55,16 @@ func (s *Store) trip(ctx context.Context, p *pool, e effect, build func(storetim
 // tripAgain is trip, and says whether an earlier try than the one that
 // succeeded may have been committed too.
 func (s *Store) tripAgain(ctx context.Context, p *pool, e effect, build func(storetime.Bounds) []query) (again bool, err error) {
-	return s.tries(ctx, p, e, func(ctx context.Context, conn *pgxpool.Conn) error {
-		return s.send(ctx, conn, build(s.bounds()))
-	})
+	return s.tries(ctx, p, e, func(ctx context.Context, t *txn) error { return t.trip(ctx, e, build) })
+}
+
+// trip is one try of Store.trip.
+func (t *txn) trip(ctx context.Context, e effect, build func(storetime.Bounds) []query) error {
+	b := t.s.bounds()
+	if err := t.run(ctx, e, build(b)...); err != nil || !e.onKeys() {
+		return err
+	}
+	return t.checkClock(ctx, b, verdictAgeMax)
 }
 
 // sender is a connection, or a transaction on one.
@@ -94,24 +107,37 @@ func readRows(rows pgx.Rows, q query) error {
 
 // try runs once on a connection of p, again and again as the class of its error
 // allows. It does not end with ctx, except between tries: see Config.CallTimeout.
-func (s *Store) try(ctx context.Context, p *pool, e effect, once func(context.Context, *pgxpool.Conn) error) error {
+func (s *Store) try(ctx context.Context, p *pool, e effect, once func(context.Context, *txn) error) error {
 	_, err := s.tries(ctx, p, e, once)
 	return err
 }
 
-func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.Context, *pgxpool.Conn) error) (again bool, err error) {
+func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.Context, *txn) error) (again bool, err error) {
 	call, cancel := p.detach(ctx)
 	defer cancel()
 	sent := false
+	var unreplicated error
 	for n := 0; ; n++ {
-		err := p.with(call, once)
+		err := p.with(call, func(ctx context.Context, conn *pgxpool.Conn) error {
+			server, lost := s.history.current()
+			if lost && s.cfg.PauseOnLoss && e == writesKeys {
+				return notSentError{errPaused}
+			}
+			return once(ctx, &txn{s: s, pool: p, conn: conn, server: server})
+		})
 		if err == nil {
 			return again, nil
 		}
 		c, out := classify(err)
 		sent, again = sent || out, again || out && c != undone
+		if errors.Is(err, errNotReplicated) {
+			unreplicated = storage.ErrNotDurable
+		}
+		if e.onKeys() && sqlState(err) == lockNotAvailable && (!again || !e.changes()) {
+			return false, errLocked // the batch retries without the locked keys
+		}
 		if c.final(sent) || n == s.cfg.Retries || !s.pause(ctx, call, c, n) {
-			return again, outcome(e, c, sent, err)
+			return again, cmp.Or(unreplicated, outcome(e, c, sent, err))
 		}
 		s.cfg.Logger.DebugContext(ctx, "database call is run again", "try", n+1, "error", err)
 	}
@@ -137,11 +163,14 @@ func (p *pool) with(ctx context.Context, once func(context.Context, *pgxpool.Con
 		return err
 	}
 	defer conn.Release()
-	err = once(ctx, conn)
-	if err == nil {
+	p.calls.Add(1)
+	defer p.calls.Add(-1)
+	if err = once(ctx, conn); err == nil {
+		p.unresponsive.Store(false)
 		return nil
 	}
-	if c, _ := classify(err); c == broken && !conn.Conn().IsClosed() {
+	c, _ := classify(err)
+	if p.unresponsive.Store(c == broken); c == broken && !conn.Conn().IsClosed() {
 		p.discard(ctx, conn)
 	}
 	return err
@@ -174,27 +203,3 @@ func (s *Store) pause(ctx, call context.Context, c class, n int) bool {
 	}
 	return false
 }
-
-// outcome is what a call that is given up says about itself.
-func outcome(e effect, c class, sent bool, err error) error {
-	switch {
-	case e == writes && sent:
-		return fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err})
-	case c == damaged, errors.Is(err, errRow):
-		return fmt.Errorf("%w: %w", storage.ErrDamaged, engineError{err})
-	case c == fails && sent:
-		return engineError{err}
-	}
-	return fmt.Errorf("%w: %w", storage.ErrUnavailable, engineError{err})
-}
-
-// engineError is an error of the database under the sentinel that says what it
-// means: nobody above is to act on the database's own codes, or on its contexts
-// as if they were the caller's. What this package says itself stays visible.
-type engineError struct{ cause error }
-
-func (e engineError) Is(target error) bool {
-	return target == ErrMismatch && errors.Is(e.cause, target)
-}
-
-func (e engineError) Error() string { return e.cause.Error() }

@@ -87,17 +87,37 @@ func (postgresTx) run(ctx context.Context, conn *pgxpool.Conn, fn func(context.C
 // change, and what it wraps is returned.
 func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, pgx.Tx) error) error {
 	var refused error
-	err := s.try(ctx, p, writes, func(ctx context.Context, conn *pgxpool.Conn) error {
+	err := s.try(ctx, p, writes, func(ctx context.Context, t *txn) error {
 		refused = nil
-		err := s.dialect.txRunner().run(ctx, conn, fn)
+		err := s.dialect.txRunner().run(ctx, t.conn, t.guarded(fn))
 		var no refusal
-		if errors.As(err, &no) {
-			refused = no.error
-			return nil
+		if !errors.As(err, &no) {
+			return t.finish(ctx, err)
 		}
-		return err
+		// A refusal such as "already done" rests on what the transaction read.
+		if err := t.run(ctx, reads); err != nil {
+			return err
+		}
+		refused = no.error
+		return nil
 	})
 	return errors.Join(err, refused)
+}
+
+// guarded adds to fn what txn.run adds to the queries of a single round trip.
+func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Context, pgx.Tx) error {
+	return func(ctx context.Context, tx pgx.Tx) error {
+		if behindPooler(tx.Conn()) {
+			if err := t.s.send(ctx, tx, []query{t.pool.setLocal}); err != nil {
+				return err
+			}
+		}
+		// The runner reports a transaction that has already failed.
+		if err := fn(ctx, tx); err != nil || t.s.dialect != Postgres || tx.Conn().PgConn().TxStatus() == 'E' {
+			return err
+		}
+		return t.s.send(ctx, tx, []query{t.guard(writes)})
+	}
 }
 
 // refusal is how the function of a transaction says that it was understood, and

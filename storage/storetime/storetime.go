@@ -120,6 +120,34 @@ func (c *Clock) Confirm() {
 	c.mu.suspect = false
 }
 
+// Adopt replaces the clock's own judgement of a reading with one that several
+// processes share: the reading has been suspect for steady, and is too late by
+// ahead. Zero ahead trusts it.
+func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
+	if c.monotonic == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m, mono := &c.mu, c.monotonic()
+	if ahead > 0 && !m.suspect {
+		m.now = 0 // it has followed the jump
+	}
+	m.started, m.trusted, m.mono = true, reading.Add(-ahead), mono
+	m.suspect, m.since, m.jumped = ahead > 0, mono-steady, ahead
+	m.now = max(m.now, m.trusted)
+}
+
+// Ahead returns the size of the jump while the clock is suspect, and else 0.
+func (c *Clock) Ahead() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.mu.suspect {
+		return 0
+	}
+	return c.mu.jumped
+}
+
 // Raise makes the clock run no earlier than t.
 func (c *Clock) Raise(t claim.Time) {
 	c.mu.Lock()

@@ -1,0 +1,207 @@
+package sqlstore
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+const (
+	// clockNote is the registry note that holds the clockVerdict. It must outlive
+	// any jump of the clock.
+	clockNote    = "store/clock"
+	clockNoteTTL = 200 * 365 * 24 * time.Hour
+	// verdictRefresh is the age at which background work renews a verdict, and
+	// verdictAgeMax the age at which claims do. Both are below storetime.JumpMax,
+	// so no server can mistake the age of a verdict in use for a jump.
+	verdictRefresh = time.Minute
+	verdictAgeMax  = 30 * time.Minute
+	// nodeSkewMax tolerates the clocks of different database nodes.
+	nodeSkewMax = time.Minute
+)
+
+// clockVerdict is the servers' shared decision about the database's clock. A
+// server that held time back while another followed a jump would grant leases
+// that the other sees as expired.
+type clockVerdict struct {
+	Reading claim.Time    `json:"reading_us"`         // the database's clock at the decision
+	Ahead   time.Duration `json:"ahead_ns,omitempty"` // the size of a suspect jump; 0: trusted
+	Host    claim.Time    `json:"host_us,omitempty"`  // the deciding server's wall clock
+}
+
+// covers reports whether the verdict is about the clock that shows reading.
+func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
+	age := reading.Sub(v.Reading)
+	return age >= -nodeSkewMax && age <= ageMax
+}
+
+// next returns the verdict to follow, given a server's own. A starting server
+// has no elapsed time to judge by, so it compares wall clocks.
+func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
+	switch {
+	case v.Ahead == 0 && v.covers(own.Reading, verdictRefresh), v.Ahead > 0 && v.covers(own.Reading, storetime.SteadyMin):
+		return v
+	case v.covers(own.Reading, storetime.JumpMax):
+		own.Ahead = 0
+	case starting && own.Ahead == 0 && v.Host != 0 && own.Host != 0:
+		if ahead := own.Reading.Sub(v.Reading) - max(own.Host.Sub(v.Host), 0); ahead > storetime.JumpMax {
+			own.Ahead = ahead + v.Ahead
+		}
+	}
+	return own
+}
+
+// sharedClock is this server's copy of the verdict.
+type sharedClock struct {
+	reading atomic.Int64 // the latest reading of the database's clock
+	mu      struct {
+		sync.Mutex
+		verdict clockVerdict
+	}
+}
+
+func (c *sharedClock) verdict() clockVerdict {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.verdict
+}
+
+func (s *Store) sharesClock() bool { return s.cfg.Monotonic != nil && s.cfg.Clock == nil }
+
+// checkClock runs after a transaction that used the time within bounds b. It
+// returns errClockChanged if the other servers use another time. That costs a
+// round trip only while the clock is suspect or the verdict is old.
+func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Duration) error {
+	s := t.s
+	if !s.sharesClock() {
+		return nil
+	}
+	if v := s.shared.verdict(); v.Ahead != 0 || s.time.Suspect() || !v.covers(claim.Time(s.shared.reading.Load()), ageMax) {
+		if err := t.syncClock(ctx, false); err != nil {
+			return afterCommitError{err}
+		}
+	}
+	if reading := claim.Time(s.shared.reading.Load()); b.Hold(reading).Sub(s.bounds().Hold(reading)).Abs() > nodeSkewMax {
+		return errClockChanged
+	}
+	return nil
+}
+
+// syncClock reads the shared verdict, replaces it if it is outdated, and
+// follows it. confirm declares the clock trusted.
+func (t *txn) syncClock(ctx context.Context, confirm bool) error {
+	s := t.s
+	var (
+		stored []byte
+		own    clockVerdict
+	)
+	unbounded := storetime.Bounds{}
+	read := query{sql: sqlRegistryNotes, args: leaseArgs(unbounded, clockNote, registry.NotesBehind(clockNote), int64(1)), row: func(r row) error {
+		own.Reading, stored = r.time(), r.note().Doc
+		return r.end()
+	}}
+	if err := t.run(ctx, peeks, read); err != nil {
+		return err
+	}
+	s.saw(own.Reading)
+	if s.cfg.WallClock != nil {
+		own.Host = claim.FromTime(s.cfg.WallClock())
+	}
+	next := own
+	if !confirm {
+		own.Ahead = s.time.Ahead()
+		next = parseVerdict(stored).next(own, s.shared.verdict() == clockVerdict{})
+	}
+	if next != parseVerdict(stored) {
+		doc, err := json.Marshal(next)
+		if err != nil {
+			return err
+		}
+		write := query{sql: sqlRegistryNoteSwap, args: leaseArgs(unbounded, clockNote, stored, doc, clockNoteTTL)}
+		if len(stored) == 0 {
+			write = query{sql: sqlRegistryNotePut, args: leaseArgs(unbounded, clockNote, doc, clockNoteTTL)}
+		}
+		if err := t.run(ctx, writes, write, read); err != nil {
+			return err
+		}
+		next = parseVerdict(stored) // another server may have won
+	}
+	s.shared.mu.Lock()
+	defer s.shared.mu.Unlock()
+	if next != s.shared.mu.verdict || next.Ahead != s.time.Ahead() {
+		s.shared.mu.verdict = next
+		s.time.Adopt(own.Reading, next.Ahead, own.Reading.Sub(next.Reading))
+	}
+	return nil
+}
+
+// parseVerdict returns the zero verdict, which covers nothing, for a missing or
+// unreadable note.
+func parseVerdict(doc []byte) (v clockVerdict) {
+	if json.Unmarshal(doc, &v) != nil {
+		return clockVerdict{}
+	}
+	return v
+}
+
+// ConfirmClock makes a suspect clock trusted on all servers of the store: an
+// operator says it is right. If the database is unreachable, it logs an error
+// and the clock stays suspect.
+func (s *Store) ConfirmClock() {
+	if !s.sharesClock() {
+		s.time.Confirm()
+		return
+	}
+	err := s.try(context.Background(), s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, true) })
+	if err != nil {
+		s.cfg.Logger.Error("the clock was not confirmed; try again", "error", err)
+	}
+}
+
+// readClock reads the store's time.
+func (s *Store) readClock(ctx context.Context) (now claim.Time, err error) {
+	err = s.try(ctx, s.sweeps, peeks, func(ctx context.Context, t *txn) (err error) {
+		b := s.bounds()
+		if now, err = t.now(ctx, b); err != nil {
+			return err
+		}
+		return t.checkClock(ctx, b, verdictRefresh)
+	})
+	return now, err
+}
+
+func (t *txn) now(ctx context.Context, b storetime.Bounds) (now claim.Time, err error) {
+	err = t.run(ctx, peeks, query{sql: sqlClock, row: func(r row) error {
+		reading := r.time()
+		t.s.saw(reading)
+		now = b.Hold(reading)
+		return r.end()
+	}})
+	return now, err
+}
+
+// bounds are what a statement holds the database's time to. A clock that stepped
+// back is followed, not held at the high-water mark of this process: others that
+// were started after the step have none, and whoever is ahead of them would take
+// over their leases. Leases last longer by the step, and expire nothing early.
+func (s *Store) bounds() storetime.Bounds {
+	if s.cfg.Clock == nil {
+		return storetime.Bounds{Expected: s.time.Bounds().Expected}
+	}
+	now, _ := s.time.Read(claim.FromTime(s.cfg.Clock()))
+	return storetime.Bounds{Low: now, Expected: 1} // any reading has jumped, and is held to Low
+}
+
+// saw takes a reading of the database's clock.
+func (s *Store) saw(reading claim.Time) {
+	if s.cfg.Clock == nil {
+		s.shared.reading.Store(int64(reading))
+		s.time.Read(reading)
+	}
+}

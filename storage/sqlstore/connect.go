@@ -1,0 +1,197 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// ErrMismatch says that the database is not what its URL says, or is set up in a way
+// that the store does not work with.
+var ErrMismatch = errors.New("the database is not as configured")
+
+var errPoolerFound = errors.New("a connection pooler was detected; reconnecting")
+
+// Flags in a connection's CustomData.
+const (
+	flagPooled        = "warifu.pooled"
+	flagNotReplicated = "warifu.not-replicated"
+)
+
+func behindPooler(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[flagPooled] != nil }
+
+// route is what connections have learned about the path to the database. All
+// pools of a store share one.
+type route struct {
+	pooled atomic.Bool
+	host   atomic.Pointer[string] // host:port of the URL that worked last
+}
+
+// connector creates connections for one purpose.
+type connector struct {
+	session
+	*route
+	dialect Dialect
+	config  *pgxpool.Config
+}
+
+func newConnector(c Config, why purpose, r *route) (*connector, error) {
+	dialect, url, err := parseURL(c.URL)
+	if err != nil {
+		return nil, err
+	}
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, fmt.Errorf("sqlstore: read the URL: %w", err)
+	}
+	conn := config.ConnConfig
+	k := &connector{route: r, dialect: dialect, config: config}
+	if k.session, err = newSession(conn.RuntimeParams, dialect, c, why); err != nil {
+		return nil, err
+	}
+	config.PingTimeout = pingTimeout // 0 would wait for ever on a half-open connection
+	config.BeforeConnect = func(_ context.Context, cfg *pgx.ConnConfig) error { k.prepare(cfg); return nil }
+	conn.ConnectTimeout = c.ConnectTimeout
+	conn.OnNotice = noteMissedReplication
+	keepOpen := conn.OnPgError
+	conn.OnPgError = func(pg *pgconn.PgConn, err *pgconn.PgError) bool {
+		if _, rejected := rejectedParameter(err); rejected && dialect == Postgres {
+			r.pooled.Store(true)
+		}
+		return keepOpen(pg, err)
+	}
+	if conn.ValidateConnect == nil { // a standby returns stale reads
+		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
+	}
+	return k, nil
+}
+
+// connect returns one connection outside any pool. Each host of the URL gets
+// the full connect timeout.
+func (k *connector) connect(ctx context.Context) (*pgx.Conn, error) {
+	for {
+		cfg := k.config.ConnConfig.Copy()
+		pooled := k.prepare(cfg)
+		conn, err := pgx.ConnectConfig(ctx, cfg)
+		if err != nil && !pooled && k.pooled.Load() {
+			continue // at most once: pooled is never reset
+		}
+		if name, rejected := rejectedParameter(err); rejected {
+			err = k.parameterError(name)
+		}
+		return conn, err
+	}
+}
+
+// discover learns the route before a pool opens its connections.
+func (k *connector) discover(ctx context.Context) error {
+	conn, err := k.connect(ctx)
+	if err != nil {
+		return err
+	}
+	return conn.Close(ctx)
+}
+
+// prepare completes the configuration of one connection attempt.
+func (k *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
+	cfg.RuntimeParams = maps.Clone(k.startup)
+	if pooled = k.pooled.Load(); pooled {
+		// A named statement would stay behind on one of the pooler's backends.
+		cfg.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	} else {
+		maps.Copy(cfg.RuntimeParams, k.pinned)
+	}
+	if host := k.host.Load(); host != nil {
+		preferHost(&cfg.Config, *host)
+	}
+	dialed := trackHost(&cfg.Config)
+	cfg.AfterConnect = func(ctx context.Context, pg *pgconn.PgConn) error {
+		k.host.Store(dialed.Load())
+		if k.dialect != Postgres || announced(pg) != Postgres {
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(ctx, cfg.ConnectTimeout)
+		defer cancel()
+		return k.readBack(ctx, pg, pooled)
+	}
+	return pooled
+}
+
+// readBack checks that the startup parameters reached a backend that belongs to
+// this connection. A pooler announces a process ID of its own.
+func (k *connector) readBack(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
+	const sql = `SELECT pg_backend_pid(), current_setting('search_path'),
+  (SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'client')`
+	result := pg.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
+	if result.Err != nil {
+		return fmt.Errorf("read the session settings: %w", result.Err)
+	}
+	pid, path, received := string(result.Rows[0][0]), string(result.Rows[0][1]), strings.Fields(string(result.Rows[0][2]))
+	if want, ok := k.startup["search_path"]; ok && schemaList(want) != schemaList(path) {
+		return k.parameterError("search_path")
+	}
+	if pooled {
+		pg.CustomData()[flagPooled] = true
+		return nil
+	}
+	direct := pid == strconv.FormatUint(uint64(pg.PID()), 10)
+	for name := range k.pinned {
+		direct = direct && slices.Contains(received, name)
+	}
+	if !direct {
+		k.pooled.Store(true)
+		return errPoolerFound
+	}
+	return nil
+}
+
+// schemaList removes the spaces and quotes that ALTER ROLE may add.
+var schemaList = strings.NewReplacer(" ", "", `"`, "").Replace
+
+// rejectedParameter returns the startup parameter that PgBouncer rejected. It
+// uses one SQLSTATE for all its errors, so only the message identifies this one.
+func rejectedParameter(err error) (name string, rejected bool) {
+	var pg *pgconn.PgError
+	if !errors.As(err, &pg) || !strings.HasPrefix(pg.Message, "unsupported startup parameter") {
+		return "", false
+	}
+	_, name, _ = strings.Cut(pg.Message, ": ")
+	return name, true
+}
+
+func (k *connector) parameterError(name string) error {
+	if k.dialect != Postgres {
+		return fmt.Errorf("%w: a connection pooler rejects the parameter %s; connect to CockroachDB without it", ErrMismatch, name)
+	}
+	setting := name + " = " + k.startup[name]
+	if name == "options" || k.startup[name] == "" {
+		setting = "NAME = VALUE"
+	}
+	return fmt.Errorf("%w: a connection pooler does not pass on the parameter %s; remove it from the URL and run: ALTER ROLE %s SET %s",
+		ErrMismatch, name, pgx.Identifier{k.config.ConnConfig.User}.Sanitize(), setting)
+}
+
+// checkDialect rejects a connection to another kind of database.
+func (k *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
+	if got := announced(conn.PgConn()); got != k.dialect {
+		return fmt.Errorf("sqlstore: %w: the URL says %s, the server is %s", ErrMismatch, k.dialect, got)
+	}
+	return nil
+}
+
+// announced is the server's dialect: only CockroachDB sends crdb_version.
+func announced(c *pgconn.PgConn) Dialect {
+	if c.ParameterStatus("crdb_version") != "" {
+		return Cockroach
+	}
+	return Postgres
+}

@@ -1,0 +1,186 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// lossesMax bounds the losses that wait for AcknowledgeLoss. More are only logged.
+const lossesMax = 16
+
+var (
+	errServerChanged = errors.New("the database restarted or failed over")
+	errPaused        = errors.New("claims are paused until lost database history is recorded")
+)
+
+func serverChanged(err error) bool {
+	var pg *pgconn.PgError
+	return errors.As(err, &pg) && strings.Contains(pg.Message, serverChangedSetting)
+}
+
+// HistoryLoss reports that PostgreSQL came back from a failover or a restart
+// without commits that it had acknowledged to this store.
+type HistoryLoss struct {
+	// ID is the same on all stores that saw the same failover.
+	ID string
+	// Confirmed is false if the new primary no longer shows where its timeline
+	// began. A loss can then be neither proved nor excluded.
+	Confirmed bool
+	// From and Until enclose the lost commits. From is 0 if it is unknown.
+	From, Until              claim.Time
+	OldTimeline, NewTimeline int64
+	// AcknowledgedLSN was reached before, and RecoveredLSN is where recovery
+	// ended (0/0: unknown), both in PostgreSQL's notation.
+	AcknowledgedLSN, RecoveredLSN string
+}
+
+// HistoryLosses returns the losses that AcknowledgeLoss has not cleared, oldest
+// first. It does not query the database.
+func (s *Store) HistoryLosses() []HistoryLoss {
+	m := &s.history.mu
+	m.Lock()
+	defer m.Unlock()
+	return slices.Clone(m.losses)
+}
+
+// AcknowledgeLoss clears a loss that the caller has handled. With
+// Config.PauseOnLoss, claims resume when none is left.
+func (s *Store) AcknowledgeLoss(loss HistoryLoss) {
+	m := &s.history.mu
+	m.Lock()
+	defer m.Unlock()
+	m.losses = slices.DeleteFunc(m.losses, func(l HistoryLoss) bool { return l == loss })
+}
+
+// walWrite is an acknowledged transaction. Its commit record lies after lsn.
+type walWrite struct {
+	xid, lsn int64 // 0: it wrote nothing
+	at       claim.Time
+}
+
+// walPosition is how far one run of a primary has acknowledged writes.
+type walPosition struct {
+	server   claim.Time // its start time, which identifies the run
+	timeline int64
+	lsn      int64
+	at       claim.Time
+	writes   int
+}
+
+// walState is what a primary reports about its WAL.
+type walState struct {
+	server, now  claim.Time
+	timeline     int64
+	lsn          int64
+	recoveredLSN int64      // where recovery ended; 0 after a clean start
+	recoveredAt  claim.Time // the last commit that recovery replayed
+	missing      int64      // acknowledged transactions that are not committed there
+}
+
+// lostSince compares a new primary with what its predecessor acknowledged.
+func (n *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
+	end := n.recoveredLSN
+	if end == 0 {
+		end = n.lsn
+	}
+	confirmed := n.missing > 0 || end <= old.lsn
+	if old.writes == 0 || !confirmed && (n.recoveredLSN != 0 || n.timeline == old.timeline) {
+		return HistoryLoss{}, false
+	}
+	return HistoryLoss{
+		ID: fmt.Sprintf("%d-%d", old.server, n.server), Confirmed: confirmed, From: n.recoveredAt, Until: max(n.now, old.at),
+		OldTimeline: old.timeline, NewTimeline: n.timeline, AcknowledgedLSN: formatLSN(old.lsn), RecoveredLSN: formatLSN(n.recoveredLSN),
+	}, true
+}
+
+func formatLSN(lsn int64) string { return fmt.Sprintf("%X/%X", lsn>>32, uint32(lsn)) }
+
+// history tracks what the current primary has acknowledged.
+type history struct {
+	mu struct {
+		sync.Mutex
+		walPosition
+		// xids is a ring of the latest writes, one per connection. Only their
+		// commit records can lie beyond lsn.
+		xids   []int64
+		losses []HistoryLoss
+	}
+}
+
+// current returns the verified server, and whether a loss is unacknowledged.
+func (h *history) current() (server claim.Time, lost bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.mu.server, len(h.mu.losses) > 0
+}
+
+// acknowledge records a commit. It reports false for a late response from a
+// replaced server, because the verification did not cover that commit.
+func (h *history) acknowledge(server claim.Time, w walWrite) bool {
+	m := &h.mu
+	m.Lock()
+	defer m.Unlock()
+	if server == m.server && w.lsn != 0 {
+		m.xids[m.writes%len(m.xids)] = w.xid
+		m.lsn, m.at, m.writes = max(m.lsn, w.lsn), max(m.at, w.at), m.writes+1
+	}
+	return server == m.server
+}
+
+// sqlWALState needs no privileges, and returns no row on a standby.
+// pg_xact_status fails for IDs that are not assigned yet.
+var sqlWALState = text{postgres: `SELECT
+  pg_postmaster_start_time(), now(), left(pg_walfile_name(pg_current_wal_insert_lsn()), 8),
+  (pg_current_wal_insert_lsn() - '0/0')::INT8, (pg_last_wal_replay_lsn() - '0/0')::INT8, pg_last_xact_replay_timestamp(),
+  (SELECT count(*) FROM unnest($1::INT8[]::TEXT[]::XID8[]) AS x (id)
+   WHERE CASE WHEN x.id >= pg_snapshot_xmax(pg_current_snapshot()) THEN true ELSE pg_xact_status(x.id) <> 'committed' END)
+WHERE NOT pg_is_in_recovery()`}
+
+// verifyHistory makes the server behind conn the current one, after checking
+// that it has what its predecessor acknowledged.
+func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
+	m := &s.history.mu
+	m.Lock()
+	old, xids := m.walPosition, slices.Clone(m.xids[:min(m.writes, len(m.xids))])
+	m.Unlock()
+
+	var n walState
+	err := s.send(ctx, conn, []query{{sql: sqlWALState, args: []any{xids}, row: func(r row) (err error) {
+		n.server, n.now = r.time(), r.time()
+		n.timeline, err = strconv.ParseInt(r.text(), 16, 64)
+		n.lsn, n.recoveredLSN, n.recoveredAt, n.missing = r.int8(), r.int8(), r.time(), r.int8()
+		return errors.Join(err, r.end())
+	}}})
+	if err != nil {
+		return err
+	}
+	if n.server == 0 {
+		return errReadOnly
+	}
+
+	m.Lock()
+	defer m.Unlock()
+	if m.walPosition != old || n.server == old.server {
+		return nil // another call got here first; the caller's retry checks again
+	}
+	loss, lost := n.lostSince(old)
+	if m.server, m.timeline = n.server, n.timeline; !lost {
+		return nil // the next primary must have the same writes
+	}
+	m.lsn, m.writes = 0, 0
+	if len(m.losses) < lossesMax {
+		m.losses = append(m.losses, loss)
+	}
+	s.cfg.Logger.ErrorContext(ctx, "the database may have lost acknowledged commits; follow the failover runbook",
+		"confirmed", loss.Confirmed, "from", loss.From.Std(), "until", loss.Until.Std(), "timeline", loss.NewTimeline)
+	return nil
+}

@@ -1,0 +1,82 @@
+package sqlstore_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+func (r *replicaSet) catchUp(t *testing.T) {
+	t.Helper()
+	check(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+}
+
+// promote also moves the new primary's WAL and transaction IDs past the old
+// one's, as other applications would.
+func (r *replicaSet) promote(t *testing.T) {
+	t.Helper()
+	check(t, r.standby.Promote(t.Context()))
+	other := newSession(t, r.standby.URL())
+	for range 20 {
+		other.run("SELECT pg_logical_emit_message(true, 'other', repeat('x', 100000))")
+	}
+	if r.pooler != nil {
+		check(t, r.pooler.Redirect(r.standby))
+	}
+}
+
+func pauseOnLoss(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 40 }
+
+func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
+	t.Parallel()
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
+		check(t, createTenant(t.Context(), s))
+		r.catchUp(t)
+		check(t, r.standby.Kill())
+		claimed(shot(small()))(t.Context(), t, s, nil)
+		lost := records(t, s)[0]
+		check(t, errors.Join(r.primary.Kill(), r.standby.Start()))
+		r.promote(t)
+
+		if _, err := claimOnce(2)(t.Context(), s, lost); !errors.Is(err, storage.ErrBusy) {
+			t.Errorf("a lost event: got %v, want ErrBusy", err)
+		}
+		if got := records(t, s)[0]; got.State != claim.Absent {
+			t.Errorf("a resend would find the grant %+v", got)
+		}
+		losses := s.HistoryLosses()
+		if len(losses) != 1 {
+			t.Fatalf("losses: %+v", losses)
+		}
+		if l := losses[0]; !l.Confirmed || l.From == 0 || l.From > lost.EndedAt || l.Until < lost.EndedAt || l.OldTimeline != 1 || l.NewTimeline != 2 {
+			t.Errorf("%+v does not describe the loss of a commit at %d", l, lost.EndedAt)
+		}
+		s.AcknowledgeLoss(losses[0])
+		claimed()(t.Context(), t, s, nil)
+	})
+}
+
+func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
+	t.Parallel()
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
+		claimed()(t.Context(), t, s, nil)
+		for _, stop := range []func() error{r.primary.Stop, r.primary.Kill} {
+			check(t, errors.Join(stop(), r.primary.Start()))
+			moved(claim.Release, nil)(t.Context(), t, s, nil)
+		}
+		moved(claim.Complete, small())(t.Context(), t, s, nil)
+		check(t, errors.Join(r.standby.Stop(), r.standby.Start())) // reconnects at once
+		r.catchUp(t)
+		check(t, r.primary.Kill())
+		r.promote(t)
+		if got := records(t, s)[0]; got.State != claim.Completed || len(s.HistoryLosses()) > 0 {
+			t.Errorf("state %v, losses %+v", got.State, s.HistoryLosses())
+		}
+	})
+}

@@ -1,0 +1,139 @@
+package sqlstore
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Durability is what decides whether PostgreSQL keeps an acknowledged commit.
+type Durability struct {
+	Fsync bool
+	// SynchronousCommit is the value in effect in the store's transactions.
+	SynchronousCommit string
+	// StandbyNames is synchronous_standby_names.
+	StandbyNames string
+	// Standbys counts replication connections of any kind.
+	Standbys int64
+	// WALError is why lossy failovers cannot be detected; empty if they can.
+	WALError string
+	// MigrationSettings are the ALTER ROLE statements that migrations need behind a
+	// pooler. They run outside transactions, so they cannot apply their own.
+	MigrationSettings string
+}
+
+const (
+	sqlDurability = `SELECT current_setting('fsync')::BOOL, current_setting('synchronous_commit'),
+  current_setting('synchronous_standby_names'), (SELECT count(*) FROM pg_stat_replication)`
+
+	sqlMigrationSettings = `SELECT array_to_string(ARRAY(
+  SELECT format('ALTER ROLE %I SET %s = %L', current_user, name, CASE name WHEN 'lock_timeout' THEN $1 ELSE '0' END) FROM pg_settings
+  WHERE name = 'lock_timeout' AND setting = '0' OR name = 'statement_timeout' AND setting <> '0'), '; ')`
+)
+
+// tablePrivileges are what a server and its checks need.
+var tablePrivileges = []struct{ table, privileges string }{
+	{"claims", "SELECT INSERT UPDATE DELETE"},
+	{"claim_results", "SELECT INSERT DELETE"},
+	{"registry_meta", "SELECT INSERT UPDATE"},
+	{"registry_rows", "SELECT INSERT UPDATE DELETE"},
+	{"registry_audit", "SELECT INSERT"},
+	{"registry_seen", "SELECT INSERT UPDATE"},
+	{"registry_leases", "SELECT INSERT UPDATE"},
+	{"registry_notes", "SELECT INSERT UPDATE DELETE"},
+	{"warifu_schema", "SELECT"},
+	{"warifu_schema_steps", "SELECT"},
+}
+
+// readSafety reads durability and privileges. It ends onConn's transaction.
+func (i *Inspection) readSafety(ctx context.Context, conn *pgx.Conn) error {
+	if i.Dialect == Postgres {
+		if err := i.Durability.read(ctx, conn); err != nil {
+			return fmt.Errorf("sqlstore: read the durability settings: %w", err)
+		}
+	}
+	const undefinedTable = "42P01" // the schema check reports that
+	var grants []string
+	for _, t := range tablePrivileges {
+		var missing []string
+		for privilege := range strings.FieldsSeq(t.privileges) {
+			granted := true
+			err := conn.QueryRow(ctx, "SELECT has_table_privilege($1::TEXT, $2::TEXT)", t.table, privilege).Scan(&granted)
+			if err != nil && sqlState(err) != undefinedTable {
+				return fmt.Errorf("sqlstore: read the privileges on %s: %w", t.table, err)
+			}
+			if !granted {
+				missing = append(missing, privilege)
+			}
+		}
+		if len(missing) > 0 {
+			grants = append(grants,
+				fmt.Sprintf("GRANT %s ON %s TO %s", strings.Join(missing, ", "), t.table, pgx.Identifier{conn.Config().User}.Sanitize()))
+		}
+	}
+	i.MissingGrants = strings.Join(grants, "; ")
+	return nil
+}
+
+func (d *Durability) read(ctx context.Context, conn *pgx.Conn) error {
+	if err := conn.QueryRow(ctx, sqlDurability).Scan(&d.Fsync, &d.SynchronousCommit, &d.StandbyNames, &d.Standbys); err != nil {
+		return err
+	}
+	if behindPooler(conn) {
+		if _, err := conn.Exec(ctx, "ROLLBACK"); err != nil {
+			return err
+		}
+		if err := conn.QueryRow(ctx, sqlMigrationSettings, migrationLockTimeout).Scan(&d.MigrationSettings); err != nil {
+			return err
+		}
+	}
+	if _, err := conn.Exec(ctx, sqlWALState.postgres, []int64{}); err != nil {
+		d.WALError = err.Error()
+	}
+	return nil
+}
+
+// Throttling is what CockroachDB reports about its licence.
+type Throttling struct {
+	Active  bool   // the cluster rejects transactions now
+	Message string // its error, or its warning that throttling will begin; empty: neither
+}
+
+// throttleProbes exceeds the five open transactions that a throttled node allows.
+const throttleProbes = 8
+
+// InspectThrottling opens more transactions than CockroachDB allows without a
+// valid licence. Only then does it report throttling to an ordinary user.
+func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error) {
+	if c, err = c.withDefaults(); err != nil {
+		return out, fmt.Errorf("sqlstore: %w", err)
+	}
+	k, err := newConnector(c, poolTraffic, &route{})
+	if err != nil {
+		return out, err
+	}
+	k.config.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+		if strings.Contains(strings.ToLower(n.Message), "throttl") {
+			out.Message = n.Message
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.SweepTimeout)
+	defer cancel()
+	for range throttleProbes {
+		conn, err := k.connect(ctx)
+		if err == nil {
+			defer conn.Close(ctx) //nolint:errcheck,gocritic // all must stay open to the end, and none has written
+			_, err = conn.Exec(ctx, "BEGIN; SELECT 1")
+		}
+		if sqlState(err) == licenseRequired {
+			return Throttling{Active: true, Message: err.Error()}, nil
+		}
+		if err != nil {
+			return out, fmt.Errorf("sqlstore: check for throttling: %w", err)
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,190 @@
+package sqlstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+const (
+	// lockRoundsMax bounds the calls that separate locked keys from one batch.
+	// Bisecting the largest batch for one key takes 19.
+	lockRoundsMax = 32
+	// lockedKeysMax bounds the keys that are remembered as locked.
+	lockedKeysMax = 4096
+)
+
+// errLocked marks a call that a lock timeout rolled back.
+var errLocked = fmt.Errorf("another transaction holds a lock on the key: %w", storage.ErrBusy)
+
+// sqlLocked returns, without waiting, the keys whose rows others have locked. It
+// cannot see uncommitted inserts. CockroachDB has no twin, because its plain
+// read would wait for the lock.
+var sqlLocked = text{postgres: byShard(`SELECT i.n
+FROM unnest($1::INT2[], $2::INT2[], $3::INT8[], $4::TEXT[], $5::TEXT[]) AS i (n, shard, tenant_id, consumer, event_id)
+WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS NULL`)}
+
+const selectByKey = `SELECT true FROM claims AS c
+  WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id`
+
+// lockedKeys are keys that were locked when last checked. A batch with one of
+// them checks first, so only the first batch that meets a lock waits for it.
+type lockedKeys struct {
+	mu struct {
+		sync.RWMutex
+		keys map[claim.Key]bool
+	}
+}
+
+func (l *lockedKeys) containsAny(n int, key func(int) *claim.Key) bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for i := 0; i < n && len(l.mu.keys) > 0; i++ {
+		if l.mu.keys[*key(i)] {
+			return true
+		}
+	}
+	return false
+}
+
+func (l *lockedKeys) set(k claim.Key, locked bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !locked {
+		delete(l.mu.keys, k)
+		return
+	}
+	if l.mu.keys == nil || len(l.mu.keys) >= lockedKeysMax {
+		l.mu.keys = map[claim.Key]bool{}
+	}
+	k.Consumer, k.EventID = strings.Clone(k.Consumer), strings.Clone(k.EventID) // they share memory with the request
+	l.mu.keys[k] = true
+}
+
+// batch is one store call on distinct keys. A batch mixes tenants in one
+// transaction, so a locked row must fail its own item and no other.
+type batch[T any] struct {
+	s     *Store
+	pool  *pool
+	items []T
+	key   func(*T) *claim.Key
+	call  func(context.Context, []T) ([]storage.Found, error)
+	out   []storage.Found
+}
+
+// onKeys validates a batch of claim traffic and runs it.
+func onKeys[T any](ctx context.Context, s *Store, items []T, key func(*T) *claim.Key, call func(context.Context, []T) ([]storage.Found, error)) ([]storage.Found, error) {
+	leave, err := s.enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *key(&items[i]) }); err != nil || len(items) == 0 {
+		return nil, err
+	}
+	return (&batch[T]{s: s, pool: s.traffic, items: items, key: key, call: call}).run(ctx)
+}
+
+func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
+	err := errLocked
+	if !b.s.locked.containsAny(len(b.items), func(i int) *claim.Key { return b.key(&b.items[i]) }) {
+		b.out, err = b.call(ctx, b.items)
+	}
+	if err != nil {
+		if !errors.Is(err, errLocked) {
+			return nil, err
+		}
+		b.out = slices.Repeat([]storage.Found{{Err: err}}, len(b.items))
+	}
+	var blocked []int
+	for i := range b.out {
+		if errors.Is(b.out[i].Err, errLocked) {
+			blocked = append(blocked, i)
+		}
+	}
+	if len(blocked) > 0 {
+		b.isolate(ctx, blocked)
+	}
+	return b.out, nil
+}
+
+// isolate runs blocked items again without the locked keys. Where it cannot see
+// the lock, it bisects: first between tenants, then within one.
+func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
+	ctx, cancel := context.WithTimeout(ctx, b.pool.call)
+	defer cancel()
+	tenant := func(i int) claim.TenantID { return b.key(&b.items[i]).Tenant }
+	slices.SortStableFunc(blocked, func(i, j int) int { return cmp.Compare(tenant(i), tenant(j)) })
+	queue := [][]int{b.withoutLocked(ctx, blocked)}
+	for round := 0; round < min(len(queue), lockRoundsMax) && ctx.Err() == nil; round++ {
+		left := b.retry(ctx, queue[round])
+		if len(left) == 0 || len(queue[round]) == 1 {
+			continue
+		}
+		cut := len(left) / 2
+		if first := tenant(left[0]); first != tenant(left[len(left)-1]) {
+			from := max(tenant(left[cut]), first+1)
+			cut = slices.IndexFunc(left, func(i int) bool { return tenant(i) >= from })
+		}
+		queue = append(queue, left[:cut], left[cut:])
+	}
+}
+
+// withoutLocked returns the items whose rows are not known to be locked.
+func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int) {
+	if b.s.dialect != Postgres {
+		return indexes
+	}
+	key := func(n int) *claim.Key { return b.key(&b.items[indexes[n]]) }
+	k, locked := sorted(len(indexes), key), make([]bool, len(indexes))
+	err := b.s.trip(ctx, b.pool, peeks, func(storetime.Bounds) []query {
+		clear(locked)
+		return []query{{sql: sqlLocked, args: k.args(), row: func(r row) error {
+			n, err := k.item(r.int2())
+			locked[n] = err == nil
+			return err
+		}}}
+	})
+	if err != nil {
+		return nil // the whole table is locked, or the database is gone
+	}
+	for n, i := range indexes {
+		if b.s.locked.set(*key(n), locked[n]); !locked[n] {
+			free = append(free, i)
+		}
+	}
+	return free
+}
+
+// retry runs some items again and returns those that a lock still blocks.
+func (b *batch[T]) retry(ctx context.Context, indexes []int) (blocked []int) {
+	if len(indexes) == 0 {
+		return nil
+	}
+	items := make([]T, len(indexes))
+	for n, i := range indexes {
+		items[n] = b.items[i]
+	}
+	found, err := b.call(ctx, items)
+	for n, i := range indexes {
+		result := storage.Found{Err: err}
+		if err == nil {
+			result = found[n]
+		}
+		if errors.Is(result.Err, errLocked) {
+			blocked = append(blocked, i)
+		}
+		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // an unknown outcome stays unknown
+			b.out[i] = result
+		}
+	}
+	return blocked
+}

@@ -1,0 +1,100 @@
+package sqlstore_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+func shortLockTimeout(c *sqlstore.Config) { c.LockTimeout = 20 * time.Millisecond }
+
+// requestsOf returns 12 claims spread over some tenants. The first is for event e0.
+func requestsOf(tenants int) (reqs []claim.Request) {
+	for i := range 12 {
+		reqs = append(reqs, matrixRequest(claim.Key{Tenant: claim.TenantID(1 + i%tenants), Consumer: "c", EventID: fmt.Sprint("e", i)}, 1))
+	}
+	return reqs
+}
+
+func wantOnlyFirstBusy(t *testing.T, found []storage.Found, err error, state claim.State) {
+	t.Helper()
+	check(t, err)
+	if !errors.Is(found[0].Err, storage.ErrBusy) {
+		t.Errorf("the locked key: got %v, want ErrBusy", found[0].Err)
+	}
+	for i := 1; i < len(found); i++ {
+		if found[i].Err != nil || found[i].Record.State != state {
+			t.Errorf("item %d: %v, %v", i, found[i].Record.State, found[i].Err)
+		}
+	}
+}
+
+func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
+	t.Parallel()
+	for _, d := range dialects {
+		t.Run(string(d), func(t *testing.T) {
+			t.Parallel()
+			l, ctx := newLane(t, d), t.Context()
+			url, err := l.proxy.URL(l.url)
+			check(t, err)
+			s := open(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
+			grants, err := recordsOf(s.InsertOrGet(ctx, requestsOf(3)))
+			check(t, err)
+			holder := newSession(t, l.url)
+			holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+
+			var retries []claim.Swap
+			var completions []claim.Transition
+			for i := range grants {
+				g := &grants[i]
+				retries = append(retries, claim.NewSwap(claim.ResolveRetry, g, nil))
+				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()})
+			}
+			found, err := s.Replace(ctx, retries)
+			wantOnlyFirstBusy(t, found, err, claim.Released)
+			found, err = s.Transition(ctx, completions)
+			wantOnlyFirstBusy(t, found, err, claim.Completed)
+			tries := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sqlstore.Words("complete", d)) })
+			if d == sqlstore.Postgres && tries != 1 {
+				t.Errorf("%d tries: the batch waited for a lock that the store knew about", tries)
+			}
+
+			holder.run("ROLLBACK")
+			must(ctx, t, s, completions, storage.Store.Transition)
+		})
+	}
+}
+
+func TestAnUncommittedInsertFailsOnlyItsOwnItem(t *testing.T) {
+	t.Parallel()
+	for _, tenants := range []int{1, 3} {
+		url, reqs := cleanSchema(t), requestsOf(tenants)
+		s := open(t, url, nil, time.Hour, shortLockTimeout)
+		must(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
+		newSession(t, url).run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
+		found, err := s.InsertOrGet(t.Context(), reqs)
+		wantOnlyFirstBusy(t, found, err, claim.InProgress)
+	}
+}
+
+func TestSweepSkipsALockedRow(t *testing.T) {
+	t.Parallel()
+	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
+	s := open(t, url, clock, matrixGrace, shortLockTimeout)
+	must(t.Context(), t, s, requestsOf(3), storage.Store.InsertOrGet)
+	clock.Advance(time.Hour)
+	holder := newSession(t, url)
+	holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+	if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != 11 {
+		t.Errorf("deleted %d of 11 unlocked rows (%v)", swept.Deleted, err)
+	}
+}

@@ -1,0 +1,148 @@
+package sqlstore_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func closeLater(t *testing.T, c io.Closer) {
+	t.Helper()
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// replicaSet is a migrated primary with one asynchronous standby.
+type replicaSet struct {
+	primary, standby *pgtest.Server
+	pooler           *pgtest.Pooler // nil: url names both hosts
+	url              string
+}
+
+// withReplicaSets runs a test directly and through PgBouncer.
+func withReplicaSets(t *testing.T, test func(*testing.T, *replicaSet)) {
+	t.Helper()
+	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, newReplicaSet(t, pooled))
+		})
+	}
+}
+
+func newReplicaSet(t *testing.T, pooled bool) *replicaSet {
+	t.Helper()
+	var r replicaSet
+	var err error
+	r.primary, err = pgtest.New(t.Context(), pgtest.Config{})
+	check(t, err)
+	closeLater(t, r.primary)
+	check(t, migrated(t.Context(), r.primary.URL()))
+	r.standby, err = r.primary.NewStandby(t.Context())
+	check(t, err)
+	closeLater(t, r.standby)
+	r.url = strings.Replace(r.primary.URL(), r.primary.Addr(), r.standby.Addr()+","+r.primary.Addr(), 1)
+	if pooled {
+		r.pooler = newPooler(t, r.primary)
+		r.url = r.pooler.URL(r.primary.URL())
+	}
+	return &r
+}
+
+func newPooler(t *testing.T, s *pgtest.Server, settings ...string) *pgtest.Pooler {
+	t.Helper()
+	p, err := s.NewPooler(t.Context(), settings...)
+	check(t, err)
+	closeLater(t, p)
+	return p
+}
+
+// cancelReplicationWaits runs call and cancels each of its waits for the
+// standby, as a client deadline does. PostgreSQL then reports success.
+func cancelReplicationWaits(admin *session, call func(context.Context) error) error {
+	done := make(chan error, 1)
+	go func() { done <- call(admin.t.Context()) }()
+	eventually(admin.t, "the call returns", func() bool {
+		admin.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+		return len(done) > 0
+	})
+	return <-done
+}
+
+func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
+	t.Parallel()
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+		byDefault(t, r.primary.URL(), "database", "client_min_messages = error") // would hide the warning
+		check(t, r.primary.RequireStandby(t.Context()))
+		oneRetry := func(c *sqlstore.Config) { c.Retries = 1 }
+		first, second := open(t, r.url, nil, time.Hour, oneRetry), open(t, r.url, nil, time.Hour, oneRetry)
+		claimed()(t.Context(), t, first, nil)
+		grant := records(t, first)[0]
+		on := func(c call) func(context.Context, *sqlstore.Store) error {
+			return func(ctx context.Context, s *sqlstore.Store) error { _, err := c(ctx, s, grant); return err }
+		}
+		calls := []struct {
+			name string
+			do   func(context.Context, *sqlstore.Store) error
+		}{
+			{"claim", on(insertAlike)},
+			{"complete", on(transition(claim.Complete, small()))},
+			{"duplicate", on(claimOnce(2))},
+			{"lookup", on(getAll)},
+			{"registry change", createTenant},
+			{"registry read", func(ctx context.Context, s *sqlstore.Store) error { _, err := s.Registry().Load(ctx, 0); return err }},
+		}
+
+		check(t, r.standby.Stop())
+		admin := newSession(t, r.primary.URL())
+		for _, c := range calls {
+			for send, s := range []*sqlstore.Store{first, first, second} {
+				err := cancelReplicationWaits(admin, func(ctx context.Context) error { return c.do(ctx, s) })
+				if !errors.Is(err, storage.ErrNotDurable) {
+					t.Errorf("%s, send %d: got %v, want ErrNotDurable", c.name, send+1, err)
+				}
+			}
+		}
+		if n := admin.number("SELECT count(*) FROM claims WHERE state = 4"); n != 1 {
+			t.Fatalf("%d completions are visible on the primary, want 1", n)
+		}
+		if _, err := listInProgress(t.Context(), first, grant); err != nil {
+			t.Errorf("operators cannot list claims during the outage: %v", err)
+		}
+
+		check(t, r.standby.Start())
+		for _, c := range calls {
+			if err := c.do(t.Context(), second); err != nil {
+				t.Errorf("%s after the standby returned: %v", c.name, err)
+			}
+		}
+	})
+}
+
+func createTenant(ctx context.Context, s *sqlstore.Store) error {
+	_, err := s.Registry().Apply(ctx, registry.Change{
+		ID:      registry.ID{1},
+		Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "shop", State: registry.TenantActive})},
+		Audit:   []registry.AuditEntry{{Actor: "test", Action: "tenant.create"}},
+	})
+	return err
+}

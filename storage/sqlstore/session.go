@@ -1,0 +1,116 @@
+package sqlstore
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// purpose is what a connection is for. Each purpose has its own pool, so that
+// one kind of work never waits behind another.
+type purpose int
+
+const (
+	poolTraffic purpose = iota
+	poolSweeps
+	poolProbe
+	poolMaintenance
+)
+
+var poolNames = [...]string{"warifu", "warifu-sweep", "warifu-probe", "warifu-maintenance"}
+
+// migrationLockTimeout bounds a migration's wait for a lock on PostgreSQL, where
+// all other statements queue behind it.
+const migrationLockTimeout = "5s"
+
+// offs are PostgreSQL's spellings of off.
+var offs = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}
+
+// session holds the settings that a connection needs, whatever the defaults of
+// its role or database are.
+type session struct {
+	startup map[string]string // always sent at startup: the URL's, and those that PgBouncer tracks
+	pinned  map[string]string // sent at startup, or in each transaction behind a pooler
+}
+
+func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (session, error) {
+	s := session{startup: maps.Clone(fromURL), pinned: map[string]string{}}
+	force := func(name, value string) {
+		s.pinned[name] = value
+		delete(s.startup, name)
+	}
+	set := func(name, value string) { force(name, cmp.Or(fromURL[name], value)) }
+	s.startup["application_name"] = cmp.Or(fromURL["application_name"], poolNames[why])
+	s.startup["timezone"] = "UTC"
+	s.startup["client_encoding"] = "UTF8" // or one event ID is two keys
+	if d == Postgres {
+		set("synchronous_commit", "on") // the URL may choose another level
+	}
+	if why == poolMaintenance {
+		s.startup["application_name"] = poolNames[why]
+		force("statement_timeout", "0")
+		if d == Postgres {
+			force("lock_timeout", migrationLockTimeout)
+		}
+		return s, nil
+	}
+	force("default_transaction_isolation", string(d.isolation(c.Isolation)))
+	// The client gives up first; this ends what it left behind.
+	set("statement_timeout", millis(c.timeout(why)+time.Second))
+	set("lock_timeout", millis(c.LockTimeout))
+	set("idle_in_transaction_session_timeout", idleInTransactionLimit)
+	if d == Cockroach {
+		if why == poolSweeps {
+			set("default_transaction_quality_of_service", "background")
+		}
+		return s, nil
+	}
+	if slices.Contains(offs, strings.ToLower(s.pinned["synchronous_commit"])) {
+		return s, fmt.Errorf("sqlstore: %w: with synchronous_commit=off what was acknowledged can be lost", ErrMismatch)
+	}
+	force("client_min_messages", "warning") // a missed replication is only a warning
+	// A client that vanishes within a pipeline holds its locks until the
+	// server notices; no statement timeout covers that.
+	set("tcp_keepalives_idle", "5")
+	set("tcp_keepalives_interval", "3")
+	set("tcp_keepalives_count", "3")
+	set("tcp_user_timeout", "15000")
+	// The statements are lookups by key. The statistics of a new table favour a
+	// full scan, which at SERIALIZABLE conflicts with every writer.
+	set("enable_seqscan", "off")
+	set("enable_hashjoin", "off")
+	set("enable_mergejoin", "off")
+	set("plan_cache_mode", "force_generic_plan")
+	set("jit", "off") // a lookup finishes before its code is compiled
+	return s, nil
+}
+
+func millis(d time.Duration) string { return fmt.Sprintf("%dms", max(d.Milliseconds(), 1)) }
+
+// timeout bounds one call with all its retries.
+func (c Config) timeout(why purpose) time.Duration {
+	if why == poolSweeps {
+		return c.SweepTimeout
+	}
+	return c.CallTimeout
+}
+
+// begin starts an explicit transaction at the session's isolation level.
+func (s session) begin() query {
+	return query{sql: text{postgres: "BEGIN ISOLATION LEVEL " + s.pinned["default_transaction_isolation"]}}
+}
+
+// setLocal applies the pinned settings to the current transaction.
+func (s session) setLocal() query {
+	const sql = "SELECT count(set_config(name, value, true)) FROM unnest($1::TEXT[], $2::TEXT[]) AS s (name, value)"
+	var names, values []string
+	for name, value := range s.pinned {
+		if !strings.HasPrefix(name, "tcp_") { // the backend's socket belongs to the pooler
+			names, values = append(names, name), append(values, value)
+		}
+	}
+	return query{sql: text{postgres: sql}, args: []any{names, values}}
+}

@@ -1,0 +1,91 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+func TestLostSince(t *testing.T) {
+	t.Parallel()
+	old := walPosition{timeline: 1, lsn: 100, writes: 1}
+	for name, c := range map[string]struct {
+		now             walState
+		lost, confirmed bool
+	}{
+		"clean restart":                    {walState{timeline: 1, lsn: 200}, false, false},
+		"crash recovery":                   {walState{timeline: 1, lsn: 200, recoveredLSN: 140}, false, false},
+		"older disk snapshot":              {walState{timeline: 1, lsn: 90}, true, true},
+		"lossless promotion":               {walState{timeline: 2, lsn: 200, recoveredLSN: 140}, false, false},
+		"lagging standby":                  {walState{timeline: 2, lsn: 200, recoveredLSN: 90}, true, true},
+		"ends before the commit record":    {walState{timeline: 2, lsn: 200, recoveredLSN: 100}, true, true},
+		"a concurrent commit is missing":   {walState{timeline: 2, lsn: 200, recoveredLSN: 140, missing: 1}, true, true},
+		"promoted, then restarted cleanly": {walState{timeline: 2, lsn: 200}, true, false},
+	} {
+		if loss, lost := c.now.lostSince(old); lost != c.lost || loss.Confirmed != c.confirmed {
+			t.Errorf("%s: lost %v, %+v", name, lost, loss)
+		}
+	}
+}
+
+func TestNextClockVerdict(t *testing.T) {
+	t.Parallel()
+	const h = time.Hour
+	at := func(database, host, ahead time.Duration) clockVerdict {
+		const start = claim.Time(1 << 50)
+		return clockVerdict{Reading: start.Add(database), Host: start.Add(host), Ahead: ahead}
+	}
+	for name, c := range map[string]struct {
+		stored, own clockVerdict
+		starting    bool
+		ahead       time.Duration
+	}{
+		"first server":                    {clockVerdict{}, at(0, 0, 0), true, 0},
+		"start after a long downtime":     {at(0, 0, 0), at(9*h, 9*h, 0), true, 0},
+		"start after a jump":              {at(0, 0, 0), at(9*h, 6*h, 0), true, 3 * h},
+		"start with a wrong host clock":   {at(0, 0, 0), at(h/2, -5*h, 0), true, 0},
+		"running with a wrong host clock": {at(0, 0, 0), at(9*h, 6*h, 0), false, 0},
+		"first to see a jump":             {at(0, 0, 0), at(3*h, 0, 3*h), false, 3 * h},
+		"others suspect the jump":         {at(3*h, 0, 3*h), at(3*h, 3*h, 0), true, 3 * h},
+		"others trust the jump":           {at(3*h, 0, 0), at(3*h+h/2, 0, 3*h), false, 0},
+		"steady for long enough":          {at(3*h, 0, 3*h), at(3*h+h/4, 0, 3*h), false, 0},
+		"the jump was corrected":          {at(3*h, 0, 3*h), at(0, 0, 0), true, 0},
+	} {
+		if got := c.stored.next(c.own, c.starting); got.Ahead != c.ahead {
+			t.Errorf("%s: ahead %v, want %v", name, got.Ahead, c.ahead)
+		}
+	}
+}
+
+// Only errors that match neither ErrBusy nor ErrFull may fail open.
+func TestRefusalsAreNotOutages(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[error]error{
+		&pgconn.PgError{Code: "40001"}:               storage.ErrBusy,
+		&pgconn.PgError{Code: "40P01"}:               storage.ErrBusy,
+		&pgconn.PgError{Code: "XXC02"}:               storage.ErrBusy,
+		notSentError{&pgconn.PgError{Code: "53300"}}: storage.ErrBusy,
+		&pgconn.PgError{Code: "53100"}:               storage.ErrFull,
+		&pgconn.PgError{Code: "57P01"}:               nil,
+		notSentError{context.DeadlineExceeded}:       nil,
+		io.ErrUnexpectedEOF:                          nil,
+	} {
+		c, sent := classify(cause)
+		err := outcome(writesKeys, c, sent, cause)
+		for _, refusal := range []error{storage.ErrBusy, storage.ErrFull} {
+			if errors.Is(err, refusal) != errors.Is(want, refusal) {
+				t.Errorf("%v: want %v", err, want)
+			}
+		}
+		if errors.Is(err, storage.ErrUnknown) != sent || errors.Is(err, storage.ErrUnavailable) == sent {
+			t.Errorf("%v: sent is %v", err, sent)
+		}
+	}
+}
