@@ -38,6 +38,8 @@ type config struct {
 	StoreTimeout    time.Duration  `koanf:"store_timeout"`
 	ConnectTimeout  time.Duration  `koanf:"store_connect_timeout"`
 	AcquireTimeout  time.Duration  `koanf:"store_acquire_timeout"`
+	LockTimeout     time.Duration  `koanf:"store_lock_timeout"`
+	OnHistoryLoss   string         `koanf:"on_history_loss"`
 	Filter          string         `koanf:"filter"`
 	FilterMemory    byteSize       `koanf:"filter_memory"`
 	PageTokenFile   string         `koanf:"page_token_key_file"`
@@ -83,6 +85,8 @@ var settings = append([]setting{
 	{"store_timeout", "SQL stores: how long a call may take, with all its retries", "5s", "5s"},
 	{"store_connect_timeout", "SQL stores: how long making a connection may take", "5s", "5s"},
 	{"store_acquire_timeout", "SQL stores: how long a call waits for a connection when all are in use", "250ms", "250ms"},
+	{"store_lock_timeout", "SQL stores: how long a call waits for a locked row before that key fails with OVERLOADED", "100ms", "100ms"},
+	{"on_history_loss", "PostgreSQL: after a failover that lost commits, alert (raise a finding) or mark (also set the restore mark)", historyLossAlert, historyLossAlert},
 	{"filter", "SQL stores: on or off: a Bloom filter that guesses which trip comes first", filterOn, filterOn},
 	{"filter_memory", "SQL stores: memory of the filter, such as 64MiB", "64MiB", "64MiB"},
 	{"page_token_key_file", "file with 16 bytes or more, the same for all servers of one store: they take each other's page tokens", "", ""},

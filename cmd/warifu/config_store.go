@@ -78,6 +78,7 @@ func (c *config) validateStore() error {
 	}
 	for key, d := range map[string]time.Duration{
 		"store_timeout": c.StoreTimeout, "store_connect_timeout": c.ConnectTimeout, "store_acquire_timeout": c.AcquireTimeout,
+		"store_lock_timeout": c.LockTimeout,
 	} {
 		if d < storeTimeoutMin || d > storeTimeoutMax {
 			fault(key, "%v is not within %v-%v", d, storeTimeoutMin, storeTimeoutMax)
@@ -87,6 +88,9 @@ func (c *config) validateStore() error {
 	case "", sqlstore.ReadCommitted, sqlstore.Serializable:
 	default:
 		fault("store_isolation", "%q is not %q or %q", c.Isolation, sqlstore.ReadCommitted, sqlstore.Serializable)
+	}
+	if c.OnHistoryLoss != historyLossAlert && c.OnHistoryLoss != historyLossMark {
+		fault("on_history_loss", "%q is not %s or %s", c.OnHistoryLoss, historyLossAlert, historyLossMark)
 	}
 	if c.Filter != filterOn && c.Filter != filterOff {
 		fault("filter", "%q is not on or off", c.Filter)

@@ -89,8 +89,8 @@ func TestConfigStoreFaults(t *testing.T) {
 		{"DataIsDefault", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"give one of them"}},
 		{
 			"Bounds", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
-				"store_acquire_timeout: 0s\nfilter: maybe\nfilter_memory: 1KiB\n", nil,
-			[]string{"store_conns", "store_sweep_conns", "store_isolation", "store_timeout", "store_connect_timeout", "store_acquire_timeout", "filter:", "filter_memory"},
+				"store_acquire_timeout: 0s\nstore_lock_timeout: 0s\non_history_loss: ignore\nfilter: maybe\nfilter_memory: 1KiB\n", nil,
+			[]string{"store_conns", "store_sweep_conns", "store_isolation", "store_timeout", "store_connect_timeout", "store_acquire_timeout", "store_lock_timeout", "on_history_loss", "filter:", "filter_memory"},
 		},
 		{"NotANumber", "", []string{"WARIFU_STORE_CONNS=many"}, []string{`"many" is not a number`}},
 		{"NoUnit", "filter_memory: 64\n", nil, []string{"64MiB"}},

@@ -30,7 +30,7 @@ func postgresServer(t *testing.T) *pgtest.Server {
 	postgres.Lock()
 	defer postgres.Unlock()
 	if postgres.server == nil && postgres.err == nil {
-		postgres.server, postgres.err = pgtest.New(context.Background(), pgtest.Config{Settings: map[string]string{"max_connections": "300"}})
+		postgres.server, postgres.err = pgtest.New(context.Background(), pgtest.Config{Settings: map[string]string{"max_connections": "300", "fsync": "on"}})
 	}
 	if postgres.err != nil {
 		t.Fatal(postgres.err)

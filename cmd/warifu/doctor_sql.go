@@ -42,6 +42,18 @@ func (d *doctor) examineDatabase(ctx context.Context, c *config) []finding {
 	findings = append(findings, schema, clockOf(seen), finding{"database round trip", statusOK,
 		seen.RoundTrip.Round(10*time.Microsecond).String() + "; a claim takes one or two"})
 	findings = append(findings, room(seen.Connections)...)
+	findings = append(findings, privilegesOf(seen))
+	if seen.Dialect == sqlstore.Cockroach {
+		findings = append(findings, licenceOf(ctx, c))
+	} else {
+		findings = append(findings, durabilityOf(seen.Durability)...)
+	}
+	if seen.Pooled {
+		findings = append(findings, poolerOf(seen.Durability))
+	}
+	if seen.Dialect == sqlstore.Postgres && schema.Status == statusOK && !seen.ReadOnly {
+		findings = append(findings, historyOf(ctx, c, seen.Durability))
+	}
 	if !there {
 		return append(findings, finding{"plans", statusWarn, "not looked at: there is no schema yet"})
 	}
@@ -86,7 +98,7 @@ func settingsOf(seen sqlstore.Inspection) []finding {
 	}
 	writable := finding{"writable", statusOK, "yes"}
 	if seen.ReadOnly {
-		writable = finding{"writable", statusFail, "transactions are read-only: is it a standby? Name the primary, or all hosts and target_session_attrs=read-write"}
+		writable = finding{"writable", statusFail, "transactions are read-only: is it a standby? Name the primary, or all hosts"}
 	}
 	return []finding{isolation, encoding, writable}
 }

@@ -59,13 +59,13 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 	for check, detail := range map[string]string{
 		"connect": "127.0.0.1:", "dialect": "postgres", "version": "15 or newer", "isolation": "read committed",
 		"encoding": "UTF8", "writable": "yes", "schema": "this program knows ", "database clock": "it is the one that counts",
-		"database round trip": "s; a claim takes one or two", "connections": "up to 18 of ", "plans": " statements, none reads more than it is asked for",
+		"database round trip": "s; a claim takes one or two", "connections": "up to 19 of ", "plans": " statements, none reads more than it is asked for",
 	} {
 		if got := found[check]; got.Status != statusOK || !strings.Contains(got.Detail, strings.Replace(detail, "15 or", "15.0 or", 1)) {
 			t.Errorf("%s: %+v, want ok with %q", check, got, detail)
 		}
 	}
-	if len(found) != 11 {
+	if len(found) != 15 {
 		t.Errorf("%d findings: %+v", len(found), found)
 	}
 	f.write("store.url", url)

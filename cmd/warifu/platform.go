@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/journal"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/settle"
@@ -29,6 +30,7 @@ type platform struct {
 	syncer    *tenant.Syncer
 	quotas    *quotas.Quotas
 	census    *quotas.Census
+	losses    *lossReporter
 	doubt     *doubt.Monitor
 	courier   *webhook.Courier // nil: there is no webhook
 	journal   *journal.Journal // nil: there is none
@@ -50,6 +52,10 @@ func (d *daemon) openPlatform(store *opened, configured *tenant.Table) (*platfor
 	}
 	if err := d.openDoubt(p, store, owner); err != nil {
 		return nil, err
+	}
+	p.losses = &lossReporter{
+		store: store.database, mark: d.config.OnHistoryLoss == historyLossMark, refresh: p.syncer.Refresh,
+		drain: d.config.StoreTimeout + arbiter.PollMax, log: d.log,
 	}
 	p.admin = &server.Platform{
 		Registry: tenant.NewReader(store.registry, d.sys.now), Refresh: p.syncer.Refresh, Owner: owner, Name: hostName(), Pause: pause, Reserved: largest(configured),
@@ -157,6 +163,9 @@ func (p *platform) close() error {
 func (p *platform) start(loop *workers) {
 	loop.start("directory", p.syncer.Run)
 	loop.start("lease monitor", p.doubt.Run)
+	if p.losses.store != nil {
+		loop.start("failover monitor", p.losses.run)
+	}
 	if p.courier != nil {
 		loop.start("webhook", p.courier.Run)
 	}

@@ -63,6 +63,7 @@ type opened struct {
 	registry registry.Registry           // in the same place
 	run      func(context.Context) error // until its context ends
 	embedded *pebble.Store               // the same; nil: it is a database
+	database *sqlstore.Store             // the same; nil: it is embedded
 	arbiter  arbiter.Config              // what suits it
 	pools    func() []sqlstore.PoolStats // nil: it has no connections
 }
@@ -99,7 +100,7 @@ const (
 
 func (d *daemon) openSQL(ctx context.Context, monotonic func() time.Duration) (*opened, error) {
 	c := d.config.sqlConfig(d.log)
-	c.Monotonic = monotonic
+	c.Monotonic, c.WallClock, c.PauseOnLoss = monotonic, d.sys.now, d.config.OnHistoryLoss == historyLossMark
 	store, err := sqlstore.Open(ctx, c)
 	if err != nil {
 		return nil, d.config.target.failed("open", err)
@@ -108,7 +109,7 @@ func (d *daemon) openSQL(ctx context.Context, monotonic func() time.Duration) (*
 		return nil, errors.Join(d.config.target.failed("open", err), store.Close())
 	}
 	out := &opened{
-		Store: store, registry: store.Registry(), run: untilDone, pools: store.PoolStats,
+		Store: store, registry: store.Registry(), run: untilDone, database: store, pools: store.PoolStats,
 		arbiter: arbiter.Config{Senders: sqlSenders, SendersFull: sqlSendersFull, StoreTimeout: d.config.StoreTimeout},
 	}
 	if d.config.Filter == filterOff {
@@ -141,7 +142,8 @@ func (f filtered) Stats(ctx context.Context) (storage.Stats, error) {
 func (c *config) sqlConfig(log *slog.Logger) sqlstore.Config {
 	return sqlstore.Config{
 		URL: c.target.url, Isolation: sqlstore.Isolation(c.Isolation), Conns: int32(c.Conns), SweepConns: int32(c.SweepConns),
-		CallTimeout: c.StoreTimeout, ConnectTimeout: c.ConnectTimeout, AcquireTimeout: c.AcquireTimeout, Logger: log, SweepGrace: c.SweepGrace,
+		CallTimeout: c.StoreTimeout, ConnectTimeout: c.ConnectTimeout, AcquireTimeout: c.AcquireTimeout, LockTimeout: c.LockTimeout,
+		Logger: log, SweepGrace: c.SweepGrace,
 	}
 }
 

@@ -52,7 +52,7 @@ func openSQLRegistry(ctx context.Context, sys *system, c *config) (registry.Regi
 		return nil, nil, exit(exitUsage, err)
 	}
 	cfg := c.sqlConfig(sys.logger(c.LogFormat, level))
-	cfg.Monotonic = monotonicOf(sys)
+	cfg.Monotonic, cfg.WallClock = monotonicOf(sys), sys.now
 	store, err := sqlstore.Open(ctx, cfg)
 	if err != nil {
 		return nil, nil, c.target.failed("open", err)

@@ -14,7 +14,7 @@ import (
 // of connections, the census, sealed results, and the certificate. The server has
 // those of everything else.
 func (t *telemetry) watch(store *opened, p *platform) error {
-	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.pools})}
+	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.watchLosses(p.losses), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.pools})}
 	if s, ok := p.store.(*sealed.Store); ok {
 		faults = append(faults, t.watchSealed(s))
 	}

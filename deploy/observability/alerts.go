@@ -136,6 +136,13 @@ func alerts() []alert {
 			summary: "the store went back in time", description: "What was handled since would be granted as new: mark the restore now.",
 		},
 		{
+			name: "WarifuHistoryLost", severity: page, runbook: "failover",
+			expr:    "warifu_history_lost_from_timestamp_seconds and increase(warifu_history_lost_total[30m]) > 0",
+			summary: "the database lost acknowledged commits",
+			description: "Events completed from {{ $value | humanizeTimestamp }} until " +
+				`{{ with printf "warifu_history_lost_until_timestamp_seconds{instance=%q}" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.`,
+		},
+		{
 			name: "WarifuRestoreOpen", expr: "warifu_restore_open == 1", wait: "1h", severity: ticket, runbook: "restore",
 			summary: "a restore is marked and not accepted", description: "Claims without event_time on keys that are not stored, or unfinished in the backup, are refused.",
 		},

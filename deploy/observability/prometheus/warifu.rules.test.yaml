@@ -117,3 +117,20 @@ tests:
               summary: backups are not made
               description: daily is to make a backup every 1d 0h 0m 0s, and the last one is twice as old.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/backups.md
+
+  - name: a failover loses commits
+    interval: 1m
+    input_series:
+      - {series: 'warifu_history_lost_total{instance="a"}', values: '0x10 1x10'}
+      - {series: 'warifu_history_lost_from_timestamp_seconds{instance="a"}', values: '0x10 540x10'}
+      - {series: 'warifu_history_lost_until_timestamp_seconds{instance="a"}', values: '0x10 660x10'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: WarifuHistoryLost, exp_alerts: []}
+      - eval_time: 15m
+        alertname: WarifuHistoryLost
+        exp_alerts:
+          - exp_labels: {severity: page, instance: a}
+            exp_annotations:
+              summary: the database lost acknowledged commits
+              description: Events completed from 1970-01-01 00:09:00 +0000 UTC until 1970-01-01 00:11:00 +0000 UTC look new.
+              runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/failover.md

@@ -179,6 +179,14 @@ groups:
             description: 'What was handled since would be granted as new: mark the restore now.'
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/restore.md
             summary: the store went back in time
+        - alert: WarifuHistoryLost
+          expr: warifu_history_lost_from_timestamp_seconds and increase(warifu_history_lost_total[30m]) > 0
+          labels:
+            severity: page
+          annotations:
+            description: Events completed from {{ $value | humanizeTimestamp }} until {{ with printf "warifu_history_lost_until_timestamp_seconds{instance=%q}" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.
+            runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/failover.md
+            summary: the database lost acknowledged commits
         - alert: WarifuRestoreOpen
           expr: warifu_restore_open == 1
           for: 1h

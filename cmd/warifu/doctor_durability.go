@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+// durabilityOf judges whether PostgreSQL keeps what it acknowledges.
+func durabilityOf(d sqlstore.Durability) []finding {
+	disk := finding{"durability", statusOK, "fsync=on, synchronous_commit=" + d.SynchronousCommit}
+	if !d.Fsync {
+		disk = finding{"durability", statusFail, "fsync=off: a power failure loses acknowledged claims; run ALTER SYSTEM SET fsync = on and reload"}
+	}
+	replication := finding{"replication", statusOK, "no standby"}
+	synchronous := d.StandbyNames != "" && d.SynchronousCommit != "local"
+	switch {
+	case synchronous && d.Standbys == 0:
+		replication = finding{"replication", statusFail, "synchronous_standby_names is set and no standby is connected: claims fail until one is back"}
+	case synchronous:
+		replication.Detail = "commits wait for " + plain(d.StandbyNames)
+	case d.Standbys > 0:
+		replication = finding{"replication", statusWarn,
+			"commits do not wait for a standby, so a failover can lose claims: set synchronous_standby_names, and do not use synchronous_commit=local"}
+	}
+	return []finding{disk, replication}
+}
+
+func poolerOf(d sqlstore.Durability) finding {
+	const detail = "detected; servers apply their settings in each transaction"
+	if d.MigrationSettings != "" {
+		return finding{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + plain(d.MigrationSettings)}
+	}
+	return finding{"pooler", statusOK, detail}
+}
+
+func privilegesOf(seen sqlstore.Inspection) finding {
+	if seen.MissingGrants != "" {
+		return finding{"privileges", statusFail, "the role lacks table privileges: run " + plain(seen.MissingGrants)}
+	}
+	return finding{"privileges", statusOK, "the role has the table privileges that a server needs"}
+}
+
+func licenceOf(ctx context.Context, c *config) finding {
+	const remedy = "; install a key with SET CLUSTER SETTING enterprise.license"
+	throttling, err := sqlstore.InspectThrottling(ctx, c.sqlConfig(nil))
+	switch {
+	case err != nil:
+		return finding{"licence", statusWarn, c.target.failed("check the licence of", err).Error()}
+	case throttling.Active:
+		return finding{"licence", statusFail, "the cluster is throttled: " + plain(throttling.Message) + remedy}
+	case throttling.Message != "":
+		return finding{"licence", statusWarn, plain(throttling.Message) + remedy}
+	}
+	return finding{"licence", statusOK, "no throttling was reported; each node counts for itself, so check one directly if there is a load balancer"}
+}
+
+// historyOf fails while a history_lost finding is unresolved.
+func historyOf(ctx context.Context, c *config, d sqlstore.Durability) finding {
+	if d.WALError != "" {
+		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + plain(d.WALError)}
+	}
+	lost, err := unresolvedLoss(ctx, c.sqlConfig(nil))
+	switch {
+	case err != nil:
+		return finding{"history", statusWarn, c.target.failed("read the findings of", err).Error()}
+	case lost != nil:
+		return finding{"history", statusFail, fmt.Sprintf("the database lost acknowledged commits: follow the failover runbook, then resolve finding %s: %s", lost.ID, plain(string(lost.Details)))}
+	}
+	return finding{"history", statusOK, "no server has an unresolved report of lost commits"}
+}
+
+// findingPagesMax bounds the search for a history_lost finding.
+const findingPagesMax = 100
+
+func unresolvedLoss(ctx context.Context, c sqlstore.Config) (lost *registry.Finding, err error) {
+	c.Conns, c.SweepConns, c.SweepTimeout = 1, 1, c.CallTimeout
+	store, err := sqlstore.Open(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	q := registry.FindingQuery{Scope: registry.Platform(), States: []registry.FindingState{registry.FindingOpen, registry.FindingAssigned}, Limit: registry.PageMax}
+	for range findingPagesMax {
+		page, err := store.Registry().Findings(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		for i := range page.Findings {
+			if page.Findings[i].Kind == historyLostKind {
+				return &page.Findings[i], nil
+			}
+		}
+		if q.Cursor = page.Cursor; q.Cursor == nil {
+			return nil, nil
+		}
+	}
+	return nil, errors.New("there are too many open findings")
+}

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+// The values of on_history_loss.
+const (
+	historyLossAlert = "alert"
+	historyLossMark  = "mark"
+)
+
+const (
+	historyLostKind = "history_lost"
+	// historyLossPoll is the delay between checks of the store's memory, and
+	// between tries to record a loss.
+	historyLossPoll = 500 * time.Millisecond
+)
+
+// lossReporter turns commits that PostgreSQL lost into a finding, metrics and,
+// if configured, a restore mark.
+type lossReporter struct {
+	store   *sqlstore.Store // nil: the embedded store, which cannot fail over
+	mark    bool
+	refresh func(context.Context) error // reloads the marks
+	// drain keeps claims paused after the mark, until the requests that were
+	// validated without it have failed.
+	drain time.Duration
+	log   *slog.Logger
+
+	count  atomic.Int64
+	latest atomic.Pointer[sqlstore.HistoryLoss]
+}
+
+func (r *lossReporter) run(ctx context.Context) error {
+	for pause(ctx, historyLossPoll) == nil {
+		losses := r.store.HistoryLosses()
+		if len(losses) == 0 {
+			continue
+		}
+		loss := losses[0]
+		if last := r.latest.Swap(&loss); last == nil || *last != loss {
+			r.count.Add(1)
+		}
+		if err := r.record(ctx, loss); err != nil {
+			r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
+			continue
+		}
+		r.store.AcknowledgeLoss(loss)
+	}
+	return ctx.Err()
+}
+
+// record is idempotent across servers, because its IDs derive from the loss.
+func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) error {
+	reg := r.store.Registry()
+	details, err := json.Marshal(describeLoss(loss))
+	if err != nil {
+		return err
+	}
+	_, err = reg.Apply(ctx, registry.Change{ID: lossID(loss, "change"), Findings: []registry.Write[registry.Finding]{
+		registry.Put(registry.Finding{ID: lossID(loss, "finding"), Kind: historyLostKind, State: registry.FindingOpen, Details: details}),
+	}})
+	if err != nil && !errors.Is(err, registry.ErrConflict) {
+		return err
+	}
+	if !r.mark {
+		return nil
+	}
+	if err := markLoss(ctx, reg, loss); err != nil {
+		return err
+	}
+	if err := r.refresh(ctx); err != nil {
+		return err
+	}
+	return pause(ctx, r.drain)
+}
+
+func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss) error {
+	const actor, reason = "on_history_loss", "the database lost acknowledged commits"
+	marks, err := tenant.ReadMarks(ctx, reg)
+	if err != nil {
+		return err
+	}
+	jobs, err := marks.Replace(&tenant.RestoreMark{At: marks.Until(loss.Until), RestoredTo: loss.From, Marked: loss.Until, Actor: actor, Reason: reason})
+	if err != nil {
+		return err
+	}
+	_, err = reg.Apply(ctx, registry.Change{
+		ID: lossID(loss, "mark"), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: actor, Action: "restore.mark", Reason: reason}},
+	})
+	return err
+}
+
+func lossID(loss sqlstore.HistoryLoss, purpose string) registry.ID {
+	sum := sha256.Sum256([]byte("warifu/history-lost/" + purpose + "/" + loss.ID))
+	return registry.ID(sum[:len(registry.ID{})])
+}
+
+// lossDetails are the details of a history_lost finding.
+type lossDetails struct {
+	From            time.Time `json:"from,omitzero"`
+	Until           time.Time `json:"until"`
+	Confirmed       bool      `json:"confirmed"`
+	OldTimeline     int64     `json:"old_timeline"`
+	NewTimeline     int64     `json:"new_timeline"`
+	AcknowledgedLSN string    `json:"acknowledged_lsn"`
+	RecoveredLSN    string    `json:"recovered_lsn"`
+}
+
+func describeLoss(l sqlstore.HistoryLoss) lossDetails {
+	d := lossDetails{
+		Until: l.Until.Std().UTC(), Confirmed: l.Confirmed, OldTimeline: l.OldTimeline, NewTimeline: l.NewTimeline,
+		AcknowledgedLSN: l.AcknowledgedLSN, RecoveredLSN: l.RecoveredLSN,
+	}
+	if l.From != 0 {
+		d.From = l.From.Std().UTC()
+	}
+	return d
+}
+
+func (t *telemetry) watchLosses(r *lossReporter) error {
+	latest := func() *sqlstore.HistoryLoss { return cmp.Or(r.latest.Load(), &sqlstore.HistoryLoss{}) }
+	return errors.Join(
+		t.counter("warifu_history_lost_total", "Failovers and restarts after which PostgreSQL lacked, or could not prove that it had, commits that it acknowledged to this server.", r.count.Load),
+		t.level("warifu_history_lost_from_timestamp_seconds", "Start of the latest lost interval; 0 if there is none or its start is unknown.", func() float64 { return float64(latest().From) / 1e6 }),
+		t.level("warifu_history_lost_until_timestamp_seconds", "End of the latest lost interval; 0 if there is none.", func() float64 { return float64(latest().Until) / 1e6 }),
+	)
+}

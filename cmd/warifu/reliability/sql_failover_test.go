@@ -1,0 +1,266 @@
+package reliability_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"github.com/google/uuid"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+)
+
+// replicatedSite is two servers on a PostgreSQL primary with one standby.
+type replicatedSite struct {
+	*site
+	primary, standby *pgtest.Server
+	pooler           *pgtest.Pooler // nil: the store's URL names both hosts
+	servers          []*process
+	clients          []*team // one for each server
+}
+
+func newReplicatedSite(t *testing.T, pooled bool, settings string) *replicatedSite {
+	t.Helper()
+	keep := func(c io.Closer, err error) {
+		noError(t, err)
+		t.Cleanup(func() { noError(t, c.Close()) })
+	}
+	db := newEmptyDatabase(t)
+	r := &replicatedSite{primary: db.database}
+	var err error
+	r.standby, err = r.primary.NewStandby(t.Context())
+	keep(r.standby, err)
+	url := strings.Replace(db.url, r.primary.Addr(), r.standby.Addr()+","+r.primary.Addr(), 1)
+	if pooled {
+		r.pooler, err = r.primary.NewPooler(t.Context())
+		keep(r.pooler, err)
+		url = r.pooler.URL(db.url)
+	}
+	r.site = newSite(t, url, 2)
+	for _, h := range r.hosts {
+		config, err := os.ReadFile(h.config())
+		noError(t, errors.Join(err, os.WriteFile(h.config(), append(config, "store_conns: 6\n"+settings...), 0o600)))
+	}
+	r.run("", "migrate", "up", "--store", url)
+	r.servers = r.open()
+	r.change("tenants", "create", "acme")
+	r.clients = r.clientsWith(r.key("create", "--tenant", "acme", "--scope", "claim"))
+	return r
+}
+
+// clientsWith returns a client for each server once that accepts the key.
+func (r *replicatedSite) clientsWith(key made) (clients []*team) {
+	for _, p := range r.servers {
+		c := p.team(keyOf(key.Secret))
+		waitFor(r.t, "the key works", func() bool { _, err := c.claim("orders"); return err == nil })
+		clients = append(clients, c)
+	}
+	return clients
+}
+
+// failOver replaces the primary with the stopped standby.
+func (r *replicatedSite) failOver() {
+	noError(r.t, errors.Join(r.primary.Kill(), r.standby.Start(), r.standby.Promote(r.t.Context())))
+	if r.pooler != nil {
+		noError(r.t, r.pooler.Redirect(r.standby))
+	}
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func waitFor(t *testing.T, what string, met func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * patience); !met(); time.Sleep(10 * lookPause) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// ackLedger records what clients were told, independently of the database.
+type ackLedger struct {
+	t       *testing.T
+	clients []*team
+	// timeouts counts unknown outcomes.
+	timeouts, completions atomic.Int64
+	results               sync.Map // event ID to acknowledged result
+}
+
+// resend sends o to the servers in turn until one decides.
+func (l *ackLedger) resend(ctx context.Context, o op) reply {
+	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	defer cancel()
+	for n := int(o.attempt[0]); ctx.Err() == nil; n++ {
+		got, err := send(ctx, l.clients[n%len(l.clients)], o)
+		switch {
+		case err != nil:
+			return reply{verdict: err.Error()}
+		case got.verdict == unknown:
+			l.timeouts.Add(1)
+		case got.verdict != notApplied:
+			return got
+		}
+		time.Sleep(10 * lookPause)
+	}
+	return reply{verdict: unknown}
+}
+
+func (l *ackLedger) want(ctx context.Context, o op, verdict, body string) reply {
+	got := l.resend(ctx, o)
+	if got.verdict != verdict || got.body != body {
+		l.t.Errorf("%v: got %+v, want %s %s", o, got, verdict, body)
+	}
+	return got
+}
+
+func newAttempt(event string) op {
+	return op{kind: claimCall, consumer: "orders", event: event, attempt: uuid.NewString()}
+}
+
+// process handles one event, with a redelivery while it is in progress.
+func (l *ackLedger) process(ctx context.Context) {
+	o := newAttempt(uuid.NewString())
+	o.fence = l.want(ctx, o, "GRANTED", "").fence
+	l.want(ctx, newAttempt(o.event), "IN_PROGRESS", "")
+	o.kind, o.body = completeCall, o.attempt
+	l.want(ctx, o, "OK", "")
+	l.results.Store(o.event, o.body)
+	l.completions.Add(1)
+}
+
+func TestSynchronousFailoverUnderLoad(t *testing.T) {
+	t.Parallel()
+	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newReplicatedSite(t, pooled, "on_history_loss: mark\n")
+			noError(t, r.primary.RequireStandby(t.Context()))
+			r.run("", "doctor", "--store", r.store)
+
+			const workers = 8
+			l := &ackLedger{t: t, clients: r.clients}
+			var stop atomic.Bool
+			var load sync.WaitGroup
+			t.Cleanup(load.Wait)
+			for range workers {
+				load.Go(func() {
+					for !stop.Load() && !t.Failed() {
+						l.process(t.Context())
+					}
+				})
+			}
+			advance := func(what string, counter *atomic.Int64, by int) {
+				until := counter.Load() + int64(by)
+				waitFor(t, what, func() bool { return counter.Load() >= until || t.Failed() })
+			}
+			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
+				advance("events complete", &l.completions, times(100))
+				noError(t, r.standby.Kill())
+				advance("a resend times out too", &l.timeouts, workers+1)
+				repair()
+			}
+			advance("events complete on the new primary", &l.completions, times(100))
+			stop.Store(true)
+			load.Wait()
+
+			for event, result := range l.results.Range {
+				l.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
+			}
+			t.Logf("%d completions, %d unknown outcomes", l.completions.Load(), l.timeouts.Load())
+			for _, p := range r.servers {
+				if !strings.Contains(p.metrics(), "\nwarifu_history_lost_total 0\n") {
+					t.Errorf("a lossless failover was reported as a loss:\n%s", tail(p.output()))
+				}
+			}
+			r.run("", "doctor", "--store", r.store)
+		})
+	}
+}
+
+func TestLossyFailover(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []string{"alert", "mark"} {
+		t.Run(policy, func(t *testing.T) {
+			t.Parallel()
+			r := newReplicatedSite(t, policy == "mark", "on_history_loss: "+policy+"\n")
+			leaked := r.key("create", "--tenant", "acme", "--scope", "claim")
+			revoked := r.clientsWith(leaked)
+			rejected := func(c *team) bool {
+				_, err := c.claim("orders")
+				return connect.CodeOf(err) == connect.CodeUnauthenticated
+			}
+			noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+			noError(t, r.standby.Kill())
+
+			l := &ackLedger{t: t, clients: r.clients}
+			for range 50 {
+				l.process(t.Context())
+			}
+			r.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
+			waitFor(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
+			r.failOver()
+
+			if policy == "mark" {
+				l.wantRestored()
+			}
+			for i, p := range r.servers {
+				waitFor(t, "the server reports the loss and reloads its keys", func() bool {
+					m := p.metrics()
+					return strings.Contains(m, "\nwarifu_history_lost_total 1\n") && !strings.Contains(m, "\nwarifu_registry_restored_total 0\n")
+				})
+				if !rejected(revoked[i]) {
+					t.Errorf("server %d forgot the revocation", i)
+				}
+			}
+			var findings string
+			waitFor(t, "there is a finding", func() bool {
+				findings = string(r.run("", "findings", "list", "-o", "json"))
+				return strings.Contains(findings, "history_lost")
+			})
+			if strings.Count(findings, "history_lost") != 1 || !strings.Contains(findings, `from`) || !strings.Contains(findings, `until`) {
+				t.Errorf("want one finding with the interval: %s", findings)
+			}
+			doctor := exec.CommandContext(t.Context(), program, "doctor", "--store", r.store)
+			doctor.Env = cleanEnv("XDG_CONFIG_HOME=" + t.TempDir())
+			if out, err := doctor.Output(); err == nil || !strings.Contains(string(out), "new_timeline") {
+				t.Errorf("doctor does not report the loss (%v): %s", err, out)
+			}
+			if policy == "mark" {
+				r.change("restore", "accept")
+			}
+			l.process(t.Context())
+		})
+	}
+}
+
+// wantRestored redelivers every event to every server until it is refused as
+// RESTORED. No send before that may get a decision.
+func (l *ackLedger) wantRestored() {
+	for event := range l.results.Range {
+		for _, c := range l.clients {
+			o := newAttempt(event.(string))
+			waitFor(l.t, fmt.Sprint(o, " is refused as RESTORED"), func() bool {
+				res, err := c.Claim(l.t.Context(), o.claim())
+				if err == nil {
+					l.t.Fatalf("a lost event got %v", res)
+				}
+				return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
+			})
+		}
+	}
+}

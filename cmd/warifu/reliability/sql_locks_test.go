@@ -1,0 +1,50 @@
+package reliability_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, newDatabase(t).url, 1)
+	server := s.open()[0]
+	tenant := func(name string) *team {
+		s.change("tenants", "create", name)
+		return server.team(keyOf(s.key("create", "--tenant", name, "--scope", "claim").Secret))
+	}
+	locked, other := tenant("acme"), tenant("globex")
+	s.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
+	o, err := locked.claim("orders")
+	noError(t, err)
+	o.kind = releaseCall // so that a claim has to write the row
+	_, err = send(t.Context(), locked, o)
+	noError(t, err)
+
+	holder, err := pgx.Connect(t.Context(), s.store)
+	noError(t, err)
+	defer holder.Close(context.Background()) //nolint:errcheck // the test is over
+	_, err = holder.Exec(t.Context(), "BEGIN; SELECT FROM claims FOR UPDATE")
+	noError(t, err)
+
+	neighbours := newCrew("orders", other)
+	for range 10 {
+		_, claimErr := locked.Claim(t.Context(), newAttempt(o.event).claim())
+		for _, err := range []error{claimErr, locked.complete(o)} {
+			if reasonOf(err) != warifuv1.Reason_REASON_OVERLOADED {
+				t.Errorf("the locked key: got %v, want OVERLOADED", err)
+			}
+		}
+		neighbours.task()
+	}
+	if err := neighbours.end(); err != nil {
+		t.Errorf("the other tenant: %v", err)
+	}
+	_, err = holder.Exec(t.Context(), "ROLLBACK")
+	noError(t, err)
+	noError(t, locked.complete(o))
+}
