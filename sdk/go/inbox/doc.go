@@ -36,6 +36,22 @@
 // record and effect together, and the next delivery makes both again. Effects that
 // have left the database by then are made twice.
 //
+// # Synchronous replication
+//
+// When PostgreSQL's wait for a synchronous standby is cancelled, the commit becomes
+// visible and reports success, although a failover can still lose it. Where
+// synchronous_standby_names is set:
+//
+//   - A duplicate locks the record, so its commit waits for the standby too.
+//   - After its commit, [Run] commits a lock on the record and checks
+//     pg_stat_replication. That costs two short transactions and a second
+//     replication wait. Until the check passes, Run accepts nothing.
+//   - Grant the role pg_read_all_stats, so that Run can compare WAL positions.
+//     Otherwise it sees only how many standbys are connected, and misses a stalled
+//     one if another session cancels both waits.
+//   - [Inbox.Apply] cannot see your commit. If commits can be cancelled, call Run
+//     with the same event and handler before you ack.
+//
 // # Two at the same time
 //
 // The second transaction never sees half of the first one.

@@ -70,7 +70,8 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 // No error means: commit. Result then says, of the time after the commit, whether
 // this call made the effect (Applied), or an earlier transaction did (Replayed),
 // and what was stored. Ack the message after the commit. Outcome REJECTED is no
-// error here, because it has to be committed too.
+// error here, because it has to be committed too. Commit after a duplicate as well:
+// see "Synchronous replication" in the package documentation.
 //
 // An error means: roll back, and do not ack. A commit all the same leaves nothing
 // that the handler did: on PostgreSQL and CockroachDB the transaction can only be
@@ -90,14 +91,16 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 // While another transaction works on the same event, Apply waits for its end: as
 // long as ctx and the connection's lock_timeout or busy_timeout allow.
 func (in *Inbox) Apply(ctx context.Context, tx sqltx.Tx, e warifu.Event, handler Handler) (warifu.Result, error) {
-	result, err := in.apply(ctx, tx, &e, handler)
+	a := application{in: in, tx: tx, event: &e}
+	result, err := a.apply(ctx, handler)
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
 	}
 	return result, nil
 }
 
-func (in *Inbox) apply(ctx context.Context, tx sqltx.Tx, e *warifu.Event, handler Handler) (warifu.Result, error) {
+func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result, error) {
+	in, tx, e := a.in, a.tx, a.event
 	if err := checkEvent(e); err != nil {
 		return warifu.Result{}, err
 	}
@@ -111,7 +114,7 @@ func (in *Inbox) apply(ctx context.Context, tx sqltx.Tx, e *warifu.Event, handle
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("write the digests: %w", err)
 	}
-	a := application{in: in, tx: tx, statements: in.statements[tx.Dialect()], key: keyHash(in.tenant, e), event: e}
+	a.statements, a.key = in.statements[tx.Dialect()], keyHash(in.tenant, e)
 	for range insertTries {
 		result, err := a.first(ctx, digests, handler)
 		if !errors.Is(err, sql.ErrNoRows) {
@@ -135,6 +138,8 @@ type application struct {
 	statements statements
 	key        []byte
 	event      *warifu.Event
+	// synchronous is set once the database has reported a synchronous standby.
+	synchronous bool
 }
 
 // first runs the handler when the event is new, and is sql.ErrNoRows otherwise.
@@ -152,7 +157,7 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	}()
 	var now instant
 	err = a.tx.QueryRow(ctx, a.statements.insert,
-		a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()).Scan(&now)
+		a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()).Scan(&now, &a.synchronous)
 	if errors.Is(err, sql.ErrNoRows) {
 		kept = true // there is nothing to undo, and the transaction can go on
 		return warifu.Result{}, errors.Join(sql.ErrNoRows, g.release(ctx))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 // record is a row as it was found.
@@ -24,9 +25,19 @@ func (a *application) get(ctx context.Context) (record, error) {
 	var r record
 	var at instant
 	err := a.tx.QueryRow(ctx, a.statements.get, a.key).Scan(
-		&r.digests, &r.outcome, &r.omitted, &r.stored.ContentType, &r.metadata, &r.stored.Body, &at)
+		&r.digests, &r.outcome, &r.omitted, &r.stored.ContentType, &r.metadata, &r.stored.Body, &at, &a.synchronous)
+	if err == nil && a.synchronous {
+		err = a.lock(ctx, a.tx) // the record may be visible without being replicated
+	}
 	r.stored.CompletedAt = time.Time(at)
 	return r, err //nolint:wrapcheck // the caller asks whether there was a row
+}
+
+// lock makes the commit of tx wait for the synchronous standby. It returns
+// sql.ErrNoRows if the record is missing.
+func (a *application) lock(ctx context.Context, tx sqltx.Tx) error {
+	var one int
+	return tx.QueryRow(ctx, a.statements.lock, a.key).Scan(&one)
 }
 
 // replay is the answer to a duplicate. Content comes first: whoever has other

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"strings"
+
+	"github.com/warifu/warifu/sdk/go/internal/replication"
 )
 
 // retryStates are the SQLSTATEs after which the same transaction may succeed when
@@ -35,13 +37,17 @@ const (
 
 // IsRetryable says whether the whole transaction may be run again because of what
 // the database said: serialization failures and deadlocks, locks that could not be
-// had in time, SQLITE_BUSY and SQLITE_LOCKED, and connections that broke. None of
+// had in time, SQLITE_BUSY and SQLITE_LOCKED, connections that broke, and commits
+// that the synchronous standby has not confirmed. None of
 // them says that an event is done, nor that a commit failed. SQLSTATEs are found
 // by the method SQLState() string of pgx and lib/pq, SQLite's codes by the method
 // Code() int of modernc.org/sqlite.
 func IsRetryable(err error) bool {
 	if err == nil {
 		return false
+	}
+	if errors.Is(err, replication.ErrUnconfirmed) {
+		return true
 	}
 	if state, ok := stateOf(err); ok {
 		return retryState(state)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/replication"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -53,37 +54,58 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	}
 }
 
-// once runs one transaction, which is over when it returns, or panics.
+// once applies the event in one transaction and confirms that it is replicated.
 func once[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	handler func(ctx context.Context, tx T) (warifu.Completion, error),
 ) (result warifu.Result, err error) {
+	a := application{in: in, event: &e}
+	err = transact(ctx, db, func(begun sqltx.Begun[T]) (err error) {
+		a.tx = begun.Tx
+		result, err = a.apply(ctx, func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, begun.Native) })
+		return err
+	})
+	if err == nil && a.synchronous {
+		err = confirm(ctx, db, a.lock)
+	}
+	if err != nil {
+		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
+	}
+	return result, nil
+}
+
+// confirm is part of the commit, so it also outlives the caller's context.
+func confirm[T any](ctx context.Context, db sqltx.DB[T], lock replication.Step) error {
+	return replication.Confirm(context.WithoutCancel(ctx), func(ctx context.Context, step replication.Step) error {
+		return transact(ctx, db, func(begun sqltx.Begun[T]) error { return step(ctx, begun.Tx) })
+	}, lock)
+}
+
+// transact runs one transaction, which is over when it returns or panics.
+func transact[T any](ctx context.Context, db sqltx.DB[T], do func(sqltx.Begun[T]) error) error {
 	begun, err := db.Begin(ctx)
 	if err != nil {
-		return warifu.Result{}, fmt.Errorf("inbox: begin a transaction: %w", err)
+		return fmt.Errorf("begin a transaction: %w", err)
 	}
 	committed := false
 	defer func() {
 		if !committed {
-			_ = begun.Rollback(ctx) // its error says nothing that matters: it is not committed
+			_ = begun.Rollback(ctx) // nothing is committed, whatever it returns
 		}
 	}()
-	result, err = in.Apply(ctx, begun.Tx, e, func(ctx context.Context) (warifu.Completion, error) {
-		return handler(ctx, begun.Native)
-	})
-	if err != nil {
-		return warifu.Result{}, err
+	if err := do(begun); err != nil {
+		return err
 	}
 	if err := begun.Commit(ctx); err != nil {
-		return warifu.Result{}, &commitError{err}
+		return &commitError{err}
 	}
 	committed = true
-	return result, nil
+	return nil
 }
 
 // commitError is the one failure after which it is open what was done.
 type commitError struct{ cause error }
 
-func (e *commitError) Error() string { return "inbox: commit: " + e.cause.Error() }
+func (e *commitError) Error() string { return "commit: " + e.cause.Error() }
 func (e *commitError) Unwrap() error { return e.cause }
 
 func isCommit(err error) bool {

@@ -49,6 +49,7 @@ func DDL(dialect, tableName string) (string, error) {
 type statements struct {
 	insert, get, complete string
 	sweep, clock          string
+	sweepScan, lock       string // "" on SQLite
 	poison                string // "" where a savepoint does its work
 }
 
@@ -64,7 +65,7 @@ func newStatements(d sqltx.Dialect, own string) statements {
 		sweep: text("sweep"), clock: text("clock"),
 	}
 	if d == sqltx.DialectPostgres {
-		s.poison = text("poison")
+		s.poison, s.sweepScan, s.lock = text("poison"), text("sweep_scan"), text("lock.postgres")
 	}
 	return s
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -36,7 +37,7 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	if limit < 1 || limit > sweepBatchMax {
 		return 0, fmt.Errorf("inbox: sweep: %w", invalid("limit", "1-10000"))
 	}
-	n, err := db.Exec(ctx, st.sweep, grace.Microseconds(), int64(limit))
+	n, err := tables.Sweep[[]byte](ctx, db, st.sweepScan, st.sweep, grace, limit)
 	if err != nil {
 		return 0, fmt.Errorf("inbox: sweep: %w", err)
 	}

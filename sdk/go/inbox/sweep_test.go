@@ -90,18 +90,29 @@ func (f *full) QueryRow(context.Context, string, ...any) clockRow {
 	return clockRow{time.Now().Add(f.jump)}
 }
 
-func (f *full) Query(context.Context, string, ...any) (sqltx.Rows, error) {
-	return nil, errors.New("not asked")
+// keys is a result with this many rows left.
+type keys int64
+
+func (k *keys) Next() bool      { *k--; return *k >= 0 }
+func (*keys) Scan(...any) error { return nil }
+func (*keys) Err() error        { return nil }
+func (*keys) Close()            {}
+
+func (f *full) Query(_ context.Context, _ string, args ...any) (sqltx.Rows, error) {
+	f.Lock()
+	defer f.Unlock()
+	f.swept++
+	if f.failed {
+		return nil, errors.New("failed")
+	}
+	found := keys(min(f.n, args[1].(int64)))
+	return &found, nil
 }
 
 func (f *full) Exec(_ context.Context, _ string, args ...any) (done, error) {
 	f.Lock()
 	defer f.Unlock()
-	f.swept++
-	if f.failed {
-		return 0, errors.New("failed")
-	}
-	n := min(f.n, args[1].(int64))
+	n := int64(strings.Count(args[1].(string), ",") + 1)
 	f.n -= n
 	return done(n), nil
 }

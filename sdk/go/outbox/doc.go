@@ -62,4 +62,14 @@
 // PostgreSQL are held to CockroachDB's grammar by its own parser, and have not been
 // run there. IDs that are made here begin with the time: where CockroachDB has to
 // take many events a second, give them random ones, which spread over its ranges.
+//
+// A relay reads at READ COMMITTED whatever the pool's default is, so that it does not
+// wait for open business transactions on CockroachDB. Leave the cluster setting
+// sql.txn.read_committed_isolation.enabled on. A wrapper that hides the pool's own
+// methods needs default_transaction_isolation set on its connections instead.
+//
+// Where PostgreSQL has synchronous_standby_names set, a relay publishes a batch only
+// after the standby has it, unless the relay's own synchronous_commit is off or
+// local. Grant its role pg_read_all_stats. Otherwise it sees only how many standbys
+// are connected, and misses a stalled one if another session cancels its wait.
 package outbox

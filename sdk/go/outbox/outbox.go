@@ -17,7 +17,8 @@ import (
 var (
 	// ErrExists: the outbox has an event with this ID already, sent or not. Nothing
 	// was written in its place. The transaction can go on, but one that runs a
-	// second time usually should not.
+	// second time usually should not. It does not prove that the earlier event has
+	// reached a synchronous standby; use an inbox to acknowledge duplicates.
 	ErrExists = errors.New("outbox: there is an event with this ID already")
 	// ErrNotParked: there is no parked event with this ID.
 	ErrNotParked = errors.New("outbox: no parked event has this ID")
@@ -205,7 +206,15 @@ type Backlog struct {
 }
 
 // Backlog counts; the cost is a walk over an index entry for each event.
-func (o *Outbox) Backlog(ctx context.Context, db sqltx.Tx) (Backlog, error) {
+func (o *Outbox) Backlog(ctx context.Context, db sqltx.Tx) (b Backlog, err error) {
+	err = db.ReadCommitted(ctx, func(tx sqltx.Tx) (err error) {
+		b, err = o.backlog(ctx, tx)
+		return err
+	})
+	return b, err
+}
+
+func (o *Outbox) backlog(ctx context.Context, db sqltx.Tx) (Backlog, error) {
 	rows, err := db.Query(ctx, o.of(db).backlog)
 	if err != nil {
 		return Backlog{}, fmt.Errorf("outbox: count events: %w", err)

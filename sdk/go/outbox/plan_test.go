@@ -45,8 +45,11 @@ func TestPlans(t *testing.T) {
 		"parked":      {box.postgres.parked, "'', 500"},
 		"requeue":     {box.postgres.requeue, "'1'"},
 		"skip":        {box.postgres.skip, "'1'"},
-		"sweep":       {box.postgres.sweep, "86400000000, 500"},
-		"sweep_keys":  {box.postgres.sweepKeys, "86400000000, 500"},
+		"sweep":       {box.postgres.sweep, "86400000000, '{1,2}'"},
+		"sweep_scan":  {box.postgres.sweepScan, "86400000000, 500"},
+		"lock":        {box.postgres.lock, "'{1,2}'"},
+		"sweep_keys":  {box.postgres.sweepKeys, "86400000000, '{1,2}'"},
+		"keys_scan":   {box.postgres.sweepKeysScan, "86400000000, 500"},
 		"insert":      {box.postgres.insert, `'new', 'k', 7, '', '\x00', '', '{}', NULL`},
 		"backlog":     {box.postgres.backlog, ""},
 	} {

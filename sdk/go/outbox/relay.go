@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -129,6 +130,10 @@ type Relay struct {
 	patience patience
 	wake     chan struct{}
 	counts   counts
+
+	// The database's settings, read at the start of each round.
+	strict      atomic.Bool // the default isolation is above READ COMMITTED
+	synchronous atomic.Bool // a synchronous standby is configured
 }
 
 // NewRelay checks everything at once and starts nothing.

@@ -22,6 +22,9 @@ func (r *Relay) round(ctx context.Context) (did, error) {
 		return didNothing, fmt.Errorf("make a token: %w", err)
 	}
 	token := id.String()
+	if err := r.readSettings(ctx); err != nil {
+		return didNothing, err
+	}
 	until := time.Now().Add(r.cfg.Lease) // counted from before the database does
 	leased, err := r.lease(ctx, token)
 	if err != nil || len(leased) == 0 {
@@ -64,6 +67,9 @@ func (r *Relay) work(ctx context.Context, leased []int, until time.Time) ([]mark
 			return nil, err
 		}
 		batch = append(batch, of...)
+	}
+	if err := r.confirm(ctx, batch); err != nil {
+		return nil, err
 	}
 	return r.send(ctx, batch, until)
 }
@@ -174,28 +180,4 @@ func (r *Relay) note(ctx context.Context, token string, marks []mark) error {
 	}
 	r.counts.add(marks, noted)
 	return nil
-}
-
-// each runs a statement and hands over its rows, one by one.
-func (r *Relay) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
-	defer cancel()
-	rows, err := r.cfg.DB.Query(ctx, statement, args...)
-	if err != nil {
-		return err //nolint:wrapcheck // callers wrap it
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if err := take(rows); err != nil {
-			return err
-		}
-	}
-	return rows.Err() //nolint:wrapcheck // callers wrap it
-}
-
-func (r *Relay) exec(ctx context.Context, statement string, args ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
-	defer cancel()
-	_, err := r.cfg.DB.Exec(ctx, statement, args...)
-	return err //nolint:wrapcheck // callers wrap it
 }

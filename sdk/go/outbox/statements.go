@@ -72,10 +72,11 @@ func DDL(dialect, tableName string) (string, error) {
 
 // statements are the queries for one dialect, one table, one clock.
 type statements struct {
-	insert, keyNext                        string
-	lease, leaseSweep, batch, mark, giveUp string
-	backlog, parked, requeue, skip         string
-	sweep, sweepKeys                       string
+	insert, keyNext                          string
+	lease, leaseSweep, batch, mark, giveUp   string
+	backlog, parked, requeue, skip           string
+	sweep, sweepKeys                         string
+	sweepScan, sweepKeysScan, settings, lock string // "" on SQLite
 }
 
 // source turns a file into a statement.
@@ -97,6 +98,9 @@ func (s source) statements() statements {
 	}
 	if s.dialect == sqltx.DialectSQLite {
 		all.keyNext = s.query("key_next")
+	} else {
+		all.sweepScan, all.sweepKeysScan = s.query("sweep_scan"), s.query("sweep_keys_scan")
+		all.settings, all.lock = s.query("settings"), s.query("lock.postgres")
 	}
 	return all
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -26,11 +27,11 @@ func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, lim
 		return 0, fmt.Errorf("outbox: sweep: keep %v is less than %v, or limit %d less than 1", keep, keepMin, limit)
 	}
 	sql := o.of(db)
-	events, err := db.Exec(ctx, sql.sweep, keep.Microseconds(), limit)
+	events, err := tables.Sweep[string](ctx, db, sql.sweepScan, sql.sweep, keep, limit)
 	if err != nil {
 		return 0, fmt.Errorf("outbox: delete done events: %w", err)
 	}
-	keys, err := db.Exec(ctx, sql.sweepKeys, keep.Microseconds(), limit)
+	keys, err := tables.Sweep[string](ctx, db, sql.sweepKeysScan, sql.sweepKeys, keep, limit)
 	if err != nil {
 		return events, fmt.Errorf("outbox: delete idle keys: %w", err)
 	}

@@ -65,6 +65,8 @@ type Rows interface {
 type Tx struct {
 	dialect  Dialect
 	kind     kind
+	native   any                             // the driver's value
+	begin    beginner                        // of a PostgreSQL or CockroachDB pool
 	rollback func(ctx context.Context) error // of a transaction
 	queryRow func(ctx context.Context, query string, args ...any) Row
 	query    func(ctx context.Context, query string, args ...any) (Rows, error)
@@ -80,8 +82,8 @@ func (t Tx) Transaction() bool { return t.kind == kindTransaction }
 
 // Check returns nil when statements of t are in a transaction, and otherwise
 // [ErrNoTransaction], [ErrNoDatabase], or what the database said. A pool has none
-// and a transaction is one, whatever its state; a connection, and what has another
-// shape, is asked by one or two statements.
+// and a transaction is one, whatever its state; a pgx connection knows its
+// status; anything else is checked by up to three statements.
 func (t Tx) Check(ctx context.Context) error {
 	switch {
 	case t.dialect == 0:
@@ -109,8 +111,25 @@ func (t Tx) checkSQLite(ctx context.Context) error {
 	return ErrNoTransaction
 }
 
-// checkPostgres: only inside of a transaction are there savepoints.
+// checkPostgres uses the transaction status, from the driver or from CockroachDB's
+// session variable. PostgreSQL has no such variable, but rejects a savepoint outside
+// a transaction; CockroachDB with autocommit_before_ddl only warns.
 func (t Tx) checkPostgres(ctx context.Context) error {
+	switch driverStatus(t.native) {
+	case statusOpen:
+		return nil
+	case statusIdle:
+		return ErrNoTransaction
+	}
+	var status string
+	switch err := t.queryRow(ctx, "SELECT coalesce(current_setting('transaction_status', true), '')").Scan(&status); {
+	case err != nil:
+		return fmt.Errorf("read the transaction status: %w", err)
+	case status == "Open":
+		return nil
+	case status != "":
+		return ErrNoTransaction
+	}
 	for _, statement := range []string{"SAVEPOINT warifu_check", "RELEASE SAVEPOINT warifu_check"} {
 		_, err := t.exec(ctx, statement)
 		if state, ok := errors.AsType[interface {
@@ -134,6 +153,27 @@ func (t Tx) Abort(ctx context.Context) error {
 		return errors.New("this has no Rollback of its own")
 	}
 	return detached(ctx, t.rollback)
+}
+
+// ReadCommitted runs do in a READ COMMITTED transaction if t is a PostgreSQL or
+// CockroachDB pool, and commits unless do fails. Anything else is passed to do as it
+// is. On CockroachDB, reads at this level do not wait for open transactions.
+func (t Tx) ReadCommitted(ctx context.Context, do func(Tx) error) error {
+	if t.begin == nil {
+		return do(t)
+	}
+	tx, commit, err := t.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Abort(ctx) }() // does nothing after the commit
+	if _, err := tx.exec(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+		return err
+	}
+	if err := do(tx); err != nil {
+		return err
+	}
+	return commit(ctx)
 }
 
 // QueryRow runs a statement that returns at most one row.
@@ -190,8 +230,14 @@ type pgx[R Row, Q Rows, C interface{ RowsAffected() int64 }] interface {
 // CockroachDB.
 func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C]) Tx {
 	kind, rollback := kindOf(tx)
+	var begin beginner
+	if kind == kindPool {
+		begin = pgxBeginner[R, Q, C](tx)
+	}
 	return Tx{
 		dialect:  DialectPostgres,
+		native:   tx,
+		begin:    begin,
 		kind:     kind,
 		rollback: rollback,
 		queryRow: func(ctx context.Context, query string, args ...any) Row { return tx.QueryRow(ctx, query, args...) },
@@ -230,8 +276,14 @@ func SQLite(tx SQL) Tx { return overSQL(tx, DialectSQLite) }
 
 func overSQL(tx SQL, d Dialect) Tx {
 	kind, rollback := kindOf(tx)
+	var begin beginner
+	if kind == kindPool && d == DialectPostgres {
+		begin = sqlBeginner(tx)
+	}
 	return Tx{
 		dialect:  d,
+		native:   tx,
+		begin:    begin,
 		kind:     kind,
 		rollback: rollback,
 		queryRow: func(ctx context.Context, query string, args ...any) Row {

@@ -134,6 +134,7 @@ var readFixtures = []fixture{
 	},
 	{"no-locking", query("SELECT id FROM claims FOR UPDATE;"), query("SELECT id FROM claims;")},
 	{"no-locking", query("SELECT id FROM (SELECT id FROM claims FOR SHARE SKIP LOCKED) AS a;"), query("SELECT id AS locked FROM claims;")},
+	{"any-array-subquery", query("SELECT id FROM claims WHERE id = ANY (ARRAY(SELECT id FROM claims));"), query("SELECT id FROM claims WHERE id = ANY ($1::INT8[]);")},
 	{"functions", query("SELECT clock_timestamp();"), query("SELECT now();")},
 	{"functions", query("SELECT pg_advisory_lock(1);"), query("SELECT current_setting('a');")},
 	{"functions", query("SELECT ifnull(body, '') FROM claims;"), query("SELECT coalesce(body, '') FROM claims;")},

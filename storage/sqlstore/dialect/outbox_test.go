@@ -20,12 +20,13 @@ const (
 // outboxExceptions are the house rules that the outbox breaks, and why it may. All
 // else, CockroachDB's grammar first, holds for it too.
 var outboxExceptions = map[string]string{
-	"queries/lease.sql no-locking":      "relays pass by a slot that another takes right now; the condition decides all the same",
-	"queries/sweep_keys.sql no-locking": "passes by a key that a writer holds, so as to be in no deadlock with business transactions",
-	"queries/mark.sql no-locking":       "the lease must not change hands while its events are marked",
-	"queries/mark.sql functions":        "jsonb_to_recordset: one parameter for marks of several columns, on both databases",
-	"queries/mark.sql types":            "JSONB: as above, never stored",
-	"queries/release.sql write-by-key":  "a table of 65 rows, found by the token",
+	"queries/lease.sql no-locking":           "relays pass by a slot that another takes right now; the condition decides all the same",
+	"queries/sweep_keys.sql no-locking":      "passes by a key that a writer holds, so as to be in no deadlock with business transactions",
+	"queries/sweep_keys_scan.sql no-locking": "skips keys that a writer holds; the delete checks again",
+	"queries/mark.sql no-locking":            "the lease must not change hands while its events are marked",
+	"queries/mark.sql functions":             "jsonb_to_recordset: one parameter for marks of several columns, on both databases",
+	"queries/mark.sql types":                 "JSONB: as above, never stored",
+	"queries/release.sql write-by-key":       "a table of 65 rows, found by the token",
 }
 
 // TestOutboxSQL applies the rules to all but what is SQLite's alone.

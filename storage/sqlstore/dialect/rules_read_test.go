@@ -101,6 +101,17 @@ func checkNoLocking(s statement) []string {
 	return nil
 }
 
+// checkAnyArraySubquery: CockroachDB evaluates the subquery after planning, so its
+// result cannot constrain the scan.
+func checkAnyArraySubquery(s statement) []string {
+	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
+		if _, ok := strip(n.Right).(*tree.ArrayFlatten); ok {
+			return []string{"ANY (ARRAY(SELECT ...)) scans the table: pass the keys as a parameter"}
+		}
+	}
+	return nil
+}
+
 // checkFirstCast: PostgreSQL takes the type of $n from its first use in the text.
 func checkFirstCast(s statement) []string {
 	var found, seen []string

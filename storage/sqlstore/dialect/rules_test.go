@@ -21,6 +21,7 @@ var rules = []rule{
 	// rules_read_test.go: expressions and clauses
 	{"no-star", checkNoStar},
 	{"no-locking", checkNoLocking},
+	{"any-array-subquery", checkAnyArraySubquery},
 	{"functions", checkFunctions},
 	{"cast-at-first-use", checkFirstCast},
 	{"casts-agree", checkCastsAgree},

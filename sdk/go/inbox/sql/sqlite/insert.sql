@@ -7,4 +7,4 @@ SELECT ?1, ?2, ?3, ?4, ?5, 0, 0, '', '', n.now, n.now + ?6 / 1000
 FROM (SELECT CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) AS now) AS n
 WHERE true
 ON CONFLICT (key_hash) DO NOTHING
-RETURNING recorded_at
+RETURNING recorded_at, false

@@ -7,4 +7,4 @@ VALUES (
   $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
   0, 0, '', '', now(), now() + $6::INT8 * INTERVAL '1 microsecond')
 ON CONFLICT (key_hash) DO NOTHING
-RETURNING recorded_at
+RETURNING recorded_at, coalesce(current_setting('synchronous_standby_names', true), '') <> ''

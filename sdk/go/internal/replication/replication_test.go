@@ -1,0 +1,19 @@
+package replication
+
+import "testing"
+
+func TestRequired(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		names, level string
+		want         int
+	}{
+		{"", "on", 0}, {"*", "off", 0}, {"*", "local", 0},
+		{"*", "on", 1}, {"a, b", "remote_write", 1}, {"2, 3", "on", 1}, {`"2 (a)"`, "on", 1},
+		{"2 (a, b)", "on", 2}, {"FIRST 2(a, b, c)", "remote_apply", 2}, {" any 3 (*)", "on", 3},
+	} {
+		if got := required(c.names, c.level); got != c.want {
+			t.Errorf("%q at %s: %d, want %d", c.names, c.level, got, c.want)
+		}
+	}
+}

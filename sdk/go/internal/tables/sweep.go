@@ -1,0 +1,57 @@
+package tables
+
+import (
+	"context"
+	"encoding/hex"
+	"strings"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// Key is the Go type of a TEXT or BYTEA primary key.
+type Key interface{ string | []byte }
+
+// Sweep deletes at most limit rows older than age and returns their number.
+// scan(age, limit) lists keys, and remove(age, keys) deletes them. They are two
+// statements because no single form is planned as key lookups everywhere:
+// CockroachDB does not constrain a scan by a subquery's result, and PostgreSQL may
+// plan a join as a table scan. SQLite has no scan, and runs remove(age, limit).
+func Sweep[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (int64, error) {
+	if db.Dialect() == sqltx.DialectSQLite {
+		return db.Exec(ctx, remove, age.Microseconds(), int64(limit))
+	}
+	rows, err := db.Query(ctx, scan, age.Microseconds(), int64(limit))
+	if err != nil {
+		return 0, err
+	}
+	defer rows.Close()
+	var keys []K
+	for rows.Next() {
+		var key K
+		if err := rows.Scan(&key); err != nil {
+			return 0, err
+		}
+		keys = append(keys, key)
+	}
+	rows.Close()
+	if err := rows.Err(); err != nil || len(keys) == 0 {
+		return 0, err
+	}
+	return db.Exec(ctx, remove, age.Microseconds(), Array(keys))
+}
+
+var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// Array returns an array parameter in text form. Not every driver accepts a slice.
+func Array[K Key](keys []K) string {
+	quoted := make([]string, len(keys))
+	for i, key := range keys {
+		text := string(key)
+		if raw, ok := any(key).([]byte); ok {
+			text = `\x` + hex.EncodeToString(raw)
+		}
+		quoted[i] = `"` + arrayEscapes.Replace(text) + `"`
+	}
+	return "{" + strings.Join(quoted, ",") + "}"
+}

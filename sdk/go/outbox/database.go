@@ -1,0 +1,81 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/warifu/warifu/sdk/go/internal/replication"
+	"github.com/warifu/warifu/sdk/go/internal/tables"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+func (r *Relay) readSettings(ctx context.Context) error {
+	if r.sql.settings == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	defer cancel()
+	var strict, synchronous bool
+	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous); err != nil {
+		return fmt.Errorf("read the database's settings: %w", err)
+	}
+	r.strict.Store(strict)
+	r.synchronous.Store(synchronous)
+	return nil
+}
+
+// commit runs a step at READ COMMITTED. At SERIALIZABLE, CockroachDB would block it
+// behind every open transaction that has written an event.
+func (r *Relay) commit(ctx context.Context, step replication.Step) error {
+	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	defer cancel()
+	if !r.strict.Load() {
+		return step(ctx, r.cfg.DB)
+	}
+	return r.cfg.DB.ReadCommitted(ctx, func(tx sqltx.Tx) error { return step(ctx, tx) })
+}
+
+// confirm returns nil once the synchronous standby, if there is one, has the batch.
+func (r *Relay) confirm(ctx context.Context, batch []Message) error {
+	if len(batch) == 0 || !r.synchronous.Load() {
+		return nil
+	}
+	ids := make([]string, len(batch))
+	for i := range batch {
+		ids[i] = batch[i].ID
+	}
+	return replication.Confirm(ctx, r.commit, func(ctx context.Context, tx sqltx.Tx) error {
+		var locked int
+		if err := tx.QueryRow(ctx, r.sql.lock, tables.Array(ids)).Scan(&locked); err != nil {
+			return err
+		}
+		if locked != len(ids) {
+			return fmt.Errorf("%d of %d events are missing", len(ids)-locked, len(ids))
+		}
+		return nil
+	})
+}
+
+// each runs a statement and passes its rows to take.
+func (r *Relay) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
+	return r.commit(ctx, func(ctx context.Context, tx sqltx.Tx) error {
+		rows, err := tx.Query(ctx, statement, args...)
+		if err != nil {
+			return err
+		}
+		defer rows.Close()
+		for rows.Next() {
+			if err := take(rows); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	})
+}
+
+func (r *Relay) exec(ctx context.Context, statement string, args ...any) error {
+	return r.commit(ctx, func(ctx context.Context, tx sqltx.Tx) error {
+		_, err := tx.Exec(ctx, statement, args...)
+		return err
+	})
+}
