@@ -26,7 +26,10 @@ type Plan struct {
 	// ranges that are asked for. PostgreSQL prefers that while a table is nearly
 	// empty; later there should be none. CockroachDB's plans do not say.
 	WideScans []string
-	Err       error // the plan could not be had, or not be read
+	// SmallScans are full scans of CockroachDB tables with so few rows that a scan
+	// is a normal plan. They are not in FullScans; check again when there are more.
+	SmallScans []string
+	Err        error // the plan could not be had, or not be read
 }
 
 // scans are what a plan reads more of than it should.
@@ -42,7 +45,7 @@ type Planned struct {
 
 // Plans asks for the plan of every statement that the store runs on claims. On
 // PostgreSQL it is the generic plan, which is what the store's connections use;
-// on CockroachDB the one for a few example keys. Nothing is executed.
+// on CockroachDB the one for a few example keys. None of them is executed.
 func Plans(ctx context.Context, c Config) (Planned, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -51,15 +54,21 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 	out := Planned{ClaimsBytes: -1}
 	err = onConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
 		dialect, explain := announced(conn.PgConn()), explainPostgres
+		var small map[string]bool
 		if dialect == Cockroach {
 			explain = explainCockroach
+			var err error
+			if small, err = smallTables(ctx, conn); err != nil {
+				return err
+			}
 		} else if err := conn.QueryRow(ctx, "SELECT pg_relation_size('claims')").Scan(&out.ClaimsBytes); err != nil {
 			return fmt.Errorf("sqlstore: read the size of claims: %w", err)
 		}
 		for _, name := range planned(dialect) {
 			p := Plan{Statement: name}
 			found, err := explain(ctx, conn, statement(name).of(dialect))
-			p.FullScans, p.WideScans, p.Err = found.full, found.wide, err
+			p.WideScans, p.Err = found.wide, err
+			p.FullScans, p.SmallScans = splitScans(found.full, small)
 			out.Plans = append(out.Plans, p)
 			if p.Err != nil && conn.IsClosed() {
 				return fmt.Errorf("sqlstore: plan of %s: %w", name, p.Err)
@@ -68,6 +77,36 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 		return nil
 	})
 	return out, err
+}
+
+// smallTableRows is the default of CockroachDB's large_full_scan_rows.
+const smallTableRows = 1000
+
+// smallTables counts rows instead of trusting the plan's estimate: a large table
+// that stale statistics call small is what the check has to find.
+func smallTables(ctx context.Context, conn *pgx.Conn) (map[string]bool, error) {
+	small := map[string]bool{}
+	for _, table := range []string{"claims", "claim_results"} {
+		var rows int
+		count := fmt.Sprintf("SELECT count(*) FROM (SELECT 1 FROM %s LIMIT %d) AS sample", table, smallTableRows+1)
+		if err := conn.QueryRow(ctx, count).Scan(&rows); err != nil {
+			return nil, fmt.Errorf("sqlstore: count the rows of %s: %w", table, err)
+		}
+		small[table] = rows <= smallTableRows
+	}
+	return small, nil
+}
+
+// splitScans separates the scans of small tables from the others.
+func splitScans(names []string, isSmall map[string]bool) (large, small []string) {
+	for _, name := range names {
+		if table, _, _ := strings.Cut(name, "@"); isSmall[table] {
+			small = append(small, name)
+		} else {
+			large = append(large, name)
+		}
+	}
+	return large, small
 }
 
 // planned are the names of all statements of a dialect that read or write
@@ -219,8 +258,12 @@ func withExamples(sql string) (string, error) {
 	}), nil
 }
 
+var asOfSystemTime = regexp.MustCompile(` AS OF SYSTEM TIME '[^']*'`)
+
+// explainCockroach plans for the present, because a historical read fails if the
+// table is newer than its timestamp.
 func explainCockroach(ctx context.Context, conn *pgx.Conn, sql string) (scans, error) {
-	sql, err := withExamples(sql)
+	sql, err := withExamples(asOfSystemTime.ReplaceAllString(sql, ""))
 	if err != nil {
 		return scans{}, err
 	}
