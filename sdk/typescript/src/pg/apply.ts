@@ -50,6 +50,8 @@ export interface Application<C> {
   readonly ended: () => boolean;
   /** Makes sure that nothing of what was done can be committed. */
   readonly undo: () => Promise<void>;
+  /** Called when the database turns out to have a synchronous standby. */
+  readonly onStandby?: () => void;
   readonly event: WarifuEvent;
   readonly handler: InboxHandler<C>;
   readonly signal: AbortSignal;
@@ -66,14 +68,32 @@ export function checkCall(event: WarifuEvent, handler: unknown): void {
 
 /** Statements outside of a transaction would be committed one by one. */
 export async function checkTransaction(tx: TransactionClient, ask: Ask): Promise<void> {
-  if (tx.getTransactionStatus?.() === "T") return;
+  if (await isInTransaction(tx, ask)) return;
+  throw new TypeError("inbox: a transaction is needed, and this is a pool, or a connection outside of one");
+}
+
+/** Uses the driver's status, then CockroachDB's session variable, and a savepoint where neither exists. */
+async function isInTransaction(tx: TransactionClient, ask: Ask): Promise<boolean> {
+  if (tx.getTransactionStatus?.() === "T") return true;
+  // This also waits for a queued BEGIN, and throws in a failed transaction.
+  const { rows } = await ask("SELECT coalesce(current_setting('transaction_status', true), '') AS status");
+  const status = tx.getTransactionStatus?.() ?? reader(rows[0])("status");
+  if (status !== "") return status === "T" || status === "Open";
   try {
     await ask(savepoint.check);
     await ask(savepoint.checked);
-  } catch (cause) {
-    if (stateOf(cause) !== "25P01") throw cause;
-    throw new TypeError("inbox: a transaction is needed, and this is a pool, or a connection outside of one", { cause });
+    return true;
+  } catch (error) {
+    if (stateOf(error) === "25P01") return false;
+    throw error;
   }
+}
+
+/** Reports whether the row came from a database with a synchronous standby, and tells the committer. */
+function noteStandby<C>(a: Application<C>, row: unknown): boolean {
+  const synchronous = reader(row)("synchronous") === "true";
+  if (synchronous) a.onStandby?.();
+  return synchronous;
 }
 
 /** Runs the handler when the event is new, and answers with what is known otherwise. */
@@ -83,7 +103,10 @@ export async function applyEvent<C>(a: Application<C>): Promise<InboxResult> {
     const result = await first(a, key);
     if (result !== undefined) return result;
     const { rows } = await a.ask(a.settings.statements.get, [key]);
-    if (rows.length > 0) return replay(rows[0], a.event);
+    if (rows.length === 0) continue;
+    // The record may be visible without being replicated.
+    if (noteStandby(a, rows[0]) && (await a.ask(a.settings.statements.lock, [key])).rows.length === 0) continue;
+    return replay(rows[0], a.event);
   }
   // The database's own code for it, so that everybody's rules for running transactions again know it.
   throw Object.assign(new Error("inbox: the record was there and gone again; run the transaction again"), { code: "40001" });
@@ -102,6 +125,7 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
       microseconds(settings.retentionMs),
     ]);
     if (rows.length === 0) return undefined;
+    noteStandby(a, rows[0]);
     const now = dateOf(reader(rows[0])("recorded_ms"));
     if (isTooOld(event.time, now.getTime(), settings.retentionMs + graceMs)) {
       const { rowCount } = await a.ask(settings.statements.forget, [key]);

@@ -19,7 +19,7 @@ export interface Queryable {
 
 /** A connection in which somebody has begun a transaction. */
 export interface TransactionClient extends Queryable {
-  /** "T" in a transaction. Where it is missing, the database is asked by two statements. */
+  /** "T" in a transaction. Where it is missing, the database is asked by up to three statements. */
   getTransactionStatus?(): string | null;
   /** Closes the connection; of one that cannot run a statement any more, at once. */
   end?(): Promise<unknown>;
@@ -29,7 +29,10 @@ export interface TransactionClient extends Queryable {
 export interface PooledClient extends TransactionClient {
   /** Gives it back; closes it where that is true. */
   release(destroy?: boolean): void;
-  /** A connection that is lost while nobody uses it says so here. */
+  /**
+   * Reports a connection that is lost while idle. With a synchronous standby, a wrapper must
+   * also pass on node-postgres's "notice" event.
+   */
   on?(event: "error", listener: (error: Error) => void): unknown;
   /** Takes the listener away. */
   off?(event: "error", listener: (error: Error) => void): unknown;

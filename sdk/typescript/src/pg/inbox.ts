@@ -35,6 +35,10 @@ export interface Inbox {
    * result is of the time after the commit; a rejection is stored, so that it has to be
    * committed too.
    *
+   * Commit after a duplicate as well: with a synchronous standby, that commit waits until the
+   * standby has the record. PostgreSQL reports a cancelled wait as success with a warning. If
+   * your commits can be cancelled, call `run` with the same event and handler before you ack.
+   *
    * When it throws: roll back, and do not ack. A COMMIT all the same leaves nothing that
    * the handler did: after a handler has failed the database rolls back in its place.
    *
@@ -66,7 +70,8 @@ export interface Inbox {
    *
    * What it returns is certain. A commit whose reply was lost is found out by applying the
    * event again: then the result is DUPLICATE, whoever made the effect. Ack the message
-   * where `accepted` is true.
+   * where `accepted` is true. A commit whose wait for a synchronous standby was cancelled
+   * counts as a failed attempt.
    *
    * @throws as `apply`, and WarifuError of kind UNAVAILABLE after the last attempt.
    */

@@ -6,7 +6,7 @@ import type { WarifuEvent } from "../event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
 import type { Answer, ConnectionPool, PooledClient } from "./client.js";
-import { bounded, gone, isOutside, throwIfGone, unlessGone } from "./client.js";
+import { Late, bounded, gone, isOutside, throwIfGone, unlessGone } from "./client.js";
 import type { Settings } from "./config.js";
 import { isRetryable } from "./retry.js";
 import { messageOf } from "../text.js";
@@ -74,6 +74,9 @@ async function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
       ask: (text, values) => connection.ask(text, values),
       ended: () => isOutside(connection.client),
       undo: () => Promise.resolve(), // it is rolled back below, or its connection is closed
+      onStandby: () => {
+        connection.synchronous = true;
+      },
       signal: run.signal ?? new AbortController().signal,
     });
     if (result.accepted) await connection.commit();
@@ -98,10 +101,18 @@ function connect(pool: ConnectionPool, signal: AbortSignal | undefined): Promise
   });
 }
 
+/** The events of a node-postgres client, of which `PooledClient` names only one. */
+interface Notices {
+  on?(event: string, listener: (notice: object) => void): unknown;
+  off?(event: string, listener: (notice: object) => void): unknown;
+}
+
 /** A connection of a pool as long as one transaction takes. */
 class Connection {
   /** A statement is under way that nobody waits for any more. */
   private abandoned = false;
+  /** The database has a synchronous standby. */
+  synchronous = false;
 
   constructor(
     readonly client: PooledClient,
@@ -120,12 +131,27 @@ class Connection {
   }
 
   async commit(): Promise<void> {
+    // A cancelled replication wait reports success. Its only sign is a warning.
+    if (this.synchronous) await this.ask("SET LOCAL client_min_messages = warning");
     throwIfGone(this.signal);
+    const warnings: unknown[] = [];
+    const listen = (notice: object): void => {
+      // The routine identifies it: its SQLSTATE is generic, and its text is translated.
+      if ("routine" in notice && notice.routine === "SyncRepWaitForLSN") warnings.push(notice);
+    };
+    const events: Notices = this.client;
+    events.on?.("notice", listen);
     let answer: Answer;
     try {
       answer = await bounded(this.client.query("COMMIT"), endTimeoutMs, "commit");
     } catch (error) {
+      this.abandoned = error instanceof Late; // a ROLLBACK would queue behind it
       throw new CommitError(error);
+    } finally {
+      events.off?.("notice", listen);
+    }
+    if (warnings.length > 0) {
+      throw new CommitError(new Error("inbox: the synchronous standby has not confirmed the commit", { cause: warnings[0] }));
     }
     // So the database ends a transaction in which a statement has failed: without an error.
     if (answer.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back where it was to commit"));

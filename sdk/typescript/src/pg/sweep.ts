@@ -22,7 +22,10 @@ const batchTimeoutMs = 30_000;
 /** Deletes at most `limit` records that have been expired for an hour. */
 export async function sweepOnce(s: Settings, db: Queryable, limit: number): Promise<number> {
   if (!within(limit, sweepBatchMax)) throw invalid("limit", "1-10000");
-  const { rowCount } = await db.query(s.statements.sweep, [microseconds(graceMs), String(limit)]);
+  const { rows } = await db.query(s.statements.sweepScan, [microseconds(graceMs), String(limit)]);
+  if (rows.length === 0) return 0;
+  const keys = rows.map((row) => `\\x${reader(row)("key_hex")}`);
+  const { rowCount } = await db.query(s.statements.sweep, [microseconds(graceMs), keys]);
   return rowCount ?? 0;
 }
 

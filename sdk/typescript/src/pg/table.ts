@@ -6,8 +6,9 @@ import { expiry } from "./sql/expiry.js";
 import { forget } from "./sql/forget.js";
 import { get } from "./sql/get.js";
 import { insert } from "./sql/insert.js";
+import { lock } from "./sql/lock.js";
 import { poison } from "./sql/poison.js";
-import { sweep } from "./sql/sweep.js";
+import { sweep, sweepScan } from "./sql/sweep.js";
 import { table } from "./sql/table.js";
 
 /** The table's name when none is given. */
@@ -57,7 +58,7 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 
-const own = { insert, get, complete, forget, poison, sweep, clock } as const;
+const own = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock } as const;
 
 /** The statements for one table. */
 export type Statements = Readonly<Record<keyof typeof own, string>>;
@@ -67,9 +68,11 @@ export function statementsOf(name: string): Statements {
   return {
     insert: text("insert"),
     get: text("get"),
+    lock: text("lock"),
     complete: text("complete"),
     forget: text("forget"),
     poison: text("poison"),
+    sweepScan: text("sweepScan"),
     sweep: text("sweep"),
     clock: text("clock"),
   };

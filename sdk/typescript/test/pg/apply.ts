@@ -202,6 +202,24 @@ export function applyTests(open: OpenShop): void {
     await shop.want(100, 0);
   });
 
+  test("the transaction status decides where savepoints never fail, as on CockroachDB", async () => {
+    const shop = await open();
+    await shop.inTransaction(async (tx) => {
+      await tx.query("ROLLBACK");
+      const wrapper: TransactionClient = {
+        query: (text, values) =>
+          tx.query(text.includes("SAVEPOINT") ? "SELECT 1" : text.replace("transaction_status", "test.status"), values),
+      };
+      const apply = (client: TransactionClient): Promise<unknown> => inbox().apply(client, event("E1", 1), () => undefined);
+      await expect(apply({ ...wrapper, getTransactionStatus: () => "I" })).rejects.toBeInstanceOf(TypeError);
+      await tx.query("SET test.status = 'NoTxn'");
+      await expect(apply(wrapper)).rejects.toBeInstanceOf(TypeError);
+      await tx.query("BEGIN; SET test.status = 'Open'");
+      await expect(apply(wrapper)).resolves.toMatchObject({ decision: "GRANTED" });
+    });
+    await shop.want(100, 0);
+  });
+
   test("a wrapper that knows no transaction status is asked, and gets the same", async () => {
     const shop = await open();
     await shop.inTransaction(async (tx) => {

@@ -47,14 +47,18 @@ test("tenants and dialects that there are none of", () => {
 const times: Readonly<Record<string, string>> = {
   " floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms": " recorded_at",
   " floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms": " now()",
+  "(coalesce(": "coalesce(",
+  ")::TEXT AS synchronous": "",
+  "encode(i.key_hash, 'hex') AS key_hex": "i.key_hash",
   "outcome::TEXT AS outcome": "outcome",
   "omitted::TEXT AS omitted": "omitted",
 };
 
 test("the statements are those of the Go SDK, but for the form of times and numbers", () => {
   const { forget, ...shared } = statementsOf("warifu_inbox");
+  const files: Record<string, string> = { lock: "lock.postgres", sweepScan: "sweep_scan" };
   for (const [name, own] of Object.entries(shared)) {
-    const file = new URL(`../../../go/inbox/sql/postgres/queries/${name}.sql`, import.meta.url);
+    const file = new URL(`../../../go/inbox/sql/postgres/queries/${files[name] ?? name}.sql`, import.meta.url);
     const theirs = readFileSync(file, "utf8").replace(/^--.*\n/gm, "").trim();
     const same = Object.entries(times).reduce((text, [from, to]) => text.replace(from, to), own);
     expect([name, same.replace(/\s+/g, " ")]).toEqual([name, theirs.replace(/\s+/g, " ")]);

@@ -5,6 +5,7 @@
 
 import "./config.js";
 import "./event.js";
+import "./replication.js";
 import "./retry.js";
 import "./sweeper.js";
 import { afterAll, beforeAll, describe, onTestFinished } from "vitest";

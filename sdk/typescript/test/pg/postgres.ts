@@ -51,7 +51,7 @@ export interface Place {
 }
 
 /** Creates a server and starts it; it answers queries when this returns. */
-export async function startPostgres(): Promise<Server> {
+export async function startPostgres(settings: readonly string[] = []): Promise<Server> {
   const bin = await programs();
   const folder = await mkdtemp(join(tmpdir(), "warifu-pg-"));
   const asUser = lent();
@@ -61,7 +61,7 @@ export async function startPostgres(): Promise<Server> {
     await copyCluster(asUser, bin, folder);
     for (let i = 0; i < portTries; i++) {
       const port = await freePort();
-      const main = await launch(asUser, join(bin, "postgres"), data, port);
+      const main = await launch(asUser, join(bin, "postgres"), data, port, settings);
       if (main !== undefined) return await serverOf(main, port, folder);
     }
     throw new Error("found no free port for PostgreSQL");
@@ -124,7 +124,13 @@ async function freePort(): Promise<number> {
 }
 
 /** Starts the server, which says itself when it is ready; undefined when the port was taken after all. */
-async function launch(asUser: readonly string[], program: string, data: string, port: number): Promise<ChildProcess | undefined> {
+async function launch(
+  asUser: readonly string[],
+  program: string,
+  data: string,
+  port: number,
+  extra: readonly string[],
+): Promise<ChildProcess | undefined> {
   const settings = [
     "listen_addresses=127.0.0.1",
     `port=${String(port)}`,
@@ -134,6 +140,7 @@ async function launch(asUser: readonly string[], program: string, data: string, 
     "fsync=off",
     "synchronous_commit=off",
     "full_page_writes=off",
+    ...extra,
   ];
   const args = [...asUser, program, "-D", data, ...settings.flatMap((s) => ["-c", s])];
   const main = spawn("setpriv", args, { env, cwd: data, stdio: ["ignore", "ignore", "pipe"] });

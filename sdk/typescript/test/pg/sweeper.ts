@@ -13,7 +13,9 @@ class Full implements Queryable {
   answer = (): void => undefined;
 
   query(text: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number }> {
-    if (text.startsWith("SELECT")) {
+    const keys = values?.[1];
+    if (Array.isArray(keys)) return Promise.resolve({ rows: [], rowCount: keys.length });
+    if (text.includes("now_ms")) {
       return Promise.resolve({ rows: [{ now_ms: String(performance.timeOrigin + performance.now() + this.jumpMs).replace(/\..*/, "") }], rowCount: 1 });
     }
     this.swept++;
@@ -25,7 +27,7 @@ class Full implements Queryable {
     if (this.fails) return Promise.reject(new Error("failed"));
     const n = Math.min(this.records, Number(values?.[1]));
     this.records -= n;
-    return Promise.resolve({ rows: [], rowCount: n });
+    return Promise.resolve({ rows: Array.from({ length: n }, () => ({ key_hex: "00" })), rowCount: n });
   }
 }
 

@@ -12,4 +12,5 @@ VALUES (
   $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
   0, 0, '', '', now(), now() + $6::INT8 * INTERVAL '1 microsecond')
 ON CONFLICT (key_hash) DO NOTHING
-RETURNING floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms`;
+RETURNING floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
+  (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous`;

@@ -6,7 +6,7 @@ export const savepoint = {
   undo: "ROLLBACK TO SAVEPOINT warifu_inbox_effect",
   /** Forgets the savepoint, so that a transaction of many events does not pile them up. */
   release: "RELEASE SAVEPOINT warifu_inbox_effect",
-  /** Fails outside of a transaction, and only there. */
+  /** Fails outside of a transaction on PostgreSQL. CockroachDB may only warn. */
   check: "SAVEPOINT warifu_check",
   checked: "RELEASE SAVEPOINT warifu_check",
 } as const;
