@@ -1,12 +1,16 @@
 package sqlstore_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -96,5 +100,19 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 	holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != 11 {
 		t.Errorf("deleted %d of 11 unlocked rows (%v)", swept.Deleted, err)
+	}
+}
+
+// The deadline usually ends a series of lost races in the middle of a try.
+func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
+	t.Parallel()
+	s := open(t, cleanSchema(t), nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 1 })
+	failures := []error{&pgconn.PgError{Code: "40001"}, context.DeadlineExceeded}
+	err := s.Transact(t.Context(), func(context.Context, pgx.Tx) (err error) {
+		err, failures = failures[0], failures[1:]
+		return err
+	})
+	if !errors.Is(err, storage.ErrBusy) {
+		t.Errorf("got %v, want ErrBusy", err)
 	}
 }

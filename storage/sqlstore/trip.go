@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -116,7 +117,7 @@ func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.
 	call, cancel := p.detach(ctx)
 	defer cancel()
 	sent := false
-	var unreplicated error
+	var previous, unreplicated error
 	for n := 0; ; n++ {
 		err := p.with(call, func(ctx context.Context, conn *pgxpool.Conn) error {
 			server, lost := s.history.current()
@@ -137,8 +138,12 @@ func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.
 			return false, errLocked // the batch retries without the locked keys
 		}
 		if c.final(sent) || n == s.cfg.Retries || !s.pause(ctx, call, c, n) {
+			if errors.Is(err, context.DeadlineExceeded) && previous != nil {
+				err = fmt.Errorf("%w, after %w", err, previous) // that is what used up the time
+			}
 			return again, cmp.Or(unreplicated, outcome(e, c, sent, err))
 		}
+		previous = err
 		s.cfg.Logger.DebugContext(ctx, "database call is run again", "try", n+1, "error", err)
 	}
 }
