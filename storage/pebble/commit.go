@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/warifu/warifu/storage"
@@ -111,6 +112,9 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 		}
 		if err := errors.Join(s.mu.flushFailed, context.Cause(ctx)); err != nil {
 			s.mu.Unlock()
+			if errors.Is(err, syscall.ENOSPC) || s.gate.refusesClaims() {
+				err = errors.Join(storage.ErrFull, err)
+			}
 			return fmt.Errorf("memory is full and is not written out: %w: %w", storage.ErrUnavailable, err)
 		}
 		s.room.Wait()

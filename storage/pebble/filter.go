@@ -164,7 +164,7 @@ func (s *Store) audit(hash uint64, key []byte) error {
 	case s.filter.grow <- struct{}{}:
 	default:
 	}
-	return fmt.Errorf("filter audit: %w", storage.ErrUnavailable)
+	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 
 // runFilter builds the filter when it is not ready and rebuilds it, larger,

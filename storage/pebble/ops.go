@@ -3,6 +3,7 @@ package pebble
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"math/bits"
@@ -98,16 +99,16 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	found := make([]storage.Found, len(reqs))
 	c, err := s.insertUnseen(ctx, ks, reqs, found)
 	if err != nil {
-		return nil, err
+		return failedAfterReads(found, reqs, err)
 	}
 	if len(ks.maybe) > 0 {
 		first := c
 		if c, err = s.insertSeen(ctx, ks, reqs, found, c); err != nil {
-			return nil, partly(first, err)
+			return failedAfterReads(found, reqs, partly(first, err))
 		}
 	}
 	if err := s.durable(ctx, c); err != nil {
-		return nil, err
+		return failedAfterReads(found, reqs, err)
 	}
 	return found, nil
 }
@@ -117,6 +118,9 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 func partly(c *commit, err error) error {
 	if c == nil {
 		return err
+	}
+	if errors.Is(err, storage.ErrFull) {
+		return fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrFull)
 	}
 	return fmt.Errorf("%w: %v", storage.ErrUnknown, err) //nolint:errorlint // the cause's class would deny that anything was applied
 }
@@ -243,10 +247,10 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 		found[i].Now = now
 	}
 	if err := s.readAll(ctx, ks, ks.all(), found, func(i int) claim.Key { return keys[i] }); err != nil {
-		return nil, err
+		return failedAfterReads(found, nil, err)
 	}
 	if err := s.durable(ctx, s.latest(nil)); err != nil {
-		return nil, err
+		return failedAfterReads(found, nil, err)
 	}
 	return found, nil
 }

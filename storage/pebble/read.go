@@ -150,11 +150,13 @@ func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	key := rec.Key
-	*rec = claim.Record{}
-	aside, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, key, rec)
-	if err != nil || !aside {
+	var again claim.Record
+	aside, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, rec.Key, &again)
+	if err != nil {
 		return err
+	}
+	if *rec = again; !aside {
+		return nil
 	}
 	return s.bodyLocked(encoded, rec)
 }
