@@ -22,6 +22,8 @@ type batch[M, Q any, A interface{ Failed() bool }] struct {
 	// settle writes the answer to item i, or returns what is wrong with it.
 	settle func(i int, q *Q, a *A) *fault.Fault
 	fail   func(i int, f *fault.Fault)
+	// recheck, if set, reports whether the items must be checked a second time.
+	recheck func() bool
 }
 
 // room is what the valid items of a batch need until they are answered. It is
@@ -31,6 +33,11 @@ type room[Q any] struct {
 	index []int // where they stand among all items
 }
 
+func (r *room[Q]) reset() {
+	clear(r.asked) // keep nothing of the messages alive
+	r.asked, r.index = r.asked[:0], r.index[:0]
+}
+
 // run answers the items. Those that are not valid fail, and the others are
 // served.
 func (b *batch[M, Q, A]) run(items []M) {
@@ -38,7 +45,14 @@ func (b *batch[M, Q, A]) run(items []M) {
 	if r == nil {
 		r = &room[Q]{}
 	}
-	b.decode(items, r)
+	invalid := b.decode(items, r)
+	if b.recheck != nil && b.recheck() {
+		r.reset()
+		invalid = b.decode(items, r)
+	}
+	for i, f := range invalid {
+		b.fail(i, f.Within(itemPath(i)))
+	}
 	reusable := true
 	if len(r.asked) > 0 {
 		answers := b.ask(r.asked)
@@ -51,14 +65,14 @@ func (b *batch[M, Q, A]) run(items []M) {
 		}
 	}
 	if reusable {
-		clear(r.asked) // keep nothing of the messages alive
-		r.asked, r.index = r.asked[:0], r.index[:0]
+		r.reset()
 		b.rooms.Put(r)
 	}
 }
 
-// decode checks the items and keeps the valid ones, in order.
-func (b *batch[M, Q, A]) decode(items []M, r *room[Q]) {
+// decode checks the items and keeps the valid ones, in order. It returns the
+// errors of the others by index.
+func (b *batch[M, Q, A]) decode(items []M, r *room[Q]) (invalid map[int]*fault.Fault) {
 	if cap(r.asked) < len(items) {
 		r.asked, r.index = make([]Q, 0, len(items)), make([]int, 0, len(items))
 	}
@@ -68,11 +82,15 @@ func (b *batch[M, Q, A]) decode(items []M, r *room[Q]) {
 		if f := b.check(m, &r.asked[next]); f != nil {
 			clear(r.asked[next:])
 			r.asked = r.asked[:next]
-			b.fail(i, f.Within(itemPath(i)))
+			if invalid == nil {
+				invalid = map[int]*fault.Fault{}
+			}
+			invalid[i] = f
 			continue
 		}
 		r.index = append(r.index, i)
 	}
+	return invalid
 }
 
 func itemPath(i int) string { return "items[" + strconv.Itoa(i) + "]" }

@@ -24,7 +24,10 @@ func (s *claims) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1
 	e := s.edge(call)
 	var r claim.Request
 	digests := make([]claim.Digest, 0, min(len(m.GetDigests()), claim.DigestsMax))
-	wait, f := e.claim(m, &r, &digests)
+	wait, f := e.claimOrResend(m, &r, &digests)
+	if s.readGrants(ctx, e) {
+		wait, f = e.claimOrResend(m, &r, &digests)
+	}
 	if f != nil {
 		s.claimFailed(e.tenant, classUnknown, f)
 		return nil, f
@@ -67,7 +70,7 @@ func (s *claims) askWait(
 	call.Park()
 	waiting, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	out[0] = s.arbiter.ClaimWait(waiting, r, wait, func() {
+	out[0] = s.arbiter.ClaimWait(waiting, rs[0], wait, func() {
 		asked()
 		if f := interceptor.Still(s.directory, call, s.clock()); f != nil {
 			stop(f) // who waits is let in no more
@@ -115,7 +118,8 @@ func (s *claims) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest) 
 	w := newClaimWork(s.Server, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
 		rooms: &claimRooms, check: w.check, fail: w.fail,
-		ask: func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.edge, call, rs) },
+		recheck: func() bool { return s.readGrants(ctx, w.edge) },
+		ask:     func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.edge, call, rs) },
 		settle: func(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
 			w.class = classOf(w.edge, r)
 			if f := settle(a); f != nil {
@@ -173,7 +177,7 @@ func (w *claimWork) check(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fau
 	if m.GetWait() != nil {
 		return fault.Invalid("wait", limitWaitInBatch)
 	}
-	_, f := w.edge.claim(m, r, &w.digests)
+	_, f := w.edge.claimOrResend(m, r, &w.digests)
 	return f
 }
 

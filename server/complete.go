@@ -19,7 +19,11 @@ func (s *claims) Complete(ctx context.Context, m *warifuv1.CompleteRequest) (*wa
 	e := s.edge(call)
 	e.begun = true
 	ts := make([]claim.Transition, 1)
-	if f := e.complete(m, &ts[0]); f != nil {
+	f := e.complete(m, &ts[0])
+	if s.readGrants(ctx, e) {
+		f = e.complete(m, &ts[0])
+	}
+	if f != nil {
 		return nil, f
 	}
 	call.About(m.GetConsumer(), m.GetEventId())
@@ -57,7 +61,11 @@ func (e *edge) complete(m *warifuv1.CompleteRequest, t *claim.Transition) (f *fa
 	if f = e.owner(t, m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {
 		return f
 	}
-	t.Completion, f = e.completion(m.GetCompletion(), "completion")
+	limit, f := e.resultLimit(t.Key, len(m.GetCompletion().GetResult()))
+	if f != nil {
+		return f
+	}
+	t.Completion, f = completionWithin(limit, m.GetCompletion(), "completion")
 	return f
 }
 
@@ -126,7 +134,8 @@ func transitions[M any](
 ) {
 	b := batch[M, claim.Transition, arbiter.Replied]{
 		rooms: &transitionRooms, check: check, fail: fail,
-		ask: func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, e, ts) },
+		recheck: func() bool { return s.readGrants(ctx, e) },
+		ask:     func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, e, ts) },
 		settle: func(i int, _ *claim.Transition, r *arbiter.Replied) *fault.Fault {
 			s.metrics.transition(kind, r)
 			if r.Err != nil {

@@ -47,6 +47,7 @@ func (e *edge) extend(m *warifuv1.ExtendItem, t *claim.Transition) (f *fault.Fau
 		return f
 	}
 	t.Lease, f = e.lease(m.GetLease())
+	t.Lease = min(t.Lease, e.consumer.LeaseMax) // the maximum may have been lowered since the grant
 	return f
 }
 

@@ -265,7 +265,11 @@ func TestLimits(t *testing.T) {
 				_, err := client.Claim(t.Context(), m)
 				r.demandInvalid(fmt.Sprintf("beyond %d", i), err, row.field, row.limit)
 			}
-			if n := r.store.Trips(); n != 0 {
+			reads := 0 // a claim that breaks only its consumer's policy may be a resend, and is looked up
+			if strings.Contains(row.limit, "this consumer") || strings.Contains(row.limit, "in the future") {
+				reads = r.store.Calls(storagetest.Get)
+			}
+			if n := r.store.Trips() - reads; n != 0 {
 				t.Errorf("the store was asked %d times about invalid claims", n)
 			}
 			for i, edit := range row.within {
@@ -311,7 +315,7 @@ func TestOwnerLimits(t *testing.T) {
 	r.demandInvalid("complete without outcome", err, "completion.outcome", "OUTCOME_SUCCEEDED or OUTCOME_REJECTED")
 	_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{
 		Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1,
-		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: make([]byte, claim.ResultBytesDefault+1)},
+		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: make([]byte, claim.ResultBytesMax+1)},
 	})
 	r.demandInvalid("complete, large result", err, "completion.result", "at most 262144 bytes, the result limit of this consumer")
 	for _, fence := range []int64{0, -1, math.MinInt64} {

@@ -137,7 +137,11 @@ func (e *edge) left(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
 	case m == nil:
 		return &claim.Completion{Outcome: claim.Succeeded, Omitted: claim.RanUnprotected}, nil
 	case m.GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED:
-		return e.completion(m, "completion")
+		c, f := completionWithin(claim.ResultBytesMax, m, "completion")
+		if f == nil && len(c.Body) > int(e.consumer.Policy.ResultBytesMax) {
+			c = c.Without(claim.TooLarge) // a run that is not recorded runs again
+		}
+		return c, f
 	case len(m.GetResult()) != 0:
 		return nil, fault.Invalid("completion.result", limitOmittedBody)
 	case len(m.GetResultSha256()) != 0:

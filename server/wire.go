@@ -58,7 +58,8 @@ type edge struct {
 	// would not; nil for none.
 	closed map[claim.AttemptID]struct{}
 	// seen are the keys for which an earlier read of this call found a record.
-	seen map[claim.Key]bool
+	seen   map[claim.Key]bool
+	grants grants
 }
 
 // key checks what names an event and finds the consumer's policy.
@@ -92,7 +93,10 @@ var errOtherConsumer = fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED,
 func (e *edge) policy(consumer string) *tenant.Consumer {
 	if consumer != e.name {
 		e.name = consumer
-		e.consumer, _, _ = e.tenant.Consumer(consumer) // never fails: it was found before
+		e.consumer, _, _ = e.tenant.Consumer(consumer)
+	}
+	if e.consumer == nil { // a resend for a consumer that was deleted
+		return e.tenant.Fallback()
 	}
 	return e.consumer
 }
@@ -125,8 +129,7 @@ func (e *edge) owner(t *claim.Transition, consumer, eventID, attempt string, fen
 	return nil
 }
 
-// lease checks a lease against the contract and the consumer's maximum, and
-// fills in the consumer's default.
+// lease checks a lease against the contract, and fills in the consumer's default.
 func (e *edge) lease(d *durationpb.Duration) (time.Duration, *fault.Fault) {
 	if d == nil {
 		return e.consumer.LeaseDefault, nil
@@ -134,9 +137,6 @@ func (e *edge) lease(d *durationpb.Duration) (time.Duration, *fault.Fault) {
 	lease, ok := span(d)
 	if !ok || lease < claim.LeaseMin || lease > claim.LeaseMax {
 		return 0, fault.Invalid("lease", limitLease)
-	}
-	if lease > e.consumer.LeaseMax {
-		return 0, fault.Invalid("lease", fmt.Sprintf("at most %v, the longest lease of this consumer", e.consumer.LeaseMax))
 	}
 	return lease, nil
 }

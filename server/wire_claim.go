@@ -52,6 +52,9 @@ func (e *edge) claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[]clai
 	if r.Lease, f = e.lease(m.GetLease()); f != nil {
 		return 0, f
 	}
+	if r.Lease > c.LeaseMax {
+		return 0, fault.Invalid("lease", fmt.Sprintf("at most %v, the longest lease of this consumer", c.LeaseMax))
+	}
 	if f = e.eventTime(m.GetEventTime(), r); f != nil {
 		return 0, f
 	}

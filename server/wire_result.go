@@ -26,14 +26,18 @@ const (
 // completion checks the outcome of an attempt. field is where it stands in the
 // request.
 func (e *edge) completion(m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
+	return completionWithin(e.consumer.Policy.ResultBytesMax, m, field)
+}
+
+func completionWithin(resultBytesMax int32, m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
 	c := &claim.Completion{ContentType: m.GetContentType(), Body: m.GetResult()}
-	if f := e.checkCompletion(m, c); f != nil {
+	if f := checkCompletion(m, c, resultBytesMax); f != nil {
 		return nil, f.Within(field)
 	}
 	return c, nil
 }
 
-func (e *edge) checkCompletion(m *warifuv1.Completion, c *claim.Completion) *fault.Fault {
+func checkCompletion(m *warifuv1.Completion, c *claim.Completion, resultBytesMax int32) *fault.Fault {
 	switch m.GetOutcome() {
 	case warifuv1.Outcome_OUTCOME_SUCCEEDED:
 		c.Outcome = claim.Succeeded
@@ -44,8 +48,8 @@ func (e *edge) checkCompletion(m *warifuv1.Completion, c *claim.Completion) *fau
 	default:
 		return fault.Invalid("outcome", limitOutcome)
 	}
-	if len(c.Body) > int(e.consumer.Policy.ResultBytesMax) {
-		return fault.Invalid("result", fmt.Sprintf("at most %d bytes, the result limit of this consumer", e.consumer.Policy.ResultBytesMax))
+	if len(c.Body) > int(resultBytesMax) {
+		return fault.Invalid("result", fmt.Sprintf("at most %d bytes, the result limit of this consumer", resultBytesMax))
 	}
 	if !plainText(c.ContentType, claim.ContentTypeMax) {
 		return fault.Invalid("content_type", limitContentType)
