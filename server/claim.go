@@ -63,6 +63,7 @@ func (s *claims) askWait(
 	ctx context.Context, e *edge, call *interceptor.Call, r claim.Request, wait time.Duration, asked func(),
 ) arbiter.Answered {
 	rs, out := []claim.Request{r}, make([]arbiter.Answered, 1)
+	s.withholdGrants(rs)
 	if refused := s.refuse(ctx, e, rs); refused != nil && refused[0] != nil {
 		out[0].Err = refused[0]
 		return out[0]

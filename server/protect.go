@@ -20,6 +20,7 @@ import (
 // ask has the arbiter answer claims of one call: those that the tenant's quotas
 // let through, under the failure policy of their consumers.
 func (s *Server) ask(ctx context.Context, e *edge, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
+	s.withholdGrants(rs)
 	refused := s.refuse(ctx, e, rs)
 	if refused == nil {
 		return s.answer(ctx, e, call, rs)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -127,10 +128,12 @@ Until all of that is done no server opens the folder.`,
 }
 
 func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
+	var behind bool
 	m, err := pebble.Restore(ctx, pebble.RestoreConfig{
 		From: from, Dir: c.data, Clock: c.sys.now, FS: c.sys.disk,
 		Finish: func(ctx context.Context, s *pebble.Store, m *pebble.Manifest) error {
-			return markRestored(ctx, s.Registry(), m, reason)
+			behind = tenant.ClockBehind(claim.FromTime(c.sys.now()), m.Of)
+			return markRestored(ctx, s.Registry(), m, reason, behind)
 		},
 	})
 	if errors.Is(err, pebble.ErrBackup) {
@@ -138,6 +141,9 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if behind {
+		row(c.sys.stderr, "this machine's clock is behind the backup: nothing new is granted until you correct it and run `warifu restore mark` or `warifu restore accept`")
 	}
 	made := factsOf(from, m)
 	return c.out.write(c.sys.stdout, made, func(w io.Writer) {
@@ -151,7 +157,7 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 
 // markRestored says in the store itself that what was made until now may be lost, as
 // `warifu restore mark` does by a server.
-func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifest, reason string) error {
+func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifest, reason string, clockBehind bool) error {
 	marks, err := tenant.ReadMarks(ctx, rows)
 	if err != nil {
 		return err
@@ -161,6 +167,7 @@ func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifes
 		return fmt.Errorf("ask for the store's time: %w", err)
 	}
 	next := &tenant.RestoreMark{At: marks.Until(leases.Now), RestoredTo: m.Of, Marked: leases.Now, Actor: restoreActor, Reason: reason}
+	next.ClockBehind = clockBehind
 	jobs, err := marks.Replace(next)
 	if err != nil {
 		return err

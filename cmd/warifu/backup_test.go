@@ -9,6 +9,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/pebble"
 )
 
 // TestBackupAndRestore: a store is backed up, lost, and restored: what was acknowledged
@@ -57,6 +61,37 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	if log := f.inside(append([]string{"audit", "list"}, operator...)...).stdout; !strings.Contains(log, "restore.mark") {
 		t.Error(log)
+	}
+}
+
+func TestRestoreMarksClockBehindBackup(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	open := func(dir string) *pebble.Store {
+		s, err := pebble.Open(pebble.Config{Dir: f.path(dir), Clock: time.Now})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	lost := open("lost")
+	_, err := lost.Backup(t.Context(), f.path("kept"), 0)
+	if err = errors.Join(err, lost.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for _, behind := range []time.Duration{0, time.Hour} {
+		var out strings.Builder
+		if code := run(t.Context(), system{
+			args:   []string{"restore", "from", f.path("kept"), "--data", f.path(behind.String()), "--reason", "r"},
+			stdout: &out, stderr: &out, now: func() time.Time { return time.Now().Add(-behind) },
+		}); code != exitOK {
+			t.Fatal(out.String())
+		}
+		s := open(behind.String())
+		marks, err := tenant.ReadMarks(t.Context(), s.Registry())
+		if err = errors.Join(err, s.Close()); err != nil || marks.Restored().ClockBehind != (behind > 0) {
+			t.Errorf("%v behind: %+v, %v", behind, marks, err)
+		}
 	}
 }
 

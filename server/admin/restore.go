@@ -26,6 +26,10 @@ const (
 
 var errNoMark = fault.New(warifuv1.Reason_REASON_PRECONDITION, "no restore was marked: there is nothing to accept")
 
+const noteClockBehind = "the store's clock is behind this server's, so it could repeat fencing tokens"
+
+var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+": correct the clocks first")
+
 // GetRestore says what is known of the last restore.
 func (a *platform) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
 	_, marks, err := a.marks(ctx)
@@ -46,7 +50,7 @@ func (a *platform) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredReq
 	}
 	c := &warifuv1.Consequence{}
 	if marks.Mark != nil && marks.Change == w.changeID(m) { // it is sent again
-		c.Notes = markNotes(marks.Mark.At)
+		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
 	leases, err := a.cfg.Registry.Leases(ctx) // for the store's time
@@ -59,13 +63,14 @@ func (a *platform) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredReq
 	}
 	next.At = marks.Until(next.At)
 	next.Actor, next.Reason = w.call.Actor(), m.GetChange().GetReason()
-	c.Notes = markNotes(next.At)
+	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began))
+	c.Notes = markNotes(next)
 	shown, err := a.mark(ctx, w, "restore.mark", m, marks, next)
 	return &warifuv1.MarkRestoredResponse{Restore: shown, Consequence: c}, err
 }
 
-// AcceptRestore accepts what is lost. The horizon stays. What is accepted already
-// stays as it is, and is answered as done.
+// AcceptRestore accepts what is lost. The horizon stays, unless a clock that was
+// behind set it. What is accepted already stays as it is, and is answered as done.
 func (a *platform) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := why(m.GetChange(), true); err != nil {
 		return nil, err
@@ -85,7 +90,14 @@ func (a *platform) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreR
 	if err != nil {
 		return nil, readFault(err)
 	}
+	if tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began)) {
+		return nil, errClockBehind
+	}
 	next := *marks.Mark
+	if next.ClockBehind {
+		next.At, next.ClockBehind = marks.Until(leases.Now), false
+		c.Notes = acceptNotes(next.At)
+	}
 	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, w.call.Actor(), m.GetChange().GetReason()
 	shown, err := a.mark(ctx, w, "restore.accept", m, marks, &next)
 	return &warifuv1.AcceptRestoreResponse{Restore: shown, Consequence: c}, err
@@ -152,7 +164,11 @@ func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMa
 	return mark, nil
 }
 
-func markNotes(at claim.Time) []string {
+func markNotes(m *tenant.RestoreMark) []string {
+	if m.ClockBehind {
+		return []string{noteClockBehind + ": nothing new is granted until you correct the clocks and then mark again or accept"}
+	}
+	at := m.At
 	return []string{
 		"claims without event_time on keys that are not stored, or unfinished in the backup, are answered unavailable (REASON_RESTORED), of all tenants, until the restore is accepted",
 		fmt.Sprintf("claims with an event_time of at most %s, or shortly after, on keys that are not stored, or unfinished in the backup, are TOO_OLD from now on", at.Std().UTC().Format(time.RFC3339)),

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"time"
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -20,6 +21,8 @@ type Restored struct {
 	// Open: nobody has accepted that. Events without a time that are not stored,
 	// or unfinished in the backup, are not granted.
 	Open bool
+	// ClockBehind: nothing new is granted; see RestoreMark.ClockBehind.
+	ClockBehind bool
 }
 
 // RestoreMark is a mark as it is stored.
@@ -29,6 +32,9 @@ type RestoreMark struct {
 	Actor      string     `json:"actor"`
 	Reason     string     `json:"reason,omitempty"`
 	Marked     claim.Time `json:"marked_us"`
+	// ClockBehind: the store's clock was behind when the mark was set. At may be too
+	// early, and the store could repeat fencing tokens that the lost one issued.
+	ClockBehind bool `json:"clock_behind,omitempty"`
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
 	AcceptReason string     `json:"accept_reason,omitempty"`
@@ -42,7 +48,13 @@ const (
 	restoreKind = "restore.mark"
 	// restorePagesMax bounds how many jobs are looked through.
 	restorePagesMax = 100
+	// restoreLagMax is the clock lag that is harmless, because a restore takes longer.
+	restoreLagMax = 5 * time.Second
 )
+
+// ClockBehind reports whether the clock of a restored store is behind an instant
+// that is known to have passed.
+func ClockBehind(clock, passed claim.Time) bool { return passed > clock.Add(restoreLagMax) }
 
 var errManyJobs = errors.New("there are too many running jobs")
 
@@ -114,6 +126,7 @@ func (m *Marks) take(h *registry.Head, params json.RawMessage) {
 		other = &one
 	}
 	m.Mark.At = max(m.Mark.At, other.At)
+	m.Mark.ClockBehind = m.Mark.ClockBehind || other.ClockBehind
 	if other.Accepted == 0 {
 		m.Mark.Accepted, m.Mark.AcceptedBy, m.Mark.AcceptReason = 0, "", ""
 	}
@@ -133,7 +146,7 @@ func (m *Marks) Restored() Restored {
 	if m.Mark == nil {
 		return Restored{}
 	}
-	return Restored{At: m.Mark.At, Open: m.Mark.Accepted == 0}
+	return Restored{At: m.Mark.At, Open: m.Mark.Accepted == 0, ClockBehind: m.Mark.ClockBehind}
 }
 
 // Replace are the writes that put next in force in place of all of them.

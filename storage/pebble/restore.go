@@ -17,9 +17,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// restoreFenceJump is by how much fences grow over a restore: more than a store ever
-// gives them out ahead of its clock, and than clocks are set back by.
-const restoreFenceJump = 24 * time.Hour
+// The lost store's fencing tokens came from its floor or from its clock. A
+// restore starts above both without trusting this machine's clock.
+const (
+	// restoreFloorJump exceeds what restarts and takeovers add to the floor.
+	restoreFloorJump = 24 * time.Hour
+	// restoreClockJump exceeds how long a store runs on after a backup. It is
+	// added to a time, not to the floor, so repeated restores do not add it up.
+	restoreClockJump = 10 * 365 * 24 * time.Hour
+)
 
 // restoringName is a file in a directory that a restore was begun in. Without it half a
 // restore would look like a place for a new store, which knows of no event.
@@ -166,7 +172,7 @@ func (r *RestoreConfig) begin() error {
 	}
 	now := claim.FromTime(r.Clock())
 	next := meta{seq: m.seq + 1, hwm: max(m.hwm, now)}
-	next.ceil = max(m.ceil, claim.Fence(next.hwm)) + claim.Fence(restoreFenceJump/time.Microsecond)
+	next.ceil = max(m.ceil+claim.Fence(restoreFloorJump/time.Microsecond), claim.Fence(next.hwm.Add(restoreClockJump)))
 	s.wal = newWAL(&s.cfg)
 	if err := s.wal.begin(m.segment); err != nil {
 		return err

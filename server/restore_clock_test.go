@@ -1,0 +1,55 @@
+package server_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server"
+)
+
+// A SQL store derives fencing tokens from its clock, as the model does. Restored
+// on a machine whose clock is behind, it must issue none until that is fixed.
+func TestRestoreWithStoreClockBehind(t *testing.T) {
+	t.Parallel()
+	const behind = 20 * time.Minute
+	var lag atomic.Int64
+	in := restorable(t, func(c *server.Config) {
+		store := c.Clock
+		c.Clock = func() time.Time { return store().Add(time.Duration(lag.Load())) }
+	})
+	in.finish("forgetful", "done", in.begin("forgetful", "done", attemptA))
+	in.letGo("forgetful", "released", in.begin("forgetful", "released", attemptA))
+	lag.Store(int64(behind))
+	lost := in.clock.Now().Add(behind - time.Minute) // the lost store's last grant
+	mark := in.mark()
+	expect := func(consumer, event, want string) {
+		t.Helper()
+		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{
+			Consumer: consumer, EventId: event, AttemptId: attemptB, EventTime: timestamppb.New(lost),
+		})
+		if got := answered(t, res, err); got != want {
+			t.Errorf("%s/%s: %s, want %s", consumer, event, got, want)
+		}
+		if g := res.GetGrant(); g != nil && g.GetFence() <= lost.UnixMicro() {
+			t.Errorf("%s/%s: fence %d is not above the lost store's %d", consumer, event, g.GetFence(), lost.UnixMicro())
+		}
+	}
+	for _, consumer := range []string{"orders", "open", "forgetful"} {
+		expect(consumer, "lost", "RESTORED")
+	}
+	expect("forgetful", "released", "RESTORED")
+	expect("forgetful", "done", "DUPLICATE")
+	_, err := in.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetVersion())})
+	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+
+	lag.Store(0)
+	in.clock.Advance(behind)
+	in.accept(mark.GetVersion())
+	expect("orders", "lost", "TOO_OLD")
+	expect("forgetful", "lost", "GRANTED")
+	expect("forgetful", "released", "GRANTED")
+}
