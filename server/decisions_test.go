@@ -504,7 +504,7 @@ func TestGetPolicy(t *testing.T) {
 	}
 	r.store.Reset()
 	_, err = r.client("strict").Claim(t.Context(), request("e", attemptA))
-	if info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER || r.store.Trips() != 0 {
+	if info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER || r.store.Calls(storagetest.InsertOrGet) != 0 {
 		t.Errorf("strict claim = %v", err)
 	}
 }

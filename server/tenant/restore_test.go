@@ -63,32 +63,32 @@ func TestMarks(t *testing.T) {
 		want Restored
 	}{
 		"none":     {func(*marker) {}, Restored{}},
-		"one":      {func(m *marker) { m.mark(none, RestoreMark{At: 5}) }, Restored{5, true}},
-		"accepted": {func(m *marker) { m.mark(none, RestoreMark{At: 5, Accepted: 6}) }, Restored{5, false}},
+		"one":      {func(m *marker) { m.mark(none, RestoreMark{At: 5}) }, Restored{At: 5, Open: true}},
+		"accepted": {func(m *marker) { m.mark(none, RestoreMark{At: 5, Accepted: 6}) }, Restored{At: 5, Open: false}},
 		"one after another": {func(m *marker) {
 			m.mark(none, RestoreMark{At: 5})
 			m.mark(m.read(), RestoreMark{At: 5, Accepted: 6})
-		}, Restored{5, false}},
-		"two at once, the later first": {func(m *marker) { m.mark(none, RestoreMark{At: 9}); m.mark(none, RestoreMark{At: 5}) }, Restored{9, true}},
-		"two at once, the later last":  {func(m *marker) { m.mark(none, RestoreMark{At: 5}); m.mark(none, RestoreMark{At: 9}) }, Restored{9, true}},
+		}, Restored{At: 5, Open: false}},
+		"two at once, the later first": {func(m *marker) { m.mark(none, RestoreMark{At: 9}); m.mark(none, RestoreMark{At: 5}) }, Restored{At: 9, Open: true}},
+		"two at once, the later last":  {func(m *marker) { m.mark(none, RestoreMark{At: 5}); m.mark(none, RestoreMark{At: 9}) }, Restored{At: 9, Open: true}},
 		"an open one and then an accepted one": {func(m *marker) {
 			m.mark(none, RestoreMark{At: 9})
 			m.mark(none, RestoreMark{At: 5, Accepted: 6})
-		}, Restored{9, true}},
+		}, Restored{At: 9, Open: true}},
 		"an accepted one and then an open one": {func(m *marker) {
 			m.mark(none, RestoreMark{At: 9, Accepted: 10})
 			m.mark(none, RestoreMark{At: 5})
-		}, Restored{9, true}},
+		}, Restored{At: 9, Open: true}},
 		"unreadable": {func(m *marker) {
 			m.mark(none, RestoreMark{At: 5, Accepted: 6})
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: m.read().jobs[0].ID.String()}, "{")
-		}, Restored{at, true}},
+		}, Restored{At: at, Open: true}},
 		"unreadable, and marked anew": {func(m *marker) {
 			m.mark(none, RestoreMark{At: 5})
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: m.read().jobs[0].ID.String()}, "{")
 			m.mark(m.read(), RestoreMark{At: at, Accepted: at})
-		}, Restored{at, false}},
-		"without parameters": {func(m *marker) { m.put(job(registry.ID{1}, 0, restoreKind, `{}`)) }, Restored{at, true}},
+		}, Restored{At: at, Open: false}},
+		"without parameters": {func(m *marker) { m.put(job(registry.ID{1}, 0, restoreKind, `{}`)) }, Restored{At: at, Open: true}},
 		"other jobs": {func(m *marker) {
 			m.put(job(registry.ID{1}, 0, "sweep.pause", `{"at_us":5}`), job(registry.ID{2}, 3, restoreKind, `{"at_us":5}`), job(registry.ID{3}, 0, "x", `{}`))
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: registry.ID{3}.String()}, "{")
@@ -182,7 +182,7 @@ func restoredPolicies(t *testing.T, dir *Directory, credential string, want Rest
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := (Restored{c.History.Restored, c.RestoreOpen}); got != want {
+		if got := (Restored{At: c.History.Restored, Open: c.RestoreOpen}); got != want {
 			t.Errorf("%s of %s: %+v, want %+v", name, p.TenantName(), got, want)
 		}
 		// The configured consumer has another window.
