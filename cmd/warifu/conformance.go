@@ -28,10 +28,13 @@ with a clock of its own. Stores are:
   pebble:DIR     the embedded store, in new folders below DIR (on the disk that
                  is to be trusted), which are removed afterwards
   cockroach://…, postgres://…
-                 a database without claims that nothing else uses meanwhile: the
-                 suite DELETES all claims there after each case. It is refused
-                 when it has any, and when it lacks the tables, unless --migrate
-                 is given. Time is the suite's, not the database's
+                 an unused database: the suite DELETES all claims and registry
+                 data there after each case. A database that has either is
+                 rejected, as is one without the tables unless --migrate is given
+
+On a database it also runs the registry suite and, on the database's own clock,
+a sweep, a lock timeout and a transaction restart. It fails, and names them, if
+any of the store's statements did not run.
 
 It prints a line for each case, and at the end what it was run against, and ends
 with code 1 when one failed.`,

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 	"github.com/warifu/warifu/storage/storagetest"
@@ -34,15 +35,12 @@ const (
 	emptyTimeout   = time.Minute
 )
 
-// conformanceOnDatabase runs the suite on a database that has no claims, and
-// leaves none there, also when it is interrupted.
+// conformanceOnDatabase runs the suite on a database whose tables are empty, and
+// leaves them empty, also when it is interrupted.
 func conformanceOnDatabase(ctx context.Context, sys *system, t target, isolation string, mayMigrate bool) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	cfg := sqlstore.Config{
-		URL: t.url, Isolation: sqlstore.Isolation(isolation), Conns: scratchConns, SweepConns: 1,
-		AcquireTimeout: scratchTimeout, CallTimeout: scratchTimeout, SweepTimeout: scratchTimeout,
-	}
+	cfg := scratchConfig(t, isolation)
 	seen, err := sqlstore.Inspect(ctx, cfg, sys.now)
 	if err != nil {
 		return t.failed("connect to", err)
@@ -56,7 +54,7 @@ func conformanceOnDatabase(ctx context.Context, sys *system, t target, isolation
 	if err := s.prepare(ctx, sys.stdout, mayMigrate); err != nil {
 		return err
 	}
-	err = storagetest.RunCases(ctx, sys.stdout, s.open)
+	err = s.run(ctx, sys.stdout, seen.Dialect)
 	if _, printed := fmt.Fprintf(sys.stdout, "run against %s, %s %s, %s\n", t, seen.Dialect, plain(seen.Version), seen.Wanted); printed != nil {
 		return errors.Join(err, printed)
 	}
@@ -66,7 +64,33 @@ func conformanceOnDatabase(ctx context.Context, sys *system, t target, isolation
 	return err
 }
 
-// prepare refuses a database with claims and one that lacks tables, unless it
+func scratchConfig(t target, isolation string) sqlstore.Config {
+	return sqlstore.Config{
+		URL: t.url, Isolation: sqlstore.Isolation(isolation), Conns: scratchConns, SweepConns: 1,
+		AcquireTimeout: scratchTimeout, CallTimeout: scratchTimeout, SweepTimeout: scratchTimeout, LockTimeout: scratchTimeout,
+		Coverage: &sqlstore.Coverage{},
+	}
+}
+
+// run continues after failed cases, and stops at any other error.
+func (s *scratch) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) error {
+	var failures []error
+	for _, part := range []func() error{
+		func() error { return storagetest.RunCases(ctx, w, s.open) },
+		func() error { return storagetest.RunRegistryCases(ctx, w, s.openRegistry) },
+		func() error { return s.runLiveCases(ctx, w) },
+		func() error { return reportCoverage(w, s.cfg.Coverage, d) },
+	} {
+		err := part()
+		failures = append(failures, err)
+		if err != nil && !errors.Is(err, storagetest.ErrFailed) {
+			break
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// prepare refuses a database with data and one that lacks tables, unless it
 // may make them.
 func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) error {
 	if err := s.refuseUsed(ctx); err != nil {
@@ -102,8 +126,13 @@ func (s *scratch) migrate(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// tables are those that the suite writes to.
-var tables = []string{"claims", "claim_results"}
+// tables are those that the suite writes to, each with a condition on its key that
+// matches every row. A database may be set up to reject a DELETE without one.
+var tables = []struct{ name, all string }{
+	{"claims", "shard >= 0"}, {"claim_results", "shard >= 0"},
+	{"registry_rows", "kind >= 0"}, {"registry_audit", "change_id >= '00000000-0000-0000-0000-000000000000'"},
+	{"registry_seen", "key_id >= ''"}, {"registry_leases", "name >= ''"}, {"registry_notes", "name >= ''"}, {"registry_meta", "id >= 0"},
+}
 
 const undefinedTable = "42P01"
 
@@ -111,23 +140,50 @@ const undefinedTable = "42P01"
 func (s *scratch) refuseUsed(ctx context.Context) error {
 	for _, table := range tables {
 		var one int
-		err := s.pool.QueryRow(ctx, "SELECT 1 FROM "+table+" LIMIT 1").Scan(&one)
+		err := s.pool.QueryRow(ctx, "SELECT 1 FROM "+table.name+" LIMIT 1").Scan(&one)
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
 			continue
 		}
 		if err != nil {
 			return s.target.failed("look at", err)
 		}
-		return usageError("%s: table %s is not empty; the suite deletes all that it finds, so it takes a database without claims only", s.target, table)
+		return usageError("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, table.name)
 	}
 	return nil
 }
 
 // open opens a store for one case, and empties it afterwards.
 func (s *scratch) open(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
+	s.reserve(t)
+	return s.connect(t, clock, grace)
+}
+
+// openRegistry is open for a case of the registry suite.
+func (s *scratch) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
+	s.reserve(t)
+	store := s.connect(t, clock, 0)
+	return storagetest.RegistryHandle{Registry: store.Registry(), Reopen: func(t storagetest.T) registry.Registry {
+		if err := store.Close(); err != nil {
+			t.Fatalf("close: %v", err)
+		}
+		store = s.connect(t, clock, 0)
+		return store.Registry()
+	}}
+}
+
+// reserve checks that the tables are empty, and empties them after the case.
+func (s *scratch) reserve(t storagetest.T) {
 	if err := s.refuseUsed(t.Context()); err != nil {
-		t.Fatalf("somebody else is writing: %v", err)
+		t.Fatalf("another client is writing: %v", err)
 	}
+	t.Cleanup(func() {
+		if err := s.empty(t.Context()); err != nil {
+			t.Errorf("clean up: %v", s.target.failed("empty", err))
+		}
+	})
+}
+
+func (s *scratch) connect(t storagetest.T, clock *storagetest.Clock, grace time.Duration) *sqlstore.Store {
 	cfg := s.cfg
 	cfg.Clock, cfg.SweepGrace = clock.Now, grace
 	store, err := sqlstore.Open(t.Context(), cfg)
@@ -135,29 +191,21 @@ func (s *scratch) open(t storagetest.T, clock *storagetest.Clock, grace time.Dur
 		t.Fatalf("open: %v", s.target.failed("open", err))
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(store.Close(), s.empty(t.Context())); err != nil {
-			t.Errorf("clean up: %v", s.target.failed("empty", err))
+		if err := store.Close(); err != nil {
+			t.Errorf("close: %v", err)
 		}
 	})
 	return store
 }
 
-// empty deletes all rows, by their shards: a database that is told to refuse
-// deletions without a condition, or scans of whole tables, accepts that.
+// empty deletes all rows, even if ctx is cancelled.
 func (s *scratch) empty(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), emptyTimeout)
 	defer cancel()
-	shards := make([]int16, shardsMax)
-	for i := range shards {
-		shards[i] = int16(i)
-	}
 	for _, table := range tables {
-		if _, err := s.pool.Exec(ctx, "DELETE FROM "+table+" WHERE shard = ANY ($1::INT2[])", shards); err != nil {
-			return fmt.Errorf("delete from %s: %w", table, err)
+		if _, err := s.pool.Exec(ctx, "DELETE FROM "+table.name+" WHERE "+table.all); err != nil {
+			return fmt.Errorf("delete from %s: %w", table.name, err)
 		}
 	}
 	return nil
 }
-
-// shardsMax is more than any store has.
-const shardsMax = 64

@@ -112,6 +112,11 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 // planned are the names of all statements of a dialect that read or write
 // tables of claims: a new file is among them.
 func planned(d Dialect) []string {
+	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
+}
+
+// statementNames lists the statements in queries/.
+func statementNames() []string {
 	files, err := fs.Glob(queryFiles, "queries/*.sql")
 	if err != nil {
 		panic(fmt.Sprintf("sqlstore: %v", err)) // the pattern is a constant
@@ -119,7 +124,7 @@ func planned(d Dialect) []string {
 	var names []string
 	for _, f := range files {
 		name, _, _ := strings.Cut(strings.TrimPrefix(f, "queries/"), ".")
-		if readsClaims.MatchString(statement(name).of(d)) && !slices.Contains(names, name) {
+		if !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}

@@ -55,6 +55,9 @@ func newPool(ctx context.Context, c Config, why purpose, r *route) (*pool, error
 	case poolTraffic, poolMaintenance:
 		cfg.MaxConns = c.Conns
 	}
+	if c.Coverage != nil {
+		cfg.ConnConfig.Tracer = coverageTracer{c.Coverage}
+	}
 	cfg.MinConns = cfg.MaxConns // an idle connection is cheaper than creating one under load
 	cfg.MaxConnLifetime = c.ConnLifetime
 	cfg.MaxConnLifetimeJitter = time.Duration(lifetimeJitter * float64(c.ConnLifetime))

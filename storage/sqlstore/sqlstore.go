@@ -94,6 +94,8 @@ type Config struct {
 	WallClock func() time.Time
 	// Clock replaces the database's time by another: for tests of stores only.
 	Clock func() time.Time
+	// Coverage, if set, records the statements that run.
+	Coverage *Coverage
 	// Rand draws from [0, 1) for the jitter of retries; rand.Float64.
 	Rand   func() float64
 	Logger *slog.Logger // nil: no log

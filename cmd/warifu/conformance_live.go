@@ -1,0 +1,158 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+// liveCases run on the database's own clock. They cover the statements that the
+// suites, which are shared by all stores, cannot reach.
+var liveCases = []struct {
+	name string
+	run  func(*scratch, context.Context, *sqlstore.Store) error
+}{
+	{"sweep deletes only expired records", (*scratch).checkSweep},
+	{"a locked row is busy", (*scratch).checkLock},
+	{"a transaction restarts", func(_ *scratch, ctx context.Context, store *sqlstore.Store) error { return store.CheckRestart(ctx) }},
+}
+
+const sweepRetryPause = 500 * time.Millisecond
+
+func (s *scratch) runLiveCases(ctx context.Context, w io.Writer) (failed error) {
+	cfg := s.cfg
+	cfg.LockTimeout = sqlstore.LockTimeoutDefault
+	for _, c := range liveCases {
+		if err := cmp.Or(ctx.Err(), s.refuseUsed(ctx)); err != nil {
+			return err
+		}
+		err := withSQLStore(ctx, cfg, func(store *sqlstore.Store) error { return c.run(s, ctx, store) })
+		line := "PASS sql/" + c.name
+		if err := errors.Join(err, s.empty(ctx)); err != nil {
+			line = fmt.Sprintf("FAIL sql/%s\n    %v", c.name, s.target.failed("check", err))
+			failed = fmt.Errorf("%w: an SQL case failed", storagetest.ErrFailed)
+		}
+		if _, err := fmt.Fprintln(w, line); err != nil {
+			return err
+		}
+	}
+	return failed
+}
+
+func withSQLStore(ctx context.Context, cfg sqlstore.Config, use func(*sqlstore.Store) error) error {
+	store, err := sqlstore.Open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(store), store.Close())
+}
+
+// grantScratch claims a new event with a retention of two hours.
+func grantScratch(ctx context.Context, store *sqlstore.Store, event string) (storage.Found, error) {
+	found, err := store.InsertOrGet(ctx, []claim.Request{{
+		Key: claim.Key{Tenant: 1, Consumer: "conformance", EventID: event}, Attempt: claim.AttemptID{1},
+		InsertBefore: claim.Never, Lease: time.Hour,
+		Policy: claim.Policy{Window: time.Hour, Retention: 2 * time.Hour, HoldMax: time.Hour, ResultBytesMax: 1},
+	}})
+	if err != nil {
+		return storage.Found{}, err
+	}
+	return found[0], found[0].Err
+}
+
+func (s *scratch) checkSweep(ctx context.Context, store *sqlstore.Store) error {
+	kept, err := grantScratch(ctx, store, "kept")
+	if err != nil {
+		return err
+	}
+	yesterday := s.cfg
+	yesterday.Clock = func() time.Time { return kept.Now.Std().Add(-24 * time.Hour) }
+	var expired storage.Found
+	err = withSQLStore(ctx, yesterday, func(earlier *sqlstore.Store) (err error) {
+		expired, err = grantScratch(ctx, earlier, "expired")
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := sweepUntilDeleted(ctx, store); err != nil {
+		return err
+	}
+	found, err := store.Get(ctx, []claim.Key{kept.Record.Key, expired.Record.Key})
+	if err != nil {
+		return err
+	}
+	if found[0].Record.State != claim.InProgress || found[1].Record.State != claim.Absent {
+		return fmt.Errorf("after the sweep the live record is %v and the expired one is %v", found[0].Record.State, found[1].Record.State)
+	}
+	return cmp.Or(found[0].Err, found[1].Err)
+}
+
+// sweepUntilDeleted retries because CockroachDB's sweep reads ten seconds in the
+// past, where the record, and even the table, may not exist yet.
+func sweepUntilDeleted(ctx context.Context, store *sqlstore.Store) error {
+	stats, err := store.Stats(ctx)
+	if err != nil {
+		return err
+	}
+	for deadline := time.After(scratchTimeout); ; {
+		var failed error
+		for shard := range stats.Shards {
+			swept, err := store.Sweep(ctx, storage.Sweep{Shard: shard, Limit: storage.SweepLimitMax})
+			if swept.Deleted > 0 {
+				return err
+			}
+			failed = cmp.Or(failed, err)
+		}
+		select {
+		case <-time.After(sweepRetryPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-deadline:
+			return cmp.Or(failed, fmt.Errorf("an expired record was not swept within %v", scratchTimeout))
+		}
+	}
+}
+
+func (s *scratch) checkLock(ctx context.Context, store *sqlstore.Store) error {
+	granted, err := grantScratch(ctx, store, "locked")
+	if err != nil {
+		return err
+	}
+	r := &granted.Record
+	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "UPDATE claims SET state = state WHERE shard >= 0 AND consumer = 'conformance' AND event_id = 'locked'"); err != nil {
+			return err
+		}
+		found, err := store.Transition(ctx, []claim.Transition{{Kind: claim.Release, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence}})
+		if err == nil {
+			err = found[0].Err
+		}
+		if errors.Is(err, storage.ErrBusy) {
+			return nil
+		}
+		return cmp.Or(err, errors.New("a write to a locked row returned no error"))
+	})
+}
+
+// reportCoverage fails the run if one of the store's statements never succeeded.
+func reportCoverage(w io.Writer, coverage *sqlstore.Coverage, d sqlstore.Dialect) error {
+	missing, total := coverage.Missing(d)
+	if len(missing) == 0 {
+		_, err := fmt.Fprintf(w, "PASS sql/all %d statements ran\n", total)
+		return err
+	}
+	_, err := fmt.Fprintf(w, "FAIL sql/statements that did not run: %s\n", strings.Join(missing, ", "))
+	return errors.Join(err, fmt.Errorf("%w: %d of %d statements did not run", storagetest.ErrFailed, len(missing), total))
+}

@@ -1,0 +1,89 @@
+package sqlstore
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Coverage records which statements the database has run without an error. Any
+// number of stores may share one through Config.Coverage. The zero value is ready.
+type Coverage struct{ ran sync.Map }
+
+// otherStatements have no file in queries/. Connection setup is not listed: it
+// depends on the route, and nothing else runs unless it succeeds.
+var otherStatements = map[string]text{
+	"guard": sqlGuard, "wal_state": sqlWALState, "locked": sqlLocked,
+	"transaction_savepoint": {cockroach: "SAVEPOINT cockroach_restart"},
+	"transaction_restart":   {cockroach: "ROLLBACK TO SAVEPOINT cockroach_restart"},
+	"transaction_commit":    {cockroach: "RELEASE SAVEPOINT cockroach_restart", postgres: "commit"},
+}
+
+// Missing returns the sorted names of the dialect's statements that have not run,
+// and how many statements the dialect has.
+func (c *Coverage) Missing(d Dialect) (names []string, total int) {
+	check := func(name, sql string) {
+		if sql == "" {
+			return
+		}
+		total++
+		if _, ok := c.ran.Load(sql); !ok {
+			names = append(names, name)
+		}
+	}
+	for _, name := range statementNames() {
+		check(name, statement(name).of(d))
+	}
+	for name, sql := range otherStatements {
+		check(name, sql.of(d))
+	}
+	slices.Sort(names)
+	return names, total
+}
+
+// CheckRestart runs a transaction that requests one restart and changes nothing.
+// Conflicts cannot be provoked reliably, so conformance runs use this instead.
+func (s *Store) CheckRestart(ctx context.Context) error {
+	leave, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	restarted := false
+	return s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
+		if err := s.send(ctx, tx, []query{{sql: sqlClock}}); err != nil || restarted {
+			return err
+		}
+		restarted = true
+		return errAgain
+	})
+}
+
+// coverageTracer observes the driver, so it records the text that was really sent.
+type coverageTracer struct{ *Coverage }
+
+type tracedSQL struct{}
+
+func (coverageTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	return context.WithValue(ctx, tracedSQL{}, q.SQL)
+}
+
+func (t coverageTracer) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryEndData) {
+	if q.Err == nil {
+		t.ran.Store(ctx.Value(tracedSQL{}), true)
+	}
+}
+
+func (coverageTracer) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
+	return ctx
+}
+
+func (t coverageTracer) TraceBatchQuery(_ context.Context, _ *pgx.Conn, q pgx.TraceBatchQueryData) {
+	if q.Err == nil {
+		t.ran.Store(q.SQL, true)
+	}
+}
+
+func (coverageTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
