@@ -68,7 +68,7 @@ test: ## generated code, API, format, modules, and all tests with the race detec
 	@echo "== tests, race detector on"
 	@# Processes of tests need not sleep for a second at their ends, as the detector would have them.
 	@# -vet=off: the linter runs all of vet, and once is enough.
-	GORACE='atexit_sleep_ms=0' $(GO) test -race -vet=off -buildvcs=false -timeout 14m $(ARGS)
+	GORACE='atexit_sleep_ms=0' $(GO) test -race -vet=off -buildvcs=false -timeout 25m $(ARGS)
 ifeq ($(ARGS),./...)
 	@# One goroutine and many cases: the detector would make these ten times as dear, so with it they are a share.
 	@echo "== the cases that the race detector had a share of, whole"

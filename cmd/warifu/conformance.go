@@ -28,13 +28,14 @@ with a clock of its own. Stores are:
   pebble:DIR     the embedded store, in new folders below DIR (on the disk that
                  is to be trusted), which are removed afterwards
   cockroach://…, postgres://…
-                 an unused database: the suite DELETES all claims and registry
-                 data there after each case. A database that has either is
-                 rejected, as is one without the tables unless --migrate is given
+                 an unused database: the suite fills and empties its tables. A
+                 database with claims is rejected, as is one without the tables
+                 unless --migrate is given
 
 On a database it also runs the registry suite and, on the database's own clock,
 a sweep, a lock timeout and a transaction restart. It fails, and names them, if
-any of the store's statements did not run.
+any of the store's statements did not run. If the database has tenants, keys or
+other registry data, it keeps them, runs only the claim suite and says so.
 
 It prints a line for each case, and at the end what it was run against, and ends
 with code 1 when one failed.`,

@@ -25,6 +25,8 @@ type scratch struct {
 	target target
 	cfg    sqlstore.Config
 	pool   *pgxpool.Pool
+	// keepRegistry: the registry has data, so only the claim tables may be used.
+	keepRegistry bool
 }
 
 // What a conformance store is given: few connections, which each case makes
@@ -35,8 +37,8 @@ const (
 	emptyTimeout   = time.Minute
 )
 
-// conformanceOnDatabase runs the suite on a database whose tables are empty, and
-// leaves them empty, also when it is interrupted.
+// conformanceOnDatabase runs the suite on a database that has no claims, and
+// removes what it wrote, also when it is interrupted.
 func conformanceOnDatabase(ctx context.Context, sys *system, t target, isolation string, mayMigrate bool) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -74,6 +76,11 @@ func scratchConfig(t target, isolation string) sqlstore.Config {
 
 // run continues after failed cases, and stops at any other error.
 func (s *scratch) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) error {
+	if s.keepRegistry {
+		err := storagetest.RunCases(ctx, w, s.open)
+		_, printed := fmt.Fprintln(w, "NOT RUN the registry, sweep, lock and restart cases: this database has registry data; use an unused one to run every statement")
+		return errors.Join(err, printed)
+	}
 	var failures []error
 	for _, part := range []func() error{
 		func() error { return storagetest.RunCases(ctx, w, s.open) },
@@ -90,13 +97,18 @@ func (s *scratch) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) erro
 	return errors.Join(failures...)
 }
 
-// prepare refuses a database with data and one that lacks tables, unless it
+// prepare refuses a database with claims and one that lacks tables, unless it
 // may make them.
 func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) error {
+	used, err := s.firstUsed(ctx, tables[claimTables:])
+	if err != nil {
+		return err
+	}
+	s.keepRegistry = used != ""
 	if err := s.refuseUsed(ctx); err != nil {
 		return err
 	}
-	err := checkSchema(ctx, s.cfg)
+	err = checkSchema(ctx, s.cfg)
 	if errors.Is(err, migrate.ErrOld) && mayMigrate {
 		return s.migrate(ctx, w)
 	}
@@ -128,7 +140,7 @@ func (s *scratch) migrate(ctx context.Context, w io.Writer) error {
 
 // tables are those that the suite writes to, each with a condition on its key that
 // matches every row. A database may be set up to reject a DELETE without one.
-var tables = []struct{ name, all string }{
+var tables = []scratchTable{
 	{"claims", "shard >= 0"}, {"claim_results", "shard >= 0"},
 	{"registry_rows", "kind >= 0"}, {"registry_audit", "change_id >= '00000000-0000-0000-0000-000000000000'"},
 	{"registry_seen", "key_id >= ''"}, {"registry_leases", "name >= ''"}, {"registry_notes", "name >= ''"}, {"registry_meta", "id >= 0"},
@@ -136,20 +148,42 @@ var tables = []struct{ name, all string }{
 
 const undefinedTable = "42P01"
 
-// refuseUsed fails when there is anything in the tables.
-func (s *scratch) refuseUsed(ctx context.Context) error {
-	for _, table := range tables {
+type scratchTable struct{ name, all string }
+
+// claimTables is how many of tables, from the start, hold claims.
+const claimTables = 2
+
+// writable returns the tables that this run may fill and empty.
+func (s *scratch) writable() []scratchTable {
+	if s.keepRegistry {
+		return tables[:claimTables]
+	}
+	return tables
+}
+
+// firstUsed returns the name of the first table that has a row, or "".
+func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, error) {
+	for _, table := range among {
 		var one int
 		err := s.pool.QueryRow(ctx, "SELECT 1 FROM "+table.name+" LIMIT 1").Scan(&one)
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
 			continue
 		}
 		if err != nil {
-			return s.target.failed("look at", err)
+			return "", s.target.failed("look at", err)
 		}
-		return usageError("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, table.name)
+		return table.name, nil
 	}
-	return nil
+	return "", nil
+}
+
+// refuseUsed fails if the suite would delete a row that it did not write.
+func (s *scratch) refuseUsed(ctx context.Context) error {
+	used, err := s.firstUsed(ctx, s.writable())
+	if used != "" {
+		return usageError("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, used)
+	}
+	return err
 }
 
 // open opens a store for one case, and empties it afterwards.
@@ -202,7 +236,7 @@ func (s *scratch) connect(t storagetest.T, clock *storagetest.Clock, grace time.
 func (s *scratch) empty(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), emptyTimeout)
 	defer cancel()
-	for _, table := range tables {
+	for _, table := range s.writable() {
 		if _, err := s.pool.Exec(ctx, "DELETE FROM "+table.name+" WHERE "+table.all); err != nil {
 			return fmt.Errorf("delete from %s: %w", table.name, err)
 		}

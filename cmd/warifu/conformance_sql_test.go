@@ -21,7 +21,7 @@ func TestConformanceOnDatabase(t *testing.T) {
 	if n := queryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
 		t.Fatalf("%d tables were made without --migrate", n)
 	}
-	f.write("store.url", url)
+	f.write("store.url", throughPgBouncer(t, url)) // package sqlstore runs the suites directly
 	got := f.warifu("conformance", "--store-file", "store.url", "--migrate")
 	got.want(t, 0, "run against postgres://warifu:xxxxx@", "")
 	got.want(t, 0, ", postgres 15.", "")
@@ -40,19 +40,15 @@ func TestConformanceOnDatabase(t *testing.T) {
 // TestConformanceRefusesClaims: what it would delete is somebody's.
 func TestConformanceRefusesClaims(t *testing.T) {
 	t.Parallel()
-	for _, table := range []string{"claims", "claim_results", "registry_rows"} {
+	for _, table := range []string{"claims", "claim_results"} {
 		t.Run(table, func(t *testing.T) {
 			t.Parallel()
 			f := newFolder(t)
 			url := f.migratedDatabase()
 			want := 1
-			switch table {
-			case "claims":
+			if table == "claims" {
 				want = grow(t, url)
-			case "registry_rows":
-				f.warifu("keys", "bootstrap", "--store", url).want(t, 0, "", "")
-				want = queryInt(t, url, "SELECT count(*) FROM registry_rows")
-			default:
+			} else {
 				execSQL(t, url, "INSERT INTO claim_results VALUES (0, 1, 'c', 'e', 1, '')")
 			}
 			f.warifu("conformance", "--store", url, "--migrate").want(t, exitUsage, "", "table "+table+" is not empty")
@@ -60,6 +56,22 @@ func TestConformanceRefusesClaims(t *testing.T) {
 				t.Errorf("%d rows of %s are left", n, table)
 			}
 		})
+	}
+}
+
+func TestConformanceKeepsRegistryData(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	url := f.migratedDatabase()
+	f.warifu("keys", "bootstrap", "--store", url).want(t, 0, "", "")
+	p := f.start("conformance", "--store", url)
+	p.until(p.stdout, "PASS ") // one case has emptied its tables
+	p.signal(syscall.SIGINT)
+	if p.wait(); !strings.Contains(p.stdout.String(), "\nNOT RUN ") {
+		t.Errorf("it does not report what it left out: %s", p.stdout)
+	}
+	if n := queryInt(t, url, "SELECT count(*) FROM registry_rows"); n != 1 {
+		t.Errorf("%d registry rows are left, want the key", n)
 	}
 }
 

@@ -35,15 +35,24 @@ func TestDoctorNamesTheMissingGrants(t *testing.T) {
 	f.warifu("keys", "bootstrap", "--store", url).want(t, 0, "", "")
 }
 
-func TestDoctorBehindPgBouncer(t *testing.T) {
-	t.Parallel()
+func throughPgBouncer(t *testing.T, url string) string {
+	t.Helper()
 	pooler, err := postgresServer(t).NewPooler(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer pooler.Close() //nolint:errcheck // the test is over
+	t.Cleanup(func() {
+		if err := pooler.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return pooler.URL(url)
+}
+
+func TestDoctorBehindPgBouncer(t *testing.T) {
+	t.Parallel()
 	f := newFolder(t)
-	found := f.doctor(0, "--store", pooler.URL(f.migratedDatabase())) // the server's default is synchronous_commit=off
+	found := f.doctor(0, "--store", throughPgBouncer(t, f.migratedDatabase())) // the server's default is synchronous_commit=off
 	wantFinding(t, found, "durability", statusOK, "synchronous_commit=on")
 	wantFinding(t, found, "pooler", statusWarn, "ALTER ROLE warifu SET lock_timeout = '5s'")
 }
