@@ -188,15 +188,15 @@ func judgePlans(all sqlstore.Planned) []finding {
 			early = append(early, p.Statement)
 		case len(p.WideScans) > 0:
 			bad = append(bad, finding{name, statusFail, "reads much of " + strings.Join(p.WideScans, ", ") + remedy})
+		case len(p.SmallScans) > 0:
+			early = append(early, p.Statement)
 		}
 	}
 	switch {
 	case len(bad) > 0:
 		return bad
 	case len(early) > 0:
-		return []finding{{"plans", statusWarn, fmt.Sprintf(
-			"claims is nearly empty (%d KiB), and while it is, more than single keys would be read for %s: look again when it has grown",
-			all.ClaimsBytes>>10, strings.Join(early, ", "))}}
+		return []finding{{"plans", statusWarn, "the tables are nearly empty, so the database reads more than single keys for " + strings.Join(early, ", ") + ": check again when they have grown"}}
 	}
 	return []finding{{"plans", statusOK, fmt.Sprintf("%d statements, none reads more than it is asked for", len(all.Plans))}}
 }

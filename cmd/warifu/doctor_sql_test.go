@@ -237,6 +237,7 @@ func TestDoctorJudgesPlans(t *testing.T) {
 		{"wide and large", nearlyEmpty, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
 		{"wide and nobody knows", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
 		{"full and small", 0, []sqlstore.Plan{full, wide, good}, []string{"fail plan of list"}},
+		{"new CockroachDB", -1, []sqlstore.Plan{{Statement: "get", SmallScans: []string{"claims"}}}, []string{"warn plans"}},
 		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
 	} {
 		var got []string
