@@ -93,7 +93,14 @@ func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryL
 	if err != nil {
 		return err
 	}
-	jobs, err := marks.Replace(&tenant.RestoreMark{At: marks.Until(loss.Until), RestoredTo: loss.From, Marked: loss.Until, Actor: actor, Reason: reason})
+	leases, err := reg.Leases(ctx) // for the store's time
+	if err != nil {
+		return err
+	}
+	jobs, err := marks.Replace(&tenant.RestoreMark{
+		At: marks.Until(loss.Until), RestoredTo: loss.From, Marked: leases.Now, Actor: actor, Reason: reason,
+		ClockBehind: tenant.ClockBehind(leases.Now, loss.Until),
+	})
 	if err != nil {
 		return err
 	}
