@@ -33,7 +33,7 @@ func pauseOnLoss(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 40 }
 
 func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 	t.Parallel()
-	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
 		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
 		check(t, createTenant(t.Context(), s))
 		r.catchUp(t)
@@ -63,7 +63,7 @@ func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 
 func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
 	t.Parallel()
-	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
 		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
 		claimed()(t.Context(), t, s, nil)
 		for _, stop := range []func() error{r.primary.Stop, r.primary.Kill} {

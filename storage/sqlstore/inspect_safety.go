@@ -125,7 +125,7 @@ func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error
 	for range throttleProbes {
 		conn, err := k.connect(ctx)
 		if err == nil {
-			defer conn.Close(ctx) //nolint:errcheck,gocritic // all must stay open to the end, and none has written
+			defer conn.Close(ctx) //nolint:errcheck // all must stay open to the end, and none has written
 			_, err = conn.Exec(ctx, "BEGIN; SELECT 1")
 		}
 		if sqlState(err) == licenseRequired {

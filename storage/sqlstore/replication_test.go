@@ -90,7 +90,7 @@ func cancelReplicationWaits(admin *session, call func(context.Context) error) er
 
 func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 	t.Parallel()
-	withReplicaSets(t, func(t *testing.T, r *replicaSet) {
+	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
 		byDefault(t, r.primary.URL(), "database", "client_min_messages = error") // would hide the warning
 		check(t, r.primary.RequireStandby(t.Context()))
 		oneRetry := func(c *sqlstore.Config) { c.Retries = 1 }
