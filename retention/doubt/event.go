@@ -67,7 +67,7 @@ func (m *Monitor) message(r *claim.Record) webhook.Message {
 	if err != nil { // instants of stores are within the years that JSON has
 		body = fmt.Appendf(nil, `{"type":%q}`, EventType)
 	}
-	return webhook.Message{ID: messageID(r), Body: body}
+	return webhook.Message{ID: messageID(r), Body: body, Group: int64(r.Key.Tenant)}
 }
 
 // messageID is the same whoever sends it, and however often. Nobody guesses an

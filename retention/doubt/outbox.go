@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/warifu/warifu/retention/shift"
 	"github.com/warifu/warifu/retention/webhook"
@@ -19,7 +20,7 @@ import (
 // writing and sends again what is in doubt still, with the same message IDs. The
 // rows are jobs, with IDs of their own for good: a row that is done is free.
 //
-// Where all rows of a shard are taken, because the receiver is away, claims are put
+// When a tenant may take no more of a shard's rows (see admit), its claims are put
 // in doubt all the same and the webhook is not told: a finding says of how many.
 
 const (
@@ -27,7 +28,7 @@ const (
 	jobKind = "doubt.webhook"
 	// slotsMax is how many rows a shard has, and slotEventsMax how many claims one
 	// holds; slotBytesMax keeps a row below registry.DocumentMax.
-	slotsMax      = 16
+	slotsMax      = 32
 	slotEventsMax = 100
 	slotBytesMax  = registry.DocumentMax - 2<<10
 	// jobPagesMax bounds how many jobs are looked through when a shard is taken.
@@ -51,6 +52,7 @@ type slot struct {
 	full    bool           // in the registry
 	offered bool           // the courier has it
 	batch   []claim.Record // what it is to be told, while full
+	waiting *sync.Map      // IDs of the tenants with undelivered messages; the courier removes them
 }
 
 // free returns a slot that is; nil: none is.
@@ -114,7 +116,7 @@ func (w *watch) empty(ctx context.Context, s *slot) error {
 	if err := w.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
 		return fmt.Errorf("take out what the webhook was told: %w", err)
 	}
-	s.full, s.offered, s.batch = false, false, nil
+	s.full, s.offered, s.batch, s.waiting = false, false, nil, nil
 	return nil
 }
 
@@ -142,9 +144,13 @@ func (w *watch) tell(s *slot, written []claim.Record) {
 // offer hands a slot to the courier, now or with a later look.
 func (w *watch) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
+	waiting := &sync.Map{}
 	for i := range s.batch {
 		b.Messages[i] = w.message(&s.batch[i])
+		waiting.Store(s.batch[i].Key.Tenant, nil)
 	}
+	s.waiting = waiting
+	b.GroupDone = func(tenant int64) { waiting.Delete(claim.TenantID(tenant)) }
 	m, to := w.Monitor, settled{shard: w.shard, slot: s.n, version: s.Version}
 	b.Done = func(o webhook.Outcome) {
 		to.Outcome = o

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -38,14 +39,17 @@ func (w *watch) put(ctx context.Context, due []claim.Record) error {
 }
 
 // announce writes down what the webhook is to be told, before it happens, and
-// raises findings. It returns how much of due fits, and its slot of the outbox; nil
-// where there is none, and then all fit.
+// raises findings. It may reorder due. It returns the prefix of due to write next and
+// its slot of the outbox, which is nil if no webhook message is sent for it.
 func (w *watch) announce(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
 	batch = due
 	if w.cfg.Courier != nil {
-		if s = w.outbox.free(); s == nil {
-			w.untold(ctx, int64(len(due)), errOutboxFull)
+		if admitted, denied := w.outbox.admit(due); len(denied) > 0 {
+			copy(due, slices.Concat(denied, admitted))
+			batch = denied
+			w.untold(ctx, int64(len(denied)), errOutboxFull)
 		} else {
+			s = w.outbox.free()
 			var params []byte
 			if params, batch = encodeSlot(w.shard, due); len(batch) == 0 {
 				return nil, nil, errors.New("write down an event: it is too large")

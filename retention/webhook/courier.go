@@ -6,14 +6,16 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // Bounds of a Courier.
 const (
-	// QueueMax is how many batches wait.
+	// QueueMax is how many batches are queued or in delivery.
 	QueueMax = 1024
 	// RoundsMax is how often a batch is tried before it is given up: with the waits
 	// between them, for about 20 minutes.
@@ -26,12 +28,17 @@ const (
 	// failsMax is how many failures in a row end a round: the receiver is away, and
 	// the rest would fare no better.
 	failsMax = 3
+	// sendsMax bounds concurrent requests to the receiver.
+	sendsMax = 16
 )
 
 // Message is one thing to tell.
 type Message struct {
 	ID   string // the same whenever it is sent
 	Body []byte // JSON
+	// Group is the unit of isolation, such as a tenant. Each group is sent and
+	// retried independently of the others.
+	Group int64
 }
 
 // Outcome is what became of a batch.
@@ -40,15 +47,19 @@ type Outcome struct {
 	Err               error // of the last try that failed; nil: there is none
 }
 
-// Batch are messages that are told one after the other.
+// Batch is a set of messages with one Outcome.
 type Batch struct {
 	Messages []Message
 	// Done is told when all are delivered or given up. It is not called when the
 	// Courier ends before. It must not wait for anything.
 	Done func(Outcome)
+	// GroupDone, if set, is called before Done for each group whose messages are all
+	// delivered or given up. It must not block.
+	GroupDone func(group int64)
 }
 
-// CourierConfig is what NewCourier needs.
+// CourierConfig is what NewCourier needs. Its functions are called concurrently
+// when there are several batches or groups.
 type CourierConfig struct {
 	// Send makes one try. Required; Sender.Send does.
 	Send func(ctx context.Context, m Message) error
@@ -61,11 +72,14 @@ type CourierConfig struct {
 	Logger *slog.Logger
 }
 
-// Courier delivers batches, one after the other. It is safe for concurrent use.
+// Courier delivers batches, in no particular order. It is safe for concurrent use.
 type Courier struct {
-	cfg   CourierConfig
-	queue chan Batch
-	down  bool // belongs to Run
+	cfg     CourierConfig
+	queue   chan Batch
+	batches semaphore
+	sends   semaphore
+	lanes   lanes
+	down    atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -98,7 +112,10 @@ func NewCourier(cfg CourierConfig) (*Courier, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Courier{cfg: cfg, queue: make(chan Batch, QueueMax)}, nil
+	return &Courier{
+		cfg: cfg, queue: make(chan Batch, QueueMax), batches: make(semaphore, QueueMax), sends: make(semaphore, sendsMax),
+		lanes: lanes{byGroup: map[int64]*lane{}},
+	}, nil
 }
 
 // Offer hands a batch over and does not wait. It reports false, and keeps nothing,
@@ -106,7 +123,8 @@ func NewCourier(cfg CourierConfig) (*Courier, error) {
 func (c *Courier) Offer(b Batch) bool {
 	c.count(func(n *Counters) { n.Waiting += int64(len(b.Messages)) })
 	select {
-	case c.queue <- b:
+	case c.batches <- struct{}{}:
+		c.queue <- b
 		return true
 	default:
 		c.count(func(n *Counters) { n.Waiting -= int64(len(b.Messages)) })
@@ -116,34 +134,79 @@ func (c *Courier) Offer(b Batch) bool {
 
 // Run delivers until ctx ends. What waits then is not delivered.
 func (c *Courier) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case b := <-c.queue:
-			if done, ok := c.deliver(ctx, b.Messages); ok {
-				b.Done(done)
-			}
+			running.Go(func() {
+				done := c.deliverBatch(ctx, b)
+				c.batches.release()
+				if done.Delivered+done.Failed == len(b.Messages) {
+					b.Done(done)
+				}
+			})
 		}
 	}
 }
 
-// deliver tries a batch in rounds. It reports false where ctx ended before.
-func (c *Courier) deliver(ctx context.Context, left []Message) (done Outcome, ok bool) {
+// deliverBatch delivers the groups of a batch concurrently. The outcome leaves out
+// groups that were interrupted by ctx.
+func (c *Courier) deliverBatch(ctx context.Context, b Batch) (total Outcome) {
+	groups := map[int64][]Message{}
+	for _, m := range b.Messages {
+		groups[m.Group] = append(groups[m.Group], m)
+	}
+	var running sync.WaitGroup
+	var mu sync.Mutex
+	for group, messages := range groups {
+		running.Go(func() {
+			done, ok := c.deliver(ctx, group, messages)
+			if !ok {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			total.Delivered, total.Failed = total.Delivered+done.Delivered, total.Failed+done.Failed
+			if done.Failed > 0 || total.Err == nil {
+				total.Err = done.Err
+			}
+			if b.GroupDone != nil {
+				b.GroupDone(group)
+			}
+		})
+	}
+	running.Wait()
+	return total
+}
+
+// deliver tries one group's messages in rounds. It reports false if ctx is cancelled first.
+func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (done Outcome, ok bool) {
+	turn, leave := c.lanes.join(group)
+	defer leave()
 	n := len(left)
 	for round := 0; ; round++ {
-		var err error
-		var wait time.Duration
-		if left, wait, err = c.round(ctx, left); ctx.Err() != nil {
+		if !turn.acquire(ctx) {
 			return done, false
 		}
-		if err != nil {
+		var err, stopped error
+		var wait time.Duration
+		if left, wait, err = c.round(ctx, left); err != nil {
 			done.Err = err
+		}
+		if wait > 0 { // Retry-After pauses the whole group, a backoff only these messages
+			stopped = c.cfg.Pause(ctx, wait)
+		}
+		turn.release()
+		if stopped != nil || ctx.Err() != nil {
+			return done, false
 		}
 		if len(left) == 0 || round == RoundsMax-1 {
 			break
 		}
-		if c.cfg.Pause(ctx, max(wait, c.backoff(round))) != nil {
+		if c.cfg.Pause(ctx, max(0, c.backoff(round)-wait)) != nil {
 			return done, false
 		}
 	}
@@ -167,7 +230,7 @@ func (c *Courier) round(ctx context.Context, messages []Message) (left []Message
 		if fails == failsMax {
 			return append(slices.Clone(messages[i:]), left...), wait, last
 		}
-		err := c.cfg.Send(ctx, m)
+		err := c.send(ctx, m)
 		if ctx.Err() != nil {
 			return append(left, messages[i:]...), 0, last
 		}
@@ -180,9 +243,25 @@ func (c *Courier) round(ctx context.Context, messages []Message) (left []Message
 		left, last = append(left, m), err
 		if f := (*FailureError)(nil); errors.As(err, &f) {
 			wait = max(wait, min(f.RetryAfter, retryMax))
+			if f.RetryAfter == 0 && rejectsContent(f.Status) {
+				fails = 0
+			}
 		}
 	}
 	return left, wait, last
+}
+
+func (c *Courier) send(ctx context.Context, m Message) error {
+	if !c.sends.acquire(ctx) {
+		return ctx.Err()
+	}
+	defer c.sends.release()
+	return c.cfg.Send(ctx, m)
+}
+
+// rejectsContent reports whether a status is about one message, not about the receiver.
+func rejectsContent(status int) bool {
+	return status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity
 }
 
 // noticed counts a try, and logs the first of a kind.
@@ -194,13 +273,12 @@ func (c *Courier) noticed(ctx context.Context, err error) {
 		}
 		n.Delivered, n.Waiting = n.Delivered+1, n.Waiting-1
 	})
-	switch {
-	case err != nil && !c.down:
+	switch down := c.down.Swap(err != nil); {
+	case err != nil && !down:
 		c.cfg.Logger.WarnContext(ctx, "the webhook's receiver does not take messages; they are sent again", "error", err)
-	case err == nil && c.down:
+	case err == nil && down:
 		c.cfg.Logger.InfoContext(ctx, "the webhook's receiver takes messages again")
 	}
-	c.down = err != nil
 }
 
 // Counters returns the counters as they are now.

@@ -184,3 +184,42 @@ func TestCourierEnds(t *testing.T) {
 		}
 	})
 }
+
+func TestRejectedMessagesDoNotEndTheRound(t *testing.T) {
+	t.Parallel()
+	tries, out, _, _ := delivered(t, 100, func(_ int, m webhook.Message) error {
+		if m.ID != "m99" {
+			return &webhook.FailureError{Status: 400}
+		}
+		return nil
+	})
+	if out.Delivered != 1 || tries[99] != (try{"m99", 0}) {
+		t.Errorf("%+v in %d tries", out, len(tries))
+	}
+}
+
+func TestConcurrentRequestsAreBounded(t *testing.T) {
+	t.Parallel()
+	for groups, want := range map[int64]int{1: 1, 3: 3, 50: 16} {
+		synctest.Test(t, func(t *testing.T) {
+			started := make(chan struct{}, webhook.QueueMax)
+			c, err := webhook.NewCourier(webhook.CourierConfig{Pause: pause, Send: func(ctx context.Context, _ webhook.Message) error {
+				started <- struct{}{}
+				return pause(ctx, time.Second)
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			go func() { _ = c.Run(t.Context()) }() // synctest waits for it
+			for i := range int64(webhook.QueueMax) {
+				c.Offer(webhook.Batch{Messages: []webhook.Message{{Group: i % groups}}})
+			}
+			if synctest.Wait(); len(started) != want {
+				t.Errorf("%d groups: %d requests, want %d", groups, len(started), want)
+			}
+			if c.Offer(webhook.Batch{}) {
+				t.Error("batches in delivery do not count towards QueueMax")
+			}
+		})
+	}
+}

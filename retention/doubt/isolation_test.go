@@ -1,0 +1,78 @@
+package doubt_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/retention/webhook"
+)
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// The receiver fails every message of tenant 1, for long enough to exhaust that
+// tenant's outbox. Tenant 2's messages, which share its rows, arrive without delay.
+func TestFailingTenantDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(context.Context) error{
+		"400":     func(context.Context) error { return &webhook.FailureError{Status: 400} },
+		"500":     func(context.Context) error { return &webhook.FailureError{Status: 500} },
+		"429":     func(context.Context) error { return &webhook.FailureError{Status: 429, RetryAfter: time.Minute} },
+		"timeout": func(ctx context.Context) error { _ = sleep(ctx, webhook.TryMax); return context.DeadlineExceeded },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var sent, delivered atomic.Int64
+				courier, err := webhook.NewCourier(webhook.CourierConfig{Pause: sleep, Send: func(ctx context.Context, m webhook.Message) error {
+					if bytes.Contains(m.Body, []byte("team-1")) {
+						return fail(ctx)
+					}
+					delivered.Add(1)
+					return nil
+				}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				var running sync.WaitGroup
+				running.Go(func() { _ = courier.Run(t.Context()) })
+				t.Cleanup(running.Wait)
+
+				w := newWorld(t)
+				m := w.watch(t, 50, func(c *doubt.Config) {
+					pause := c.Pause
+					c.Courier = courier
+					c.Pause = func(ctx context.Context, d time.Duration) error {
+						if synctest.Wait(); delivered.Load() != sent.Load() {
+							t.Fatalf("%d of tenant 2's %d messages were delivered", delivered.Load(), sent.Load())
+						}
+						for range 6 {
+							failing := request(fmt.Sprint("e", sent.Add(1)), hold)
+							failing.Lease = d
+							healthy := failing
+							healthy.Key.Tenant = 2
+							w.claim(t, failing, healthy)
+						}
+						return pause(ctx, d)
+					}
+				})
+				if m.Counters().Untold == 0 {
+					t.Error("tenant 1 did not exhaust its outbox")
+				}
+			})
+		})
+	}
+}
