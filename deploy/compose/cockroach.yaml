@@ -3,12 +3,15 @@
 #
 #   docker compose -f deploy/compose/cockroach.yaml up --build
 #
+# CockroachDB throttles an unlicensed cluster after 7 days. Set
+# COCKROACH_LICENSE_FILE to the absolute path of a file with your licence key.
+#
 # The replicas listen on 127.0.0.1:8081 and :8082. Not run in our CI, which has
 # neither a container engine nor a CockroachDB: tell us what does not work.
 name: warifu-cockroach
 
 x-node: &node
-  image: cockroachdb/cockroach:v25.2.3
+  image: cockroachdb/cockroach:v25.2.19
   stop_grace_period: 60s # a node drains before it goes
 
 x-warifu: &warifu
@@ -39,12 +42,13 @@ services:
 
   # Makes a cluster of the nodes, once, and the database in it.
   init:
-    image: cockroachdb/cockroach:v25.2.3
+    image: cockroachdb/cockroach:v25.2.19
     restart: on-failure # until the nodes can be reached
     depends_on:
       node1: { condition: service_started }
       node2: { condition: service_started }
       node3: { condition: service_started }
+    secrets: [cockroach_license]
     entrypoint: ["/bin/bash", "-c"]
     command:
       - |
@@ -53,6 +57,16 @@ services:
             *"already been initialized"*) ;;
             *) echo "$$said" >&2; exit 1 ;;
           esac
+        fi
+        key=$$(cat /run/secrets/cockroach_license) || exit 1
+        key=$${key//[[:space:]]/}
+        if [ -z "$$key" ]; then
+          echo "warning: no key in COCKROACH_LICENSE_FILE. CockroachDB throttles an unlicensed cluster after 7 days." >&2
+        elif [[ $$key =~ ^crl-[A-Za-z0-9+/=_-]+$$ ]]; then
+          echo "SET CLUSTER SETTING enterprise.license = '$$key';" | /cockroach/cockroach sql --insecure --host=node1 || exit 1
+        else
+          echo "COCKROACH_LICENSE_FILE must contain only the licence key, which starts with crl-" >&2
+          exit 1
         fi
         exec /cockroach/cockroach sql --insecure --host=node1 --execute='CREATE DATABASE IF NOT EXISTS warifu'
 
@@ -82,6 +96,10 @@ services:
 configs:
   warifu:
     file: ./warifu.yaml
+
+secrets:
+  cockroach_license:
+    file: ${COCKROACH_LICENSE_FILE:-/dev/null}
 
 volumes:
   node1: {}

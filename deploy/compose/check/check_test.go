@@ -76,3 +76,19 @@ func TestPasswordIsAskedFor(t *testing.T) {
 		t.Errorf("without a password: %v", err)
 	}
 }
+
+func TestLicenseKeyIsASecretOfInit(t *testing.T) {
+	t.Parallel()
+	p, err := load(t, "../cockroach.yaml", "COCKROACH_LICENSE_FILE=/keys/license")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := p.Secrets["cockroach_license"].File; got != "/keys/license" {
+		t.Errorf("the key is read from %q", got)
+	}
+	for name, s := range p.Services {
+		if (len(s.Secrets) > 0) != (name == "init") {
+			t.Errorf("%s has the secrets %v", name, s.Secrets)
+		}
+	}
+}

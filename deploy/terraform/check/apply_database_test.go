@@ -27,7 +27,7 @@ func TestCockroachHA(t *testing.T) {
 	t.Parallel()
 	w, c := newWorkspace(t), newCluster(t)
 	c.objects["/api/v1/namespaces/monitoring"] = &corev1.Namespace{} // it is there already
-	w.apply(t, "cockroach-ha", c, "image="+imageOne)
+	w.apply(t, "cockroach-ha", c, "image="+imageOne, "cockroach_license_key=crl-0-Zmlyc3QgbGljZW5jZSBrZXkgb2YgdGhlIHRlc3Q")
 	mustShare(t, w, c, "warifu", imageOne)
 	order := []int{
 		c.at("create", "statefulsets", "cockroach"), c.at("create", "jobs", "cockroach-init-"), c.at("done", "jobs", "cockroach-init-"),
@@ -57,6 +57,11 @@ func TestCockroachHA(t *testing.T) {
 	}
 	mustKeepOut(t, c, portsOf(&pod.Spec.Containers[0]))
 	mustKnowEachOther(t, c, set)
+
+	w.apply(t, "cockroach-ha", c, "image="+imageOne, "cockroach_license_key=crl-0-c2Vjb25k")
+	if c.at("delete", "jobs", "cockroach-init-") < 0 {
+		t.Errorf("a renewed licence key did not replace the init Job: %v", c.events)
+	}
 }
 
 // mustBeApart demands that the loss of one machine is the loss of one node.

@@ -35,6 +35,13 @@ variable "monitoring_namespace" {
   default     = "monitoring"
 }
 
+variable "cockroach_license_key" {
+  description = "CockroachDB licence key; set TF_VAR_cockroach_license_key. Without one the cluster is throttled after 7 days."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
 resource "kubernetes_namespace_v1" "this" {
   metadata {
     name   = var.namespace
@@ -47,6 +54,7 @@ module "database" {
 
   namespace    = kubernetes_namespace_v1.this.metadata[0].name
   nodes        = 3
+  license_key  = var.cockroach_license_key
   metrics_from = [var.monitoring_namespace]
 }
 

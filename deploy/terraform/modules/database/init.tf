@@ -19,6 +19,11 @@ locals {
         *) echo "$said" >&2; exit 1 ;;
       esac
     fi
+    if [ -n "$LICENSE_KEY" ]; then
+      echo "SET CLUSTER SETTING enterprise.license = '$LICENSE_KEY';" | /cockroach/cockroach sql --certs-dir=${local.certs} --host="$host"
+    else
+      echo "warning: license_key is not set. CockroachDB throttles an unlicensed cluster after 7 days." >&2
+    fi
     exec /cockroach/cockroach sql --certs-dir=${local.certs} --host="$host" ${local.init_sql}
   EOT
 }
@@ -27,7 +32,7 @@ resource "kubernetes_job_v1" "init" {
   wait_for_completion = true
 
   metadata {
-    name      = "${var.name}-init-${substr(sha256(jsonencode([var.image, local.init_script])), 0, 10)}"
+    name      = "${var.name}-init-${substr(sha256(jsonencode([var.image, local.init_script, local.license_hash])), 0, 10)}"
     namespace = var.namespace
     labels    = merge(local.labels, { "app.kubernetes.io/component" = "init" })
   }
@@ -75,6 +80,18 @@ resource "kubernetes_job_v1" "init" {
           env {
             name  = "HOME"
             value = "/tmp"
+          }
+          dynamic "env" {
+            for_each = local.licensed ? [1] : []
+            content {
+              name = "LICENSE_KEY"
+              value_from {
+                secret_key_ref {
+                  name = kubernetes_secret_v1.license[0].metadata[0].name
+                  key  = "key"
+                }
+              }
+            }
           }
           volume_mount {
             name       = "secret"

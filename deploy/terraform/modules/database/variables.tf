@@ -22,7 +22,7 @@ variable "namespace" {
 variable "image" {
   description = "Image of CockroachDB with its tag or digest. Warifu needs 25.2 or newer. Read the makers' page on upgrades before you change it: they go by one major version at a time."
   type        = string
-  default     = "cockroachdb/cockroach:v25.2.3"
+  default     = "cockroachdb/cockroach:v25.2.19"
 
   validation {
     condition     = can(regex("[^/](:[A-Za-z0-9_][A-Za-z0-9_.-]*|@sha256:[0-9a-f]{64})$", var.image)) && !can(regex(":latest", var.image))
@@ -111,5 +111,17 @@ variable "labels" {
   validation {
     condition     = alltrue([for key in keys(var.labels) : !startswith(key, "app.kubernetes.io/")])
     error_message = "Labels of app.kubernetes.io/ are the module's: selectors rest on them."
+  }
+}
+
+variable "license_key" {
+  description = "CockroachDB licence key. Without one the cluster is throttled after 7 days. It is stored in a Secret and in the Terraform state. null leaves the cluster's licence unchanged."
+  type        = string
+  default     = null
+  sensitive   = true
+
+  validation {
+    condition     = var.license_key == null || can(regex("^\\s*crl-[A-Za-z0-9+/=_-]+\\s*$", var.license_key))
+    error_message = "A licence key starts with crl- and contains only letters, digits and +/=_-."
   }
 }
