@@ -278,6 +278,9 @@ func (tr *traps) answered(method protoreflect.MethodDescriptor, credential strin
 	if w.Code != http.StatusOK && generated {
 		tr.clean("an error", string(text))
 	}
+	if !generated { // this header returns the caller's own field names
+		w.Header().Del("Warifu-Unknown-Fields")
+	}
 	if strings.Contains(fmt.Sprint(w.Header()), "CANARY") {
 		tr.t.Errorf("headers %v", w.Header())
 	}

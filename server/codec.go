@@ -13,6 +13,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/internal/jsonrequest"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -125,13 +126,23 @@ func newJSONCodec() connect.Codec { return &jsonCodec{connectproto.NewJSONCodec(
 func (c *jsonCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) error {
 	into, ok := msg.(proto.Message)
 	buffered, inMemory := src.(*bytes.Buffer)
-	if !ok || !inMemory || buffered.Len() == 0 {
-		return c.JSONCodec.UnmarshalRead(ctx, src, msg)
+	if !inMemory {
+		buffered = &bytes.Buffer{}
+		if _, err := buffered.ReadFrom(src); err != nil {
+			return err
+		}
+	}
+	if !ok || buffered.Len() == 0 {
+		return c.JSONCodec.UnmarshalRead(ctx, buffered, msg) // reports the error
 	}
 	if excessiveJSON(buffered.Bytes()) {
 		return fault.Invalid("request", limitRequest)
 	}
-	return c.UnmarshalOptions.Unmarshal(buffered.Bytes(), into)
+	ignored, err := jsonrequest.Unmarshal(buffered.Bytes(), into)
+	if len(ignored) > 0 && err == nil {
+		reportUnknownFields(ctx, ignored)
+	}
+	return err
 }
 
 // excessiveJSON counts objects and fields, strings left out.

@@ -70,7 +70,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
-	api := s.gated(mux)
+	api := s.gated(s.reportingUnknownFields(mux))
 	if cfg.Docs {
 		api = documented(docs.OnDemand(docs.Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: cfg.PublicPath, Version: cfg.Version}), api)
 	}

@@ -68,6 +68,8 @@ type metrics struct {
 	transitions [len(kindLabels)][len(statusLabels)]prometheus.Counter
 	beyond      [classes]prometheus.Counter
 	lost        prometheus.Counter
+
+	unknownFields *prometheus.CounterVec
 }
 
 func newMetrics(registry prometheus.Registerer, s *Server, version string) (*metrics, error) {
@@ -86,6 +88,10 @@ func newMetrics(registry prometheus.Registerer, s *Server, version string) (*met
 		Name: "warifu_lost_completions_total",
 		Help: "Completions that met no record: the effect happened and nothing remembers it.",
 	})}
+	m.unknownFields = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "warifu_rpc_unknown_field_requests_total",
+		Help: "JSON requests with unknown fields that were ignored, by method. The Warifu-Unknown-Fields response header names the fields.",
+	}, []string{"method"})
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "warifu_build_info", Help: "1, with the version of the program.",
 		ConstLabels: prometheus.Labels{"version": version, "go_version": runtime.Version()},
@@ -103,7 +109,7 @@ func newMetrics(registry prometheus.Registerer, s *Server, version string) (*met
 		}
 	}
 	return m, errors.Join(registry.Register(claims), registry.Register(transitions), registry.Register(beyond), registry.Register(m.lost),
-		registry.Register(build), registry.Register(newStatsCollector(s)))
+		registry.Register(m.unknownFields), registry.Register(build), registry.Register(newStatsCollector(s)))
 }
 
 // decided counts claims of a tenant, for metrics and overview.

@@ -346,6 +346,9 @@ func (s *Server) register(cfg *Config) error {
 		maps.Copy(table, adminapi.Methods())
 		maps.Copy(table, overviewMethods())
 	}
+	for _, method := range table {
+		s.metrics.unknownFields.WithLabelValues(method.Name) // export zero, so that the first increase shows
+	}
 	chain, err := s.outer(cfg, table)
 	if err != nil {
 		return err

@@ -1,0 +1,203 @@
+// Package jsonrequest decodes JSON requests without silently dropping what the
+// caller meant. protojson either rejects every unknown field, which breaks
+// existing clients, or discards unknown fields and unknown enum values alike.
+// This package checks names against the schema first and leaves values to protojson.
+package jsonrequest
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/warifu/warifu/server/fault"
+)
+
+// Bounds on the caller's text in results and errors.
+const (
+	ignoredMax   = 8
+	nameBytesMax = 64
+)
+
+// Unmarshal decodes data, which it does not modify. Enum names may be short and in
+// any letter case. An unknown enum value or a near miss of a field is a *fault.Fault.
+// It returns the paths of up to 8 other unknown fields, safe for use in a header.
+func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
+	s := schemaOf(into.ProtoReflect().Descriptor())
+	c := checker{scanner: scanner{data: data}, schema: s, present: make([]bool, len(s.all))}
+	invalid := c.object(&s.root)
+	if c.malformed {
+		// protojson reports the syntax error. It runs strictly, so that unchecked
+		// input is never discarded.
+		return nil, protojson.Unmarshal(data, into)
+	}
+	if invalid != nil {
+		return nil, invalid
+	}
+	for _, w := range c.wrapped {
+		if !c.present[w.meant.index] {
+			return nil, nearMiss(w.path, w.meant)
+		}
+	}
+	if c.rewritten != nil {
+		data = c.rewritten
+	}
+	return c.ignored, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(data, into)
+}
+
+// checker walks one request.
+type checker struct {
+	scanner
+	schema    *schema
+	present   []bool // by field index
+	rewritten []byte // a copy of data with short enum names replaced; nil if there are none
+	ignored   []string
+	wrapped   []wrappedField
+}
+
+// wrappedField is a real field's name inside an unknown object.
+type wrappedField struct {
+	path  string
+	meant *field
+}
+
+func (c *checker) object(parent *field) *fault.Fault {
+	for more := c.open('{', '}'); more; more = c.next('}') {
+		name := c.key()
+		var invalid *fault.Fault
+		if f := parent.children[string(name)]; f != nil {
+			invalid = c.field(f)
+		} else {
+			invalid = c.unknown(parent, printable(name))
+		}
+		if invalid != nil {
+			return invalid
+		}
+	}
+	return nil
+}
+
+func (c *checker) field(f *field) *fault.Fault {
+	c.present[f.index] = true
+	if !f.list || c.peek() != '[' {
+		return c.value(f, -1)
+	}
+	for i, more := 0, c.open('[', ']'); more; i, more = i+1, c.next(']') {
+		if invalid := c.value(f, i); invalid != nil {
+			return invalid
+		}
+	}
+	return nil
+}
+
+// value checks element i of a list, or with a negative i a singular value.
+func (c *checker) value(f *field, i int) *fault.Fault {
+	switch {
+	case f.children != nil && c.peek() == '{':
+		if invalid := c.object(f); invalid != nil {
+			return invalid.Within(f.element(i))
+		}
+	case f.enum != nil:
+		if !c.enum(f.enum) {
+			return fault.Invalid(f.element(i), f.enum.rule)
+		}
+	default:
+		c.skip()
+	}
+	return nil
+}
+
+// enum reports whether the next value belongs to e.
+func (c *checker) enum(e *enum) bool {
+	if c.peek() != '"' {
+		literal := string(c.skip())
+		n, err := strconv.ParseFloat(literal, 64)
+		return literal == "null" || err == nil && slices.Contains(e.numbers, n)
+	}
+	start := c.at
+	name := c.text()
+	if e.canonical[string(name)] {
+		return true
+	}
+	number, ok := e.byName[strings.ToUpper(string(name))]
+	if !ok || len(number) > c.at-start {
+		return false
+	}
+	if c.rewritten == nil {
+		c.rewritten = bytes.Clone(c.data)
+	}
+	// Padding keeps the positions in protojson's errors right.
+	for i := start + copy(c.rewritten[start:], number); i < c.at; i++ {
+		c.rewritten[i] = ' '
+	}
+	return true
+}
+
+// unknown rejects or records a member that parent does not have.
+func (c *checker) unknown(parent *field, name string) *fault.Fault {
+	path := parent.prefix + name
+	if !slices.Contains(c.ignored, path) { // batch items repeat their fields
+		if meant := c.schema.suggest(parent, name); meant != nil {
+			return nearMiss(redacted(name), meant)
+		}
+		if len(c.ignored) < ignoredMax {
+			c.ignored = append(c.ignored, path)
+		}
+	}
+	if c.peek() != '{' {
+		return c.discard(name)
+	}
+	for more := c.open('{', '}'); more; more = c.next('}') {
+		inner := printable(c.key())
+		if meant := c.schema.unwrap(parent, inner); meant != nil {
+			c.wrapped = append(c.wrapped, wrappedField{parent.prefix + "*." + redacted(inner), meant})
+			c.skip()
+		} else if invalid := c.discard(inner); invalid != nil {
+			return invalid.Within("*")
+		}
+	}
+	return nil
+}
+
+// discard skips a value, unless it requests a dry run of a call that would take effect.
+func (c *checker) discard(name string) *fault.Fault {
+	value := c.skip()
+	if c.schema.readOnly || string(value) == "false" || string(value) == "null" || !misspells(fold(name), "dryrun") {
+		return nil
+	}
+	return fault.Invalid(name, "unknown field; a dry run is not supported here")
+}
+
+func nearMiss(path string, meant *field) *fault.Fault {
+	return fault.Invalid(path, fmt.Sprintf("unknown field; did you mean %q?", meant.path))
+}
+
+// redacted keeps only the part of a dotted name that resembles a field. Errors are
+// logged, and the rest, like the name of an unknown object, may be an event ID.
+func redacted(name string) string {
+	if i := strings.LastIndexByte(name, '.'); i >= 0 {
+		return "*" + name[i:]
+	}
+	return name
+}
+
+// printable bounds a caller's field name and makes it safe for headers and logs.
+func printable(name []byte) string {
+	if len(name) == 0 {
+		return "?"
+	}
+	return strings.Map(func(r rune) rune {
+		if alphanumeric(r) || strings.ContainsRune("_-.$@", r) {
+			return r
+		}
+		return '?'
+	}, string(name[:min(len(name), nameBytesMax)]))
+}
+
+func alphanumeric(r rune) bool {
+	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
+}

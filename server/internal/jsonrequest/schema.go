@@ -1,0 +1,115 @@
+package jsonrequest
+
+import (
+	"strconv"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// schema is the immutable tree of a request's fields. Requests must not be
+// recursive; TestEveryRequest builds the tree of each.
+type schema struct {
+	root     field
+	all      []*field
+	readOnly bool // the method has no side effects
+}
+
+type field struct {
+	index  int    // in schema.all
+	name   string // "dryRun"
+	path   string // "change.dryRun"
+	prefix string // of its children's paths
+	list   bool
+	parent *field
+
+	folded   string
+	variants []string // other folded names that callers use for it
+
+	children map[string]*field // by JSON and proto name; nil for scalars, maps and well-known types
+	enum     *enum
+}
+
+type enum struct {
+	canonical map[string]bool
+	byName    map[string]string // full and short names, to the number in decimal
+	numbers   []float64
+	rule      string
+}
+
+var schemas sync.Map // protoreflect.MessageDescriptor to *schema
+
+func schemaOf(d protoreflect.MessageDescriptor) *schema {
+	cached, _ := schemas.Load(d)
+	if s, ok := cached.(*schema); ok {
+		return s
+	}
+	s := &schema{readOnly: readOnly(d)}
+	s.add(&s.root, d)
+	schemas.Store(d, s)
+	return s
+}
+
+func (s *schema) add(parent *field, message protoreflect.MessageDescriptor) {
+	parent.children = map[string]*field{}
+	for i := range message.Fields().Len() {
+		d := message.Fields().Get(i)
+		f := &field{
+			index: len(s.all), name: d.JSONName(), path: parent.prefix + d.JSONName(), list: d.IsList(), parent: parent,
+			folded: fold(d.JSONName()), variants: variants(d),
+		}
+		if f.prefix = f.path + "."; f.list {
+			f.prefix = f.path + "[]."
+		}
+		s.all = append(s.all, f)
+		parent.children[f.name], parent.children[d.TextName()] = f, f
+		switch {
+		case d.Enum() != nil:
+			f.enum = newEnum(d.Enum())
+		case d.Message() != nil && !d.IsMap() && d.Message().FullName().Parent() != "google.protobuf":
+			s.add(f, d.Message())
+		}
+	}
+}
+
+// element names element i of the field, or with a negative i the field itself.
+func (f *field) element(i int) string {
+	if i < 0 {
+		return f.name
+	}
+	return f.name + "[" + strconv.Itoa(i) + "]"
+}
+
+func newEnum(d protoreflect.EnumDescriptor) *enum {
+	e := &enum{canonical: map[string]bool{}, byName: map[string]string{}}
+	prefix := strings.TrimSuffix(string(d.Values().Get(0).Name()), "UNSPECIFIED")
+	var valid []string
+	for i := range d.Values().Len() {
+		v := d.Values().Get(i)
+		name, number := string(v.Name()), strconv.Itoa(int(v.Number()))
+		e.canonical[name] = true
+		e.byName[name], e.byName[strings.TrimPrefix(name, prefix)] = number, number
+		e.numbers = append(e.numbers, float64(v.Number()))
+		if v.Number() != 0 {
+			valid = append(valid, name)
+		}
+	}
+	e.rule = "unknown value; use one of " + strings.Join(valid, ", ") + " (the prefix " + prefix + " is optional)"
+	return e
+}
+
+func readOnly(request protoreflect.MessageDescriptor) bool {
+	services := request.ParentFile().Services()
+	for i := range services.Len() {
+		methods := services.Get(i).Methods()
+		for j := range methods.Len() {
+			if m := methods.Get(j); m.Input() == request {
+				options, _ := m.Options().(*descriptorpb.MethodOptions)
+				return options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS
+			}
+		}
+	}
+	return false
+}
