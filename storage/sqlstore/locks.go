@@ -153,8 +153,11 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 			return err
 		}}}
 	})
+	if errors.Is(err, storage.ErrBusy) {
+		return nil // the whole table is locked
+	}
 	if err != nil {
-		return nil // the whole table is locked, or the database is gone
+		return indexes // the retry reports the outage
 	}
 	for n, i := range indexes {
 		if b.s.locked.set(*key(n), locked[n]); !locked[n] {

@@ -72,6 +72,16 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 				t.Errorf("%d tries: the batch waited for a lock that the store knew about", tries)
 			}
 
+			l.proxy.Refusing(true)
+			l.proxy.Cut()
+			if found, err = s.InsertOrGet(ctx, requestsOf(3)); err == nil {
+				err = found[1].Err
+			}
+			if err == nil || errors.Is(err, storage.ErrBusy) {
+				t.Errorf("another tenant's key in an outage: %v", err)
+			}
+			l.proxy.Refusing(false)
+
 			holder.run("ROLLBACK")
 			must(ctx, t, s, completions, storage.Store.Transition)
 		})
