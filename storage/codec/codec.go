@@ -117,7 +117,7 @@ func (r *Reader) Digests() []claim.Digest {
 
 // Metadata reads the metadata of a completion; none is nil.
 func (r *Reader) Metadata() []claim.Pair {
-	n := r.count(claim.MetadataMax)
+	n := r.count(claim.MetadataMax + 1) // reconciliation adds claim.UnprotectedSince
 	if n == 0 {
 		return nil
 	}
