@@ -134,7 +134,7 @@ func TestCompletionsAskWhoIsAway(t *testing.T) {
 // Refusals and overload are answers.
 func TestWhatIsAnAnswer(t *testing.T) {
 	t.Parallel()
-	for _, row := range askedTable {
+	for _, row := range askedTable(t) {
 		for _, item := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				c, f := failingOpen(t)

@@ -24,6 +24,7 @@ type claimSettings struct {
 	lease     time.Duration
 	wait      time.Duration
 	closed    bool // this client is stricter than the consumer's policy, or has to be
+	known     bool // this client has run the event, so the claim must not fail open
 }
 
 type claimOptionFunc func(*claimSettings)
@@ -187,7 +188,7 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 		return Claim{}, err
 	}
 	ctx, span := c.begin(ctx, opClaim, e.Consumer)
-	answer, err := c.decide(ctx, e, s, record)
+	answer, err := c.pending.claim(ctx, e, s, record)
 	span.claimed(&answer, err)
 	return answer, err
 }

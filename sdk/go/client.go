@@ -2,6 +2,7 @@ package warifu
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -51,10 +52,12 @@ type Client struct {
 
 	policies *policies
 	breaker  *breaker.Breaker
+	pending  *resender
 
 	// What only claims of FAIL_OPEN consumers use.
 	memory      *recent
 	holding     *holding.Table
+	denied      *holding.Table // keys that the server recently declined to grant
 	unprotected *unprotected
 	reconciler  *reconciler
 
@@ -87,6 +90,7 @@ func New(url string, opts ...Option) (*Client, error) {
 	}
 	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.transport(&cfg), interceptors(&cfg)...))
 	c.policies = newPolicies(c, &cfg)
+	c.pending = newResender(c)
 	c.claims = newBatcher(c, &cfg, opClaim, c.sendClaims)
 	c.claims.orphan = c.returnOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
@@ -108,6 +112,9 @@ func (c *Client) prepare(cfg *config) (err error) {
 	if c.holding, err = holding.New(time.Now); err != nil {
 		return err
 	}
+	if c.denied, err = holding.New(time.Now); err != nil {
+		return err
+	}
 	c.reconciler = newReconciler(c, cfg.reconciled)
 	if c.unprotected, err = newUnprotected(cfg); err != nil {
 		return err
@@ -118,17 +125,21 @@ func (c *Client) prepare(cfg *config) (err error) {
 
 // Close waits for the calls under way, handlers of Do included, and refuses new
 // ones with ErrClosed. To hurry it, end the contexts of the calls first. Then it
-// tries to reconcile what is journaled of unprotected runs, for as long as
-// [WithCloseTimeout] says; those that nobody ended may have run. A
-// [*JournaledError] says that some remain. It may be called more than once, and
-// returns the same each time.
+// resends pending completions and reconciles unprotected runs, each for as long as
+// [WithCloseTimeout] allows. An [*UnrecordedError] reports the completions that
+// remain, a [*JournaledError] the runs. It may be called more than once, and returns
+// the same each time.
 func (c *Client) Close() error {
 	c.closing.Do(func() {
 		c.open.close()
+		unrecorded := c.pending.close(c.patience)
 		c.policies.stop()
 		c.reconciler.stop()
 		c.senders.Wait() // of callers that left early, who keeps policies, and who reconciles
 		c.closed = c.closeUnprotected(c.patience)
+		if unrecorded != nil {
+			c.closed = errors.Join(unrecorded, c.closed)
+		}
 		if c.idle != nil {
 			c.idle()
 		}

@@ -69,6 +69,8 @@ func nextRound(round int, spread float64, asked, left time.Duration) (time.Durat
 //
 //   - nil: done, by this call (Applied) or before (Replayed);
 //   - ErrRejected: refused for good, now or before; a [*RejectedError];
+//   - ErrInvalid with Accepted: the handler's completion was invalid, and the event
+//     was completed with its outcome only;
 //   - ErrInProgress, ErrInDoubt, ErrMismatch, ErrTooOld: the handler did not run;
 //     each sentinel says what to do;
 //   - ErrStale, ErrResultConflict: the handler ran, and its outcome was not
@@ -81,7 +83,9 @@ func nextRound(round int, spread float64, asked, left time.Duration) (time.Durat
 //
 // A completion does not end with ctx: a caller that goes away cannot lose it.
 // While the server cannot be reached, or cannot say what it did, the completion
-// is sent again until the lease is over.
+// is sent again. Do returns when the lease is over; the client then keeps the
+// completion in memory and resends it for up to 24 hours (64 MiB for all of them).
+// Until then a redelivery to this client sends it instead of running the handler.
 //
 // Where nobody can be asked and the failure policy in force is FAIL_OPEN, the handler
 // runs unprotected, see [Client.Claim]: its grant says Unprotected and has no fence,
@@ -201,34 +205,51 @@ func (c *Client) runAlone(ctx context.Context, g *Grant, handler Handler) (Resul
 	if err != nil {
 		return Result{Unprotected: true}, settled(err, false)
 	}
-	result := Result{Stored: done.stored(), Applied: true, Unprotected: true}
-	left, failed := c.complete(ctx, g, &done)
+	d, invalid := c.draftOf(ctx, g, &done)
+	result := Result{Stored: d.stored(), Applied: true, Unprotected: true}
+	left, failed := c.complete(ctx, g, &d)
 	if failed != nil {
 		return result, failed
 	}
 	ended = true
-	return result.accepted(left)
+	return result.accepted(left, invalid)
+}
+
+// draftOf is storable with a log entry, since Do may have another error to return.
+func (c *Client) draftOf(ctx context.Context, g *Grant, done *Completion) (draft, *Error) {
+	d, invalid := storable(done)
+	if invalid != nil {
+		c.log.WarnContext(ctx, "warifu: invalid completion; its result is omitted", "consumer", g.Consumer, "field", invalid.Field)
+	}
+	return d, invalid
 }
 
 // accepted is the result when its completion is stored, or journaled.
-func (r Result) accepted(left left) (Result, error) {
+func (r Result) accepted(left left, invalid *Error) (Result, error) {
 	r.Omitted, r.ExpiresAt, r.Accepted = left.omitted, left.expiresAt, true
-	if r.Outcome == Rejected {
-		return r, &RejectedError{Stored: r.Stored}
+	switch {
+	case r.Outcome != Rejected:
+		return r, invalid.std()
+	case invalid != nil:
+		return r, errors.Join(&RejectedError{Stored: r.Stored}, invalid)
 	}
-	return r, nil
+	return r, &RejectedError{Stored: r.Stored}
 }
 
 // finish completes, if need be until the lease is over: after the effect, a
 // completion that is lost costs a second effect or an operator. Only an answer
 // of the server ends it, not its bug and not what a proxy makes up. Resends
 // within a round are bounded by the retry policy and its budget; rounds follow
-// each other as awaitRound has it.
+// each other as awaitRound has it. After that the resender takes over.
 func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(time.Until(until), completeTimeout))
 	defer cancel()
-	result := Result{Stored: done.stored(), Applied: true}
-	left, err := c.complete(ctx, g, done)
+	d, invalid := c.draftOf(ctx, g, done)
+	result := Result{Stored: d.stored(), Applied: true}
+	p := &pendingCompletion{grant: *g, done: d}
+	p.grant.LeaseUntil = until
+	c.pending.track(p)
+	left, err := c.complete(ctx, g, &d)
 	unknown := false
 	round := 0
 	for err != nil && err.open() {
@@ -237,7 +258,13 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 			break
 		}
 		c.log.WarnContext(ctx, "warifu: completing again", "consumer", g.Consumer, "fence", g.Fence, "error", err)
-		left, err = c.complete(ctx, g, done)
+		left, err = c.complete(ctx, g, &d)
+	}
+	if conclusive(err) {
+		c.pending.remove(p)
+	} else {
+		c.pending.keep(p)
+		unknown = true // it may still be applied
 	}
 	if err != nil {
 		if unknown && err.State == StateUnknown { // an answer would have told the state
@@ -245,7 +272,7 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 		}
 		return result, err
 	}
-	return result.accepted(left)
+	return result.accepted(left, invalid)
 }
 
 // awaitRound waits until a completion may be sent in another round: after a

@@ -95,7 +95,7 @@ type Error struct {
 	// error came from the server or the transport.
 	Code string
 	// Reason is the server's reason without its prefix ("INVALID_FIELD"), or
-	// empty.
+	// empty. [Client.Do] sets "RESULT_OMITTED" for an invalid completion.
 	Reason string
 	// Message is the text for people that came with the error.
 	Message string
@@ -111,7 +111,7 @@ type Error struct {
 	State State
 	// OnUnavailable, with ErrUnavailable of a claim: the failure policy in force
 	// for its consumer, as [Policy] has it, and FailClosed where that gave no answer:
-	// the journal is full, or the store was asked and refused. FailOpen is left only
+	// the journal is full, the server refused, or the key is known. FailOpen is left only
 	// where the caller's own context ended.
 	OnUnavailable FailurePolicy
 	// NotApplied: this call certainly changed nothing, on none of its tries.

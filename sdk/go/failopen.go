@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -13,26 +14,18 @@ import (
 // failure policy in force is FAIL_OPEN, this client does: from what it remembers,
 // from what it holds itself, or with a run that is journaled and nobody protects.
 
-// Reasons that come with ErrUnavailable and are refusals all the same: the store
-// was asked, and said why it will not answer.
-const (
-	reasonClockSuspect = "CLOCK_SUSPECT"
-	reasonRestored     = "RESTORED"
-	reasonStoreFull    = "STORE_FULL"
-)
-
-// unasked reports whether an error means that nobody could be asked, or that an
-// answer was lost. Everything else was received, and is never turned into a run.
-// It is pure.
+// unasked reports whether an error is an outage: the server is unreachable, or it
+// reports that its store is. Only an outage fails open or opens the circuit breaker.
+// Every other reason is a refusal, including those that a newer server adds.
 func unasked(e *Error) bool {
-	if !errors.Is(e.kind, ErrUnavailable) {
-		return false
-	}
-	switch e.Reason {
-	case reasonClockSuspect, reasonRestored, reasonStoreFull:
-		return false
-	}
-	return true
+	return errors.Is(e.kind, ErrUnavailable) &&
+		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
+}
+
+// barred reports whether the client knows that the event must not run unprotected.
+func (c *Client) barred(e *Event, s *claimSettings) bool {
+	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
+	return denied || s.known || c.pending.find(e) != nil
 }
 
 // decide asks the server, or answers in its place.
@@ -50,7 +43,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 			}
 		}
 		// Where there will be no run, the server is not to journal one either.
-		s.closed = s.closed || known || c.unprotected.closed.Load()
+		s.closed = s.closed || known || c.barred(e, &s) || c.unprotected.closed.Load()
 	}
 	answer, err := c.ask(ctx, e, s, record)
 	if err != nil || answer.Decision == Unprotected {
@@ -113,6 +106,10 @@ func (c *Client) failOpen(
 			return Claim{Decision: Unprotected}, nil // whoever runs says what becomes of it
 		}
 		return Claim{Decision: Unprotected, Grant: h.grant()}, nil
+	}
+	if c.barred(e, s) {
+		why.OnUnavailable, why.Message = FailClosed, join(why.Message, "the event is known, so it does not fail open")
+		return c.failClosed(e, *s, record, policy, why)
 	}
 	h := newInHand(e, s.attemptID, policy)
 	c.holding.Add(h.key(), s.attemptID, time.Now().Add(h.holdMax)) // where it is full, the key is not tracked
@@ -185,6 +182,7 @@ func (c *Client) note(e *Event, attempt string, record *warifuv1.Completion, pol
 		}
 		c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &answer.Stored)
 	case Granted:
+		c.denied.Drop(keyOf(e.Consumer, e.ID), "")
 		if answer.Grant.Recorded {
 			stored := storedOf(record)
 			c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
@@ -193,6 +191,12 @@ func (c *Client) note(e *Event, attempt string, record *warifuv1.Completion, pol
 		h := newInHand(e, attempt, policy)
 		answer.Grant.held = h
 		c.holding.Add(h.key(), attempt, answer.Grant.LeaseUntil)
-	case InProgress, Mismatch, InDoubt, TooOld, Unprotected, Undecided:
+	case InProgress:
+		// The reply does not include the end of the lease, so assume a whole one.
+		lease := max(answer.RetryAfter, cmp.Or(policy.LeaseDefault, leaseUnknown))
+		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
+	case Mismatch, InDoubt, TooOld:
+		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(windowOf(policy)))
+	case Unprotected, Undecided:
 	}
 }

@@ -55,55 +55,11 @@ func settleAll(t *testing.T, c *Client, f *fake) {
 	t.Fatalf("not reconciled: %+v", c.Unprotected())
 }
 
-// asked is every way in which a claim can end, and whether it means that nobody
-// could be asked.
-var askedTable = []struct {
-	reason warifuv1.Reason
-	code   connect.Code
-	open   bool
-	kind   error
-}{
-	{0, connect.CodeUnavailable, true, ErrUnavailable},
-	{0, connect.CodeDeadlineExceeded, true, ErrUnavailable},
-	{0, connect.CodeCanceled, true, ErrUnavailable},
-	{0, connect.CodeAborted, true, ErrUnavailable},
-	{warifuv1.Reason_REASON_STORE_UNAVAILABLE, connect.CodeUnavailable, true, ErrUnavailable},
-	{warifuv1.Reason_REASON_OUTCOME_UNKNOWN, connect.CodeUnavailable, true, ErrUnavailable},
-	{warifuv1.Reason_REASON_SHUTTING_DOWN, connect.CodeUnavailable, true, ErrUnavailable},
-	{warifuv1.Reason_REASON_DEADLINE_EXCEEDED, connect.CodeDeadlineExceeded, true, ErrUnavailable},
-	{warifuv1.Reason_REASON_CANCELED, connect.CodeCanceled, true, ErrUnavailable},
-
-	{warifuv1.Reason_REASON_CLOCK_SUSPECT, connect.CodeUnavailable, false, ErrUnavailable},
-	{warifuv1.Reason_REASON_RESTORED, connect.CodeUnavailable, false, ErrUnavailable},
-	{warifuv1.Reason_REASON_STORE_FULL, connect.CodeResourceExhausted, false, ErrUnavailable},
-	{warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, false, ErrOverloaded},
-	{0, connect.CodeResourceExhausted, false, ErrOverloaded},
-	{warifuv1.Reason_REASON_QUOTA_EXCEEDED, connect.CodeResourceExhausted, false, ErrQuotaExceeded},
-	{warifuv1.Reason_REASON_UNAUTHENTICATED, connect.CodeUnauthenticated, false, ErrUnauthenticated},
-	{0, connect.CodeUnauthenticated, false, ErrUnauthenticated},
-	{warifuv1.Reason_REASON_PERMISSION_DENIED, connect.CodePermissionDenied, false, ErrPermissionDenied},
-	{warifuv1.Reason_REASON_TENANT_SUSPENDED, connect.CodePermissionDenied, false, ErrPermissionDenied},
-	{warifuv1.Reason_REASON_PRECONDITION, connect.CodeFailedPrecondition, false, ErrPermissionDenied},
-	{0, connect.CodePermissionDenied, false, ErrPermissionDenied},
-	{warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, false, ErrInvalid},
-	{warifuv1.Reason_REASON_INVALID_PAGE_TOKEN, connect.CodeInvalidArgument, false, ErrInvalid},
-	{warifuv1.Reason_REASON_NOT_FOUND, connect.CodeNotFound, false, ErrInvalid},
-	{warifuv1.Reason_REASON_ALREADY_EXISTS, connect.CodeAlreadyExists, false, ErrInvalid},
-	{warifuv1.Reason_REASON_CONFLICT, connect.CodeAborted, false, ErrInvalid},
-	{0, connect.CodeInvalidArgument, false, ErrInvalid},
-	{warifuv1.Reason_REASON_UNKNOWN_CONSUMER, connect.CodeNotFound, false, ErrUnknownConsumer},
-	{warifuv1.Reason_REASON_ATTEMPT_ENDED, connect.CodeFailedPrecondition, false, ErrAttemptEnded},
-	{warifuv1.Reason_REASON_INTERNAL, connect.CodeInternal, false, ErrInternal},
-	{0, connect.CodeInternal, false, ErrInternal},
-	{0, connect.CodeUnimplemented, false, ErrReply},
-	{0, connect.CodeUnknown, false, ErrReply},
-}
-
 // "The server said no" and "nobody could be asked" never mix, whatever the policy.
 func TestOnlyWhatNobodyAnsweredIsOpened(t *testing.T) {
 	t.Parallel()
 	tested := map[warifuv1.Reason]bool{}
-	for _, row := range askedTable {
+	for _, row := range askedTable(t) {
 		tested[row.reason] = true
 		for _, item := range []bool{false, true} {
 			for _, open := range []bool{false, true} {
@@ -196,7 +152,6 @@ func TestUnprotectedRuns(t *testing.T) {
 		"retryable": {handler: returns(Completion{}, Retryable(errHandler)), err: errHandler},
 		"failed":    {handler: returns(Completion{}, errHandler), evidence: may, err: errHandler},
 		"panicked":  {handler: func(context.Context, Grant) (Completion, error) { panic("oops") }, evidence: may, panics: true},
-		"not text":  {handler: returns(Completion{ContentType: "\xff"}, nil), evidence: may, err: ErrInvalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -80,6 +80,7 @@ func setupAs(t *testing.T, wrap func(*fake) warifuv1connect.ClaimServiceHandler,
 	t.Helper()
 	c, f := openAs(t, wrap, opts...)
 	t.Cleanup(func() {
+		f.up() // Close delivers pending completions
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}

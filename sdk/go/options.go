@@ -93,7 +93,8 @@ func WithTransport(t connect.Transport) Option {
 // completions half as many for themselves when these are spent. So in an outage
 // of 30 s calls are sent at most 1.2 times as often as they are made. Beyond the
 // budget [Client.Do] sends its completion once more when its lease is about to
-// end, and again when something has shown that the server is back.
+// end, and again when something has shown that the server is back. After the lease,
+// the client probes with one pending completion every 0.5-1 s.
 type RetryPolicy struct {
 	// Tries is how often a call is sent at most; 1-10, 3 when 0.
 	Tries int
@@ -171,8 +172,8 @@ func WithReconciled(f func(Reconciled)) Option {
 	return optionFunc(func(c *config) { c.reconciled = f })
 }
 
-// WithCloseTimeout bounds for how long Close tries to reconcile what is journaled,
-// after the calls under way have ended. Default: 5 s.
+// WithCloseTimeout bounds each of the two steps of Close after the calls in flight
+// have ended: resending pending completions, and reconciling the journal. Default: 5 s.
 func WithCloseTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.closing = d })
 }

@@ -21,6 +21,8 @@ const (
 	// maximum hold, where the client's own policy holds because none was learned.
 	windowUnknown = 24 * time.Hour
 	holdUnknown   = 24 * time.Hour
+	// leaseUnknown stands in for the default lease likewise.
+	leaseUnknown = 30 * time.Second
 )
 
 // recent remembers which events of FAIL_OPEN consumers were completed lately, and of

@@ -8,16 +8,24 @@ import (
 
 // persist tries until there is an answer, a refusal, no more tries, or the server
 // asks for more patience than a call has. After one send that is unknown the call
-// stays unknown until it is answered.
+// stays unknown until it is answered. A claim that was refused and then cannot reach
+// the server ends with the refusal, so that it does not fail open.
 func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Error {
 	unknown := false
+	var received *Error // the server's latest reply
 	for try := 1; ; try++ {
 		err := once(try >= c.retry.Tries)
 		if err == nil {
 			return nil
 		}
 		unknown = unknown || !err.NotApplied
+		if err.Reason != "" || !unasked(err) {
+			received = err
+		}
 		if !err.again || !c.backOff(ctx, err, try) {
+			if err.Op == opClaim && received != nil && !unasked(received) && ctx.Err() == nil {
+				err = received
+			}
 			err.NotApplied = !unknown
 			return err
 		}

@@ -263,7 +263,7 @@ func TestCompletionsLeaveNothingBehind(t *testing.T) {
 		{Completion{Body: make([]byte, resultBytesMax+1)}, false, TooLarge},
 		{Completion{Body: []byte("last")}, false, NotOmitted},
 	} {
-		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &c.done, c.omit)
+		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &draft{Completion: c.done}, c.omit)
 		sent := item.request.GetCompletion()
 		if want := c.done.message(c.omit); !proto.Equal(sent, want) {
 			t.Errorf("sent %v, want %v", sent, want)

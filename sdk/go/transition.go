@@ -14,7 +14,8 @@ import (
 // Complete stores the outcome of a granted attempt. Without an error it is
 // durable, and every later claim is answered with it. ErrStale and
 // ErrResultConflict say that it was not stored; sending the same completion
-// again is always safe, and worth it after ErrInternal and ErrReply too.
+// again is always safe, and worth it after ErrInternal and ErrReply too. Unlike
+// [Client.Do], it does not keep resending after it has returned.
 //
 // Of an unprotected grant it journals that the effect finished, asks nobody, and can
 // be done once; ErrUnavailable says that the journal cannot be written, which leaves
@@ -24,7 +25,7 @@ func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 		return closed(opComplete)
 	}
 	defer c.open.exit()
-	_, err := c.complete(ctx, &g, &done)
+	_, err := c.complete(ctx, &g, &draft{Completion: done})
 	return err.std()
 }
 
@@ -34,7 +35,7 @@ type left struct {
 	expiresAt time.Time // in the store's time
 }
 
-func (c *Client) complete(ctx context.Context, g *Grant, done *Completion) (left, *Error) {
+func (c *Client) complete(ctx context.Context, g *Grant, done *draft) (left, *Error) {
 	ctx, span := c.begin(ctx, opComplete, g.Consumer)
 	if g.Unprotected {
 		omitted, err := c.completeAlone(g, done)
@@ -42,7 +43,7 @@ func (c *Client) complete(ctx context.Context, g *Grant, done *Completion) (left
 		return left{omitted: omitted}, err
 	}
 	l, err := c.completeOnce(ctx, g, done, false)
-	if tooLarge(err, done) {
+	if tooLarge(err, &done.Completion) {
 		l, err = c.completeOnce(ctx, g, done, true)
 	}
 	switch {
@@ -80,7 +81,7 @@ type completeItem struct {
 	room       completeRoom
 }
 
-func (i *completeItem) fill(g *Grant, done *Completion, omit bool) {
+func (i *completeItem) fill(g *Grant, done *draft, omit bool) {
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.Fence, r.Completion = g.Consumer, g.EventID, g.AttemptID, g.Fence, &i.completion
 	done.fill(&i.completion, omit)
@@ -91,7 +92,7 @@ func (i *completeItem) forget() { *i = completeItem{} }
 
 // completeOnce sends the completion, its body left out if omit says so. When it is
 // not answered the call is left behind: a sender may hold it.
-func (c *Client) completeOnce(ctx context.Context, g *Grant, done *Completion, omit bool) (left, *Error) {
+func (c *Client) completeOnce(ctx context.Context, g *Grant, done *draft, omit bool) (left, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
 		return left{}, err
 	}
@@ -208,6 +209,9 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 	})
 	if err == nil {
 		err = readRelease(g, reply)
+	}
+	if g.held != nil && err == nil {
+		c.denied.Drop(g.held.key(), "") // the lease that a redelivery saw was this one
 	}
 	if g.held != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
 		c.done(g.held, nil)

@@ -161,8 +161,9 @@ func (c *Client) end(op string, g *Grant, how func(*openRun) error) *Error {
 }
 
 // completeAlone notes that the effect of an unprotected run finished.
-func (c *Client) completeAlone(g *Grant, done *Completion) (Omission, *Error) {
-	m := done.message(g.held != nil && g.held.resultMax > 0 && len(done.Body) > g.held.resultMax)
+func (c *Client) completeAlone(g *Grant, done *draft) (Omission, *Error) {
+	m := &warifuv1.Completion{}
+	done.fill(m, g.held != nil && g.held.resultMax > 0 && len(done.Body) > g.held.resultMax)
 	if err := checkCompletion(opComplete, m.GetContentType(), m.GetMetadata()); err != nil {
 		return NotOmitted, err
 	}

@@ -1,0 +1,87 @@
+package warifu
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"maps"
+	"strings"
+	"unicode/utf8"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+// The protocol's limits on a completion.
+const (
+	contentTypeCharsMax = 255
+	metadataEntriesMax  = 16
+	metadataBytesMax    = 4 << 10
+)
+
+// invalidKey is the metadata entry that names the invalid field of a completion
+// whose result was omitted for that reason.
+const invalidKey = "warifu-invalid"
+
+// draft is a completion as it will be sent.
+type draft struct {
+	Completion
+	omitted []byte // SHA-256 of a body that was dropped; nil if it was not
+}
+
+func (d *draft) fill(m *warifuv1.Completion, omit bool) {
+	d.Completion.fill(m, omit)
+	if d.omitted != nil {
+		m.ResultSha256, m.ResultOmitted = d.omitted, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
+	}
+}
+
+// dropBody keeps the digest, by which the server recognises a resend.
+func (d *draft) dropBody() {
+	if len(d.Body) > 0 {
+		sum := sha256.Sum256(d.Body)
+		d.Body, d.omitted = nil, sum[:]
+	}
+}
+
+// detach stops sharing memory with the handler.
+func (d *draft) detach() { d.Body, d.Metadata = bytes.Clone(d.Body), maps.Clone(d.Metadata) }
+
+// storable returns what to record for a handler's completion. The effect has
+// happened, so an invalid completion is reduced to its outcome and reported. The
+// check is local because an unprotected run has no server to make it.
+func storable(done *Completion) (draft, *Error) {
+	field, limit := brokenLimit(done)
+	if field == "" {
+		return draft{Completion: *done}, nil
+	}
+	bare := Completion{Metadata: map[string]string{invalidKey: field}}
+	if done.Outcome == Rejected {
+		bare.Outcome = Rejected
+	}
+	err := answered(opComplete, ErrInvalid)
+	err.Field, err.Limit = field, limit
+	err.Reason, err.Message = "RESULT_OMITTED", "the event was completed without its result"
+	sum := sha256.Sum256(nil)
+	return draft{bare, sum[:]}, err
+}
+
+// brokenLimit returns the first invalid field and its rule, or empty strings.
+func brokenLimit(done *Completion) (field, limit string) {
+	if err := checkCompletion(opComplete, done.ContentType, done.Metadata); err != nil {
+		return err.Field, err.Limit
+	}
+	size := 0
+	for name, value := range done.Metadata {
+		size += len(name) + len(value)
+	}
+	_, unnamed := done.Metadata[""]
+	control := strings.ContainsFunc(done.ContentType, func(r rune) bool { return r < ' ' || r == 0x7f })
+	switch {
+	case done.Outcome > Rejected:
+		return "completion.outcome", "SUCCEEDED or REJECTED"
+	case control || utf8.RuneCountInString(done.ContentType) > contentTypeCharsMax:
+		return "completion.content_type", "at most 255 characters without control characters"
+	case unnamed || len(done.Metadata) > metadataEntriesMax || size > metadataBytesMax:
+		return "completion.metadata", "at most 16 named entries, 4096 bytes together"
+	}
+	return "", ""
+}

@@ -1,0 +1,126 @@
+package warifu
+
+import (
+	"sync"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/holding"
+)
+
+// Bounds on the completions that are retained after Do has returned.
+const (
+	pendingAgeMax = 24 * time.Hour
+	// Above half of pendingBytesMax, completions are retained without their bodies.
+	pendingBytesMax   = 64 << 20
+	pendingEntryBytes = 512 // overhead of one entry
+)
+
+// pendingCompletion is finished work that the server has not acknowledged.
+type pendingCompletion struct {
+	grant Grant
+	done  draft
+	// Both are zero while Do itself is still sending the completion.
+	expires time.Time
+	bytes   int
+}
+
+func (p *pendingCompletion) key() holding.Key { return keyOf(p.grant.Consumer, p.grant.EventID) }
+
+func (p *pendingCompletion) retained() bool { return p.bytes > 0 }
+
+func (p *pendingCompletion) size() int {
+	return pendingEntryBytes + sizeOfGrant(&p.grant) + sizeOfCompletion(p.done.message(false))
+}
+
+// pendingTable has at most one completion for each key: that of the latest grant.
+type pendingTable struct {
+	mu struct {
+		sync.Mutex
+		entries   map[holding.Key]*pendingCompletion
+		bytes     int // of retained entries
+		resending bool
+	}
+}
+
+// track adds a completion that Do is about to send. The entry shares the handler's
+// memory, so Do calls remove or retain before it returns.
+func (t *pendingTable) track(p *pendingCompletion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.vacate(p) {
+		t.mu.entries[p.key()] = p
+	}
+}
+
+// retain keeps a copy of the completion for resending. It reports whether there was
+// capacity for it, and whether the caller must start the resend loop.
+func (t *pendingTable) retain(g *Grant, done draft) (ok, start bool) {
+	p := &pendingCompletion{grant: *g, done: done, expires: time.Now().Add(pendingAgeMax)}
+	p.bytes = p.size()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.vacate(p) {
+		return true, false
+	}
+	if len(done.Body) > resultBytesMax || t.mu.bytes+p.bytes > pendingBytesMax/2 {
+		p.done.dropBody()
+		p.bytes = p.size()
+	}
+	if t.mu.bytes+p.bytes > pendingBytesMax {
+		return false, false
+	}
+	p.done.detach()
+	t.mu.entries[p.key()] = p
+	t.mu.bytes += p.bytes
+	start, t.mu.resending = !t.mu.resending, true
+	return true, start
+}
+
+func (t *pendingTable) remove(p *pendingCompletion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.vacate(p)
+}
+
+// vacate removes the entry for p's key and returns true, unless that entry belongs
+// to a later grant. The caller holds mu.
+func (t *pendingTable) vacate(p *pendingCompletion) bool {
+	if old := t.mu.entries[p.key()]; old != nil {
+		if old.grant.Fence > p.grant.Fence {
+			return false
+		}
+		t.mu.bytes -= old.bytes
+		delete(t.mu.entries, p.key())
+	}
+	return true
+}
+
+// find returns a copy of the event's pending completion, or nil.
+func (t *pendingTable) find(e *Event) *pendingCompletion {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.mu.entries[keyOf(e.Consumer, e.ID)]
+	if p == nil {
+		return nil
+	}
+	own := *p
+	own.done.detach()
+	return &own
+}
+
+// sample returns up to n retained completions. Map order varies, so one that keeps
+// failing does not block the others. An empty result ends the resend loop.
+func (t *pendingTable) sample(n int) (some []*pendingCompletion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.mu.entries {
+		if len(some) == n {
+			break
+		}
+		if p.retained() {
+			some = append(some, p)
+		}
+	}
+	t.mu.resending = len(some) > 0
+	return some
+}

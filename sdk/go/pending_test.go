@@ -1,0 +1,82 @@
+package warifu
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+)
+
+// stranded returns a client whose completion of event "e" fails with the code.
+func stranded(t *testing.T, code connect.Code) (*Client, *fake) {
+	t.Helper()
+	c, f := openAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { return f }, WithRetry(RetryPolicy{Tries: 1}))
+	failure := rpcError(t, code, &warifuv1.ErrorInfo{NotApplied: true})
+	_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
+		f.fail(func(context.Context, string) error { return failure })
+		return Completion{}, nil
+	})
+	if !errors.Is(err, ErrOutcomeUnknown) {
+		t.Errorf("a pending completion may still be applied: %v", err)
+	}
+	return c, f
+}
+
+func TestCloseReportsUnrecordedCompletions(t *testing.T) {
+	t.Parallel()
+	for code, want := range map[connect.Code]time.Duration{connect.CodeUnavailable: closeDefault, connect.CodeUnauthenticated: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := stranded(t, code)
+			began := time.Now()
+			e, ok := errors.AsType[*UnrecordedError](c.Close())
+			if !ok || len(e.Grants) != 1 || e.Grants[0].EventID != "e" || time.Since(began) != want {
+				t.Errorf("%s, after %s: %v", code, time.Since(began), c.Close())
+			}
+		})
+	}
+}
+
+func TestPendingCompletionsExpire(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := stranded(t, connect.CodePermissionDenied)
+		time.Sleep(pendingAgeMax - time.Minute)
+		before := f.rpcs("BatchComplete")
+		time.Sleep(time.Minute)
+		atEnd := f.rpcs("BatchComplete")
+		time.Sleep(time.Minute)
+		if err := c.Close(); err != nil || before == atEnd || f.rpcs("BatchComplete") != atEnd {
+			t.Errorf("%d, %d, then %d sends: %v", before, atEnd, f.rpcs("BatchComplete"), err)
+		}
+	})
+}
+
+func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
+	t.Parallel()
+	r := newResender(nil)
+	defer r.stop()
+	done := draft{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
+	n := 0
+	for ; n < pendingBytesMax/4000; n++ {
+		if ok, _ := r.retain(&Grant{EventID: strconv.Itoa(n)}, done); !ok {
+			break
+		}
+	}
+	first, last := r.find(&Event{ID: "0"}), r.find(&Event{ID: strconv.Itoa(n - 1)})
+	if r.mu.bytes > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omitted == nil {
+		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.mu.bytes, len(first.done.Body), len(last.done.Body))
+	}
+	for _, p := range r.sample(n) {
+		r.remove(p)
+	}
+	if r.mu.bytes != 0 {
+		t.Errorf("%d bytes are left", r.mu.bytes)
+	}
+}

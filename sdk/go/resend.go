@@ -1,0 +1,191 @@
+package warifu
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/holding"
+)
+
+const (
+	// resendPause is short because another client can take an event over as soon as
+	// the server is back. Half of it is jitter.
+	resendPause = time.Second
+	// resendBatch bounds the completions of one round. During an outage a round has one.
+	resendBatch = 256
+)
+
+// resender delivers pending completions: in the background, ahead of a redelivery,
+// and on Close. The server accepts a late completion until the next grant.
+type resender struct {
+	pendingTable
+	client *Client
+	life   context.Context //nolint:containedctx // of the background loop; ended by close
+	stop   context.CancelFunc
+	loop   sync.WaitGroup
+}
+
+func newResender(c *Client) *resender {
+	r := &resender{client: c}
+	r.mu.entries = map[holding.Key]*pendingCompletion{}
+	r.life, r.stop = context.WithCancel(context.Background())
+	return r
+}
+
+// conclusive reports whether resending a completion is pointless after this result.
+// An authorization error is not conclusive: an operator can correct it.
+func conclusive(err *Error) bool {
+	return err == nil || errors.Is(err.kind, ErrStale) || errors.Is(err.kind, ErrResultConflict) || errors.Is(err.kind, ErrInvalid)
+}
+
+// keep hands a completion to the background loop.
+func (r *resender) keep(p *pendingCompletion) {
+	ok, start := r.retain(&p.grant, p.done)
+	if !ok {
+		r.drop(p, "too many completions are pending")
+	}
+	if start {
+		r.loop.Go(func() {
+			if sleep(r.life, resendPause/2) {
+				_ = r.resend(r.life, false) // close reports what remains
+			}
+		})
+	}
+}
+
+func (r *resender) drop(p *pendingCompletion, why string) {
+	r.remove(p)
+	r.client.log.Error("warifu: a completion was not recorded; its event may run twice",
+		"consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", why)
+}
+
+// deliver sends a completion. It returns an error if the completion is still pending.
+func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
+	if p.retained() && !time.Now().Before(p.expires) {
+		r.drop(p, "it was pending for too long")
+		return nil
+	}
+	switch _, err := r.client.complete(ctx, &p.grant, &p.done); {
+	case err == nil:
+		r.remove(p)
+	case conclusive(err):
+		r.drop(p, err.Error())
+	default:
+		return err
+	}
+	return nil
+}
+
+// resend delivers retained completions until none is left or ctx ends. When
+// closing, it does not wait for an operator to correct a rejection.
+func (r *resender) resend(ctx context.Context, closing bool) *Error {
+	for n := resendBatch; ; {
+		some := r.sample(n)
+		if len(some) == 0 {
+			return nil
+		}
+		n = resendBatch
+		err := r.round(ctx, some)
+		if err == nil {
+			continue
+		}
+		if unasked(err) || errors.Is(err.kind, ErrOverloaded) {
+			n = 1
+		}
+		pause := min(max(err.RetryAfter, resendPause/2), completePauseMax)
+		if !err.open() {
+			pause = completePauseMax
+		}
+		if closing && !err.open() || !sleep(ctx, pause+rand.N(resendPause/2)) {
+			return err
+		}
+	}
+}
+
+// round delivers completions concurrently, so that they share requests. It returns
+// an error if all are still pending.
+func (r *resender) round(ctx context.Context, some []*pendingCompletion) *Error {
+	errs := make([]*Error, len(some))
+	var wg sync.WaitGroup
+	for i, p := range some {
+		wg.Go(func() { errs[i] = r.deliver(ctx, p) })
+	}
+	wg.Wait()
+	for _, err := range errs {
+		if err == nil {
+			return nil
+		}
+	}
+	return errs[0]
+}
+
+// claim decides a claim without granting an event whose completion is pending.
+func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+	p := r.find(e)
+	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
+		answer, err := r.client.decide(ctx, e, s, record)
+		if err != nil || answer.Decision != Granted || answer.Grant.Recorded {
+			return answer, err
+		}
+		if p = r.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
+			return answer, nil
+		}
+		// The lease expired while the claim was in flight. Only the new grant can
+		// record the finished work now.
+		p.grant = answer.Grant
+		r.keep(p)
+	}
+	err := r.client.admit()
+	if err == nil {
+		err = r.deliver(ctx, p)
+	}
+	if err != nil {
+		if errors.Is(err.kind, ErrUnavailable) {
+			err.OnUnavailable = FailClosed
+		}
+		return Claim{}, err
+	}
+	s.known = true
+	return r.client.decide(ctx, e, s, record)
+}
+
+// close resends for at most bound and reports what remains.
+func (r *resender) close(bound time.Duration) error {
+	r.stop()
+	r.loop.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), bound)
+	defer cancel()
+	cause := r.resend(ctx, true)
+	if cause == nil {
+		return nil
+	}
+	err := &UnrecordedError{cause: cause}
+	for _, p := range r.sample(math.MaxInt) {
+		err.Grants = append(err.Grants, p.grant)
+		r.remove(p)
+	}
+	return err
+}
+
+// UnrecordedError is returned by Close when the server has not acknowledged the
+// completions of handlers that finished. Their events may run again.
+type UnrecordedError struct {
+	// Grants identify the events. Another client can still complete them.
+	Grants []Grant
+
+	cause error
+}
+
+// Error reports the number of completions and the last failure.
+func (e *UnrecordedError) Error() string {
+	return fmt.Sprintf("warifu: close: %d completions are not recorded; their events may run again: %v", len(e.Grants), e.cause)
+}
+
+// Unwrap returns the last failure.
+func (e *UnrecordedError) Unwrap() error { return e.cause }

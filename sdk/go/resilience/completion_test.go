@@ -1,0 +1,155 @@
+package resilience_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// strand runs n events whose handlers finish during an outage of twice their lease.
+func strand(t stage, c *warifu.Client, l *ledger, n int, calls ...warifutest.Call) *warifutest.Fault {
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() {
+			r, err := c.Do(t.Context(), event(strconv.Itoa(i)), l.handler(2*time.Second))
+			if !r.Applied || r.Accepted || !errors.Is(err, warifu.ErrUnavailable) {
+				t.Errorf("%+v, %v", r, err)
+			}
+			clear(r.Body) // the caller may reuse its buffer
+		})
+	}
+	time.Sleep(time.Second)
+	down := t.srv.Unavailable(0, calls...)
+	time.Sleep(time.Minute)
+	wg.Wait()
+	return down
+}
+
+func TestOutageLongerThanTheLease(t *testing.T) {
+	t.Parallel()
+	for name, policy := range map[string]warifutest.Policy{"regrant": {}, "hold": {Hold: true}, "open": {FailOpen: true}} {
+		for _, by := range []string{"redelivery", "background", "close"} {
+			t.Run(name+"/"+by, func(t *testing.T) {
+				bubble(t, func(t stage) {
+					t.srv.Consumer(consumer, policy)
+					c, l := t.srv.Client(), newLedger()
+					down := strand(t, c, l, 8)
+					t.srv.Crash()
+					down.End()
+					switch by {
+					case "background":
+						time.Sleep(5 * time.Second)
+						c = t.srv.Client()
+					case "close":
+						if err := c.Close(); err != nil {
+							t.Error(err)
+						}
+						c = t.srv.Client()
+					}
+					for i := range 8 {
+						id := strconv.Itoa(i)
+						r, err := c.Do(t.Context(), event(id), l.handler(0))
+						if err != nil || !r.Replayed || string(r.Body) != "of "+id || l.ran(id) != 1 {
+							t.Fatalf("%s ran %d times: %+v, %v", id, l.ran(id), r, err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// The redelivery is already waiting at the server when the handler finishes, and is
+// granted the event when the lease expires.
+func TestTakeoverByTheSameClientRecordsThePendingCompletion(t *testing.T) {
+	bubble(t, func(t stage) {
+		c, l := t.srv.Client(), newLedger()
+		down := t.srv.Unavailable(0, warifutest.CallComplete)
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			_, _ = c.Do(t.Context(), event("e"), l.handler(2*time.Second), warifu.WithLease(10*time.Second))
+		})
+		time.Sleep(time.Second)
+		_, _ = c.Do(t.Context(), event("e"), l.handler(0), warifu.WithWait(20*time.Second))
+		wg.Wait()
+		down.End()
+		r := deliver(t.T, c, event("e"), l.handler(0))
+		if kept := t.srv.Lookup(consumer, "e"); l.ran("e") != 1 || string(r.Body) != "of e" || kept.Attempt != 2 {
+			t.Errorf("ran %d times: %+v", l.ran("e"), kept)
+		}
+	})
+}
+
+func TestPendingCompletionYieldsToAnotherOwner(t *testing.T) {
+	bubble(t, func(t stage) {
+		c, l := t.srv.Client(), newLedger()
+		down := strand(t, c, l, 1, warifutest.CallComplete)
+		if _, err := t.srv.Client().Record(t.Context(), event("0"), warifu.Completion{Body: []byte("other")}); err != nil {
+			t.Fatal(err)
+		}
+		down.End()
+		if r := deliver(t.T, c, event("0"), l.handler(0)); string(r.Body) != "other" || c.Close() != nil {
+			t.Errorf("%+v, %v", r, c.Close())
+		}
+	})
+}
+
+func TestInvalidCompletionRunsOnce(t *testing.T) {
+	entries := func(n int) map[string]string {
+		m := map[string]string{}
+		for i := range n {
+			m[strconv.Itoa(i)] = ""
+		}
+		return m
+	}
+	cases := map[string]warifu.Completion{
+		"valid size":    {Metadata: map[string]string{"k": strings.Repeat("v", 4095)}},
+		"valid entries": {Metadata: entries(16)},
+		"valid type":    {ContentType: strings.Repeat("é", 255)},
+		"size":          {Metadata: map[string]string{"k": strings.Repeat("é", 2048)}},
+		"huge":          {Metadata: map[string]string{"k": strings.Repeat("v", 2<<20)}},
+		"entries":       {Metadata: entries(17)},
+		"empty name":    {Metadata: map[string]string{"": "v"}},
+		"encoding":      {Metadata: map[string]string{"k": "\xff"}},
+		"type":          {ContentType: strings.Repeat("t", 256)},
+		"control":       {ContentType: "a\nb"},
+		"outcome":       {Outcome: 9},
+		"rejected":      {Outcome: warifu.Rejected, Metadata: entries(17)},
+	}
+	bubble(t, func(t stage) {
+		t.srv.Consumer(consumer, warifutest.Policy{FailOpen: true})
+		c, other := t.srv.Client(), t.srv.Client()
+		for _, unprotected := range []bool{false, true} {
+			for name, done := range cases {
+				e, valid, rejected := event(name+strconv.FormatBool(unprotected)), strings.HasPrefix(name, "valid"), name == "rejected"
+				handler := func(context.Context, warifu.Grant) (warifu.Completion, error) { return done, nil }
+				down := t.srv.Unavailable(0)
+				if !unprotected {
+					down.End()
+				}
+				r, err := c.Do(t.Context(), e, handler)
+				if !r.Accepted || r.Unprotected != unprotected || errors.Is(err, warifu.ErrInvalid) == valid || errors.Is(err, warifu.ErrRejected) != rejected {
+					t.Errorf("%s: accepted %v, %v", e.ID, r.Accepted, err)
+				}
+				down.End()
+				for n := 0; c.Unprotected().Waiting > 0; n++ {
+					if n == 60 {
+						t.Fatalf("%s is not reconciled: %v", e.ID, c.Close())
+					}
+					time.Sleep(time.Second)
+				}
+				r, err = other.Do(t.Context(), e, handler)
+				if !r.Replayed || (r.Omitted == warifu.NotOmitted) != valid || errors.Is(err, warifu.ErrRejected) != rejected {
+					t.Errorf("%s again: replayed %v, omitted %s, %v", e.ID, r.Replayed, r.Omitted, err)
+				}
+			}
+		}
+	})
+}
