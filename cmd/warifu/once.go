@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -45,7 +47,11 @@ nothing.
 
 Without an answer nothing is stored and the lease is left to the consumer's
 policy: with REGRANT the event is granted again once the lease is over, with HOLD
-it is in doubt. A call that ran the command but could not record its outcome ends
+it is in doubt.
+
+If the server is unavailable when the command exits, warifu resends the outcome
+until the lease expires and then for --complete-timeout; SIGINT or SIGTERM cancels
+that second wait. A call that ran the command but could not record its outcome ends
 with exit code 74: the effect may have happened. Deliver the event again, and the
 policy decides likewise.
 
@@ -85,6 +91,7 @@ are listed by 'warifu exit-codes'.`,
 	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "the event's own ID, the same on every redelivery (required)")
 	cmd.Flags().DurationVar(&o.lease, "lease", 0, "how long before others may take over; default: the consumer's")
 	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for another attempt to end, at most 30s")
+	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to keep resending the outcome after the lease has expired")
 	cmd.Flags().StringArrayVar(&o.digests, "digest", nil, "SCHEME:HEX, a fingerprint of the content; repeatable")
 	cmd.Flags().StringVar(&o.eventTime, "event-time", "", "when the event was made, such as 2027-01-31T12:00:00Z")
 	cmd.Flags().StringSliceVar(&o.retryExit, "retry-exit", []string{"75"}, "exit codes that mean \"not now\"; any: all but 0")
@@ -110,7 +117,10 @@ type once struct {
 	answerExit []string
 	argv       []string
 
+	completeTimeout time.Duration
+
 	child child
+	grant warifu.Grant // of the command, once it runs
 }
 
 func (o *once) run(ctx context.Context) error {
@@ -129,6 +139,9 @@ func (o *once) run(ctx context.Context) error {
 	ctx, forget := o.child.forwardSignals(ctx)
 	defer forget()
 	result, err := client.Do(ctx, o.event, o.handle, o.options()...)
+	if result.Applied && !result.Accepted && !result.Unprotected {
+		err = o.completeLate(ctx, client, &result.Stored, err)
+	}
 	if sig, ok := errors.AsType[signalledError](context.Cause(ctx)); ok {
 		err = exit(exitSignalled+int(sig.signal), fmt.Errorf("not run: %w", sig))
 	} else {
@@ -136,6 +149,30 @@ func (o *once) run(ctx context.Context) error {
 	}
 	if closeErr := client.Close(); closeErr != nil { // what was concluded stands
 		row(o.sys.stderr, fmt.Sprintf("warifu once: %v", closeErr))
+	}
+	return err
+}
+
+// completeLate resends an outcome that Do could not record within the lease. The
+// client's own resends would end with this process, and do not report their result.
+func (o *once) completeLate(ctx context.Context, client *warifu.Client, s *warifu.Stored, err error) error {
+	transient := []error{warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrInternal, warifu.ErrReply}
+	if o.completeTimeout == 0 || !isAny(err, transient...) {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, o.completeTimeout)
+	defer cancel()
+	row(o.sys.stderr, fmt.Sprintf("warifu once: resending the outcome for up to %s (--complete-timeout): %v", o.completeTimeout, err))
+	done := warifu.Completion{Outcome: s.Outcome, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}
+	for isAny(err, transient...) {
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second):
+			err = client.Complete(ctx, o.grant, done)
+		}
 	}
 	return err
 }
@@ -148,6 +185,9 @@ func (o *once) prepare() error {
 	}
 	if o.event.ID == "" {
 		faults = append(faults, errors.New("--event-id is missing"))
+	}
+	if o.completeTimeout < 0 {
+		faults = append(faults, errors.New("--complete-timeout must not be negative"))
 	}
 	for _, text := range o.digests {
 		scheme, value, ok := cutLast(text, ":")

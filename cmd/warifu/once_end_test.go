@@ -230,6 +230,43 @@ func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
 	})
 }
 
+func TestOnceOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	for _, end := range []string{"recovery", "timeout", "signal"} {
+		t.Run(end, func(t *testing.T) {
+			t.Parallel()
+			f, server := onceFolder(t)
+			var recovered atomic.Bool
+			f.setenv("WARIFU_URL=" + between(t, server.url, func(r *http.Request) {
+				if strings.HasSuffix(r.URL.Path, "Complete") && !recovered.Load() {
+					panic(http.ErrAbortHandler)
+				}
+			}))
+			flags := []string{"--lease", "3s"}
+			if end == "timeout" {
+				flags = append(flags, "--complete-timeout", "1ms")
+			}
+			p := f.startOnce(flags, "echo effect; exit 3")
+			p.until(p.stderr, "--complete-timeout")
+			want := exitOnceUnrecorded
+			switch end {
+			case "recovery":
+				time.Sleep(time.Second) // Do returns up to a second before the lease expires
+				recovered.Store(true)
+				want = 3
+			case "signal":
+				p.signal(syscall.SIGTERM)
+			}
+			if code := p.wait(); code != want {
+				t.Fatalf("exit code %d, want %d: %s", code, want, p.stderr)
+			}
+			if recovered.Load() {
+				f.once("e", nil, "echo again").want(t, 3, "effect", "")
+			}
+		})
+	}
+}
+
 const unrecorded = "the command ran, but its outcome is not recorded"
 
 // interrupted runs a command that tells its attempt ID and fence, and waits for

@@ -53,6 +53,7 @@ func (e notStartedError) Unwrap() error { return e.cause }
 // handle runs the command under its grant, and ends what it left where that would
 // go on without an answer or although it was told to stop.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	o.grant = g
 	r, err := o.child.run(ctx, &g)
 	switch {
 	case err != nil && o.child.hasBegun():
