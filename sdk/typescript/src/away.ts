@@ -4,7 +4,7 @@
  */
 
 import type { Try } from "./core.js";
-import type { Claim, Completion, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
+import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
 import type { Failure } from "./failure.js";
 import type { Attempt, Draft } from "./message.js";
 import type { Scope } from "./scope.js";
@@ -12,14 +12,16 @@ import type { UnprotectedStats } from "./settlement.js";
 
 /** Failing open, as the calls of a client see it. */
 export interface FailOpen {
-  /** Asks the server, or answers in its place. */
+  /** Asks the server, or answers in its place. An attempt that is `closed` never runs unprotected. */
   decide(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>>;
   /** A grant ended: it completed with this, or otherwise (undefined), or nothing more can be done with it. */
   ended(grant: ProtectedGrant, stored: Stored | undefined): void;
+  /** The server acknowledged the release of a grant. */
+  released(grant: ProtectedGrant): void;
   /** A grant's lease has a new end. */
   extended(grant: ProtectedGrant): void;
   /** Journals that an unprotected effect finished, and what is stored of it once it is reconciled. */
-  complete(grant: UnprotectedGrant, completion: Completion): Promise<Try<Stored>>;
+  complete(grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>>;
   /** Journals that nothing happened under an unprotected grant. */
   release(grant: UnprotectedGrant): Promise<Failure | undefined>;
   /** The handler of an unprotected grant ended, and nobody knows how far it came. */

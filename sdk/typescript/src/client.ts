@@ -17,6 +17,7 @@ import type { Attempt, Draft } from "./message.js";
 import { attemptOf, checkClaim, checkMs, checkText, draftOf, frozen, tooLarge } from "./message.js";
 import type { ClientOptions } from "./options.js";
 import { configOf } from "./options.js";
+import { Pending } from "./pending.js";
 import { Policies } from "./policies.js";
 import type { Policy } from "./policy.js";
 import type { Scope } from "./scope.js";
@@ -43,6 +44,7 @@ export class Client implements Doer, AsyncDisposable {
   readonly #policies: Policies;
   readonly #asker: Asker;
   readonly #transitions: Transitions;
+  readonly #pending: Pending;
   readonly #open: FailOpen;
   readonly #way: Way;
   #closing: Promise<void> | undefined;
@@ -58,7 +60,8 @@ export class Client implements Doer, AsyncDisposable {
     this.#policies = new Policies(this.#core);
     this.#transitions = new Transitions(this.#core);
     this.#asker = new Asker(this.#core, (grant) => this.#giveBack(grant, null));
-    this.#open = failOpenOf(this.#core, this.#policies, this.#asker);
+    this.#pending = new Pending(this.#core, (scope, grant, draft) => this.#completeProtected(scope, grant, draft));
+    this.#open = failOpenOf(this.#core, this.#policies, this.#asker, this.#pending);
   }
 
   /**
@@ -112,10 +115,14 @@ export class Client implements Doer, AsyncDisposable {
    *
    * It throws the handler's own error, or a `WarifuError` about the call: nack. With
    * `applied` set the handler ran and its outcome was not stored, or that is not known.
+   * The exception is INVALID with the reason RESULT_OMITTED: the completion was invalid, and
+   * the event was completed with its outcome only.
    *
    * A completion does not end with the caller's signal or `timeoutMs`: a caller that goes
    * away cannot lose it. While the server cannot be reached, or cannot say what it did,
-   * the completion is sent again until the lease is over.
+   * the completion is sent again. `do` throws when the lease is over; the client then keeps
+   * the completion in memory and resends it for up to 24 hours (64 MiB for all of them).
+   * Until then a redelivery to this client sends it instead of running the handler.
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const act = async (scope: Scope): Promise<Try<Result>> => {
@@ -136,7 +143,7 @@ export class Client implements Doer, AsyncDisposable {
    * Stores the outcome of a granted attempt. When it resolves it is durable, and every
    * later claim is answered with it. STALE and RESULT_CONFLICT say that it was not stored;
    * sending the same completion again is always safe, and worth it after INTERNAL and
-   * REPLY too.
+   * REPLY too. Unlike `do`, it does not keep resending after it has thrown.
    *
    * Of an unprotected grant it journals that the effect finished, asks nobody, and can be
    * done once; UNAVAILABLE says that the journal cannot be written, which leaves a run that
@@ -144,9 +151,10 @@ export class Client implements Doer, AsyncDisposable {
    */
   complete(grant: Grant, completion: Completion = {}, options?: CallOptions): Promise<void> {
     return this.#call("complete", options, async (scope) => {
+      const draft = await draftOf("complete", completion);
       const left = grant.unprotected
-        ? await this.#completeAlone(scope, grant, completion)
-        : await this.#completeProtected(scope, grant, completion);
+        ? await this.#completeAlone(scope, grant, draft)
+        : await this.#completeProtected(scope, grant, draft);
       return left instanceof Failure ? left : undefined;
     });
   }
@@ -215,10 +223,10 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Waits for the calls under way, handlers of `do` included, and refuses new ones with
-   * CLOSED. To hurry it, abort the signals of the calls first. Then it tries to reconcile
-   * what is journaled of unprotected runs, for `closeTimeoutMs`; it throws a `WarifuError`
-   * of the reason NOT_RECONCILED where some of them remain. It may be called more than
-   * once, and comes to the same each time.
+   * CLOSED. To hurry it, abort the signals of the calls first. Then it resends pending
+   * completions and reconciles unprotected runs, each for `closeTimeoutMs`. It throws a
+   * `WarifuError` with the reason NOT_RECONCILED if runs remain, and otherwise NOT_RECORDED
+   * if completions do. It may be called more than once, and comes to the same each time.
    */
   close(): Promise<void> {
     this.#closing ??= this.#end();
@@ -228,8 +236,18 @@ export class Client implements Doer, AsyncDisposable {
   async #end(): Promise<void> {
     while (this.#calls > 0) await new Promise<void>((resolve) => (this.#quiet = resolve));
     this.#core.life.abort();
+    const unrecorded = await this.#pending.close();
     await this.#core.backgroundEnds();
-    await this.#open.close().finally(this.#way.hangUp);
+    try {
+      await this.#open.close();
+    } catch (error) {
+      // If both steps failed, the journal's error keeps its kind and reason, and has the other as its cause.
+      if (unrecorded !== undefined && error instanceof Error) error.cause = unrecorded.error();
+      throw error;
+    } finally {
+      this.#way.hangUp();
+    }
+    if (unrecorded !== undefined) throw unrecorded.error();
   }
 
   /** As `close`. */
@@ -267,19 +285,21 @@ export class Client implements Doer, AsyncDisposable {
     const fault = checkClaim(event, attempt);
     if (fault !== undefined) return Promise.resolve(fault);
     const asked = frozen(event);
-    return this.#core.traced(scope, "claim", asked.consumer, (own) => this.#open.decide(own, asked, attempt, record));
+    return this.#core.traced(scope, "claim", asked.consumer, (own) =>
+      this.#pending.claim(own, asked, (known) => this.#open.decide(own, asked, known ? { ...attempt, closed: true } : attempt, record)),
+    );
   }
 
-  async #completeProtected(scope: Scope, grant: ProtectedGrant, completion: Completion): Promise<Try<Left>> {
-    const complete = (own: Scope): Promise<Try<Left>> => this.#transitions.complete(own, grant, completion);
+  async #completeProtected(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
+    const complete = (own: Scope): Promise<Try<Left>> => this.#transitions.complete(own, grant, draft);
     const left = await this.#core.traced(scope, "complete", grant.consumer, complete);
     if (!(left instanceof Failure)) this.#open.ended(grant, left.stored);
     else if (left.kind === "STALE" || left.kind === "RESULT_CONFLICT") this.#open.ended(grant, undefined);
     return left;
   }
 
-  #completeAlone(scope: Scope, grant: UnprotectedGrant, completion: Completion): Promise<Try<Stored>> {
-    return this.#core.traced(scope, "complete", grant.consumer, () => this.#open.complete(grant, completion));
+  #completeAlone(scope: Scope, grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>> {
+    return this.#core.traced(scope, "complete", grant.consumer, () => this.#open.complete(grant, draft));
   }
 
   async #extendProtected(
@@ -295,6 +315,7 @@ export class Client implements Doer, AsyncDisposable {
   async #releaseAny(scope: Scope, grant: Grant): Promise<Failure | undefined> {
     if (grant.unprotected) return checkGrant("release", grant) ?? this.#open.release(grant);
     const f = await this.#transitions.release(scope, grant);
+    if (f === undefined) this.#open.released(grant);
     if (f === undefined || f.kind === "STALE") this.#open.ended(grant, undefined);
     return f;
   }
@@ -308,10 +329,11 @@ export class Client implements Doer, AsyncDisposable {
     const span = spanOf(call);
     return {
       core: this.#core,
-      complete: (scope, grant, completion) => this.#completeProtected(within(span, scope), grant, completion),
+      pending: this.#pending,
+      complete: (scope, grant, draft) => this.#completeProtected(within(span, scope), grant, draft),
       extend: (scope, grant, leaseMs) => this.#extendProtected(within(span, scope), grant, leaseMs),
       giveBack: (grant) => this.#giveBack(grant, span),
-      completeAlone: (grant, completion) => this.#completeAlone(call, grant, completion),
+      completeAlone: (grant, draft) => this.#completeAlone(call, grant, draft),
       endUnknown: (grant) => {
         this.#open.endUnknown(grant);
       },

@@ -60,13 +60,16 @@ export class Core {
    */
   async persist<T>(scope: Scope, once: (last: boolean) => Promise<Try<T>>, first?: Failure): Promise<Try<T>> {
     let unknown = false;
+    let received: Failure | undefined; // the server's latest reply
     for (let n = 1; ; n++) {
       const result = n === 1 && first !== undefined ? first : await once(n >= this.config.tries);
       if (!(result instanceof Failure)) return result;
       unknown ||= !result.notApplied;
+      if (result.reason !== "" || !result.unasked) received = result;
       if (!result.again || !(await this.#backOff(scope, result, n))) {
-        result.notApplied = !unknown;
-        return result;
+        const f = reported(scope, result, received);
+        f.notApplied = !unknown;
+        return f;
       }
     }
   }
@@ -159,6 +162,11 @@ export class Core {
     this.budget.settle(0, [f]);
     return f;
   }
+}
+
+/** A claim that was refused and then cannot reach the server ends with the refusal, so that it does not fail open. */
+function reported(scope: Scope, last: Failure, received: Failure | undefined): Failure {
+  return last.op === "claim" && received?.unasked === false && scope.signal?.aborted !== true ? received : last;
 }
 
 /** The failure of who was not sent because nobody answers. */

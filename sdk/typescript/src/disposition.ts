@@ -80,7 +80,8 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
   const called = found(error, (e) => e instanceof WarifuError);
-  if (called === undefined) return action(nack, 0, spread);
+  // An event that was completed without its result is no dead letter: its redelivery is a DUPLICATE.
+  if (called === undefined || called.reason === "RESULT_OMITTED") return action(nack, 0, spread);
   return action(byKind[called.kind] ?? nack, called.retryAfterMs, spread);
 }
 

@@ -4,11 +4,15 @@ import { onAbort } from "./abort.js";
 import type { ClaimOptions, Handler } from "./call.js";
 import { leaseClock, sleep } from "./clock.js";
 import type { Core, Try } from "./core.js";
-import type { Applied, AppliedUnprotected, Completion, ProtectedGrant, Stored, UnprotectedGrant } from "./event.js";
+import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "./event.js";
 import { Failure } from "./failure.js";
 import { Keeper } from "./lease.js";
+import type { Draft } from "./message.js";
+import type { Pending } from "./pending.js";
+import { conclusive } from "./pending.js";
 import type { Scope } from "./scope.js";
 import { ended, scopeOf } from "./scope.js";
+import { storable } from "./storable.js";
 import type { Left } from "./transition.js";
 import { RejectError, settle, verdictOf } from "./verdict.js";
 
@@ -36,11 +40,12 @@ export function nextRound(round: number, spread: number, askedMs: number, leftMs
 /** What running a handler needs of its client. */
 export interface Hands {
   readonly core: Core;
-  complete(scope: Scope, grant: ProtectedGrant, completion: Completion): Promise<Try<Left>>;
+  readonly pending: Pending;
+  complete(scope: Scope, grant: ProtectedGrant, draft: Draft): Promise<Try<Left>>;
   extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>>;
   /** Within a time of its own; what fails is logged. */
   giveBack(grant: ProtectedGrant | UnprotectedGrant): Promise<Failure | undefined>;
-  completeAlone(grant: UnprotectedGrant, completion: Completion): Promise<Try<Stored>>;
+  completeAlone(grant: UnprotectedGrant, draft: Draft): Promise<Try<Stored>>;
   endUnknown(grant: UnprotectedGrant): void;
 }
 
@@ -82,9 +87,18 @@ export async function run(
   }
   const result = await ran(handler, grant, keeper.signal);
   await keeper.stop(); // no extension may overtake what follows
-  if (result.how === "completed") return finish(hands, keeper.grant, result.completion);
+  if (result.how === "completed") return record(hands, grant, result.completion, (draft) => finish(hands, keeper.grant, draft));
   if (result.how === "nothing") await hands.giveBack(grant);
   throw settle(result.error, result.how === "nothing");
+}
+
+/** Records a handler's completion with `store`. An invalid one is reported after its outcome is recorded. */
+async function record<T>(hands: Hands, grant: Grant, completion: Completion, store: (draft: Draft) => Promise<T>): Promise<T> {
+  const { draft, fault } = await storable(completion);
+  if (fault === undefined) return store(draft);
+  hands.core.config.logger.warn("warifu: invalid completion; its result is omitted", { consumer: grant.consumer, field: fault.field });
+  await store(draft);
+  throw fault.error();
 }
 
 /** The error of a grant that came when its caller had left, or its lease was over. */
@@ -115,11 +129,13 @@ export async function runAlone(
   const result = await ran(handler, grant, over.signal);
   end();
   if (result.how === "completed") {
-    const stored = await hands.completeAlone(grant, result.completion);
-    if (!(stored instanceof Failure)) return { decision: "UNPROTECTED", accepted: true, stored };
-    hands.endUnknown(grant);
-    stored.applied = true;
-    throw stored.error();
+    return record<AppliedUnprotected>(hands, grant, result.completion, async (draft) => {
+      const stored = await hands.completeAlone(grant, draft);
+      if (!(stored instanceof Failure)) return { decision: "UNPROTECTED", accepted: true, stored };
+      hands.endUnknown(grant);
+      stored.applied = true;
+      throw stored.error();
+    });
   }
   const back = result.how === "nothing" ? await hands.giveBack(grant) : undefined;
   if (result.how === "unknown" || back !== undefined) hands.endUnknown(grant);
@@ -131,28 +147,35 @@ export async function runAlone(
  * lost costs a second effect or an operator. Only an answer of the server ends it, not its
  * bug and not what a proxy makes up, and not the caller's leaving. Resends within a round
  * are bounded by the retry policy and its budget; rounds follow each other as `awaitRound`
- * has it.
+ * has it. After that the completion stays pending.
  */
-async function finish(hands: Hands, grant: ProtectedGrant, completion: Completion): Promise<Applied> {
+async function finish(hands: Hands, grant: ProtectedGrant, draft: Draft): Promise<Applied> {
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });
+  hands.pending.track(grant, draft);
   try {
-    return await rounds(hands, scope, grant, completion);
+    return await rounds(hands, scope, grant, draft);
   } finally {
     scope.close();
   }
 }
 
-async function rounds(hands: Hands, scope: Scope, grant: ProtectedGrant, completion: Completion): Promise<Applied> {
+async function rounds(hands: Hands, scope: Scope, grant: ProtectedGrant, draft: Draft): Promise<Applied> {
   const untilMs = grant.leaseUntilMs;
   const round = { n: 0 };
   let unknown = false;
-  let left = await hands.complete(scope, grant, completion);
+  let left = await hands.complete(scope, grant, draft);
   while (left instanceof Failure && left.open) {
     unknown ||= !left.notApplied;
     if (!(await awaitRound(hands.core, scope, left, round, untilMs))) break;
     const fields = { consumer: grant.consumer, error: left.error() };
     hands.core.config.logger.warn("warifu: completing again", fields);
-    left = await hands.complete(scope, grant, completion);
+    left = await hands.complete(scope, grant, draft);
+  }
+  if (left instanceof Failure && !conclusive(left)) {
+    await hands.pending.keep(grant, draft);
+    unknown = true; // it may still be applied
+  } else {
+    hands.pending.remove(grant);
   }
   if (!(left instanceof Failure)) {
     return { decision: "GRANTED", accepted: true, stored: left.stored, expiresAt: left.expiresAt };

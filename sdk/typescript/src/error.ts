@@ -109,7 +109,7 @@ export class WarifuError extends Error {
   readonly kind: ErrorKind;
   /** The Connect code as a word ("invalid_argument"); empty where no error came from the server or the transport. */
   readonly code: string;
-  /** The server's reason without its prefix ("INVALID_FIELD"), or empty. */
+  /** The server's reason without its prefix ("INVALID_FIELD"), or empty. The client adds RESULT_OMITTED (`do`) and NOT_RECORDED (`close`). */
   readonly reason: string;
   /** The text for people that came with the error. */
   readonly detail: string;
@@ -125,8 +125,8 @@ export class WarifuError extends Error {
   readonly state: State;
   /**
    * With UNAVAILABLE of a claim: the failure policy in force for its consumer, and
-   * FAIL_CLOSED where that gave no answer: the journal is full, or the store was asked
-   * and refused.
+   * FAIL_CLOSED where that gave no answer: the journal is full, the server refused, or
+   * the key is known.
    */
   readonly onUnavailable: OnUnavailable | undefined;
   /** This call certainly changed nothing, on none of its tries. See `outcomeUnknown`. */

@@ -9,13 +9,14 @@ import { isShort } from "./ask.js";
 import type { FailOpen } from "./away.js";
 import type { Core, Try } from "./core.js";
 import type { Op } from "./error.js";
-import type { Claim, Completion, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
+import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
 import { Failure, answered } from "./failure.js";
 import { keyOf } from "./holding.js";
 import { journalError, memoryJournal } from "./journal.js";
 import type { Attempt, Draft } from "./message.js";
-import { draftOf } from "./message.js";
+import { encode } from "./message.js";
 import { Own } from "./own.js";
+import type { Pending } from "./pending.js";
 import type { Policies } from "./policies.js";
 import type { Policy } from "./policy.js";
 import { Reconciler } from "./reconcile.js";
@@ -28,8 +29,8 @@ import type { InHand, OpenRun } from "./unprotected.js";
 import { Unprotected, grantOf, inHandOf, runKeyOf } from "./unprotected.js";
 
 /** Makes it of a client's parts. It throws a `WarifuError` for a journal that cannot be read. */
-export function failOpenOf(core: Core, policies: Policies, asker: Asker): FailOpen {
-  return new FailingOpen(core, policies, asker);
+export function failOpenOf(core: Core, policies: Policies, asker: Asker, pending: Pending): FailOpen {
+  return new FailingOpen(core, policies, asker, pending);
 }
 
 /** What is not asked of one claim. */
@@ -38,6 +39,8 @@ interface Question {
   readonly event: WarifuEvent;
   readonly key: string;
   readonly attempt: Attempt;
+  /** The attempt as the caller made it. */
+  readonly asked: Attempt;
   readonly record: Draft | undefined;
 }
 
@@ -49,15 +52,18 @@ class FailingOpen implements FailOpen {
   readonly #core: Core;
   readonly #policies: Policies;
   readonly #asker: Asker;
+  readonly #pending: Pending;
 
   constructor(
     core: Core,
     policies: Policies,
     asker: Asker,
+    pending: Pending,
   ) {
     this.#core = core;
     this.#policies = policies;
     this.#asker = asker;
+    this.#pending = pending;
     this.#own = new Own(core.config.memoryBytes);
     this.#unprotected = new Unprotected(new Runs(core.config.journal ?? memoryJournal()));
     this.#reconciler = new Reconciler(core, this.#unprotected);
@@ -90,7 +96,7 @@ class FailingOpen implements FailOpen {
       const answer = knows && this.#unprotected.waiting(key) ? this.#own.recall(key, event, asked.attemptId, policy) : undefined;
       if (answer !== undefined) return answer;
       // Where there will be no run, the server is not to journal one either.
-      closed ||= knows || this.#unprotected.closed;
+      closed ||= knows || this.#barred(key, event, asked) || this.#unprotected.closed;
     }
     const attempt = closed === asked.closed ? asked : { ...asked, closed };
     let answer = await this.#asker.ask(scope, event, attempt, record);
@@ -98,14 +104,19 @@ class FailingOpen implements FailOpen {
     if (answer instanceof Failure || answer.decision === "UNPROTECTED") {
       const settled = await this.#policies.settled(scope, event.consumer, known);
       const why = answer instanceof Failure ? answer : undefined;
-      return this.#unanswered({ scope, event, key, attempt, record }, settled, why);
+      return this.#unanswered({ scope, event, key, attempt, asked, record }, settled, why);
     }
     // The policy may have come with the answer, as with a consumer's first claim.
     const now = this.#policies.inForce(event.consumer, known);
     if (now.onUnavailable === "FAIL_OPEN" || this.#policies.learning(known)) {
-      this.#own.note(inHandOf(event, asked.attemptId, now), record?.stored, answer);
+      this.#own.note(inHandOf(event, asked.attemptId, now), record?.stored, answer, now);
     }
     return answer;
+  }
+
+  /** The client knows that the event must not run unprotected. */
+  #barred(key: string, event: WarifuEvent, asked: Attempt): boolean {
+    return asked.closed || this.#own.denied(key) || this.#pending.find(event) !== undefined;
   }
 
   /** What is to become of a claim that has no answer, for a reason, or which the server answered with UNPROTECTED. */
@@ -145,6 +156,7 @@ class FailingOpen implements FailOpen {
     const run = { consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId };
     const first = this.#unprotected.find(runKeyOf(run)); // asked again
     if (first !== undefined) return unprotected(record === undefined ? first : undefined);
+    if (this.#barred(key, event, q.asked)) return this.#failClosed(q, policy, staysClosed(why, "the event is known, so it does not fail open"));
     const own = inHandOf(event, attempt.attemptId, policy);
     this.#own.hold(own);
     let held: InHand;
@@ -165,16 +177,18 @@ class FailingOpen implements FailOpen {
     this.#own.ended(grant, stored);
   }
 
+  released(grant: ProtectedGrant): void {
+    this.#own.released(grant);
+  }
+
   extended(grant: ProtectedGrant): void {
     this.#own.extended(grant);
   }
 
-  async complete(grant: UnprotectedGrant, completion: Completion): Promise<Try<Stored>> {
+  async complete(grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>> {
     const most = this.#unprotected.find(runKeyOf(grant))?.resultBytesMax ?? 0;
-    let draft = await draftOf("complete", completion);
-    if (!(draft instanceof Failure) && most > 0 && draft.stored.body.length > most) draft = await draftOf("complete", completion, true);
     if (draft instanceof Failure) return draft;
-    const { stored, message } = draft;
+    const { stored, message } = most > 0 && draft.stored.body.length > most ? await encode(draft.stored, true) : draft;
     const f = await this.#end("complete", grant, async ({ run, inHand }) => {
       await this.#unprotected.runs.ran(run, message);
       this.#own.done(inHand, stored);
@@ -263,9 +277,13 @@ function stale(op: Op): Failure {
 /** The failure of a run that was not journaled. */
 function notBegun(scope: Scope, why: Failure, e: unknown): Failure {
   if (scope.signal?.aborted === true) return ended(scope, "claim", !why.notApplied);
-  why.onUnavailable = "FAIL_CLOSED";
-  const more = e instanceof Error ? e.message : "the run could not be journaled";
-  why.detail = why.detail === "" ? more : `${why.detail}; ${more}`;
   why.cause = e;
+  return staysClosed(why, e instanceof Error ? e.message : "the run could not be journaled");
+}
+
+/** Adds to an outage why the claim does not fail open. */
+function staysClosed(why: Failure, more: string): Failure {
+  why.onUnavailable = "FAIL_CLOSED";
+  why.detail = why.detail === "" ? more : `${why.detail}; ${more}`;
   return why;
 }

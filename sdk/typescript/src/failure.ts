@@ -54,18 +54,18 @@ export class Failure {
   }
 
   /**
-   * Nobody could be asked, or an answer was lost. Everything else was received, and is
-   * never turned into a run.
+   * An outage: the server is unreachable, or reports that its store is. Only an outage fails
+   * open or opens the circuit breaker.
    */
   get unasked(): boolean {
-    return this.kind === "UNAVAILABLE" && !refusals.has(this.reason);
+    return this.kind === "UNAVAILABLE" && outages.has(this.reason);
   }
 }
 
 const openKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
 
-/** UNAVAILABLE for a reason that lasts: the store was asked, and said why it will not answer. */
-const refusals: ReadonlySet<string> = new Set(["CLOCK_SUSPECT", "RESTORED", "STORE_FULL"]);
+/** Every other reason is a refusal, including those that a newer server adds. */
+const outages: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
 
 /** The failure of an answer: the server was asked and changed nothing. */
 export function answered(op: Op, kind: ErrorKind): Failure {

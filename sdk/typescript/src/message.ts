@@ -55,8 +55,11 @@ export interface Draft {
  * large, are left out; their digest lets a resend be recognised.
  */
 export async function draftOf(op: Op, c: Completion, omit = false): Promise<Draft | Failure> {
-  const fault = checkCompletion(op, c);
-  if (fault !== undefined) return fault;
+  return checkCompletion(op, c) ?? (await encode(c, omit));
+}
+
+/** As `draftOf`, for a completion that is known to be well formed. */
+export async function encode(c: Completion, omit: boolean): Promise<Draft> {
   // A copy: the caller may change its own while a sender still reads.
   let body: Uint8Array<ArrayBuffer> = typeof c.body === "string" ? utf8(c.body) : new Uint8Array(c.body ?? []);
   const outcome = c.outcome ?? "SUCCEEDED";

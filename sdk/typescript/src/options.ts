@@ -41,7 +41,7 @@ export interface ClientOptions {
   readonly journal?: Journal;
   /** Is told what became of each unprotected run, one after the other; again after a crash. */
   readonly onReconciled?: (reconciled: Reconciled) => void;
-  /** How long `close` tries to reconcile what is journaled, after the calls under way have ended. Default: 5,000. */
+  /** How long `close` resends pending completions, and then how long it reconciles the journal. Default: 5,000. */
   readonly closeTimeoutMs?: number;
   /**
    * Has `lookup` asked once more when it has no answer after so long, where the budget of

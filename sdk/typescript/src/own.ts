@@ -2,7 +2,7 @@
 
 import { leaseClock } from "./clock.js";
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "./event.js";
-import { Holding } from "./holding.js";
+import { Holding, keyOf } from "./holding.js";
 import { InHands } from "./inhand.js";
 import type { Policy } from "./policy.js";
 import { Recent, windowOf } from "./recent.js";
@@ -13,11 +13,15 @@ import type { InHand } from "./unprotected.js";
  * long before their lease does.
  */
 const heldRetryAfterMs = 5000;
+/** Stands in for the default lease where no policy was learned. */
+const leaseUnknownMs = 30_000;
 
 /** What it saw completed lately, and what it works on. */
 export class Own {
   readonly #memory: Recent;
   readonly #holding = new Holding();
+  /** Keys that the server recently declined to grant. */
+  readonly #denied = new Holding();
   readonly #inHands = new InHands();
 
   constructor(memoryBytes: number) {
@@ -51,8 +55,19 @@ export class Own {
     return hold !== undefined && hold.attemptId !== attemptId;
   }
 
+  /** The server recently declined to grant the key. */
+  denied(key: string): boolean {
+    return this.#denied.held(key) !== undefined;
+  }
+
+  /** The lease that a redelivery saw was this grant's. */
+  released(grant: ProtectedGrant): void {
+    this.#denied.drop(keyOf(grant.consumer, grant.eventId), "");
+  }
+
   /** Keeps what the server's answer tells of an event; `record` is what was to be recorded. */
-  note(inHand: InHand, record: Stored | undefined, answer: Claim): void {
+  note(inHand: InHand, record: Stored | undefined, answer: Claim, policy: Policy): void {
+    if (answer.decision === "GRANTED") this.#denied.drop(inHand.key, "");
     if (answer.decision === "DUPLICATE") {
       // Another's attempt ID is told to nobody.
       this.#remember(answer.ownAttempt ? inHand : { ...inHand, attemptId: "" }, answer.stored);
@@ -61,6 +76,11 @@ export class Own {
     } else if (answer.decision === "GRANTED") {
       this.#inHands.put(answer.grant, inHand);
       this.#holding.add(inHand.key, inHand.attemptId, answer.grant.leaseUntilMs);
+    } else if (answer.decision === "IN_PROGRESS") {
+      // The reply does not include the end of the lease, so assume a whole one.
+      this.#denied.add(inHand.key, "", leaseClock() + Math.max(answer.retryAfterMs, policy.leaseDefaultMs || leaseUnknownMs));
+    } else {
+      this.#denied.add(inHand.key, "", leaseClock() + inHand.windowMs);
     }
   }
 

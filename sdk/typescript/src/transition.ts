@@ -4,12 +4,12 @@ import { releaseTimeoutMs } from "./ask.js";
 import { Batcher } from "./batch.js";
 import type { Core, Try } from "./core.js";
 import type { Op } from "./error.js";
-import type { Completion, EventRecord, Grant, ProtectedGrant, Stored } from "./event.js";
+import type { EventRecord, Grant, ProtectedGrant, Stored } from "./event.js";
 import { Failure, failedItem, invalid } from "./failure.js";
 import type { CompleteResponse, ExtendAnswer } from "./gen/warifu/v1/claim_wire.js";
 import { hedged } from "./hedge.js";
 import type { Draft } from "./message.js";
-import { checkMs, checkNames, checkText, draftOf, sizeOfTexts, tooLarge } from "./message.js";
+import { checkMs, checkNames, checkText, encode, sizeOfTexts, tooLarge } from "./message.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "./reply.js";
 import type { Scope } from "./scope.js";
 import { scopeOf } from "./scope.js";
@@ -65,15 +65,13 @@ export class Transitions {
   }
 
   /** Stores the outcome; a body that the server finds too large is left out. */
-  async complete(scope: Scope, grant: ProtectedGrant, completion: Completion): Promise<Try<Left>> {
+  async complete(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
     const fault = checkGrant("complete", grant);
     if (fault !== undefined) return fault;
-    const draft = await draftOf("complete", completion);
     if (draft instanceof Failure) return draft;
     const left = await this.#completeOnce(scope, { grant, draft });
     if (!tooLarge(left, draft)) return left;
-    const smaller = await draftOf("complete", draft.stored, true);
-    return smaller instanceof Failure ? smaller : this.#completeOnce(scope, { grant, draft: smaller });
+    return this.#completeOnce(scope, { grant, draft: await encode(draft.stored, true) });
   }
 
   #completeOnce(scope: Scope, item: CompleteItem): Promise<Try<Left>> {

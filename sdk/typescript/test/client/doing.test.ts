@@ -362,7 +362,7 @@ describe("completions", () => {
     const error = await thrown(scene.client.do(event("e"), () => {
       scene.before = () => { throw refusal(Reason[reason], { notApplied: true }); };
     }));
-    expect(error).toMatchObject({ kind: reason, applied: true, notApplied: true });
+    expect(error).toMatchObject({ kind: reason, applied: true, notApplied: false }); // it stays pending
     expect(scene.count("BatchComplete")).toBe(1);
     scene.before = () => undefined;
     await scene.client.close();

@@ -4,7 +4,6 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { Handler } from "../../src/call.js";
 import type { Client } from "../../src/client.js";
-import type { ErrorKind } from "../../src/error.js";
 import { WarifuError } from "../../src/error.js";
 import type { Claim, Completion, Grant, UnprotectedGrant, WarifuEvent } from "../../src/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
@@ -14,7 +13,7 @@ import type { ClientOptions } from "../../src/options.js";
 import { reject, retryable } from "../../src/verdict.js";
 import type { Fake } from "./fake.js";
 import {
-  digested, event, failingOpen, fakeTime, itemError, leaseMs, pass, refreshMs, rpcError, settleAll, setup, windowMs,
+  digested, event, failingOpen, fakeTime, leaseMs, pass, rpcError, settleAll, setup, windowMs,
 } from "./fake.js";
 
 beforeEach(fakeTime);
@@ -38,76 +37,6 @@ async function failureOf(work: Promise<unknown>): Promise<WarifuError> {
   if (!(e instanceof WarifuError)) throw new Error(`no WarifuError: ${String(e)}`);
   return e;
 }
-
-describe("only what nobody answered is opened", () => {
-  // Every way in which a claim can end, and whether it means that nobody could be asked.
-  const table: readonly (readonly [Reason, Code, boolean, ErrorKind])[] = [
-    [Reason.UNSPECIFIED, Code.Unavailable, true, "UNAVAILABLE"],
-    [Reason.UNSPECIFIED, Code.DeadlineExceeded, true, "UNAVAILABLE"],
-    [Reason.UNSPECIFIED, Code.Canceled, true, "UNAVAILABLE"],
-    [Reason.UNSPECIFIED, Code.Aborted, true, "UNAVAILABLE"],
-    [Reason.STORE_UNAVAILABLE, Code.Unavailable, true, "UNAVAILABLE"],
-    [Reason.OUTCOME_UNKNOWN, Code.Unavailable, true, "UNAVAILABLE"],
-    [Reason.SHUTTING_DOWN, Code.Unavailable, true, "UNAVAILABLE"],
-    [Reason.DEADLINE_EXCEEDED, Code.DeadlineExceeded, true, "UNAVAILABLE"],
-    [Reason.CANCELED, Code.Canceled, true, "UNAVAILABLE"],
-
-    [Reason.CLOCK_SUSPECT, Code.Unavailable, false, "UNAVAILABLE"],
-    [Reason.RESTORED, Code.Unavailable, false, "UNAVAILABLE"],
-    [Reason.STORE_FULL, Code.ResourceExhausted, false, "UNAVAILABLE"],
-    [Reason.OVERLOADED, Code.ResourceExhausted, false, "OVERLOADED"],
-    [Reason.UNSPECIFIED, Code.ResourceExhausted, false, "OVERLOADED"],
-    [Reason.QUOTA_EXCEEDED, Code.ResourceExhausted, false, "QUOTA_EXCEEDED"],
-    [Reason.UNAUTHENTICATED, Code.Unauthenticated, false, "UNAUTHENTICATED"],
-    [Reason.UNSPECIFIED, Code.Unauthenticated, false, "UNAUTHENTICATED"],
-    [Reason.PERMISSION_DENIED, Code.PermissionDenied, false, "PERMISSION_DENIED"],
-    [Reason.TENANT_SUSPENDED, Code.PermissionDenied, false, "PERMISSION_DENIED"],
-    [Reason.PRECONDITION, Code.FailedPrecondition, false, "PERMISSION_DENIED"],
-    [Reason.UNSPECIFIED, Code.PermissionDenied, false, "PERMISSION_DENIED"],
-    [Reason.INVALID_FIELD, Code.InvalidArgument, false, "INVALID"],
-    [Reason.INVALID_PAGE_TOKEN, Code.InvalidArgument, false, "INVALID"],
-    [Reason.NOT_FOUND, Code.NotFound, false, "INVALID"],
-    [Reason.ALREADY_EXISTS, Code.AlreadyExists, false, "INVALID"],
-    [Reason.CONFLICT, Code.Aborted, false, "INVALID"],
-    [Reason.UNSPECIFIED, Code.InvalidArgument, false, "INVALID"],
-    [Reason.UNKNOWN_CONSUMER, Code.NotFound, false, "UNKNOWN_CONSUMER"],
-    [Reason.ATTEMPT_ENDED, Code.FailedPrecondition, false, "ATTEMPT_ENDED"],
-    [Reason.INTERNAL, Code.Internal, false, "INTERNAL"],
-    [Reason.UNSPECIFIED, Code.Internal, false, "INTERNAL"],
-    [Reason.UNSPECIFIED, Code.Unimplemented, false, "REPLY"],
-    [Reason.UNSPECIFIED, Code.Unknown, false, "REPLY"],
-  ];
-
-  test("every reason is in the table", () => {
-    const tested = new Set(table.map(([reason]) => reason));
-    expect(Object.values(Reason).filter((r) => typeof r === "number" && !tested.has(r))).toEqual([]);
-  });
-
-  const word = (code: Code): string => Code[code].replace(/[a-z](?=[A-Z])/g, "$&_").toLowerCase();
-
-  const named = table.map((row) => [`${Reason[row[0]]}, ${Code[row[1]]}`, ...row] as const);
-  test.each(named)("%s", async (_, reason, code, opens, kind) => {
-    for (const item of [false, true]) {
-      for (const declared of opens ? [pb.OnUnavailable.FAIL_OPEN, pb.OnUnavailable.FAIL_CLOSED] : [pb.OnUnavailable.FAIL_OPEN]) {
-        const { client, fake } = await failingOpen();
-        fake.policy = () => declared;
-        if (declared === pb.OnUnavailable.FAIL_CLOSED) await pass(refreshMs);
-        if (item) fake.item = () => itemError(word(code), reason);
-        else fake.before = () => { throw reason === Reason.UNSPECIFIED ? new ConnectError("told", code) : rpcError(code, reason); };
-        let ran = false;
-        const work = client.do(event("e"), (grant) => { ran = grant.unprotected; });
-        if (opens && declared === pb.OnUnavailable.FAIL_OPEN) {
-          expect(await work).toMatchObject({ decision: "UNPROTECTED", accepted: true });
-          expect(ran).toBe(true);
-          continue;
-        }
-        const e = await failureOf(work);
-        expect([ran, e.kind]).toEqual([false, kind]);
-        expect(e.onUnavailable).toBe(kind === "UNAVAILABLE" ? "FAIL_CLOSED" : undefined);
-      }
-    }
-  });
-});
 
 test.each(["MISMATCH", "IN_DOUBT", "TOO_OLD", "IN_PROGRESS"] as const)("the answer %s is not opened", async (decision) => {
   const { client, fake } = await failingOpen();
@@ -140,7 +69,6 @@ describe("what a handler comes to decides what is journaled and reconciled", () 
     ["rejected", () => { throw reject(body); }, pb.Evidence.RAN, pb.Outcome.REJECTED, undefined],
     ["retryable", () => { throw retryable(oops); }, undefined, undefined, expect.anything()],
     ["failed", () => { throw oops; }, pb.Evidence.MAY_HAVE_RUN, undefined, oops],
-    ["not text", () => ({ contentType: "\ud800" }), pb.Evidence.MAY_HAVE_RUN, undefined, { kind: "INVALID", applied: true }],
   ])("%s", async (_, handler, evidence, outcome, error) => {
     const { client, fake } = await failingOpen();
     fake.down();

@@ -3,3 +3,4 @@
 import "./complaints.js";
 import "./pause.js";
 import "./killed.js";
+import "./recorded.js";

@@ -5,6 +5,7 @@ import "./restart.js";
 import "./skew.js";
 import "./crowd.js";
 import "./outage.js";
+import "./pending.js";
 import { simulateTime } from "./play.js";
 
 simulateTime();

@@ -1,0 +1,65 @@
+/** Finished work is recorded by the real server, after an outage and despite an invalid completion. */
+
+import { expect, test, vi } from "vitest";
+import { sleep } from "../../src/clock.js";
+import type { Completion } from "../../src/index.js";
+import { createClient, dispositionOf } from "../../src/index.js";
+import { startDev } from "../../src/testing/dev.js";
+import { consumer, deliver, event, refusal } from "./play.js";
+
+test("a server is killed for longer than the lease", { timeout: 60_000 }, async () => {
+  await using server = await startDev();
+  await using client = createClient({ url: server.url, apiKey: server.apiKey });
+  const handler = vi.fn(() => ({ body: "once" }));
+  const work = client.do(event("e"), () => server.kill().then(() => sleep(4000)).then(handler), { leaseMs: 4000 });
+  expect(await refusal(work)).toMatchObject({ kind: "UNAVAILABLE", applied: true });
+  await server.restart();
+  expect((await deliver(client, event("e"), handler)).decision).toBe("DUPLICATE");
+  expect(handler).toHaveBeenCalledOnce();
+});
+
+const entries = (n: number): object => Object.fromEntries(Array.from({ length: n }, (_, i) => [i, ""]));
+const completions = Object.entries<unknown>({
+  "valid size": { metadata: { k: "v".repeat(4095) } },
+  "valid entries": { metadata: entries(16) },
+  "valid type": { contentType: "😀".repeat(255) },
+  size: { metadata: { k: "é".repeat(2048) } },
+  huge: { metadata: { k: "v".repeat(2 << 20) } },
+  entries: { metadata: entries(17) },
+  "empty name": { metadata: { "": "v" } },
+  number: { metadata: { k: 1 } },
+  object: { body: { paid: true } },
+  encoding: { body: "\ud800" },
+  getter: { get body(): never { throw new Error("consumed"); } },
+  type: { contentType: "t".repeat(256) },
+  control: { contentType: "a\nb" },
+  outcome: { outcome: "DONE" },
+  rejected: { outcome: "REJECTED", body: {} },
+  "rejected in lower case": { outcome: "rejected" },
+});
+
+test.each([false, true])("an invalid completion runs once, unprotected: %s", { timeout: 60_000 }, async (unprotected) => {
+  await using server = await startDev();
+  const options = { url: server.url, apiKey: server.apiKey };
+  const client = createClient({ ...options, failurePolicy: "FAIL_OPEN", closeTimeoutMs: 30_000 });
+  if (unprotected) await server.kill();
+  await Promise.all(completions.map(async ([name, completion]) => {
+    const work = client.do(event(name), () => completion as Completion); // as JavaScript may return it
+    if (name.startsWith("valid")) {
+      expect((await work).decision).toBe(unprotected ? "UNPROTECTED" : "GRANTED");
+      return;
+    }
+    const error = await refusal(work);
+    expect(error).toMatchObject({ kind: "INVALID", reason: "RESULT_OMITTED", applied: true });
+    expect(dispositionOf(error).kind).toBe("NACK");
+  }));
+  if (unprotected) await server.restart();
+  await client.close();
+  await using other = createClient(options);
+  for (const [name] of completions) {
+    expect((await other.lookup(consumer, name)).stored, name).toMatchObject({
+      omitted: name.startsWith("valid") ? "NONE" : "TOO_LARGE",
+      outcome: name.startsWith("rejected") ? "REJECTED" : "SUCCEEDED",
+    });
+  }
+});
