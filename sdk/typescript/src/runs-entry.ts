@@ -8,7 +8,8 @@ import { Reader, Writer } from "./wire.js";
 
 /** The contract's limits, in bytes: what is beyond them is nothing that the server would take. */
 const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256, value: 64 };
-const completionLimits = { body: 512 << 10, contentType: 255, metadata: 16, metadataBytes: 4 << 10, sha256: 32 };
+// The protocol counts a content type in characters, each of up to four bytes.
+const completionLimits = { body: 512 << 10, contentType: 4 * 255, metadata: 16, metadataBytes: 4 << 10, sha256: 32 };
 
 /** When a run was allowed to begin, in milliseconds of the epoch. */
 export function runAt(item: ReconcileItem): number {

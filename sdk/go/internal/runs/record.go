@@ -36,7 +36,7 @@ const (
 	schemeBytesMax   = 64 * utf8.UTFMax
 	valueBytesMax    = 64
 	bodyBytesMax     = 512 << 10
-	typeBytesMax     = 255
+	typeBytesMax     = 255 * utf8.UTFMax
 	metadataMax      = 16
 	metadataBytesMax = 4 << 10
 	// forgetMax bounds one record: what is left comes with the next.

@@ -233,7 +233,7 @@ func wantSame(t fatal, j *Journal, want []Entry) {
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	if consumerBytesMax < claim.ConsumerCharsMax || eventBytesMax != claim.EventIDBytesMax || digestsMax != claim.DigestsMax ||
-		valueBytesMax != claim.DigestBytesMax || bodyBytesMax != claim.ResultBytesMax || typeBytesMax != claim.ContentTypeMax ||
+		valueBytesMax != claim.DigestBytesMax || bodyBytesMax != claim.ResultBytesMax || typeBytesMax != 4*claim.ContentTypeMax ||
 		metadataMax != claim.MetadataMax || metadataBytesMax != claim.MetadataBytesMax ||
 		int32(omittedTooLarge) != int32(warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE) {
 		t.Error("the contract has other limits")
