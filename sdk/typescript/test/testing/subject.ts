@@ -48,7 +48,13 @@ export async function realServer(): Promise<{ readonly server: DevServer; readon
     const { record } = await rpc.lookup({ consumer, eventId });
     const expectedState = `STATE_${State[record?.state ?? State.UNSPECIFIED]}`;
     const expectedFence = String(record?.fence);
-    await admin(`ClaimAdminService/${method}`, { consumer, eventId, expectedFence, expectedState, reason: "a test", ...more });
+    try {
+      await admin(`ClaimAdminService/${method}`, { consumer, eventId, expectedFence, expectedState, reason: "a test", ...more });
+    } catch (error) {
+      // The lease monitor may write IN_DOUBT between the two calls.
+      if ((await rpc.lookup({ consumer, eventId })).record?.state === record?.state) throw error;
+      await rule(method, consumer, eventId, more);
+    }
   };
   const subject = (): Subject => ({
     rpc,
