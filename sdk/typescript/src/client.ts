@@ -8,20 +8,20 @@ import type { CallOptions, ClaimOptions, Doer, Handler } from "./call.js";
 import type { Try } from "./core.js";
 import { Core } from "./core.js";
 import { run, runAlone } from "./do.js";
-import type { Op } from "./error.js";
 import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
 import { failOpenOf } from "./failopen.js";
 import { Failure, answered, invalid } from "./failure.js";
+import { Gate } from "./gate.js";
 import { Keeper, Lease } from "./lease.js";
 import type { Attempt, Draft } from "./message.js";
-import { attemptOf, checkClaim, checkMs, checkText, draftOf, frozen, tooLarge } from "./message.js";
+import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./message.js";
 import type { ClientOptions } from "./options.js";
 import { configOf } from "./options.js";
 import { Pending } from "./pending.js";
 import { Policies } from "./policies.js";
 import type { Policy } from "./policy.js";
 import type { Scope } from "./scope.js";
-import { begun, scopeOf, unbounded } from "./scope.js";
+import { unbounded } from "./scope.js";
 import type { UnprotectedStats } from "./settlement.js";
 import { handlerOf, spanOf, within } from "./tracing.js";
 import type { Left } from "./transition.js";
@@ -47,10 +47,8 @@ export class Client implements Doer, AsyncDisposable {
   readonly #pending: Pending;
   readonly #open: FailOpen;
   readonly #way: Way;
+  readonly #gate = new Gate();
   #closing: Promise<void> | undefined;
-  /** How many calls are under way, and who waits for there to be none. */
-  #calls = 0;
-  #quiet: (() => void) | undefined;
 
   /** Use `createClient`. */
   constructor(options: ClientOptions) {
@@ -78,7 +76,7 @@ export class Client implements Doer, AsyncDisposable {
    * is reconciled when the server is back.
    */
   claim(event: WarifuEvent, options?: ClaimOptions): Promise<Claim> {
-    return this.#call("claim", options, (scope) => this.#decide(scope, event, attemptOf(options), undefined));
+    return this.#gate.call("claim", options, (scope) => this.#decide(scope, event, attemptOf(options), undefined));
   }
 
   /**
@@ -89,7 +87,7 @@ export class Client implements Doer, AsyncDisposable {
    * UNPROTECTED has no grant here: it is journaled as a run that may have happened.
    */
   record(event: WarifuEvent, completion: Completion, options?: ClaimOptions): Promise<Claim> {
-    return this.#call("claim", options, async (scope) => {
+    return this.#gate.call("claim", options, async (scope) => {
       const attempt = attemptOf(options);
       const fault = checkClaim(event, attempt);
       if (fault !== undefined) return fault;
@@ -136,7 +134,7 @@ export class Client implements Doer, AsyncDisposable {
     };
     // Said by JavaScript's callers; a claim would wait for its lease to end.
     if (typeof handler !== "function") return Promise.reject(invalid("do", "handler", "a function").error());
-    return this.#call("do", options, (scope) => this.#core.traced(scope, "do", event.consumer, act));
+    return this.#gate.call("do", options, (scope) => this.#core.traced(scope, "do", event.consumer, act));
   }
 
   /**
@@ -150,7 +148,7 @@ export class Client implements Doer, AsyncDisposable {
    * may have happened.
    */
   complete(grant: Grant, completion: Completion = {}, options?: CallOptions): Promise<void> {
-    return this.#call("complete", options, async (scope) => {
+    return this.#gate.call("complete", options, async (scope) => {
       const draft = await draftOf("complete", completion);
       const left = grant.unprotected
         ? await this.#completeAlone(scope, grant, draft)
@@ -166,7 +164,7 @@ export class Client implements Doer, AsyncDisposable {
    * somebody else owns the event.
    */
   extend(grant: ProtectedGrant, options?: CallOptions & { readonly leaseMs?: number }): Promise<ProtectedGrant> {
-    return this.#call("extend", options, (scope) => this.#extendProtected(scope, grant, options?.leaseMs));
+    return this.#gate.call("extend", options, (scope) => this.#extendProtected(scope, grant, options?.leaseMs));
   }
 
   /**
@@ -193,12 +191,12 @@ export class Client implements Doer, AsyncDisposable {
    * journals just that, and asks nobody.
    */
   release(grant: Grant, options?: CallOptions): Promise<void> {
-    return this.#call("release", options, (scope) => this.#releaseAny(scope, grant));
+    return this.#gate.call("release", options, (scope) => this.#releaseAny(scope, grant));
   }
 
   /** Reads what is kept of one event and changes nothing. Its state is ABSENT when nothing is. */
   lookup(consumer: string, eventId: string, options?: CallOptions): Promise<EventRecord> {
-    return this.#call("lookup", options, (scope) => this.#transitions.lookup(scope, consumer, eventId));
+    return this.#gate.call("lookup", options, (scope) => this.#transitions.lookup(scope, consumer, eventId));
   }
 
   /**
@@ -211,7 +209,7 @@ export class Client implements Doer, AsyncDisposable {
    * this call asks the server each time, and claims go by the client's own.
    */
   policy(consumer: string, options?: CallOptions): Promise<Policy> {
-    return this.#call("policy", options, async (scope) => {
+    return this.#gate.call("policy", options, async (scope) => {
       return checkText("policy", "consumer", consumer) ?? this.#policies.get(scope, consumer);
     });
   }
@@ -234,7 +232,7 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   async #end(): Promise<void> {
-    while (this.#calls > 0) await new Promise<void>((resolve) => (this.#quiet = resolve));
+    await this.#gate.close();
     this.#core.life.abort();
     const unrecorded = await this.#pending.close();
     await this.#core.backgroundEnds();
@@ -255,38 +253,14 @@ export class Client implements Doer, AsyncDisposable {
     return this.close();
   }
 
-  /** Counts a call while it is under way, gives it a scope, and throws its failure. */
-  #call<T>(op: Op, options: CallOptions | undefined, work: (scope: Scope) => Promise<Try<T>>): Promise<T> {
-    if (this.#closing !== undefined) return Promise.reject(answered(op, "CLOSED").error());
-    const fault = checkMs(op, "timeout", options?.timeoutMs);
-    if (fault !== undefined) return Promise.reject(fault.error());
-    const scope = scopeOf(options);
-    this.#calls++;
-    // No async functions: each costs a promise more, for every claim.
-    return begun(work, scope).then(
-      (result) => {
-        this.#over(scope);
-        if (result instanceof Failure) throw result.error();
-        return result;
-      },
-      (error: unknown) => {
-        this.#over(scope);
-        throw error;
-      },
-    );
-  }
-
-  #over(scope: Scope): void {
-    scope.close();
-    if (--this.#calls === 0) this.#quiet?.();
-  }
-
   #decide(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
     const fault = checkClaim(event, attempt);
     if (fault !== undefined) return Promise.resolve(fault);
     const asked = frozen(event);
     return this.#core.traced(scope, "claim", asked.consumer, (own) =>
-      this.#pending.claim(own, asked, (known) => this.#open.decide(own, asked, known ? { ...attempt, closed: true } : attempt, record)),
+      this.#pending.claim(own, asked, (closed) =>
+        this.#open.decide(own, asked, closed ? { ...attempt, closed } : attempt, record),
+      ),
     );
   }
 

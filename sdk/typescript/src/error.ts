@@ -109,7 +109,7 @@ export class WarifuError extends Error {
   readonly kind: ErrorKind;
   /** The Connect code as a word ("invalid_argument"); empty where no error came from the server or the transport. */
   readonly code: string;
-  /** The server's reason without its prefix ("INVALID_FIELD"), or empty. The client adds RESULT_OMITTED (`do`) and NOT_RECORDED (`close`). */
+  /** The server's reason without its prefix ("INVALID_FIELD"), or empty. The client adds RESULT_OMITTED and NOT_RECORDED. */
   readonly reason: string;
   /** The text for people that came with the error. */
   readonly detail: string;
