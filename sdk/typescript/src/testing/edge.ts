@@ -9,8 +9,8 @@ import type { InForce } from "./policy.js";
 import { Refusal, invalid } from "./refusal.js";
 import type { Asked } from "./rules/claims.js";
 import { insertBefore } from "./rules/horizon.js";
-import type { Kept, Micros } from "./rules/record.js";
-import { never } from "./rules/record.js";
+import type { Found, Kept, Micros } from "./rules/record.js";
+import { live, never } from "./rules/record.js";
 import type { Run } from "./rules/runs.js";
 import { ranAlone } from "./rules/runs.js";
 import { sha256 } from "./sha256.js";
@@ -19,6 +19,7 @@ const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;
 const skewMax: Micros = 300 * second;
 export const consumerLimit = "1-128 characters of [A-Za-z0-9._/-]";
+export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
 const uuid = "a UUID other than nil, 36 characters or 32 hexadecimal digits";
 
@@ -47,6 +48,7 @@ export function asked(m: pb.ClaimRequest, p: InForce, now: Micros): Asked {
   const attemptId = claimAttempt(m.attemptId, p);
   const digests = digestsOf(m.digests, p.digestRequired);
   const lease = leaseOf(m.lease, p);
+  if (m.lease !== undefined && span(m.lease) > p.leaseMax) throw invalid("lease", `at most ${text(p.leaseMax)}, the longest lease of this consumer`);
   const eventTime = eventTimeOf(m.eventTime, p, now);
   const record = m.record === undefined ? undefined : inside("record", () => completion(m.record, p));
   const { terms, sliding, acceptNoCommonScheme } = p;
@@ -54,6 +56,20 @@ export function asked(m: pb.ClaimRequest, p: InForce, now: Micros): Asked {
     attemptId, digests, lease, eventTime, record, terms, sliding, acceptNoCommonScheme,
     insertBefore: p.grantTooOld ? never : insertBefore(p.history, eventTime, p.skew),
   };
+}
+
+/** A claim that resends a live or completed grant, which the current policy does not reject; otherwise undefined. */
+export function resent(m: pb.ClaimRequest, p: InForce, now: Micros, read: () => Found): Asked | undefined {
+  try {
+    const found = read();
+    if (found === undefined || found.attemptId !== attemptOf(m.attemptId)) return undefined;
+    if (!live(found, now) && found.state !== "COMPLETED") return undefined;
+    const loosest = { ...p, terms: found.terms, leaseMax: day, skew: skewMax, digestRequired: false, eventTimeRequired: false };
+    return asked(m, loosest, now);
+  } catch (error) {
+    if (error instanceof Refusal) return undefined;
+    throw error;
+  }
 }
 
 /** How long a claim may wait, in milliseconds. */
@@ -76,15 +92,13 @@ export function leaseOf(lease: Duration | undefined, p: InForce): Micros {
   if (lease === undefined) return p.lease;
   const micros = span(lease);
   if (!(micros >= second && micros <= day)) throw invalid("lease", "1s-24h0m0s");
-  if (micros > p.leaseMax) throw invalid("lease", `at most ${text(p.leaseMax)}, the longest lease of this consumer`);
   return Math.trunc(micros);
 }
 
 /** The outcome of an attempt. */
-export function completion(m: pb.Completion | undefined, p: InForce): Kept {
+export function completion(m: pb.Completion | undefined, p: InForce, most = p.terms.resultBytesMax): Kept {
   const outcome = outcomes.get(m?.outcome ?? WireOutcome.UNSPECIFIED);
   if (m === undefined || outcome === undefined) throw invalid("outcome", "OUTCOME_SUCCEEDED or OUTCOME_REJECTED");
-  const most = p.terms.resultBytesMax;
   if (m.result.length > most) throw invalid("result", `at most ${String(most)} bytes, the result limit of this consumer`);
   if (!isPlain(m.contentType, 255)) throw invalid("content_type", "at most 255 characters without control characters");
   const [omitted, sum] = omission(m);
@@ -121,7 +135,10 @@ function left(m: pb.Completion | undefined, p: InForce): Kept {
     return { ...unknown, outcome: "SUCCEEDED", contentType: "", body: new Uint8Array(), metadata: [] };
   }
   return inside("completion", () => {
-    if (m.resultOmitted !== ResultOmitted.UNPROTECTED) return completion(m, p);
+    if (m.resultOmitted !== ResultOmitted.UNPROTECTED) {
+      const kept = completion(m, p, resultBytesMax);
+      return kept.body.length > p.terms.resultBytesMax ? { ...kept, body: new Uint8Array(), omitted: "TOO_LARGE" } : kept;
+    }
     if (m.result.length > 0) throw invalid("result", "empty when result_omitted is set");
     if (m.resultSha256.length > 0) throw invalid("result_sha256", "only with result_omitted");
     return { ...completion({ ...m, resultOmitted: ResultOmitted.UNSPECIFIED }, p), ...unknown };

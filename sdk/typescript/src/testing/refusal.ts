@@ -67,6 +67,10 @@ export const storeUnavailable = new Refusal(
   Reason.STORE_UNAVAILABLE,
   "the store cannot answer now; nothing was applied, ask again after retry_after",
 );
+export const keySeen = new Refusal(
+  Reason.OVERLOADED,
+  "the store failed after it found a record of this event; resend the request after retry_after",
+);
 export const callerGone = new Refusal(Reason.CANCELED, "the caller went away; nothing was applied");
 
 type Meaning = readonly [code: Code, word: string, notApplied: boolean, retryAfterMs: number];
@@ -80,5 +84,6 @@ const meanings: Partial<Record<Reason, Meaning>> = {
   [Reason.UNAUTHENTICATED]: [Code.Unauthenticated, "unauthenticated", true, 0],
   [Reason.ATTEMPT_ENDED]: [Code.FailedPrecondition, "failed_precondition", true, 0],
   [Reason.STORE_UNAVAILABLE]: [Code.Unavailable, "unavailable", true, 500],
+  [Reason.OVERLOADED]: [Code.ResourceExhausted, "resource_exhausted", true, 200],
   [Reason.CANCELED]: [Code.Canceled, "canceled", true, 0],
 };

@@ -9,15 +9,15 @@ import {
   OnUnavailable, Settlement, State, Status,
 } from "../gen/warifu/v1/claim_pb.js";
 import type { ServerClock } from "./clock.js";
-import { asked, checkBatch, checkConsumer, checkEvent, completion, leaseOf, owner, runOf, waitOf } from "./edge.js";
+import { asked, checkBatch, checkConsumer, checkEvent, completion, leaseOf, owner, resent, resultBytesMax, runOf, waitOf } from "./edge.js";
 import type { InForce } from "./policy.js";
-import { attemptEnded, callerGone, invalid, refusalOf, storeUnavailable, unauthenticated } from "./refusal.js";
+import { attemptEnded, callerGone, invalid, keySeen, refusalOf, storeUnavailable, unauthenticated } from "./refusal.js";
 import type { ClaimAnswer } from "./reply.js";
 import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./reply.js";
 import type { Answer, Asked } from "./rules/claims.js";
 import { claim } from "./rules/claims.js";
-import type { Micros } from "./rules/record.js";
-import { effective, expired } from "./rules/record.js";
+import type { Entry, Micros } from "./rules/record.js";
+import { effective, expired, live } from "./rules/record.js";
 import { doubtful, reconcile } from "./rules/runs.js";
 import type { Reply } from "./rules/transitions.js";
 import { transition } from "./rules/transitions.js";
@@ -122,9 +122,11 @@ interface Item<C extends string, V> {
 async function claimOne(served: Served, m: pb.ClaimRequest, call: Call): Promise<ReturnType<typeof claimReply>> {
   const r = askedOf(served, m, call);
   const until = performance.now() + waitOf(m.wait);
+  let held: Entry | undefined;
   for (;;) {
     const asking = served.clock.micros();
-    const answer = answerOf(served, m, r);
+    const answer = answerOf(served, m, r, held);
+    if (answer.decision === "IN_PROGRESS" && served.store.available) held = served.store.read(m);
     const left = until - performance.now();
     if (answer.decision !== "IN_PROGRESS" || left <= 0 || served.stopping.aborted) {
       return claimReply(m, answer, Math.floor(asking - call.began));
@@ -158,14 +160,26 @@ function claimMany(
 
 function askedOf(served: Served, m: pb.ClaimRequest, call: Call): Asked {
   checkEvent(m);
-  return asked(m, served.policy(m.consumer), Math.floor(call.began));
+  const policy = served.policy(m.consumer);
+  const now = Math.floor(call.began);
+  try {
+    return asked(m, policy, now);
+  } catch (error) {
+    const again = resent(m, policy, now, () => served.store.read(m));
+    if (again === undefined) throw error;
+    return again;
+  }
 }
 
-/** What the store answers, or the consumer's failure policy. */
-function answerOf(served: Served, m: pb.ClaimRequest, r: Asked): ClaimAnswer {
+/** What the store answers, or the consumer's failure policy. `held` is the lease that a long poll last saw. */
+function answerOf(served: Served, m: pb.ClaimRequest, r: Asked, held?: Entry): ClaimAnswer {
+  const lastSeen = served.store.available ? undefined : held;
+  if (lastSeen !== undefined && !live(lastSeen, served.store.now())) throw keySeen;
   let answer: Answer;
   try {
-    ({ answer } = served.store.change(m, (found, now) => claim(found, r, now)));
+    ({ answer } = lastSeen === undefined
+      ? served.store.change(m, (found, now) => claim(found, r, now))
+      : claim(lastSeen, r, served.store.now()));
   } catch (error) {
     const opens = served.policy(m.consumer).onUnavailable === "FAIL_OPEN" && m.onUnavailable !== OnUnavailable.FAIL_CLOSED;
     if (error !== storeUnavailable || !opens) throw error;
@@ -178,7 +192,11 @@ function answerOf(served: Served, m: pb.ClaimRequest, r: Asked): ClaimAnswer {
 function completeOne(served: Served, m: pb.CompleteRequest): Reply {
   checkEvent(m);
   const own = owner(m);
-  const result = withinCompletion(() => completion(m.completion, served.policy(m.consumer)));
+  const policy = served.policy(m.consumer);
+  const size = m.completion?.result.length ?? 0;
+  let most = policy.terms.resultBytesMax;
+  if (size > most && size <= resultBytesMax) most = Math.max(most, served.store.read(m)?.terms.resultBytesMax ?? 0);
+  const result = withinCompletion(() => completion(m.completion, policy, most));
   return served.store.change(m, (found, now) => transition(found, { kind: "COMPLETE", ...own, result }, now)).reply;
 }
 
@@ -193,7 +211,8 @@ function withinCompletion<T>(check: () => T): T {
 function extendOne(served: Served, m: pb.ExtendItem): ReturnType<typeof extendAnswer> {
   checkEvent(m);
   const own = owner(m);
-  const lease = leaseOf(m.lease, served.policy(m.consumer));
+  const policy = served.policy(m.consumer);
+  const lease = Math.min(leaseOf(m.lease, policy), policy.leaseMax);
   return extendAnswer(m, served.store.change(m, (found, now) => transition(found, { kind: "EXTEND", ...own, lease }, now)).reply);
 }
 

@@ -59,6 +59,10 @@ export class Store {
     };
   }
 
+  get available(): boolean {
+    return this.outages === 0;
+  }
+
   /** How many wait for a change. */
   get watched(): number {
     return this.watches.size;

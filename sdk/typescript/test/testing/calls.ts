@@ -120,7 +120,7 @@ export function theOwners(onBoth: OnBoth): void {
     };
     await s.pass();
     // Of the real one's 20 s one has passed at least, and up to 9 where the machine is slow.
-    for (const lease of [seconds(20), seconds(1), undefined]) {
+    for (const lease of [seconds(21), seconds(20), seconds(1), undefined]) {
       const left = await extend(lease);
       expect(left).toBeLessThanOrEqual(19);
       expect(left).toBeGreaterThan(10);

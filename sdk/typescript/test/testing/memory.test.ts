@@ -232,3 +232,27 @@ it("serves the client itself", async () => {
   const second = await run();
   expect([first.decision, second.decision]).toEqual(["GRANTED", "DUPLICATE"]);
 });
+
+it("finishes granted work after its policy is tightened", async () => {
+  const { server, rpc } = scene();
+  const request = { ...event, attemptId: own, lease: seconds(30) };
+  const fence = (await rpc.claim(request)).grant?.fence ?? 0n;
+  server.consumer("c", { leaseMaxMs: 10_000, resultBytesMax: 1 });
+  expect((await rpc.claim(request)).grant?.fence).toBe(fence);
+  expect(await codeOf(rpc.claim({ ...request, attemptId: other }))).toBe("InvalidArgument");
+  server.clock.advance(25_000);
+  const { results } = await rpc.extend({ items: [{ ...request, fence }] });
+  expect(results[0]?.result.value).toMatchObject({ leaseRemaining: { seconds: 10n } });
+  expect((await rpc.complete({ ...event, attemptId: own, fence, completion: done })).status).toBe(Status.OK);
+});
+
+it("does not fail open for a long poll that saw a lease", async () => {
+  const { server, rpc } = scene();
+  server.consumer("c", { onUnavailable: "FAIL_OPEN" });
+  await rpc.claim({ ...event, attemptId: own });
+  const poll = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(30) }));
+  await waited(server);
+  server.storeOutage();
+  server.clock.advance(30_000);
+  expect(await poll).toBe("ResourceExhausted");
+});
