@@ -82,7 +82,7 @@ variable "replicas" {
 }
 
 variable "autoscaling" {
-  description = "Databases only: servers are added up to max while their CPU is busier than cpu_percent of what they request. null: the number is fixed. min is the number of replicas. Each server has its own connections, as many as without it: the database has to take max times store_conns and store_sweep_conns."
+  description = "Databases only: servers are added up to max while their CPU is busier than cpu_percent of what they request. null: the number is fixed. min is the number of replicas. Each server has its own connections, as many as without it: the database has to take max times (store_conns + store_sweep_conns + 1)."
   type = object({
     max         = number
     cpu_percent = optional(number, 60)
