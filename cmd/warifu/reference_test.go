@@ -130,7 +130,7 @@ func TestReferenceOfErrors(t *testing.T) {
 	}
 	text := "# Errors\n\n" + madeOf + "An error says that a question was not answered. Its first detail is an\n" +
 		"[ErrorInfo](rpc/claim-service.md#errorinfo) with one of these reasons. *Not applied* is a promise: the call\n" +
-		"changed nothing. Where it is not said, send the same attempt ID again to find out.\n\n" +
+		"changed nothing. Where it is not said, send the same attempt ID again to find out. The table shows the usual value: OVERLOADED, STORE_FULL and CLOCK_SUSPECT can follow a write with an unknown outcome, so read the field.\n\n" +
 		"| reason | code | not applied | ask again after | meaning |\n|---|---|---|---|---|\n"
 	for _, number := range reasons() {
 		f, name := fault.New(number, ""), number.String()

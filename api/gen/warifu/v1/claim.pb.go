@@ -1801,7 +1801,8 @@ type ExtendItem struct {
 	AttemptId string                 `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	Fence     int64                  `protobuf:"varint,4,opt,name=fence,proto3" json:"fence,omitempty"`
 	// From now on; the consumer's default when absent. The lease never becomes
-	// shorter, and never longer than the maximum hold.
+	// shorter, and never longer than the maximum hold. A value above the
+	// consumer's maximum lease is clamped.
 	Lease         *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3,oneof" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -47,7 +47,8 @@ const (
 	Reason_REASON_RESTORED Reason = 9
 	// The server is out of disk space for new claims.
 	Reason_REASON_STORE_FULL Reason = 10
-	// Too many requests wait, for this key or in all.
+	// The server or the store is busy, or the key is locked or cannot be decided
+	// yet. The claim never fails open.
 	Reason_REASON_OVERLOADED Reason = 11
 	// The server is going away; another one will answer.
 	Reason_REASON_SHUTTING_DOWN Reason = 12

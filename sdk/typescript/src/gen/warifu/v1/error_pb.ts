@@ -181,7 +181,8 @@ export enum Reason {
   STORE_FULL = 10,
 
   /**
-   * Too many requests wait, for this key or in all.
+   * The server or the store is busy, or the key is locked or cannot be decided
+   * yet. The claim never fails open.
    *
    * @generated from enum value: REASON_OVERLOADED = 11;
    */

@@ -625,7 +625,8 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
 
   /**
    * From now on; the consumer's default when absent. The lease never becomes
-   * shorter, and never longer than the maximum hold.
+   * shorter, and never longer than the maximum hold. A value above the
+   * consumer's maximum lease is clamped.
    *
    * @generated from field: optional google.protobuf.Duration lease = 5;
    */
