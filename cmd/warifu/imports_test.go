@@ -43,8 +43,8 @@ var rules = []rule{
 	},
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
-		packages: []string{"server", "server/*"},
-		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention", "retention/*", "server/*", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk", "loadtest/capacity", "loadtest/model"},
+		packages: []string{"server", "server/*", "server/internal/*"},
+		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention", "retention/*", "server/*", "server/internal/*", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk", "loadtest/capacity", "loadtest/model"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// What the server plans with is arithmetic.
