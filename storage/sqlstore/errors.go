@@ -45,11 +45,12 @@ const (
 
 // SQLSTATE codes that mean more than their class.
 const (
-	uniqueViolation    = "23505"
-	lockNotAvailable   = "55P03"
-	diskFull           = "53100"
-	tooManyConnections = "53300"
-	licenseRequired    = "XXC02" // CockroachDB throttles a cluster without a valid licence
+	uniqueViolation     = "23505"
+	inFailedTransaction = "25P02"
+	lockNotAvailable    = "55P03"
+	diskFull            = "53100"
+	tooManyConnections  = "53300"
+	licenseRequired     = "XXC02" // CockroachDB throttles a cluster without a valid licence
 )
 
 // classes are the SQLSTATE codes and what is done about them.

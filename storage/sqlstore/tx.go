@@ -112,11 +112,14 @@ func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Conte
 				return err
 			}
 		}
-		// The runner reports a transaction that has already failed.
-		if err := fn(ctx, tx); err != nil || t.s.dialect != Postgres || tx.Conn().PgConn().TxStatus() == 'E' {
+		if err := fn(ctx, tx); err != nil || t.s.dialect != Postgres {
 			return err
 		}
-		return t.s.send(ctx, tx, []query{t.guard(writes)})
+		err := t.s.send(ctx, tx, []query{t.guard(writes)})
+		if sqlState(err) == inFailedTransaction {
+			return nil // COMMIT rolls back, and the runner retries
+		}
+		return err
 	}
 }
 
