@@ -312,8 +312,8 @@ func (c *cluster) mustAnswer(r *replica, o op) {
 	}
 }
 
-// connsOfReplica is what the two pools of a server allow by default.
-const connsOfReplica = sqlstore.ConnsDefault + sqlstore.SweepConnsDefault
+// connsOfReplica is what a server's pools allow by default: traffic, sweeps and readiness.
+const connsOfReplica = sqlstore.ConnsDefault + sqlstore.SweepConnsDefault + 1
 
 // mustHaveRoom fails the test where a server cannot answer many at once, or has
 // more connections than it may have.

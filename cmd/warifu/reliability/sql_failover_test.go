@@ -61,11 +61,17 @@ func newReplicatedSite(t *testing.T, pooled bool, settings string) *replicatedSi
 // clientsWith returns a client for each server once that accepts the key.
 func (r *replicatedSite) clientsWith(key made) (clients []*team) {
 	for _, p := range r.servers {
-		c := p.team(keyOf(key.Secret))
-		waitFor(r.t, "the key works", func() bool { _, err := c.claim("orders"); return err == nil })
-		clients = append(clients, c)
+		clients = append(clients, p.team(keyOf(key.Secret)))
 	}
+	awaitGrants(clients)
 	return clients
+}
+
+// awaitGrants waits for a registry change to reach each client's server.
+func awaitGrants(clients []*team) {
+	for _, c := range clients {
+		waitFor(c.t, "a new event is granted", func() bool { _, err := c.claim("orders"); return err == nil })
+	}
 }
 
 // failOver replaces the primary with the stopped standby.
@@ -242,6 +248,7 @@ func TestLossyFailover(t *testing.T) {
 			}
 			if policy == "mark" {
 				r.change("restore", "accept")
+				awaitGrants(r.clients)
 			}
 			l.process(t.Context())
 		})
