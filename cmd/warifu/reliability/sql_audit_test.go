@@ -1,7 +1,6 @@
 package reliability_test
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -134,7 +133,20 @@ func (f *file) mustBeStored(t *testing.T, e errand, got *storage.Found) {
 	if rec.State != claim.Completed || string(rec.Completion.Body) != body {
 		t.Errorf("%v: %.100q was acknowledged, and the record is %v %+v", e, body, rec.State, rec.Completion)
 	}
-	if want := fmt.Sprintf("%s, attempt %d, fence %d", e.event, rec.Attempt, rec.Fence); strings.TrimRight(body, ".") != want {
-		t.Errorf("%v: the result is %.100q, and the record's grant is %q", e, body, want)
+	if !f.explainsResult(e, rec, strings.TrimRight(body, ".")) {
+		t.Errorf("%v: the result is %.100q, the record has attempt %d and fence %d, and the runs are %+v", e, body, rec.Attempt, rec.Fence, f.runs)
 	}
+}
+
+// explainsResult reports whether body comes from the run that held the record's
+// grant. If no handler ran under that grant, it may come from an earlier run: a
+// client uses a takeover to record work that it has already finished.
+func (f *file) explainsResult(e errand, rec *claim.Record, body string) bool {
+	fence := int64(rec.Fence)
+	if slices.ContainsFunc(f.runs, func(r run) bool { return r.fence == fence }) {
+		return body == resultOf(e, rec.Attempt, fence)
+	}
+	return e.consumer == regrant && slices.ContainsFunc(f.runs, func(r run) bool {
+		return r.fence < fence && body == resultOf(e, r.attempt, r.fence)
+	})
 }

@@ -293,9 +293,8 @@ func (c *cluster) await(what string, ok func(map[string]int) bool) {
 	}
 }
 
-// mustAnswer sends one of a crowd until it is answered: a server that has no
-// connection free in time says so, and connections that do not come back to
-// their pool are missed again and again.
+// mustAnswer resends one call of a burst until it is answered, as a client
+// would. A server that has leaked its connections never answers.
 func (c *cluster) mustAnswer(r *replica, o op) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
@@ -304,7 +303,8 @@ func (c *cluster) mustAnswer(r *replica, o op) {
 		switch {
 		case err == nil && (got.verdict == "GRANTED" || got.verdict == "ABSENT"):
 			return
-		case err == nil && got.verdict == notApplied && ctx.Err() == nil:
+		case err == nil && (got.verdict == notApplied || got.verdict == unknown) && ctx.Err() == nil:
+			time.Sleep(10 * lookPause) // a busy loop would starve the proxies in this process
 			continue
 		}
 		c.t.Errorf("%s, one of a crowd: %v: %+v %v\n%s", r.name, o, got, err, tail(r.process.output()))

@@ -178,9 +178,13 @@ func (s *shop) habit(e errand, rng *rand.Rand) int {
 	return habit
 }
 
+func resultOf(e errand, attempt uint32, fence int64) string {
+	return fmt.Sprintf("%s, attempt %d, fence %d", e.event, attempt, fence)
+}
+
 // handle is the effect of an errand, whose result names the attempt.
 func handle(ctx context.Context, e errand, g warifu.Grant, habit int, long bool) (warifu.Completion, error) {
-	body := fmt.Sprintf("%s, attempt %d, fence %d", e.event, g.Attempt, g.Fence)
+	body := resultOf(e, g.Attempt, g.Fence)
 	if long {
 		body += strings.Repeat(".", longBody)
 	}
