@@ -25,7 +25,7 @@ func (r *replicaSet) promote(t *testing.T) {
 		other.run("SELECT pg_logical_emit_message(true, 'other', repeat('x', 100000))")
 	}
 	if r.pooler != nil {
-		check(t, r.pooler.Redirect(r.standby))
+		check(t, r.pooler.Redirect(t.Context(), r.standby))
 	}
 }
 

@@ -165,7 +165,7 @@ func (m *team) ask(t *testing.T, o op) (*warifuv1.ClaimResponse, error) {
 	defer cancel()
 	for {
 		res, err := m.Claim(ctx, &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt})
-		if found, wait := errorInfo(err); found.GetReason() != warifuv1.Reason_REASON_OVERLOADED {
+		if found, wait := errorInfo(err); found.GetReason() != warifuv1.Reason_REASON_OVERLOADED || t.Failed() {
 			return res, err
 		} else if !found.GetNotApplied() || wait <= 0 {
 			return res, fmt.Errorf("a busy server says too little: %w", err)

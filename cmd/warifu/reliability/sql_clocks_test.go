@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net/http"
 	"net/http/httptest"
 	"testing"
 	"time"
@@ -103,13 +102,7 @@ func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address strin
 			c.t.Errorf("close a store: %v", err)
 		}
 	})
-	for ready := false; !ready; {
-		w := httptest.NewRecorder()
-		srv.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
-		if ready = w.Code == http.StatusOK; !ready && c.t.Context().Err() != nil {
-			c.t.Fatalf("a server does not become ready: %s", w.Body)
-		}
-	}
+	waitFor(c.t, "the server is ready", func() bool { return srv.Ready(ctx) == nil })
 	return front.Listener.Addr().String()
 }
 

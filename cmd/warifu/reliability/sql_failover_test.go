@@ -78,7 +78,7 @@ func awaitGrants(clients []*team) {
 func (r *replicatedSite) failOver() {
 	noError(r.t, errors.Join(r.primary.Kill(), r.standby.Start(), r.standby.Promote(r.t.Context())))
 	if r.pooler != nil {
-		noError(r.t, r.pooler.Redirect(r.standby))
+		noError(r.t, r.pooler.Redirect(r.t.Context(), r.standby))
 	}
 }
 
@@ -126,7 +126,12 @@ func (l *ackLedger) resend(ctx context.Context, o op) reply {
 	return reply{verdict: unknown}
 }
 
+// want checks the decision on o. After a failure it sends nothing: if the servers
+// are down, each remaining event would otherwise wait out its own deadline.
 func (l *ackLedger) want(ctx context.Context, o op, verdict, body string) reply {
+	if l.t.Failed() {
+		return reply{}
+	}
 	got := l.resend(ctx, o)
 	if got.verdict != verdict || got.body != body {
 		l.t.Errorf("%v: got %+v, want %s %s", o, got, verdict, body)

@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // Pooler is a PgBouncer in transaction mode in front of a Server.
@@ -16,29 +18,32 @@ type Pooler struct {
 	dir      string
 	port     int
 	upstream string // the first server's address
+	console  string // the URL of PgBouncer's admin console
 	settings []string
 	cmd      *exec.Cmd
 	control  io.WriteCloser
 }
 
-// poolerScript reloads PgBouncer on each input line and stops it when the input
-// closes, which also happens when this process is killed.
-const poolerScript = `"$1" pgbouncer.ini >log 2>&1 & while read -r _; do kill -HUP $!; done; kill -KILL $!; wait`
+// poolerScript restarts PgBouncer as a service manager would: versions 1.18 to
+// 1.20 can exit if the database crashes during a cancel request. The script kills
+// its process group when its input closes, as it does when this process dies.
+const poolerScript = `for _ in 1 2 3 4 5; do "$1" pgbouncer.ini; done 2>log & read -r _; kill -KILL 0`
 
 // Round robin sends consecutive transactions of one client to different
 // backends, which exposes any reliance on session state.
 const poolerConfig = `[databases]
-* = host=127.0.0.1 port=%d user=%s
+* = host=127.0.0.1 port=%[1]d user=%[2]s
 [pgbouncer]
 listen_addr = 127.0.0.1
-listen_port = %d
+listen_port = %[3]d
 unix_socket_dir =
 auth_type = any
+admin_users = %[2]s
 pool_mode = transaction
 max_client_conn = 500
 server_round_robin = 1
 server_login_retry = 1
-%s
+%[4]s
 `
 
 // NewPooler starts PgBouncer for all databases of s. settings are extra lines of
@@ -55,6 +60,7 @@ func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, er
 	if p.port, err = freePort(ctx); err != nil {
 		return nil, err
 	}
+	p.console = p.URL(s.url("pgbouncer", nil))
 	if p.dir, err = makeFolder(s.folder, s.account); err != nil { // removed with the server
 		return nil, err
 	}
@@ -62,6 +68,7 @@ func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, er
 		return nil, err
 	}
 	p.cmd = s.account.command(context.WithoutCancel(ctx), p.dir, "/bin/sh", "-c", poolerScript, "pooler", program)
+	p.cmd.Stdout = io.Discard // a pipe, so that Wait also waits for PgBouncer
 	if p.control, err = p.cmd.StdinPipe(); err == nil {
 		err = p.cmd.Start()
 	}
@@ -87,13 +94,20 @@ func (p *Pooler) URL(direct string) string {
 }
 
 // Redirect points p at another server. Client connections stay open.
-func (p *Pooler) Redirect(to *Server) error {
+func (p *Pooler) Redirect(ctx context.Context, to *Server) error {
 	if err := p.configure(to); err != nil {
 		return err
 	}
-	_, err := io.WriteString(p.control, "\n")
-	return err
+	// PgBouncer may be restarting.
+	return poll(ctx, p.console, "PgBouncer to reload", func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		err := conn.PgConn().Exec(ctx, "RELOAD").Close()
+		return err == nil, err
+	})
 }
 
 // Close stops PgBouncer and waits for it.
-func (p *Pooler) Close() error { return errors.Join(p.control.Close(), p.cmd.Wait()) }
+func (p *Pooler) Close() error {
+	err := p.control.Close()
+	_ = p.cmd.Wait() // the script ends by killing itself
+	return err
+}

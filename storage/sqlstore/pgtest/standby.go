@@ -64,13 +64,21 @@ func (s *Server) Await(ctx context.Context, condition string) error {
 }
 
 func await(ctx context.Context, url, condition string) error {
+	return poll(ctx, url, condition, func(ctx context.Context, conn *pgx.Conn) (met bool, err error) {
+		err = conn.QueryRow(ctx, "SELECT "+condition, pgx.QueryExecModeSimpleProtocol).Scan(&met)
+		return met, err
+	})
+}
+
+// poll runs try on new connections until it reports true, for at most readyWait.
+func poll(ctx context.Context, url, what string, try func(context.Context, *pgx.Conn) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
 	for {
 		met := false
 		conn, err := pgx.Connect(ctx, url)
 		if err == nil {
-			err = conn.QueryRow(ctx, "SELECT "+condition, pgx.QueryExecModeSimpleProtocol).Scan(&met)
+			met, err = try(ctx, conn)
 			err = errors.Join(err, conn.Close(ctx))
 		}
 		if met {
@@ -78,7 +86,7 @@ func await(ctx context.Context, url, condition string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", condition, errors.Join(ctx.Err(), err))
+			return fmt.Errorf("wait for %s: %w", what, errors.Join(ctx.Err(), err))
 		case <-time.After(readyPoll):
 		}
 	}
