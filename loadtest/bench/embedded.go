@@ -24,12 +24,16 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
+// stallMax lets a slow disk show as latency. At its default, the store rejects
+// claims after one slow sync, which aborts the run.
+const stallMax = time.Minute
+
 // batchLen is how many claims a batch has: the most that there may be.
 const batchLen = claim.BatchItemsMax
 
 // withStore runs the store's background work, and do beside it.
 func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Store) error) (err error) {
-	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter})
+	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter, StallMax: stallMax})
 	if err != nil {
 		return err
 	}

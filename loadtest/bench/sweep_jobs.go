@@ -34,7 +34,7 @@ const sweepAge = claim.RetentionDefault + claim.SweepGrace + time.Hour
 func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.Context, swept) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {
-		store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: clock})
+		store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: clock, StallMax: stallMax})
 		if err != nil {
 			return err
 		}
