@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -17,9 +18,23 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Pause stops the process where it is: its connections stay open, and nothing is
-// answered.
-func (p *Process) Pause() error { return p.signal(syscall.SIGSTOP) }
+// Pause stops the process: its connections stay open, and it answers nothing.
+// SIGSTOP is asynchronous, so on Linux Pause waits up to ReadyWait for every
+// thread to stop. Pausing a process that has exited is not an error.
+func (p *Process) Pause() error {
+	if err := p.signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	var checkErr error
+	err := p.await(context.Background(), "to stop", func() (done bool) {
+		done, checkErr = stopped(p.PID())
+		return done || checkErr != nil
+	})
+	if p.Ended() != nil {
+		return nil //nolint:nilerr // Ended reports the exit to callers that ask
+	}
+	return errors.Join(err, checkErr)
+}
 
 // Resume has a paused process go on.
 func (p *Process) Resume() error { return p.signal(syscall.SIGCONT) }

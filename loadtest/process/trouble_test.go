@@ -28,10 +28,8 @@ func TestPauseAndKill(t *testing.T) {
 	if err := p.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	for state() != "T" { // a signal takes its time
-		if err := p.Ended(); err != nil {
-			t.Fatal(err)
-		}
+	if got := state(); got != "T" {
+		t.Errorf("state after Pause = %s, want T", got)
 	}
 	if err := p.Resume(); err != nil {
 		t.Fatal(err)
