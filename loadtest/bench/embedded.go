@@ -24,10 +24,6 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// stallMax lets a slow disk show as latency. At its default, the store rejects
-// claims after one slow sync, which aborts the run.
-const stallMax = time.Minute
-
 // batchLen is how many claims a batch has: the most that there may be.
 const batchLen = claim.BatchItemsMax
 

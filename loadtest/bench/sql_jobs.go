@@ -44,7 +44,9 @@ func sqlRows(ctx context.Context, j *job) (s measure.Sample, err error) {
 // withSQL does something with the driver on the job's database.
 func withSQL(ctx context.Context, j *job, do func(context.Context, *sqlstore.Store) error) (err error) {
 	began := time.Now()
-	store, err := sqlstore.Open(ctx, sqlstore.Config{URL: j.Address, Monotonic: func() time.Duration { return time.Since(began) }})
+	c := sqlConfig(j.Address)
+	c.Monotonic = func() time.Duration { return time.Since(began) }
+	store, err := sqlstore.Open(ctx, c)
 	if err != nil {
 		return err
 	}

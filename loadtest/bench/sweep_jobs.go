@@ -40,7 +40,7 @@ func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.C
 		}
 		return errors.Join(beside(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
 	}
-	c := sqlstore.Config{URL: j.Address}
+	c := sqlConfig(j.Address)
 	if ago != 0 {
 		c.Clock = clock
 	}

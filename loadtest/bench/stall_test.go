@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+// The database pauses for longer than the store's default timeouts, with more
+// callers than connections. Every call must still succeed.
+func TestSQLStallDoesNotAbortRun(t *testing.T) {
+	t.Parallel()
+	f := &folder{name: "stall", dir: t.TempDir(), opts: &options{}}
+	t.Cleanup(func() {
+		if err := f.close(); err != nil {
+			t.Error(err)
+		}
+	})
+	db, err := f.startPostgres(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := migrated(t.Context(), db.url); err != nil {
+		t.Fatal(err)
+	}
+	j := &job{Address: db.url}
+	err = withSQL(t.Context(), j, func(ctx context.Context, claimStore *sqlstore.Store) error {
+		return withSwept(ctx, j, 0, func(ctx context.Context, sweepStore swept) error {
+			if err := db.server.Pause(); err != nil {
+				return err
+			}
+			ev := newEvents()
+			var callers sync.WaitGroup
+			defer callers.Wait()
+			for name, store := range map[string]storage.Store{"claim jobs": claimStore, "sweep jobs": sweepStore} {
+				for range sqlstore.ConnsDefault + 1 {
+					callers.Go(func() {
+						if _, err := claimAll(ctx, store, ev.requests(1)); err != nil {
+							t.Errorf("%s: %v", name, err)
+						}
+					})
+				}
+			}
+			time.Sleep(max(sqlstore.CallTimeoutDefault, sqlstore.ConnectTimeoutDefault) + time.Second)
+			return db.server.Resume()
+		})
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
