@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
-	"time"
 )
 
 func TestSettings(t *testing.T) {
@@ -127,27 +127,19 @@ func TestNewFails(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings map[string]string
-		wait     time.Duration // 0: as long as it takes
 		want     string
 	}{
-		{"unknown setting", map[string]string{"nonsense": "1"}, 0, `unrecognized configuration parameter "nonsense"`},
-		{"bad value", map[string]string{"work_mem": "much"}, 0, `invalid value for parameter "work_mem"`},
-		{"ours", map[string]string{"port": "1"}, 0, "port is chosen by New"},
-		{"ours in other letters", map[string]string{"Listen-Addresses": "*"}, 0, "Listen-Addresses is chosen by New"},
-		{"no name", map[string]string{"": "1"}, 0, "not the name of a setting"},
-		{"value in the name", map[string]string{"port=1 ": "1"}, 0, "not the name of a setting"},
-		{"out of time in initdb", nil, 300 * time.Millisecond, "initdb"},
+		{"unknown setting", map[string]string{"nonsense": "1"}, `unrecognized configuration parameter "nonsense"`},
+		{"bad value", map[string]string{"work_mem": "much"}, `invalid value for parameter "work_mem"`},
+		{"ours", map[string]string{"port": "1"}, "port is chosen by New"},
+		{"ours in other letters", map[string]string{"Listen-Addresses": "*"}, "Listen-Addresses is chosen by New"},
+		{"no name", map[string]string{"": "1"}, "not the name of a setting"},
+		{"value in the name", map[string]string{"port=1 ": "1"}, "not the name of a setting"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			ctx := t.Context()
-			if c.wait > 0 {
-				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeout(ctx, c.wait)
-				defer cancel()
-			}
 			dir := openDir(t)
-			s, err := New(ctx, Config{Dir: dir, Settings: c.settings})
+			s, err := New(t.Context(), Config{Dir: dir, Settings: c.settings})
 			if err == nil {
 				mustNil(t, s.Close())
 				t.Fatal("there is a server")
@@ -159,6 +151,51 @@ func TestNewFails(t *testing.T) {
 				t.Errorf("left: %s", left)
 			}
 		})
+	}
+}
+
+func TestNewCancelledBeforeInitdb(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	dir := openDir(t)
+	if _, err := New(ctx, Config{Dir: dir}); !errors.Is(err, context.Canceled) {
+		t.Errorf("New: %v, want a cancellation", err)
+	}
+	other := account{name: "other", credential: &syscall.Credential{}}
+	if err := other.mustEnter(ctx, dir); !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "Config.Dir") {
+		t.Errorf("mustEnter: %v, want a cancellation that does not blame the directory", err)
+	}
+	if left := leftovers(t, nil, dir); left != "" {
+		t.Errorf("left: %s", left)
+	}
+}
+
+func TestNewCancelledDuringInitdb(t *testing.T) {
+	t.Parallel()
+	dir := openDir(t)
+	var creating sync.WaitGroup
+	defer creating.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var err error
+	creating.Go(func() {
+		var s *Server
+		if s, err = New(ctx, Config{Dir: dir}); err == nil {
+			t.Errorf("New returned a server; Close: %v", s.Close())
+		}
+	})
+	stopped := stopInitdb(t, dir)
+	cancel()
+	for _, pid := range stopped { // a stopped fork of initdb would keep its output open
+		mustNil(t, process{pid: pid}.signal(syscall.SIGCONT))
+	}
+	creating.Wait()
+	if err == nil || !strings.Contains(err.Error(), "initdb") {
+		t.Errorf("error = %v, want one from initdb", err)
+	}
+	if left := leftovers(t, nil, dir); left != "" {
+		t.Errorf("left: %s", left)
 	}
 }
 

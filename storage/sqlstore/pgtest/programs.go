@@ -60,7 +60,7 @@ func findPrograms(ctx context.Context, pattern string, lookPath func(string) (st
 		}
 	}
 	if len(all) == 0 {
-		return programs{}, errMissing
+		return programs{}, cmp.Or(ctx.Err(), errMissing)
 	}
 	return slices.MaxFunc(all, func(a, b programs) int { return cmp.Compare(a.version, b.version) }), nil
 }
@@ -151,6 +151,9 @@ func (a account) mustEnter(ctx context.Context, dir string) error {
 		return nil
 	}
 	if err := a.command(ctx, "/", "/bin/sh", "-c", `cd "$1"`, "sh", dir).Run(); err != nil {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 		return fmt.Errorf("user %s, who runs the server, cannot enter %s (%w): choose another Config.Dir", a.name, dir, err)
 	}
 	return nil
