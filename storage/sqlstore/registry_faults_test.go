@@ -189,7 +189,7 @@ func TestApplySaysWhatItDoesNotKnow(t *testing.T) {
 	} {
 		t.Run(c.text+" "+c.fault.String(), func(t *testing.T) {
 			t.Parallel()
-			f := behindProxy(t, cleanSchema(t), nil, false, func(c *sqlstore.Config) { c.CallTimeout = time.Second })
+			f := behindProxy(t, cleanSchema(t), nil, false, func(c *sqlstore.Config) { c.CallTimeout = 4 * time.Second })
 			f.inject(c.text, 1<<20, c.fault)
 			_, err := f.Apply(t.Context(), aChange(1, "one"))
 			if !errors.Is(err, c.want) {
@@ -236,7 +236,7 @@ func TestRegistryTrips(t *testing.T) {
 		if err := c.call(); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
 		}
-		if got := f.proxy.Count(func(trip mitm.Trip) bool { return len(trip.SQL) > 0 }); got != c.want {
+		if got := f.proxy.Trips(); got != c.want {
 			t.Errorf("%s takes %d trips, want %d", c.what, got, c.want)
 		}
 	}

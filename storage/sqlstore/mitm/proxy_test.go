@@ -167,8 +167,12 @@ func TestCounters(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if err := conn.Ping(r.ctx); err != nil {
+		t.Fatal(err)
+	}
 	// pgx prepares; after the error it closes the statement and prepares again.
-	if got, want := r.proxy.Stats(), (mitm.Stats{Connections: 2, Asked: 6, Trips: 3, Forwarded: 5}); got != want {
+	// The ping is forwarded, but it is not one of Trips.
+	if got, want := r.proxy.Stats(), (mitm.Stats{Connections: 2, Asked: 7, Trips: 3, Forwarded: 6}); got != want {
 		t.Errorf("the counters are %+v, want %+v", got, want)
 	}
 	inserts := func(tr mitm.Trip) bool { return slices.Equal(tr.SQL, []string{insert}) }

@@ -3,6 +3,10 @@ package mitm
 // tripsMax bounds the trips that Count looks at.
 const tripsMax = 1 << 18
 
+// pgxPing is what a pgx pool sends before it reuses a connection that was idle for
+// a second. Counting it would make Trips depend on timing.
+const pgxPing = "-- ping"
+
 // Stats counts what happened since Reset.
 type Stats struct {
 	Connections int // of clients that sent a StartupMessage
@@ -20,7 +24,7 @@ func (p *Proxy) Stats() Stats {
 }
 
 // Trips counts the trips with a text to execute since Reset: what the client
-// asked for, whatever became of it. Preparing a statement is none.
+// asked for, whatever became of it. Preparing a statement is none, nor is a ping.
 func (p *Proxy) Trips() int { return p.Stats().Trips }
 
 // Count counts the trips since Reset that match, of those with a text and of
@@ -68,7 +72,7 @@ func (p *Proxy) decide(t *Trip) Fault {
 	p.mu.Lock()
 	t.Index = p.mu.stats.Asked
 	p.mu.stats.Asked++
-	if len(t.SQL) > 0 {
+	if len(t.SQL) > 0 && t.SQL[0] != pgxPing {
 		p.mu.stats.Trips++
 	}
 	if len(p.mu.trips) < tripsMax {
