@@ -2,6 +2,7 @@ package sqlstore
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -26,6 +27,10 @@ func (s *Store) Trust(trusting bool) {
 		s.trust.mu.careful = 0
 	}
 }
+
+// SetCallTimeout changes the timeout of traffic and sweeps on an idle store.
+// Config.CallTimeout would also bound Open.
+func (s *Store) SetCallTimeout(d time.Duration) { s.traffic.call, s.sweeps.call = d, d }
 
 // Setting is what is in force on a connection of the store's for traffic, and
 // on one for sweeps.

@@ -137,7 +137,6 @@ type cell struct {
 
 	left   atomic.Int64 // how often the fault still strikes
 	struck atomic.Int64
-	store  storage.Store // behind the proxy
 	model  storage.Store
 }
 
@@ -164,9 +163,6 @@ func (c *cell) run(t *testing.T) {
 	}
 	c.proxy.Reset()
 	c.model = storagetest.NewModel(c.clock.Now, matrixGrace)
-	if c.store = c.patient; c.fault.Kind == mitm.Late {
-		c.store = c.hasty
-	}
 	c.current.Store(c)
 	c.start = c.start.Add(cellLength)
 	for _, s := range []storage.Store{c.direct, c.model} {
@@ -174,15 +170,10 @@ func (c *cell) run(t *testing.T) {
 		c.op.prepare(ctx, t, s, c.clock)
 	}
 	before := records(t, c.direct)
-	c.left.Store(int64(c.times))
-	_, err := c.op.call(ctx, c.store, before[0])
-	for try := 1; try < hastyTriesMax && c.store == c.hasty && err != nil && c.struck.Load() == 0; try++ {
-		_, err = c.op.call(ctx, c.store, before[0])
-	}
-	c.left.Store(0)
-	if c.struck.Load() == 0 {
-		t.Fatalf("the operation does not send the statement")
-	}
+	err := c.inject(t, func(s storage.Store) error {
+		_, err := c.op.call(ctx, s, before[0])
+		return err
+	})
 	c.judge(t, err, before)
 
 	again, err := c.op.call(ctx, c.patient, before[0]) // no longer hasty: it has to be answered, also by a busy machine
@@ -196,6 +187,32 @@ func (c *cell) run(t *testing.T) {
 	c.same(t, "sent again", again, want)
 	c.same(t, "stored", records(t, c.direct), records(t, c.model))
 	c.deliverLate(t)
+}
+
+// inject runs a call with the cell's fault and returns the call's error. It repeats
+// a call whose short timeout expired before the statement was sent.
+func (c *cell) inject(t *testing.T, call func(storage.Store) error) error {
+	t.Helper()
+	s, tries := c.patient, 1
+	if c.fault.Kind == mitm.Late {
+		s, tries = c.hasty, hastyTriesMax
+	}
+	c.left.Store(int64(c.times))
+	defer c.left.Store(0)
+	var err error
+	for range tries {
+		if err = call(s); err != nil && c.struck.Load() == 0 {
+			time.Sleep(lateTimeout) // the proxy may not have read the statement yet
+		}
+		if c.struck.Load() > 0 {
+			return err
+		}
+		if err == nil {
+			break
+		}
+	}
+	t.Fatalf("the operation does not send the statement; it returned %v", err)
+	return err
 }
 
 // judge demands of the first call what its error may mean.
@@ -275,10 +292,9 @@ func newLane(t *testing.T, d sqlstore.Dialect) *lane {
 		c.Rand, c.Retries = func() float64 { return 0 }, matrixRetries
 	}
 	l.patient = open(t, through, l.clock, matrixGrace, atOnce)
-	l.hasty = open(t, through, l.clock, matrixGrace, func(c *sqlstore.Config) {
-		atOnce(c)
-		c.CallTimeout, c.SweepTimeout = lateTimeout, lateTimeout
-	})
+	hasty := open(t, through, l.clock, matrixGrace, atOnce)
+	hasty.SetCallTimeout(lateTimeout)
+	l.hasty = hasty
 	l.direct = open(t, l.url, l.clock, matrixGrace, nil)
 	return l
 }

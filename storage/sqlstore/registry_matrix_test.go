@@ -145,20 +145,14 @@ func (c *registryCell) run(t *testing.T) {
 	before := c.stored(t)
 	same(t, "prepared", before, readRegistry(t, c.model))
 
-	patient := registryOf(t, c.patient)
-	first := patient
-	if c.fault.Kind == mitm.Late {
-		first = registryOf(t, c.hasty)
-	}
-	c.left.Store(int64(c.times))
-	answer, err := c.op.call(ctx, first, before)
-	c.left.Store(0)
-	if c.struck.Load() == 0 {
-		t.Fatalf("the operation does not send the statement; it returned %v", err)
-	}
+	var answer any
+	err := c.inject(t, func(s storage.Store) (err error) {
+		answer, err = c.op.call(ctx, registryOf(t, s), before)
+		return err
+	})
 	c.judge(t, err, before)
 
-	again, err2 := c.op.call(ctx, patient, before)
+	again, err2 := c.op.call(ctx, registryOf(t, c.patient), before)
 	if err2 != nil {
 		t.Fatalf("sent again: %v", err2)
 	}
