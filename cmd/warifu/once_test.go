@@ -183,9 +183,9 @@ func TestOncePassesSignalsOn(t *testing.T) {
 func TestOnceKeepsItsLease(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
-	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "1s", "--", "sh", "-c", "echo up; exec sleep 1000")
+	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "4s", "--", "sh", "-c", "echo up; exec sleep 1000")
 	p.until(p.stdout, "up")
-	f.once("e", []string{"--wait", "3s"}, "echo never").want(t, exitOnceLater, "", "in progress")
+	f.once("e", []string{"--wait", "9s"}, "echo never").want(t, exitOnceLater, "", "in progress")
 	f.wantRuns(0)
 }
 

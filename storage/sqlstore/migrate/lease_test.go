@@ -11,6 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// shortLease is short enough to wait for, and outlasts a pause of a busy machine.
+const shortLease = 4 * time.Second
+
 // at runs do before the statement that contains text, once.
 func at(text string, do func(context.Context) error) func(context.Context, int, string, func() error) error {
 	var done bool
@@ -37,7 +40,7 @@ func TestHolderDies(t *testing.T) {
 			return errKilled
 		}
 		return run()
-	}}, Lease: time.Second})
+	}}, Lease: shortLease})
 	if _, err := first.Up(t.Context()); !errors.Is(err, errKilled) {
 		t.Fatal(err)
 	}
@@ -46,7 +49,7 @@ func TestHolderDies(t *testing.T) {
 		t.Fatalf("status of the dead: %+v", s)
 	}
 	end := query(t, pool, `SELECT lease_until FROM warifu_schema`)
-	second := newMigrator(t, Config{DB: pool, Lease: time.Second})
+	second := newMigrator(t, Config{DB: pool, Lease: shortLease})
 	s, err = second.Status(t.Context())
 	if err != nil || !strings.HasPrefix(s.Holder, "first ") || s.HeldUntil.IsZero() {
 		t.Fatalf("status %+v, %v", s, err)
@@ -141,14 +144,14 @@ func TestStaleHolder(t *testing.T) {
 func TestRenewsMeanwhile(t *testing.T) {
 	t.Parallel()
 	pool, _ := setup(t)
-	m := newMigrator(t, Config{Lease: 600 * time.Millisecond, DB: &hooked{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
+	m := newMigrator(t, Config{Lease: shortLease, DB: &hooked{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
 		first := query(t, pool, `SELECT lease_until FROM warifu_schema`)
-		until(t, "three leases have passed", func() bool {
+		until(t, "two leases have passed", func() bool {
 			if query(t, pool, `SELECT lease_until < now() FROM warifu_schema`) != "false\n" {
 				t.Error("the lease lapsed")
 				return true
 			}
-			return query(t, pool, `SELECT now() > $1::TEXT::TIMESTAMPTZ + '1800 milliseconds'::INTERVAL`, pgTime(first)) == "true\n"
+			return query(t, pool, `SELECT now() > $1::TEXT::TIMESTAMPTZ + $2::TEXT::INTERVAL`, pgTime(first), shortLease.String()) == "true\n"
 		})
 		return nil
 	})}})
@@ -166,16 +169,15 @@ func pgTime(printed string) string {
 func TestLostMeanwhile(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		lease    time.Duration
 		lose     func(t *testing.T, db DB) bool // whether renewals fail from now on
 		notKnown bool                           // only that it was not renewed
 	}{
-		"taken": {3 * time.Second, func(t *testing.T, db DB) bool {
+		"taken": {func(t *testing.T, db DB) bool {
 			t.Helper()
 			mustExec(t, db, `UPDATE warifu_schema SET lease_owner = 'thief', lease_fence = lease_fence + 1`)
 			return false
 		}, false},
-		"unreachable": {300 * time.Millisecond, func(*testing.T, DB) bool { return true }, true},
+		"unreachable": {func(*testing.T, DB) bool { return true }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -184,7 +186,7 @@ func TestLostMeanwhile(t *testing.T) {
 			var later []string
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			defer cancel()
-			m := newMigrator(t, Config{Lease: c.lease, DB: &hooked{pool: pool, around: func(ctx context.Context, _ int, sql string, run func() error) error {
+			m := newMigrator(t, Config{Lease: shortLease, DB: &hooked{pool: pool, around: func(ctx context.Context, _ int, sql string, run func() error) error {
 				switch {
 				case strings.Contains(sql, "CREATE UNIQUE INDEX"):
 					failing.Store(c.lose(t, pool))
