@@ -54,25 +54,27 @@ func labReport(t *testing.T, f *folder, scenarioFile string) *loadreport.Report 
 // matter, so a run that was over before is made again, longer. Promises hold in each.
 func TestLoadtestKillsItsServer(t *testing.T) {
 	t.Parallel()
-	for _, length := range []string{"4s", "15s", "60s"} {
+	for _, try := range []struct{ length, killAt string }{{"4s", "500ms"}, {"15s", "3s"}, {"60s", "10s"}} {
 		f := newFolder(t)
 		f.patience = 3 * patience
 		// Settings of the user are not those of the lab's servers, nor is their server asked.
 		f.setenv("WARIFU_URL=http://127.0.0.1:1", "WARIFU_API_KEY=wk_x", "WARIFU_DATA=elsewhere", "TMPDIR="+f.dir)
-		r := labReport(t, f, f.write("killed.yaml", strings.Replace(killed, "for: 4s", "for: "+length, 1)))
+		text := strings.NewReplacer("for: 4s", "for: "+try.length, "at: 500ms", "at: "+try.killAt).Replace(killed)
+		r := labReport(t, f, f.write("killed.yaml", text))
 		if !r.Server.Lab || r.Server.Store != "embedded" {
 			t.Errorf("server %+v", r.Server)
 		}
 		if len(r.Faults) != 1 || r.Faults[0].Ended-r.Faults[0].Began > 350*time.Millisecond {
 			t.Fatalf("faults %+v", r.Faults)
 		}
-		if c := r.Stages[0].Costs; c.ServerCPU != 0 || c.Written != 0 {
-			t.Errorf("costs %+v are counted over a start", c)
-		}
-		if wentAndCameBack(r) {
+		// On a busy machine the kill can come before the stage's first cost reading.
+		if r.Faults[0].Began > r.Stages[0].From && wentAndCameBack(r) {
+			if c := r.Stages[0].Costs; c.ServerCPU != 0 || c.Written != 0 {
+				t.Errorf("costs %+v are counted over a start", c)
+			}
 			return
 		}
-		t.Logf("in %s: %+v\n%+v", length, r.Stages[0].All().Tally, r.Intervals)
+		t.Logf("in %s: %+v\n%+v", try.length, r.Stages[0].All().Tally, r.Intervals)
 	}
 	t.Error("no run had failures, below 60 %, and work of the server that is back")
 }

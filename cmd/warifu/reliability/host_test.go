@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -141,12 +142,22 @@ func (h *host) launch() *process {
 // start starts a process and waits until it is ready.
 func (h *host) start() *process {
 	h.t.Helper()
+	return h.startWithRetries(0)
+}
+
+// startWithRetries is start for a short store_timeout, which also bounds the first
+// queries. It starts the server again only if that timeout ended it.
+func (h *host) startWithRetries(retries int) *process {
+	h.t.Helper()
 	p := h.launch()
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
 	case <-p.ready:
 	case <-p.ended:
+		if retries > 0 && strings.Contains(p.output(), context.DeadlineExceeded.Error()) {
+			return h.startWithRetries(retries - 1)
+		}
 		h.t.Fatalf("the server ended before it was ready:\n%s", p.output())
 	case <-timer.C:
 		h.t.Fatalf("the server does not become ready:\n%s", p.output())

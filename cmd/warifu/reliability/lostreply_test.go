@@ -18,6 +18,7 @@ import (
 // client on one that does not.
 type lostLine struct {
 	t      *testing.T
+	server *process
 	losses *losses
 	sdk    *warifu.Client
 	plain  api
@@ -25,7 +26,7 @@ type lostLine struct {
 
 func newLostLine(t *testing.T, p *process, opts ...warifu.Option) *lostLine {
 	t.Helper()
-	l := &lostLine{t: t, losses: &losses{}}
+	l := &lostLine{t: t, server: p, losses: &losses{}}
 	opts = append([]warifu.Option{warifu.WithTimeout(patience), warifu.WithRetry(warifu.RetryPolicy{DelayMin: time.Millisecond})}, opts...)
 	l.sdk = p.sdk(func(next http.RoundTripper) http.RoundTripper { return &lossy{next: next, choose: l.losses.choose} }, opts...)
 	l.plain, _ = p.dial(nil)
@@ -62,18 +63,18 @@ func TestLostReplies(t *testing.T) {
 				t.Parallel()
 				lost := slices.Repeat([]loss{how}, losses)
 				// A client each: their budget bounds how often clients resend.
-				newLostLine(t, p).life(uuid.NewString(), lost)
-				newLostLine(t, p).givenBack(uuid.NewString(), lost)
-				newLostLine(t, p).recorded(uuid.NewString(), lost)
+				newLostLine(t, p).life(lost)
+				newLostLine(t, p).givenBack(lost)
+				newLostLine(t, p).recorded(lost)
 			})
 		}
 	}
 }
 
 // life is claim, extend and complete.
-func (l *lostLine) life(event string, lost []loss) {
+func (l *lostLine) life(lost []loss) {
 	l.t.Helper()
-	g := l.claim(event, lost)
+	event, g := l.claim(lost)
 	l.losses.plan(lost...)
 	longer, err := l.sdk.Extend(l.t.Context(), g, 2*leaseLength)
 	if err != nil || !longer.LeaseUntil.After(g.LeaseUntil) {
@@ -88,19 +89,40 @@ func (l *lostLine) life(event string, lost []loss) {
 	l.mustBe(event, reply{verdict: "COMPLETED", attempt: g.AttemptID, number: 1, fence: g.Fence, takeover: "UNSPECIFIED", body: "done"})
 }
 
-// claim claims on a line that loses replies; there must be one grant, which is
-// the first one.
-func (l *lostLine) claim(event string, lost []loss) warifu.Grant {
+// granted calls for a new event while replies are lost, and requires a grant. Two
+// lost replies that take a second rightly open the SDK's circuit breaker, so such a
+// call starts over with a new client.
+func (l *lostLine) granted(lost []loss, call func(warifu.Event) (warifu.Claim, error)) (event string, answer warifu.Claim) {
 	l.t.Helper()
-	l.losses.plan(lost...)
-	answer, err := l.sdk.Claim(l.t.Context(), warifu.Event{Consumer: hold, ID: event}, warifu.WithLease(leaseLength))
+	const triesMax = 5
+	var err error
+	for range triesMax {
+		event = uuid.NewString()
+		l.losses.plan(lost...)
+		began := time.Now()
+		answer, err = call(warifu.Event{Consumer: hold, ID: event})
+		if !errors.Is(err, warifu.ErrUnavailable) || time.Since(began) < time.Second {
+			break
+		}
+		*l = *newLostLine(l.t, l.server)
+	}
 	if err != nil || answer.Decision != warifu.Granted {
-		l.t.Fatalf("claim: %v %v", answer.Decision, err)
+		l.t.Fatalf("no grant: %+v %v", answer, err)
 	}
 	l.resent(len(lost))
+	return event, answer
+}
+
+// claim claims on a line that loses replies; there must be one grant, which is
+// the first one.
+func (l *lostLine) claim(lost []loss) (string, warifu.Grant) {
+	l.t.Helper()
+	event, answer := l.granted(lost, func(e warifu.Event) (warifu.Claim, error) {
+		return l.sdk.Claim(l.t.Context(), e, warifu.WithLease(leaseLength))
+	})
 	g := answer.Grant
 	l.mustBe(event, reply{verdict: "IN_PROGRESS", attempt: g.AttemptID, number: 1, fence: g.Fence, takeover: "UNSPECIFIED"})
-	return g
+	return event, g
 }
 
 func (l *lostLine) mustBe(event string, want reply) {
@@ -111,9 +133,9 @@ func (l *lostLine) mustBe(event string, want reply) {
 }
 
 // givenBack is claim and release; a second attempt is granted then.
-func (l *lostLine) givenBack(event string, lost []loss) {
+func (l *lostLine) givenBack(lost []loss) {
 	l.t.Helper()
-	g := l.claim(event, lost)
+	event, g := l.claim(lost)
 	l.losses.plan(lost...)
 	if err := l.sdk.Release(l.t.Context(), g); err != nil {
 		l.t.Errorf("release: %v", err)
@@ -127,14 +149,14 @@ func (l *lostLine) givenBack(event string, lost []loss) {
 
 // recorded is claim and outcome in one call: it is granted and recorded, not a
 // duplicate of itself.
-func (l *lostLine) recorded(event string, lost []loss) {
+func (l *lostLine) recorded(lost []loss) {
 	l.t.Helper()
-	l.losses.plan(lost...)
-	answer, err := l.sdk.Record(l.t.Context(), warifu.Event{Consumer: hold, ID: event}, warifu.Completion{Body: []byte("at once")})
-	if err != nil || answer.Decision != warifu.Granted || !answer.Grant.Recorded || !answer.Accepted {
-		l.t.Fatalf("record: %+v %v", answer, err)
+	event, answer := l.granted(lost, func(e warifu.Event) (warifu.Claim, error) {
+		return l.sdk.Record(l.t.Context(), e, warifu.Completion{Body: []byte("at once")})
+	})
+	if !answer.Grant.Recorded || !answer.Accepted {
+		l.t.Fatalf("record: %+v", answer)
 	}
-	l.resent(len(lost))
 	l.mustBe(event, reply{
 		verdict: "COMPLETED", attempt: answer.Grant.AttemptID, number: 1, fence: answer.Grant.Fence, takeover: "UNSPECIFIED", body: "at once",
 	})

@@ -31,6 +31,9 @@ const (
 // storeTimeout is how long each claim would wait for a store that is away.
 const storeTimeout = 250 * time.Millisecond
 
+// startRetries bounds the restarts of a server whose start exceeded storeTimeout.
+const startRetries = 10
+
 // journaledHost is a server on a database, with the smallest journal there is.
 func journaledHost(t *testing.T, store string) *host {
 	t.Helper()
@@ -103,7 +106,7 @@ func TestStoreIsAway(t *testing.T) {
 	t.Parallel()
 	c := newDatabase(t)
 	h := journaledHost(t, c.url)
-	server := h.start()
+	server := h.startWithRetries(startRetries)
 	m := server.team(keyOf(h.key))
 	var kept op
 	within(t, time.Now(), "a claim is granted within the short time-out", func() bool {
@@ -144,7 +147,7 @@ func TestStoreIsAway(t *testing.T) {
 	if err := c.database.Start(); err != nil {
 		t.Fatal(err)
 	}
-	server = h.start()
+	server = h.startWithRetries(startRetries)
 	m = server.team(keyOf(h.key))
 	m.protects(t)
 	if err := c.database.Kill(); err != nil {
