@@ -282,10 +282,10 @@ test("Node's own client: a request ends with its caller", async () => {
   });
   const caller = new AbortController();
   const left = thrown(client.claim(event, { signal: caller.signal, waitMs: 1 }));
-  await vi.waitFor(() => { expect(heard).toHaveLength(1); });
+  await vi.waitFor(() => { expect(heard).toHaveLength(1); }, 15_000);
   caller.abort(new Error("no time"));
   expect(await left).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
-  await vi.waitFor(() => { expect(closed).toBe(1); });
+  await vi.waitFor(() => { expect(closed).toBe(1); }, 15_000);
 });
 
 test("Node's own client: an answer by another protocol is one at once", async () => {

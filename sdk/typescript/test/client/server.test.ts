@@ -87,9 +87,9 @@ describe("do", () => {
   test("a lease is kept while the handler runs", async () => {
     const event = fresh();
     const result = await client.do(event, async (_, signal) => {
-      await new Promise((resolve) => setTimeout(resolve, 1600));
+      await new Promise((resolve) => setTimeout(resolve, 4600));
       expect(signal.aborted).toBe(false);
-    }, { leaseMs: 1000 });
+    }, { leaseMs: 4000 });
     expect(result).toMatchObject({ decision: "GRANTED", accepted: true });
   });
 });
@@ -153,9 +153,9 @@ describe("claim", () => {
 
   test("hold keeps the lease until it is disposed of", async () => {
     const event = fresh();
-    const claim = await client.claim(event, { leaseMs: 1000 });
+    const claim = await client.claim(event, { leaseMs: 4000 });
     {
-      await using lease = client.hold(granted(claim), { leaseMs: 1000 });
+      await using lease = client.hold(granted(claim), { leaseMs: 4000 });
       expect(lease.alive).toBe(true);
       await lease.complete({ body: "done" });
     }

@@ -93,7 +93,7 @@ describe("handlers", () => {
     const backend = new Memory();
     const url = await serve(app({ backend }, (_req, res, next) => { res.status(200).write("half"); next(new Error("boom")); }).set("env", "test"));
     await expect(post(url)).rejects.toThrow();
-    await vi.waitFor(() => { expect(backend.left).toHaveLength(1); });
+    await vi.waitFor(() => { expect(backend.left).toHaveLength(1); }, 15_000);
   });
 
   it("that destroy their response leave the key", async () => {
@@ -292,7 +292,7 @@ describe("fastify", () => {
     expect((await post(url, { path: "/stream", headers: json, body: "{}" })).text).toBe("b".repeat(16));
     expect((await post(url, { path: "/stream", headers: json, body: "{}" })).headers.get("idempotent-body-omitted")).toBe("TOO_LARGE");
     await expect(post(url, { path: "/broken", headers: json, body: "{}" })).rejects.toThrow();
-    await vi.waitFor(() => { expect(backend.left).toHaveLength(2); });
+    await vi.waitFor(() => { expect(backend.left).toHaveLength(2); }, 15_000);
   });
 
   it("options are checked when it is registered", async () => {

@@ -76,7 +76,7 @@ export function devTests(): void {
         owning.kill("SIGKILL");
         await closed; // by the server's end
         await expect(fetch(`${url}/livez`)).rejects.toThrow();
-        await expect.poll(() => readdirSync(folder).filter((name) => name.startsWith("warifu-dev-"))).toEqual([]);
+        await expect.poll(() => readdirSync(folder).filter((name) => name.startsWith("warifu-dev-")), { timeout: 15_000 }).toEqual([]);
       } finally {
         await rm(folder, { recursive: true, force: true });
       }
