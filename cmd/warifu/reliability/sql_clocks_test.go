@@ -111,11 +111,12 @@ func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address strin
 // key on as soon as it is over.
 func (c *cluster) handOver(rng *rand.Rand) {
 	c.t.Helper()
+	const lease = 4 * time.Second // outlasts four calls on a busy machine
 	order := rng.Perm(replicaCount)
 	ask := func(i int, attempt string) (*warifuv1.ClaimResponse, time.Time) {
 		c.t.Helper()
 		m, err := c.replicas[i].client.Claim(c.t.Context(), &warifuv1.ClaimRequest{
-			Consumer: regrant, EventId: fmt.Sprint("handed over by ", order, " ", c.runs), AttemptId: attempt, Lease: durationpb.New(shortLease),
+			Consumer: regrant, EventId: fmt.Sprint("handed over by ", order, " ", c.runs), AttemptId: attempt, Lease: durationpb.New(lease),
 		})
 		if err != nil {
 			c.t.Fatal(err)
@@ -129,8 +130,8 @@ func (c *cluster) handOver(rng *rand.Rand) {
 	for _, i := range order {
 		again, _ := ask(i, mine)
 		left := again.GetGrant().GetLeaseRemaining().AsDuration()
-		if left > shortLease || left < shortLease-time.Since(began) || again.GetGrant().GetFence() != first.GetGrant().GetFence() {
-			c.t.Errorf("%s: %v of a lease of %v is left after %v: %v", c.replicas[i].name, left, shortLease, time.Since(began), again)
+		if left > lease || left < lease-time.Since(began) || again.GetGrant().GetFence() != first.GetGrant().GetFence() {
+			c.t.Errorf("%s: %v of a lease of %v is left after %v: %v", c.replicas[i].name, left, lease, time.Since(began), again)
 		}
 	}
 	ticker := time.NewTicker(lookPause)
@@ -139,12 +140,12 @@ func (c *cluster) handOver(rng *rand.Rand) {
 		r := c.replicas[order[i%replicaCount]]
 		m, at := ask(order[i%replicaCount], theirs)
 		if g := m.GetGrant(); g != nil {
-			if at.Sub(began) < shortLease || g.GetTakeover() != warifuv1.Takeover_TAKEOVER_LEASE_LAPSED || g.GetFence() <= first.GetGrant().GetFence() {
+			if at.Sub(began) < lease || g.GetTakeover() != warifuv1.Takeover_TAKEOVER_LEASE_LAPSED || g.GetFence() <= first.GetGrant().GetFence() {
 				c.t.Errorf("%s handed the key on %v after %v: %v", r.name, at.Sub(began), granted.Sub(began), m)
 			}
 			return
 		}
-		if at.Sub(granted) > shortLease+patience {
+		if at.Sub(granted) > lease+patience {
 			c.t.Fatalf("%s does not hand the key on: %v", r.name, m)
 		}
 		<-ticker.C

@@ -62,11 +62,12 @@ func TestLeasesFollowTheServersClock(t *testing.T) {
 		want     warifu.Decision
 	}{{"inventory", warifu.Granted}, {"payments", warifu.InDoubt}} {
 		e := warifu.Event{Consumer: tt.consumer, ID: "e"}
+		began := time.Now()
 		first, err := c.Claim(t.Context(), e)
 		if err != nil || first.Decision != warifu.Granted {
 			t.Fatalf("%s: %+v, %v", tt.consumer, first, err)
 		}
-		if left := time.Until(first.Grant.LeaseUntil); left <= 29*time.Second || left > 30*time.Second {
+		if left := time.Until(first.Grant.LeaseUntil); left <= 29*time.Second-time.Since(began) || left > 30*time.Second {
 			t.Errorf("%s: lease ends in %s here", tt.consumer, left)
 		}
 		busy, err := c.Claim(t.Context(), e)
@@ -91,20 +92,22 @@ func TestLeasesFollowTheServersClock(t *testing.T) {
 
 func TestALostLeaseEndsTheHandlersContext(t *testing.T) {
 	t.Parallel()
-	srv := warifutest.NewServer(t)
-	c := srv.Client()
-	_, err := c.Do(t.Context(), order("e"), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		srv.Clock.Advance(time.Minute)
-		taken, err := c.Claim(ctx, order("e"))
-		if err != nil || taken.Decision != warifu.Granted || taken.Grant.Takeover != warifu.LeaseLapsed || taken.Grant.Fence <= g.Fence {
-			t.Errorf("takeover: %+v, %v", taken, err)
+	synctest.Test(t, func(t *testing.T) {
+		srv := warifutest.NewServer(t)
+		c := srv.Client()
+		_, err := c.Do(t.Context(), order("e"), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+			srv.Clock.Advance(time.Minute)
+			taken, err := c.Claim(ctx, order("e"))
+			if err != nil || taken.Decision != warifu.Granted || taken.Grant.Takeover != warifu.LeaseLapsed || taken.Grant.Fence <= g.Fence {
+				t.Errorf("takeover: %+v, %v", taken, err)
+			}
+			<-ctx.Done() // at the next heartbeat
+			return warifu.Completion{}, context.Cause(ctx)
+		}, warifu.WithLease(time.Second))
+		if !errors.Is(err, warifu.ErrLeaseLost) {
+			t.Errorf("error: %v", err)
 		}
-		<-ctx.Done() // at the next heartbeat
-		return warifu.Completion{}, context.Cause(ctx)
-	}, warifu.WithLease(time.Second))
-	if !errors.Is(err, warifu.ErrLeaseLost) {
-		t.Errorf("error: %v", err)
-	}
+	})
 }
 
 func TestRealServersRefusals(t *testing.T) {
