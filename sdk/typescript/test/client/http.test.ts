@@ -279,7 +279,7 @@ test("Node's own client: a request ends with its caller", async () => {
     heard.push(request);
     if (heard.length > 1) response.writeHead(404).end(); // what gives the claim back
     else request.socket.once("close", () => closed++);
-  });
+  }, { tryTimeoutMs: 60_000 }); // so that only the abort closes the socket in time
   const caller = new AbortController();
   const left = thrown(client.claim(event, { signal: caller.signal, waitMs: 1 }));
   await vi.waitFor(() => { expect(heard).toHaveLength(1); }, 15_000);
