@@ -142,6 +142,11 @@ console-e2e: $(CONSOLE_READY) $(TS_READY) ## the console in Chromium before a re
 	@echo "== console: in Chromium"
 	@cd $(CONSOLE) && $(NPM) run --silent e2e
 
+.PHONY: console-bench
+console-bench: $(CONSOLE_READY) $(TS_READY) ## the console's speed with 100,000 claims, relative to 1,000 (needs an idle machine)
+	@.ci/install chromium
+	@cd $(CONSOLE) && $(NPM) run --silent bench
+
 .PHONY: gen
 gen: $(BUF_READY) ## generate api/gen, what TypeScript speaks, and the reference of the API from api/warifu
 	cd api && $(BUF) generate

@@ -1,0 +1,69 @@
+// These tests count requests and rendered rows. list.bench.ts measures speed.
+
+import { beforeAll, expect, test } from "vitest";
+import { eventId, loadClaims, openList, pageSize, seedClaims } from "./list";
+import { newWorld, type World } from "./world";
+
+const total = 100_000;
+const rowSelector = "[data-claims] [role=row][aria-selected]";
+
+let world: World;
+beforeAll(async () => {
+  world = await newWorld();
+  await seedClaims(world, total);
+  return () => world.stop();
+});
+
+test("selecting and opening a claim does not reload the list", async () => {
+  const { visitor, requests } = await openList(world);
+  const { page } = visitor;
+  await page.getByText(eventId(3), { exact: true }).click();
+  await page.getByText("is answered IN_PROGRESS").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Close" }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await page.locator("[data-claims]").press("j");
+  await page.getByRole("row", { name: eventId(4), selected: true }).waitFor();
+  expect(requests()).toBe(1);
+  await visitor.leave();
+});
+
+test("a search finds a claim that is not loaded with one request", async () => {
+  const { visitor, requests } = await openList(world);
+  const { page } = visitor;
+  const wanted = eventId(total - 1);
+  await page.getByLabel("Search", { exact: true }).fill(`consumer:many id:${wanted}`);
+  await page.keyboard.press("Enter");
+  await page.getByRole("row", { name: wanted }).waitFor();
+  expect(await page.locator(rowSelector).count()).toBe(1);
+  expect(requests()).toBe(2);
+  await visitor.leave();
+});
+
+test("scrolling through 100,000 claims requests each page once and renders only the visible rows", async () => {
+  const { visitor, requests } = await openList(world);
+  const { page } = visitor;
+  const rendered = page.locator(rowSelector);
+  const renderedMax = 50; // the viewport and the overscan
+  expect(await rendered.count()).toBeLessThan(renderedMax);
+
+  await loadClaims(page, total);
+  await page.locator("[data-claims]").evaluate((list) => (list.scrollTop = list.scrollHeight));
+  await page.getByText(eventId(total - 1), { exact: true }).waitFor();
+  expect(await rendered.count()).toBeLessThan(renderedMax);
+  expect(requests()).toBe(total / pageSize);
+  await visitor.leave();
+}, 900_000);
+
+test("loading the next page does not scroll back to the selected row", async () => {
+  const { visitor } = await openList(world);
+  const list = visitor.page.locator("[data-claims]");
+  await list.press("j");
+  await list.locator("[aria-selected=true]").waitFor();
+  await loadClaims(visitor.page, 2 * pageSize);
+  const top = await list.evaluate(async (frame) => {
+    for (let i = 0; i < 10; i++) await new Promise(requestAnimationFrame);
+    return frame.scrollTop;
+  });
+  expect(top).toBeGreaterThan(1000);
+  await visitor.leave();
+});
