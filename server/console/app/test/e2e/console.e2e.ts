@@ -225,12 +225,14 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     const made = await tenant.createKey({ scopes: ["read"], change: { reason: "a test", changeId: uuid() } });
     const visitor = await Visitor.at(world);
     const { page } = visitor;
-    await visitor.signIn(made.secret, "claims?consumer=shop&state=COMPLETED");
+    // A request that meets the revocation would sign the user out before the click below.
+    await page.addInitScript(() => localStorage.setItem("warifu-refresh", "0"));
+    await visitor.signIn(made.secret, "claims?consumer=unused&state=COMPLETED");
+    await page.getByText("No claim matches.").waitFor();
     await tenant.revokeKey({
       id: made.key?.id ?? "",
       change: { reason: "a test", changeId: uuid(), expectedVersion: made.key?.version ?? 0n },
     });
-    await page.getByRole("button", { name: "Clear" }).waitFor();
     await page.getByRole("link", { name: "In doubt" }).click();
     await page.getByLabel("API key").fill(world.server.apiKey);
     await page.getByRole("button", { name: "Sign in" }).click();

@@ -101,6 +101,7 @@ test("somebody signs on with a provider, and the audit log knows their name", as
     await page.getByRole("dialog").getByLabel("Name").fill("annes");
     await page.getByRole("dialog").getByLabel("Reason").fill("it is hers");
     await page.getByRole("button", { name: "Declare", exact: true }).click();
+    await page.waitForURL(/name=annes/); // leaving earlier would cancel the request
     await page.goto(`${visitor.base}audit`);
     await page.getByText(`${keyId} (ann@example.com)`).waitFor();
     expect(await page.evaluate(() => document.cookie)).toBe("");
