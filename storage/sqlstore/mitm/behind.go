@@ -15,7 +15,7 @@ const duplicatesMax = 10_000
 
 // behind is what happens behind the clients' backs.
 type behind struct {
-	pending  int   // Late trips and second deliveries of Twice that are to come
+	pending  int   // undecided trips, Late trips and second deliveries of Twice that are to come
 	executed int   // those that were
 	lost     error // those that could not be
 	again    []duplicate
@@ -30,7 +30,8 @@ type duplicate struct {
 
 // Late waits until every Late trip and every second delivery of Twice that was
 // decided so far has been executed, and returns how many were, since Reset.
-// For a Late trip that includes waiting for its client to give up. The error
+// It also waits for running calls of Decide.
+// For a Late trip, the wait includes the time until its client gives up. The error
 // says that ctx ended, or that some could not be executed because the
 // connection to the database was lost, to Cut for example. That the database refused one is no
 // error: it was executed.

@@ -3,6 +3,7 @@ package mitm_test
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 
@@ -110,13 +111,44 @@ func TestLateCopy(t *testing.T) {
 	}()
 	err := r.asked(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 }, 1)
 	giveUp()
-	if err := errors.Join(err, <-done); !errors.Is(err, context.Canceled) {
+	// pgx reports a closed socket if the cancellation interrupts its write of the data.
+	if err := errors.Join(err, <-done); !errors.Is(err, context.Canceled) && !errors.Is(err, net.ErrClosed) {
 		t.Errorf("the client got %v", err)
 	}
 	if n, err := r.proxy.Late(r.ctx); n != 1 || err != nil {
 		t.Errorf("%d late trips executed, %v", n, err)
 	}
 	r.wantRows(1, 0)
+}
+
+// A trip that Count reports may still turn out to be late, so Late waits for its decision.
+func TestLateWaitsForDecide(t *testing.T) {
+	decided := make(chan struct{})
+	r := setup(t, func(c *mitm.Config) {
+		c.Decide = func(mitm.Trip) mitm.Fault {
+			<-decided
+			return mitm.Fault{}
+		}
+	})
+	conn := r.connect()
+	done := make(chan error, 1)
+	go func() {
+		_, err := conn.Exec(r.ctx, "select 1")
+		done <- err
+	}()
+	asked := r.asked(func(mitm.Trip) bool { return true }, 1)
+	canceled, cancel := context.WithCancel(r.ctx)
+	cancel()
+	if _, err := r.proxy.Late(canceled); !errors.Is(err, context.Canceled) {
+		t.Errorf("Late did not wait: %v", err)
+	}
+	close(decided)
+	if n, err := r.proxy.Late(r.ctx); n != 0 || err != nil {
+		t.Errorf("%d late trips executed, %v", n, err)
+	}
+	if err := errors.Join(asked, <-done); err != nil {
+		t.Error(err)
+	}
 }
 
 // TestLateLost: late trips that cannot be executed any more are told.

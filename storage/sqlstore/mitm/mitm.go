@@ -41,7 +41,7 @@ type Config struct {
 	Announce map[string]string
 	// Decide says what happens to a trip; nil lets all pass. It is called by
 	// the goroutine of the connection, by several at once, and may wait; Close
-	// waits for it. It must not call Close.
+	// waits for it. It must not call Close or Late.
 	Decide func(Trip) Fault
 	// DropParameters names runtime parameters that are taken out of the
 	// StartupMessage. The default is CockroachParameters() when crdb_version

@@ -78,12 +78,14 @@ func (p *Proxy) decide(t *Trip) Fault {
 	if len(p.mu.trips) < tripsMax {
 		p.mu.trips = append(p.mu.trips, *t)
 	}
+	// The trip is pending until it is decided: a test that sees it may call Late at once.
+	p.mu.behind.pending++
 	p.mu.Unlock()
 	f := p.config.Decide(*t)
-	if f.Kind == Late || f.Kind == Twice {
-		// Before the client hears anything: its next call may be Late.
+	if f.Kind != Late && f.Kind != Twice {
 		p.mu.Lock()
-		p.mu.behind.pending++
+		p.mu.behind.pending--
+		p.broadcastLocked()
 		p.mu.Unlock()
 	}
 	return f
