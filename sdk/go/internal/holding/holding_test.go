@@ -126,7 +126,6 @@ func TestFull(t *testing.T) {
 		if wants(t, h, key(1), "a", time.Minute); !h.Add(key(1), "a", until.Add(time.Hour)) {
 			t.Error("its own are not extended")
 		}
-		h.Drop(key(2), "a")
 		time.Sleep(time.Minute)
 		if !h.Add(refused, "b", time.Time{}) {
 			t.Error("lapsed ones make no room")
