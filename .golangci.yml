@@ -76,6 +76,8 @@ linters:
         drivers:
           # Drivers and decorators know the contract and not each other.
           files: ["**/storage/pebble/*.go", "**/storage/bloom/*.go", "**/storage/observe/*.go", "**/storage/sealed/*.go", "**/storage/sqlstore/*.go", "!$test"]
+          list-mode: lax
+          allow: [github.com/warifu/warifu/sdk/go/backoff]
           deny:
             - { pkg: github.com/warifu/warifu/api, desc: "drivers do not know the wire" }
             - { pkg: github.com/warifu/warifu/server, desc: "drivers do not know the server" }
@@ -93,9 +95,9 @@ linters:
           files: ["**/server/arbiter/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
-        breaker:
-          # The server asks its store by the client's rules, so they bring nothing.
-          files: ["**/sdk/go/breaker/*.go", "!$test"]
+        shared:
+          # The server and the drivers import these, so they must not pull in the client.
+          files: ["**/sdk/go/backoff/*.go", "**/sdk/go/breaker/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd]
         journal:
@@ -110,7 +112,7 @@ linters:
         server:
           files: ["**/server/**/*.go", "!**/server/journal/*.go", "!$test"]
           list-mode: lax
-          allow: [github.com/warifu/warifu/sdk/go/breaker]
+          allow: [github.com/warifu/warifu/sdk/go/backoff, github.com/warifu/warifu/sdk/go/breaker]
           deny:
             - { pkg: github.com/warifu/warifu/storage/pebble, desc: "cmd picks the driver" }
             - { pkg: github.com/warifu/warifu/storage/sqlstore, desc: "cmd picks the driver" }

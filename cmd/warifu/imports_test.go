@@ -31,26 +31,27 @@ var rules = []rule{
 	// os, net and the clock come with time and crypto; import lines are depguard's.
 	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
 	{packages: []string{"storage"}, ours: []string{"storage/claim"}, std: true},
-	{packages: drivers, ours: []string{"storage", "storage/claim", "storage/codec", "storage/registry", "storage/storetime"}},
+	{packages: drivers, ours: []string{"storage", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "sdk/go/backoff"}},
 	{packages: []string{"storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
 	{
 		packages: []string{"storage/sqlstore/migrate"},
+		ours:     []string{"sdk/go/backoff"},
 		never:    []string{"testing"},
 	},
 	{
 		packages: []string{"retention", "retention/*"},
-		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*"},
+		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*", "sdk/go/backoff"},
 	},
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention", "retention/*", "server/*", "server/internal/*", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk", "loadtest/capacity", "loadtest/model"},
+		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention", "retention/*", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk", "loadtest/capacity", "loadtest/model"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// What the server plans with is arithmetic.
 	{packages: []string{"loadtest/capacity", "loadtest/model"}, ours: []string{"loadtest/model", "retention/size", "storage/claim"}, std: true},
 	// What the server takes from the client, and what knows no wire.
-	{packages: []string{"sdk/go/breaker"}, std: true},
+	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, std: true},
 	{packages: []string{"sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runs"}, ours: []string{"sdk/go/filelog", "sdk/go/filelog/*"}, std: true},
 	{packages: []string{"sdk/go/internal/memory", "sdk/go/internal/holding"}, ours: []string{"sdk/go/internal/memory"}, std: true},
 	{
