@@ -13,6 +13,7 @@ import (
 
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/retention/sweep"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -120,14 +121,7 @@ func sweepBeside(ctx context.Context, j *job) (s measure.Sample, err error) {
 func newSweeper(store swept, rate func() float64) (*sweep.Sweeper, error) {
 	return sweep.New(sweep.Config{
 		Store: store, Registry: store.Registry(), Owner: "bench", Clock: time.Now, ClaimRate: rate,
-		Pause: func(ctx context.Context, d time.Duration) error {
-			select {
-			case <-time.After(d):
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		},
+		Pause: backoff.Sleep,
 	})
 }
 

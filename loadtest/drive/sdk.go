@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/loadtest/oracle"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // callSDK claims through the SDK, waits as long as a handler would take, and
@@ -135,5 +136,5 @@ func (s *Stream) handle(ctx context.Context) bool {
 	if s.HandlerTime == 0 {
 		return true
 	}
-	return wait(ctx, s.HandlerTime)
+	return backoff.Sleep(ctx, s.HandlerTime) == nil
 }

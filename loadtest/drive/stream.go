@@ -10,6 +10,7 @@ import (
 	"github.com/warifu/warifu/loadtest/oracle"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Stream is one kind of traffic of one process, for a whole run.
@@ -117,19 +118,7 @@ func (s *Stream) await(ctx context.Context, from, lasts time.Duration, schedule 
 	if next >= lasts {
 		pause = lasts - now
 	}
-	return wait(ctx, pause)
-}
-
-// wait lets time pass; false when ctx ended first.
-func wait(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return backoff.Sleep(ctx, pause) == nil
 }
 
 func (s *Stream) dispatcher(ctx context.Context) *dispatcher {

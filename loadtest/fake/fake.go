@@ -18,6 +18,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // URL is where it is, for who asks through its Transport.
@@ -104,12 +105,8 @@ func (s *Server) begin(ctx context.Context, method string, claims int) error {
 			return err
 		}
 	}
-	if turn > 0 {
-		select {
-		case <-time.After(turn):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if turn > 0 && backoff.Sleep(ctx, turn) != nil {
+		return ctx.Err()
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // check names what of a scenario this lab cannot do.
@@ -81,12 +82,7 @@ func during(ctx context.Context, lasts time.Duration, begin, end func() error) e
 	if err := begin(); err != nil {
 		return err
 	}
-	timer := time.NewTimer(lasts)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	_ = backoff.Sleep(ctx, lasts) // the fault is undone even if ctx is done
 	return end()
 }
 

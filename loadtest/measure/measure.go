@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Plan says how an operation is run.
@@ -132,7 +133,7 @@ func (l *loop) call(ctx context.Context, i int) {
 
 // window waits for the warm-up and the window to pass and takes the times.
 func (l *loop) window(ctx context.Context) (Sample, error) {
-	if err := pause(ctx, l.plan.Warm); err != nil {
+	if err := backoff.Sleep(ctx, l.plan.Warm); err != nil {
 		return Sample{}, err
 	}
 	before, err := l.cpu()
@@ -141,7 +142,7 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	}
 	began := time.Now()
 	l.phase.Store(counting)
-	if err := pause(ctx, l.plan.Window); err != nil {
+	if err := backoff.Sleep(ctx, l.plan.Window); err != nil {
 		return Sample{}, err
 	}
 	select {
@@ -203,15 +204,4 @@ func (l *loop) after(ctx context.Context, s *Sample) error {
 	})
 	s.ServerCPUAfter = spent
 	return err
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

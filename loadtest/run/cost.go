@@ -6,6 +6,7 @@ import (
 
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scrape"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // spent is what generator and server have used up to now.
@@ -45,11 +46,7 @@ func (r *Run) rest(ctx context.Context) *float64 {
 		return nil
 	}
 	from := r.clock()
-	timer := time.NewTimer(r.config.Rest)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
+	if backoff.Sleep(ctx, r.config.Rest) != nil {
 		return nil
 	}
 	after := r.scrape(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 	"github.com/warifu/warifu/loadtest/scrape"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Config is a run. All is required unless it says otherwise.
@@ -215,15 +216,11 @@ func (r *Run) awaitStart(ctx context.Context) error {
 	if left < 0 {
 		return fmt.Errorf("load test: the time to start was %v ago, before all was ready: name a later one: %w", -left, ErrLate)
 	}
-	timer := time.NewTimer(left)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		r.report.Began = c.Clock()
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("load test: wait for the time to start: %w", context.Cause(ctx))
+	if err := backoff.Sleep(ctx, left); err != nil {
+		return fmt.Errorf("load test: wait for the time to start: %w", err)
 	}
+	r.report.Began = c.Clock()
+	return nil
 }
 
 func (r *Run) clock() time.Duration { return r.config.Clock().Sub(r.began) }

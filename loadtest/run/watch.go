@@ -9,6 +9,7 @@ import (
 	"github.com/warifu/warifu/loadtest/latency"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // watch writes down every second what happened. What came after the last whole second
@@ -56,12 +57,8 @@ func intervalOf(at time.Duration, offered float64, s *drive.Second, waiting int)
 
 // trouble makes one fault when its time has come.
 func (r *Run) trouble(ctx context.Context, f *scenario.Fault) error {
-	timer := time.NewTimer(f.At)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-		return nil
+	if backoff.Sleep(ctx, f.At) != nil {
+		return nil //nolint:nilerr // the run ended before the fault was due
 	}
 	made := report.Fault{Fault: *f, Began: r.clock()}
 	err := r.config.Troubles.Make(ctx, f)

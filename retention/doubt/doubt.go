@@ -35,6 +35,7 @@ import (
 
 	"github.com/warifu/warifu/retention/shift"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -187,16 +188,11 @@ func (m *Monitor) Run(ctx context.Context) error {
 				m.cfg.Logger.WarnContext(ctx, "the lease monitor goes on later", "error", err)
 			}
 		}
-		if err := m.cfg.Pause(ctx, backoff(m.cfg.Period, fails)); ctx.Err() != nil {
+		delay := max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, fails))
+		if err := m.cfg.Pause(ctx, delay); ctx.Err() != nil {
 			return nil
 		} else if err != nil {
 			return err
 		}
 	}
-}
-
-// backoff is the wait behind so many looks in a row that failed.
-func backoff(period time.Duration, fails int) time.Duration {
-	const shiftMax = 12 // period<<12 is more than waitMax for every period
-	return max(period, min(period<<min(fails, shiftMax), waitMax))
 }

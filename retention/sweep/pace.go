@@ -3,6 +3,7 @@ package sweep
 import (
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 )
 
@@ -92,7 +93,7 @@ func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wai
 // false where the shard is to be left alone for now.
 func (p pace) failed() (next pace, wait time.Duration, more bool) {
 	p.size = max(p.size/2, stepMin)
-	wait = min(failMin<<p.fails, failMax)
+	wait = backoff.Exponential(failMin, failMax, p.fails)
 	if p.fails++; p.fails >= failsMax {
 		p.fails = 0
 		return p, 0, false

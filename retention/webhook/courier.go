@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Bounds of a Courier.
@@ -206,19 +208,14 @@ func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (don
 		if len(left) == 0 || round == RoundsMax-1 {
 			break
 		}
-		if c.cfg.Pause(ctx, max(0, c.backoff(round)-wait)) != nil {
+		delay := backoff.Exponential(waitMin, retryMax, round)
+		if c.cfg.Pause(ctx, max(0, backoff.Jitter(delay, delay/2, c.cfg.Rand())-wait)) != nil {
 			return done, false
 		}
 	}
 	done.Failed, done.Delivered = len(left), n-len(left)
 	c.count(func(n *Counters) { n.GivenUp, n.Waiting = n.GivenUp+int64(done.Failed), n.Waiting-int64(done.Failed) })
 	return done, true
-}
-
-// backoff is the wait behind a round.
-func (c *Courier) backoff(round int) time.Duration {
-	d := min(waitMin<<round, retryMax)
-	return d - time.Duration(c.cfg.Rand()*float64(d)/2)
 }
 
 // round tries each message once, and returns those that are left and how long the

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // silences are the ways in which nobody answers.
@@ -193,7 +194,10 @@ func TestTriesEndWithTheDeadline(t *testing.T) {
 		"hangs":           func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() },
 		"refuses at once": func(context.Context, string) error { return connect.NewError(connect.CodeUnavailable, "down") },
 		"asks to wait":    func(context.Context, string) error { return patient },
-		"is slow":         func(ctx context.Context, _ string) error { sleep(ctx, 400*time.Millisecond); return patient },
+		"is slow": func(ctx context.Context, _ string) error {
+			_ = backoff.Sleep(ctx, 400*time.Millisecond)
+			return patient
+		},
 	} {
 		for op, call := range map[string]func(context.Context, *Client, Grant) error{
 			"claim": func(ctx context.Context, c *Client, _ Grant) error { return second(c.Claim(ctx, event("x"))) },

@@ -3,6 +3,8 @@ package warifu
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // ActionKind is what becomes of a message.
@@ -55,7 +57,7 @@ const (
 // delay is pure; spread in [0,1) says how much of the half is added.
 func delay(asked, least time.Duration, spread float64) time.Duration {
 	d := min(max(asked, least), NackDelayMax/3*2)
-	return d + time.Duration(spread*float64(d)/2)
+	return backoff.Jitter(d, d+d/2, spread)
 }
 
 // rule is a row of the contract's table.

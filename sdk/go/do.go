@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Handler acts on one event. Its context ends when the caller's does and when
@@ -57,9 +59,9 @@ const (
 // its bound, spread in [0,1) and at least half, and what the server asked for;
 // false when the lease would be over. It is pure.
 func nextRound(round int, spread float64, asked, left time.Duration) (time.Duration, bool) {
-	bound := min(completePauseMax, completePause<<min(round, 8), left/2)
+	bound := min(backoff.Exponential(completePause, completePauseMax, round), left/2)
 	bound = max(bound, completePause/2)
-	pause := max(asked, time.Duration(float64(bound)*(1+spread)/2))
+	pause := max(asked, backoff.Jitter(bound/2, bound, spread))
 	return pause, pause < left
 }
 
@@ -283,7 +285,7 @@ func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, unti
 	alive := c.budget.alive()
 	for {
 		pause, ok := nextRound(*round, rand.Float64(), failed.RetryAfter, time.Until(until))
-		if !ok || !sleep(ctx, pause) {
+		if !ok || backoff.Sleep(ctx, pause) != nil {
 			return false
 		}
 		*round++

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 var errHandler = errors.New("handler failed")
@@ -199,7 +200,7 @@ func TestHeartbeatsKeepTheLease(t *testing.T) {
 		c, f := setup(t)
 		const work = 10 * fakeLease
 		r, err := c.Do(t.Context(), event("e"), func(ctx context.Context, _ Grant) (Completion, error) {
-			if !sleep(ctx, work) {
+			if backoff.Sleep(ctx, work) != nil {
 				t.Errorf("the context ended: %v", context.Cause(ctx))
 			}
 			if other, err := c.Claim(ctx, event("e")); err != nil || other.Decision != InProgress {

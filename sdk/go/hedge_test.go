@@ -10,6 +10,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 func durationOf(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
@@ -50,7 +52,7 @@ func TestHedgedReads(t *testing.T) {
 					if first {
 						wait = tt.first
 					}
-					if !sleep(ctx, wait) {
+					if backoff.Sleep(ctx, wait) != nil {
 						return ctx.Err()
 					}
 					if first && tt.fails {

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // How a lease is kept.
@@ -148,7 +150,7 @@ func (k *keeper) woken() (beat context.Context, over bool) {
 // of what is left, except that a lease the server calls stale is lost.
 func (k *keeper) beat(ctx context.Context) {
 	g := k.grant
-	for again := true; again; again = sleep(ctx, nextBeat(time.Until(g.LeaseUntil))) {
+	for again := true; again; again = backoff.Sleep(ctx, nextBeat(time.Until(g.LeaseUntil))) == nil {
 		err := k.client.extend(ctx, &g, k.lease)
 		switch {
 		case err == nil:

@@ -12,6 +12,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Bounds of what is kept of policies.
@@ -121,7 +122,7 @@ func (p *policies) keep(consumer string, k *knownPolicy) {
 	pause := p.refresh(consumer, k)
 	close(k.first)
 	usedAt := time.Now()
-	for sleep(p.ctx, pause) {
+	for backoff.Sleep(p.ctx, pause) == nil {
 		if k.used.Swap(false) {
 			usedAt = time.Now()
 		}
@@ -150,7 +151,7 @@ func (p *policies) refresh(consumer string, k *knownPolicy) time.Duration {
 		policy.OnUnavailable = effective(policy.OnUnavailable, last.policy.OnUnavailable)
 		k.last.Store(&learned{policy, err})
 	}
-	pause := min(refreshDefault, askAgainMin<<min(k.failures, 8))
+	pause := backoff.Exponential(askAgainMin, refreshDefault, k.failures)
 	k.failures++
 	return jittered(pause, rand.Float64())
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
@@ -94,7 +95,7 @@ func (r *reconciler) run() {
 		case !did.more && r.resting():
 			return
 		}
-		sleep(r.ctx, max(reconcilePauseMin, time.Since(began)))
+		_ = backoff.Sleep(r.ctx, max(reconcilePauseMin, time.Since(began))) // the loop checks r.ctx
 	}
 }
 
@@ -104,14 +105,14 @@ func (r *reconciler) pauseAfter(err *Error, failures int) bool {
 	if failures == 0 {
 		r.client.log.WarnContext(r.ctx, "warifu: unprotected runs cannot be reconciled now", "error", err)
 	}
-	bound := min(reconcileAgainMax, reconcileAgainMin<<min(failures, 8))
-	if !sleep(r.ctx, reconcileAgainMin/2) {
+	bound := backoff.Exponential(reconcileAgainMin, reconcileAgainMax, failures)
+	if backoff.Sleep(r.ctx, reconcileAgainMin/2) != nil {
 		return false
 	}
 	r.silent.Store(unasked(err))
 	defer r.silent.Store(false)
 	asked := min(err.RetryAfter, reconcileAskedMax)
-	t := time.NewTimer(max(asked, time.Duration(float64(bound)*(1+rand.Float64())/2)) - reconcileAgainMin/2)
+	t := time.NewTimer(max(asked, backoff.Jitter(bound/2, bound, rand.Float64())) - reconcileAgainMin/2)
 	defer t.Stop()
 	select {
 	case <-t.C:
@@ -146,9 +147,9 @@ func (r *reconciler) drain(ctx context.Context) error {
 		case ctx.Err() == nil || last == nil:
 			last = err
 		}
-		pause := max(err.RetryAfter, time.Duration(rand.Float64()*float64(min(time.Second, reconcileAgainMin<<min(failures, 8)))))
+		pause := max(err.RetryAfter, backoff.Jitter(0, backoff.Exponential(reconcileAgainMin, time.Second, failures), rand.Float64()))
 		failures++
-		if until, ok := ctx.Deadline(); !ok || time.Until(until) <= pause || !sleep(ctx, pause) {
+		if until, ok := ctx.Deadline(); !ok || time.Until(until) <= pause || backoff.Sleep(ctx, pause) != nil {
 			return last
 		}
 	}

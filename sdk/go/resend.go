@@ -10,6 +10,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/holding"
 )
 
@@ -52,7 +53,7 @@ func (r *resender) keep(p *pendingCompletion) {
 	}
 	if start {
 		r.loop.Go(func() {
-			if sleep(r.life, resendPause/2) {
+			if backoff.Sleep(r.life, resendPause/2) == nil {
 				_ = r.resend(r.life, false) // close reports what remains
 			}
 		})
@@ -102,7 +103,7 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 		if !err.open() {
 			pause = completePauseMax
 		}
-		if closing && !err.open() || !sleep(ctx, pause+rand.N(resendPause/2)) {
+		if closing && !err.open() || backoff.Sleep(ctx, pause+rand.N(resendPause/2)) != nil {
 			return err
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // persist tries until there is an answer, a refusal, no more tries, or the server
@@ -35,27 +37,15 @@ func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Erro
 // backOff waits before the next try; false when there will be none, because the
 // caller's time would be over.
 func (c *Client) backOff(ctx context.Context, err *Error, try int) bool {
-	ceiling := min(c.retry.DelayMax, c.retry.DelayMin<<(try-1))
-	d := err.RetryAfter + time.Duration(err.spread*float64(ceiling))
+	ceiling := backoff.Exponential(c.retry.DelayMin, c.retry.DelayMax, try-1)
+	d := err.RetryAfter + backoff.Jitter(0, ceiling, err.spread)
 	if until, ok := ctx.Deadline(); ok && time.Until(until) <= d {
 		return false
 	}
 	c.log.DebugContext(ctx, "warifu: sending again", "op", err.Op, "reason", err.Reason, "code", err.Code, "try", try+1, "after", d)
-	if !sleep(ctx, d) {
+	if backoff.Sleep(ctx, d) != nil {
 		err.cause = errors.Join(err.cause, context.Cause(ctx))
 		return false
 	}
 	return true
-}
-
-// sleep waits for d; false when ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

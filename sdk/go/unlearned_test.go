@@ -12,12 +12,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // policyAfter has the consumer's policy come after d, or an error.
 func (f *fake) policyAfter(d time.Duration, on warifuv1.OnUnavailable, err error) {
 	f.answers(func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
-		if !sleep(ctx, d) {
+		if backoff.Sleep(ctx, d) != nil {
 			return nil, ctx.Err()
 		}
 		r := policyOf(consumer, "1", on)

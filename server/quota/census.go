@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -165,21 +166,9 @@ func (c *Census) Run(ctx context.Context) error {
 			c.stats.failures.Add(1)
 			c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "census", slog.Any("error", err))
 		}
-		_ = c.rest(ctx, c.cfg.Look-time.Duration(c.cfg.Rand()*float64(c.cfg.Look)/5)) // the loop sees the end
+		_ = backoff.Sleep(ctx, backoff.Jitter(c.cfg.Look, c.cfg.Look-c.cfg.Look/5, c.cfg.Rand())) // the loop sees the end
 	}
 	return nil
-}
-
-// rest waits; the error is that ctx has ended.
-func (c *Census) rest(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // progress is the lease's cursor: how far the round is.

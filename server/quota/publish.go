@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -94,7 +95,7 @@ func (r *round) send(ctx context.Context, c registry.Change) (registry.Applied, 
 	for try := 1; ; try++ {
 		made, err := r.sendOnce(ctx, c)
 		again := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)
-		if !again || try == applyTries || r.rest(ctx, r.cfg.Pause*10) != nil {
+		if !again || try == applyTries || backoff.Sleep(ctx, r.cfg.Pause*10) != nil {
 			return made, err
 		}
 	}

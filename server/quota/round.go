@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -151,7 +152,7 @@ func (r *round) count(ctx context.Context, t Tenant) (counted, error) {
 		r.stats.steps.Add(1)
 		sum.add(&tallied)
 		took := r.cfg.Quotas.monotonic() - began
-		if err := r.rest(ctx, min(max(r.cfg.Pause, restShare*took), restMax)); err != nil {
+		if err := backoff.Sleep(ctx, min(max(r.cfg.Pause, restShare*took), restMax)); err != nil {
 			return n, err
 		}
 		if step.Cursor = tallied.Cursor; step.Cursor == nil {

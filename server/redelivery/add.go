@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -25,25 +25,13 @@ func (m *Meter) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	for rest(ctx, m.cfg.Interval-time.Duration(m.cfg.Rand()*float64(m.cfg.Interval)/5)) == nil {
+	for backoff.Sleep(ctx, backoff.Jitter(m.cfg.Interval, m.cfg.Interval-m.cfg.Interval/5, m.cfg.Rand())) == nil {
 		m.addAll(ctx)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	m.addAll(last)
 	return nil
-}
-
-// rest waits; the error is that ctx has ended.
-func rest(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // addAll adds what is new, tenant by tenant. One that fails holds up no other.
@@ -164,7 +152,7 @@ func (m *Meter) send(ctx context.Context, c registry.Change) error {
 		_, err := bounded(ctx, func(ctx context.Context) (registry.Applied, error) { return m.cfg.Registry.Apply(ctx, c) })
 		unknown = unknown || errors.Is(err, storage.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 		again := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)
-		if err == nil || !again || try == triesMax || rest(ctx, tryPause<<try) != nil {
+		if err == nil || !again || try == triesMax || backoff.Sleep(ctx, tryPause<<try) != nil {
 			if err != nil && unknown {
 				return fmt.Errorf("%w: %w", storage.ErrUnknown, err)
 			}

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -42,12 +43,8 @@ func (s *Syncer) reportRestores(ctx context.Context) {
 			return
 		case gone := <-s.gone:
 			for !s.report(ctx, gone) {
-				timer := time.NewTimer(reportPause)
-				select {
-				case <-ctx.Done():
-					timer.Stop()
+				if backoff.Sleep(ctx, reportPause) != nil {
 					return
-				case <-timer.C:
 				}
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -31,10 +32,8 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 				slog.String("cause", err.Error()))
 		}
 		warned = failed
-		select {
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, writeBackDelay) != nil {
 			return
-		case <-time.After(writeBackDelay):
 		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -77,10 +77,8 @@ func (r *rebuilt) run(ctx context.Context) error {
 				return ctx.Err()
 			}
 			r.cfg.Logger.WarnContext(ctx, "filter not rebuilt; trying again", slog.Any("error", err))
-			select {
-			case <-ctx.Done():
+			if backoff.Sleep(ctx, r.cfg.RetryAfter) != nil {
 				return ctx.Err()
-			case <-time.After(r.cfg.RetryAfter):
 			}
 			continue
 		}

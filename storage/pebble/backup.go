@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -172,7 +173,8 @@ func sumFile(ctx context.Context, fs vfs.FS, path string, rate int64) (of Manife
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	h := sha256.New()
-	if of.Bytes, err = io.CopyBuffer(h, &slowly{from: f, rate: rate, wait: waiting(ctx)}, make([]byte, sumBuffer)); err != nil {
+	wait := func(d time.Duration) error { return backoff.Sleep(ctx, d) }
+	if of.Bytes, err = io.CopyBuffer(h, &slowly{from: f, rate: rate, wait: wait}, make([]byte, sumBuffer)); err != nil {
 		return of, err
 	}
 	of.SHA256 = hex.EncodeToString(h.Sum(nil))
@@ -197,20 +199,6 @@ func (r *slowly) Read(p []byte) (int, error) {
 		}
 	}
 	return n, err
-}
-
-// waiting waits until ctx ends, at the latest.
-func waiting(ctx context.Context) func(time.Duration) error {
-	return func(d time.Duration) error {
-		pause := time.NewTimer(d)
-		defer pause.Stop()
-		select {
-		case <-pause.C:
-			return nil
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
 }
 
 func writeManifest(fs vfs.FS, dir string, m *Manifest) error {

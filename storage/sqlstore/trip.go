@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storetime"
 )
@@ -191,14 +192,14 @@ func (p *pool) discard(ctx context.Context, conn *pgxpool.Conn) {
 // pause waits before the next try. It reports false when there is no time left
 // for one, or nobody waits for it any more.
 func (s *Store) pause(ctx, call context.Context, c class, n int) bool {
-	longest := min(pauseFirst<<n, pauseMax)
+	longest := backoff.Exponential(pauseFirst, pauseMax, n)
 	switch {
 	case c == replan, c == broken && n == 0:
 		longest = 0
 	case c == overloaded, c == busy:
 		longest = pauseMax
 	}
-	timer := time.NewTimer(time.Duration(s.cfg.Rand() * float64(longest)))
+	timer := time.NewTimer(backoff.Jitter(0, longest, s.cfg.Rand()))
 	defer timer.Stop()
 	select {
 	case <-timer.C:

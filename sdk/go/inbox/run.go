@@ -7,7 +7,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/replication"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -15,7 +16,7 @@ import (
 // The pause before transaction n is run again is a random part of backoff << n,
 // at most backoffMax. Nothing is locked meanwhile.
 const (
-	backoff    = 4 * time.Millisecond
+	backoffMin = 4 * time.Millisecond
 	backoffMax = 500 * time.Millisecond
 )
 
@@ -48,7 +49,8 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 		case attempt >= in.cfg.Attempts:
 			return warifu.Result{}, fmt.Errorf("inbox: given up after %d transactions: %w", attempt, err)
 		}
-		if !pause(ctx, attempt) {
+		bound := backoff.Exponential(backoffMin, backoffMax, attempt)
+		if backoff.Sleep(ctx, backoff.Jitter(0, bound, rand.Float64())) != nil {
 			return warifu.Result{}, fmt.Errorf("inbox: %w; the last transaction: %w", context.Cause(ctx), err)
 		}
 	}
@@ -111,9 +113,4 @@ func (e *commitError) Unwrap() error { return e.cause }
 func isCommit(err error) bool {
 	_, ok := errors.AsType[*commitError](err)
 	return ok
-}
-
-func pause(ctx context.Context, attempt int) bool {
-	bound := min(backoffMax, backoff<<min(attempt, 10))
-	return sleep(ctx, time.Duration(rand.Int64N(int64(bound))+1))
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -58,7 +59,7 @@ func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 		if err := in.round(ctx, db, &w); err != nil && ctx.Err() == nil {
 			in.cfg.Logger.WarnContext(ctx, "inbox: sweep failed; trying again later", slog.Any("error", err))
 		}
-		if !sleep(ctx, in.cfg.SweepEvery) {
+		if backoff.Sleep(ctx, in.cfg.SweepEvery) != nil {
 			return nil
 		}
 	}
@@ -70,7 +71,7 @@ func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
 		if err != nil || n < int64(in.cfg.SweepBatch) {
 			return err
 		}
-		if !sleep(ctx, batchPause) {
+		if backoff.Sleep(ctx, batchPause) != nil {
 			return nil
 		}
 	}
@@ -103,15 +104,4 @@ func (w *watch) look(there, here time.Time) time.Duration {
 	}
 	w.there, w.here = there, here
 	return max(0, w.until.Sub(here))
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }

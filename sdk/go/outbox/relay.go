@@ -210,7 +210,7 @@ type rhythm struct {
 func (r *rhythm) next(d did, err error, poll time.Duration, random float64) time.Duration {
 	if err != nil {
 		r.failures++
-		return backoff(r.failures, poll, pauseMax, random)
+		return retryDelay(r.failures, poll, pauseMax, random)
 	}
 	r.failures = 0
 	switch d {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // The states of an event.
@@ -41,21 +43,15 @@ func (p patience) verdict(m *Message, err error, random float64) mark {
 		v.State = stateParked
 		return v
 	}
-	v.Delay = backoff(m.Attempt, p.delayMin, p.delayMax, random).Microseconds()
+	v.Delay = retryDelay(m.Attempt, p.delayMin, p.delayMax, random).Microseconds()
 	return v
 }
 
-// backoff doubles with each attempt, and is between half of that and all of it,
+// retryDelay doubles with each attempt, and is between half of that and all of it,
 // so that what failed together does not come back together.
-func backoff(attempt int, least, most time.Duration, random float64) time.Duration {
-	d := least
-	for range attempt - 1 {
-		if d *= 2; d >= most {
-			break
-		}
-	}
-	d = min(d, most)
-	return d/2 + time.Duration(float64(d/2)*random)
+func retryDelay(attempt int, least, most time.Duration, random float64) time.Duration {
+	d := backoff.Exponential(least, most, attempt-1)
+	return backoff.Jitter(d/2, d, random)
 }
 
 // clean makes of a text what every database takes.

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Link is the way from clients to the server, on which requests and replies get
@@ -97,7 +98,7 @@ type stream struct {
 // Receive implements connect.ClientStream.
 func (s *stream) Receive(msg any) error {
 	err := s.ClientStream.Receive(msg)
-	if s.fate.delay > 0 && pause(s.ctx, s.fate.delay) != nil {
+	if s.fate.delay > 0 && backoff.Sleep(s.ctx, s.fate.delay) != nil {
 		return connect.NewError(connect.CodeDeadlineExceeded, "the reply is late").WithCause(context.Cause(s.ctx))
 	}
 	if s.fate.lost || s.process.dead.Load() {

@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connectinprocess"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage"
@@ -94,7 +94,7 @@ func (s *Server) open() (*process, error) {
 	p.server, err = server.New(server.Config{
 		Store: storagetest.NewFaulty(p.store, s.storeFault), Directory: s.dir, Clock: s.Clock.Now, Journal: p.journal,
 		Platform: &server.Platform{
-			Registry: p.store.Registry(), Refresh: func(context.Context) error { return nil }, Owner: "warifutest", Pause: pause, Reserved: tenantID,
+			Registry: p.store.Registry(), Refresh: func(context.Context) error { return nil }, Owner: "warifutest", Pause: backoff.Sleep, Reserved: tenantID,
 		},
 	})
 	if err != nil {
@@ -121,17 +121,5 @@ func (s *Server) stop(p *process) {
 	p.running.Wait()
 	if err := errors.Join(<-p.failed, <-p.failed, p.store.Close(), p.journal.Close()); err != nil {
 		s.t.Errorf("warifutest: stop: %v", err)
-	}
-}
-
-// pause waits for d, or returns the error of a context that ended first.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Bounds of what is run again. The first time it is at once, on another
@@ -52,14 +54,7 @@ func retry(ctx context.Context, action string, try func() error) error {
 // pause waits for d, give or take a quarter, so that those who wait together do
 // not come back together.
 func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d - d/4 + rand.N(d/2+1))
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-timer.C:
-		return nil
-	}
+	return backoff.Sleep(ctx, backoff.Jitter(d-d/4, d+d/4, rand.Float64()))
 }
 
 // passing are the SQLSTATEs after which the same statement may succeed.

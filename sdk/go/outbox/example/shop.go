@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -84,10 +85,8 @@ func (s *shop) awaitDelivery(ctx context.Context) error {
 			s.say.reached("shop: every order is delivered and noted")
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err() //nolint:wrapcheck // nobody asks for more
-		case <-time.After(5 * time.Millisecond):
+		if err := backoff.Sleep(ctx, 5*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }
