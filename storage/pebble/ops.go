@@ -11,6 +11,7 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // keyset holds the encoded keys of one call and their hashes.
@@ -268,27 +269,12 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return s.change(ctx, len(swaps), func(i int) *claim.Key { return &swaps[i].Key },
 		func(i int, cur *claim.Record, now claim.Time, suspect bool) (claim.Record, bool, error) {
-			if suspect && trustsClock(&swaps[i], cur) {
+			if suspect && storetime.TrustsClock(swaps[i].Kind, cur.State) {
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}
 			next, ok := swaps[i].Apply(cur, now, s.mu.floor)
 			return next, ok, nil
 		})
-}
-
-// trustsClock reports whether a swap grants because something lapsed or
-// expired, or moves expiries by the thousand: not while the clock is suspect.
-func trustsClock(sw *claim.Swap, cur *claim.Record) bool {
-	switch sw.Kind {
-	case claim.TakeOver:
-		return cur.State == claim.InProgress
-	case claim.BeginAnew:
-		return cur.State != claim.Forgotten
-	case claim.PutInDoubt, claim.Retain:
-		return true
-	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide:
-	}
-	return false
 }
 
 // change reads each record, applies a pure rule to it and writes what the rule

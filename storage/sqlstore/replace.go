@@ -6,6 +6,7 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // swapKinds is the order in which the groups of a call are sent.
@@ -32,7 +33,7 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		return nil, err
 	}
 	for i := range swaps {
-		if suspect && trustsClock(&swaps[i]) {
+		if suspect && storetime.TrustsClock(swaps[i].Kind, swaps[i].From) {
 			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}
@@ -66,21 +67,6 @@ func showsIn(sw *claim.Swap, rec *claim.Record) bool {
 	return true
 }
 
-// trustsClock reports whether a swap grants because something lapsed or
-// expired, or moves expiries by the thousand: not while the clock is suspect.
-func trustsClock(sw *claim.Swap) bool {
-	switch sw.Kind {
-	case claim.TakeOver:
-		return sw.From == claim.InProgress
-	case claim.BeginAnew:
-		return sw.From != claim.Forgotten
-	case claim.PutInDoubt, claim.Retain:
-		return true
-	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide:
-	}
-	return false
-}
-
 // swapArrays are the arrays of swaps of one kind.
 type swapArrays struct {
 	fence, version []int64
@@ -97,7 +83,7 @@ func swapsOf(kind claim.SwapKind, k *keys, swaps []claim.Swap, suspect bool) cha
 	var a swapArrays
 	for p, i := range k.order {
 		sw := &swaps[i]
-		if sw.Kind != kind || suspect && trustsClock(sw) || kind == claim.ResolveComplete && noOutcome(sw.Result) {
+		if sw.Kind != kind || suspect && storetime.TrustsClock(sw.Kind, sw.From) || kind == claim.ResolveComplete && noOutcome(sw.Result) {
 			continue
 		}
 		g.places = append(g.places, p)

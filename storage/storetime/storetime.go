@@ -161,3 +161,19 @@ func (c *Clock) Suspect() bool {
 	defer c.mu.Unlock()
 	return c.mu.suspect
 }
+
+// TrustsClock reports whether a swap of this kind, on a record in state from,
+// relies on the store's time: it acts on an expired lease or record, or changes
+// expiries in bulk. Drivers reject such swaps while the clock is suspect.
+func TrustsClock(kind claim.SwapKind, from claim.State) bool {
+	switch kind {
+	case claim.TakeOver:
+		return from == claim.InProgress
+	case claim.BeginAnew:
+		return from != claim.Forgotten
+	case claim.PutInDoubt, claim.Retain:
+		return true
+	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide:
+	}
+	return false
+}
