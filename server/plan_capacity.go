@@ -4,7 +4,7 @@ import (
 	"context"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/loadtest/capacity"
+	"github.com/warifu/warifu/retention/capacity"
 	"github.com/warifu/warifu/server/fault"
 )
 

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/loadtest/capacity"
+	"github.com/warifu/warifu/retention/capacity"
 )
 
 // TestPlanCapacity: a plan is that of the command, from the measurement that comes with

@@ -38,18 +38,19 @@ var rules = []rule{
 		ours:     []string{"sdk/go/backoff"},
 		never:    []string{"testing"},
 	},
+	// The capacity model is pure arithmetic.
+	{packages: []string{"retention/capacity", "retention/capacity/model"}, ours: []string{"retention/capacity/model", "retention/size", "storage/claim"}, std: true},
 	{
-		packages: []string{"retention", "retention/*"},
+		packages: []string{"retention/*", "retention/*/*"},
 		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*", "sdk/go/backoff"},
+		std:      true,
 	},
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention", "retention/*", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk", "loadtest/capacity", "loadtest/model"},
+		ours:     []string{"api", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
-	// What the server plans with is arithmetic.
-	{packages: []string{"loadtest/capacity", "loadtest/model"}, ours: []string{"loadtest/model", "retention/size", "storage/claim"}, std: true},
 	// What the server takes from the client, and what knows no wire.
 	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, std: true},
 	{packages: []string{"sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runs"}, ours: []string{"sdk/go/filelog", "sdk/go/filelog/*"}, std: true},
@@ -143,6 +144,9 @@ func TestImportRuleNotices(t *testing.T) {
 		{"storage/pebble", module + "/storage/bloom"},
 		{"server/arbiter", "connectrpc.com/connect/v2"},
 		{"server", module + "/storage/pebble"},
+		{"server", module + "/loadtest/capacity"},
+		{"retention/sweep", module + "/storage/pebble"},
+		{"retention/capacity/model", module + "/loadtest/report"},
 		{"server/tenant", module + "/sdk/go"},
 		{"server/breaker", module + "/sdk/go/sqltx"},
 		{"sdk/go", module + "/storage/claim"},

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
-	"github.com/warifu/warifu/loadtest/model"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 // shortest is a stage that says anything.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
 	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/retention/capacity"
 )
 
 const rounds = 300

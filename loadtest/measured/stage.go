@@ -3,9 +3,9 @@ package measured
 import (
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
-	"github.com/warifu/warifu/loadtest/model"
 	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 func levelOf(s *report.Stage, all *report.Stream) capacity.Level {

@@ -21,10 +21,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
 	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/retention/capacity"
 )
 
 // What a prediction may be off by.

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
 

@@ -1,7 +1,7 @@
 package capacity
 
 import (
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 // Measurement is what a report says that a plan can build on. Zero values of

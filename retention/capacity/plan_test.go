@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 // rounds of random cases; many where WARIFU_SOAK is set.

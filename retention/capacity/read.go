@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 //go:embed reference.json

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
+	"github.com/warifu/warifu/retention/capacity"
 )
 
 // TestReference: what comes with the program is a measurement that plans are made from,

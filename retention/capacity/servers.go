@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
 

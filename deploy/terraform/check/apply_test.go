@@ -153,10 +153,10 @@ func TestServersHaveOnePod(t *testing.T) {
 }
 
 // TestPlanHasItsNames: what the module takes from a capacity plan is what the program
-// writes there (loadtest/capacity), and what the test's own plan has.
+// writes there (retention/capacity), and what the test's own plan has.
 func TestPlanHasItsNames(t *testing.T) {
 	t.Parallel()
-	source, err := os.ReadFile("../../../loadtest/capacity/capacity.go")
+	source, err := os.ReadFile("../../../retention/capacity/capacity.go")
 	if err != nil {
 		t.Fatal(err)
 	}

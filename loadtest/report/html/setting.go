@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/capacity"
 	"github.com/warifu/warifu/loadtest/measured"
-	"github.com/warifu/warifu/loadtest/model"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 // setting is what was run, where.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/loadtest/model"
+	"github.com/warifu/warifu/retention/capacity/model"
 )
 
 // Two stages and the server at rest, as a run at a quarter and at half of what a
