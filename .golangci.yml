@@ -88,9 +88,15 @@ linters:
             - { pkg: github.com/warifu/warifu/storage/sqlstore, desc: "drivers do not know each other" }
             - { pkg: github.com/warifu/warifu/storage/storagetest, desc: "test code stays out of the product" }
         retention:
-          files: ["**/retention/*.go", "!$test"]
+          files: ["**/retention/**", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
+          allow:
+            - $gostd
+            - github.com/warifu/warifu/retention
+            - github.com/warifu/warifu/sdk/go/backoff
+            - github.com/warifu/warifu/storage$
+            - github.com/warifu/warifu/storage/claim
+            - github.com/warifu/warifu/storage/registry
         arbiter:
           files: ["**/server/arbiter/*.go", "!$test"]
           list-mode: strict
@@ -106,11 +112,11 @@ linters:
           list-mode: strict
           allow: [$gostd, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/sdk/go/filelog]
         filelog:
-          files: ["**/sdk/go/filelog/**/*.go", "!$test"]
+          files: ["**/sdk/go/filelog/**", "!$test"]
           list-mode: strict
           allow: [$gostd, github.com/warifu/warifu/sdk/go/filelog]
         server:
-          files: ["**/server/**/*.go", "!**/server/journal/*.go", "!$test"]
+          files: ["**/server/**", "!**/server/journal/*.go", "!$test"]
           list-mode: lax
           allow: [github.com/warifu/warifu/sdk/go/backoff, github.com/warifu/warifu/sdk/go/breaker]
           deny:
@@ -119,8 +125,13 @@ linters:
             - { pkg: github.com/warifu/warifu/storage/storagetest, desc: "test code stays out of the product" }
             - { pkg: github.com/warifu/warifu/sdk, desc: "the server is not its own client" }
             - { pkg: github.com/warifu/warifu/cmd, desc: "nobody imports cmd" }
+        server-loadtest:
+          # A separate rule, because it covers tests too.
+          files: ["**/server/**"]
+          deny:
+            - { pkg: github.com/warifu/warifu/loadtest, desc: "the load generator depends on the server, not the reverse" }
         sdk:
-          files: ["**/sdk/go/**/*.go", "!$test", "!**/sdk/go/warifutest/*.go"]
+          files: ["**/sdk/go/**", "!$test", "!**/sdk/go/warifutest/*.go"]
           deny:
             - { pkg: github.com/warifu/warifu/storage, desc: "a client does not carry a store" }
             - { pkg: github.com/warifu/warifu/server, desc: "a client does not carry a server" }

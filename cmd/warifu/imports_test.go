@@ -6,11 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
 )
 
 const module = "github.com/warifu/warifu"
@@ -160,6 +165,71 @@ func TestImportRuleNotices(t *testing.T) {
 			t.Errorf("%s may link %s", c.name, c.dep)
 		}
 	}
+}
+
+// TestDepguardPatternsMatchFiles guards against dead rules: depguard does not
+// report a files pattern that matches nothing.
+func TestDepguardPatternsMatchFiles(t *testing.T) {
+	t.Parallel()
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	root := os.DirFS(strings.TrimSpace(string(out)))
+	text, err := fs.ReadFile(root, ".golangci.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var config struct {
+		Linters struct {
+			Settings struct {
+				Depguard struct {
+					Rules map[string]struct{ Files []string }
+				}
+			}
+		}
+	}
+	if err := yaml.Unmarshal(text, &config); err != nil {
+		t.Fatal(err)
+	}
+	depguard := config.Linters.Settings.Depguard.Rules
+	if len(depguard) == 0 {
+		t.Fatal(".golangci.yml has no depguard rules")
+	}
+	files := sourceFiles(t, root)
+	for name, rule := range depguard {
+		for _, pattern := range rule.Files {
+			glob := strings.TrimPrefix(pattern, "!")
+			if glob == "$test" {
+				continue
+			}
+			expr := strings.NewReplacer(`\*\*`, ".*", `\*`, "[^/]*").Replace(regexp.QuoteMeta(glob))
+			if !slices.ContainsFunc(files, regexp.MustCompile("^"+expr+"$").MatchString) {
+				t.Errorf("depguard rule %s: %q matches no file", name, pattern)
+			}
+		}
+	}
+}
+
+// sourceFiles lists the non-test Go files under root. Each has a leading slash,
+// because depguard matches absolute paths.
+func sourceFiles(t *testing.T, root fs.FS) (files []string) {
+	t.Helper()
+	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (d.Name() == "node_modules" || d.Name()[0] == '.'):
+			return fs.SkipDir
+		case strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go"):
+			files = append(files, "/"+name)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
 }
 
 func listPackages(t *testing.T) []listed {
