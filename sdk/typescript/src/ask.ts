@@ -3,9 +3,9 @@
 import type { Answered } from "./batch.js";
 import { Batcher } from "./batch.js";
 import { leaseClock } from "./clock.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "./event.js";
-import { Failure, failedItem } from "./failure.js";
+import { Failure, failedItem, type Try } from "./failure.js";
 import type { ClaimResponse } from "./gen/warifu/v1/claim_wire.js";
 import type { Attempt, Draft } from "./message.js";
 import { claimOf, sizeOfClaim } from "./message.js";

@@ -3,9 +3,8 @@
  * the seam between the calls of a client and failing open.
  */
 
-import type { Try } from "./core.js";
 import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
-import type { Failure } from "./failure.js";
+import type { Failure, Try } from "./failure.js";
 import type { Attempt, Draft } from "./message.js";
 import type { Scope } from "./scope.js";
 import type { UnprotectedStats } from "./settlement.js";

@@ -5,12 +5,12 @@
  */
 
 import { onAbort } from "./abort.js";
+import type { RPCOptions } from "./caller.js";
 import { leaseClock } from "./clock.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import { away } from "./core.js";
 import type { Op } from "./error.js";
-import { Failure, answered, failedCall } from "./failure.js";
-import type { RPCOptions } from "./rpc.js";
+import { Failure, answered, failedCall, type Try } from "./failure.js";
 import type { Scope } from "./scope.js";
 import { ended } from "./scope.js";
 import { sent, spanOf } from "./tracing.js";

@@ -1,9 +1,8 @@
 /** The calls of the service over any of Connect's transports. Loaded when a client is given one. */
 
 import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
+import { headersOf, type OverConnect } from "./caller.js";
 import { ClaimService } from "./gen/warifu/v1/claim_pb.js";
-import type { OverConnect } from "./rpc.js";
-import { headersOf } from "./rpc.js";
 
 /** Connect's own client is for services of any shape, streams among them, and larger than this one needs. */
 export const over: OverConnect =

@@ -2,20 +2,18 @@
 
 import type { Breaker, Trip } from "./breaker.js";
 import type { Budget } from "./budget.js";
+import type { RPCOptions } from "./caller.js";
 import { leaseClock, sleep, timerMaxMs } from "./clock.js";
 import type { Op } from "./error.js";
-import { Failure, answered, failedCall } from "./failure.js";
+import { Failure, answered, failedCall, type Try } from "./failure.js";
 import type { Config } from "./options.js";
-import type { RPC, RPCOptions } from "./rpc.js";
+import type { RPC } from "./rpc.js";
 import type { Scope } from "./scope.js";
 import { ended, inTime } from "./scope.js";
 import { sent, spanOf, traced } from "./tracing.js";
 
 /** When to come back for what was queued when it was found that nobody answers. */
 const awayRetryAfterMs = 1000;
-
-/** What was had, or what went wrong. */
-export type Try<T> = T | Failure;
 
 /** The shared state of a client's calls. */
 export class Core {

@@ -3,9 +3,9 @@
 import { onAbort } from "./abort.js";
 import type { ClaimOptions, Handler } from "./call.js";
 import { leaseClock, sleep } from "./clock.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "./event.js";
-import { Failure } from "./failure.js";
+import { Failure, type Try } from "./failure.js";
 import { Keeper } from "./lease.js";
 import type { Draft } from "./message.js";
 import type { Pending } from "./pending.js";

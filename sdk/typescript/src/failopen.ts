@@ -7,10 +7,10 @@
 import type { Asker } from "./ask.js";
 import { isShort } from "./ask.js";
 import type { FailOpen } from "./away.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { Op } from "./error.js";
 import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
-import { Failure, answered } from "./failure.js";
+import { Failure, answered, type Try } from "./failure.js";
 import { keyOf } from "./holding.js";
 import { journalError, memoryJournal } from "./journal.js";
 import type { Attempt, Draft } from "./message.js";

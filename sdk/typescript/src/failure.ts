@@ -15,6 +15,9 @@ import { msOf } from "./span.js";
 import { Reader } from "./wire.js";
 import { wordOf } from "./word.js";
 
+/** What was had, or what went wrong. */
+export type Try<T> = T | Failure;
+
 /** One call's failure. */
 export class Failure {
   code = "";

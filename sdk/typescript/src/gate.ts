@@ -1,9 +1,8 @@
 /** Counts a client's calls in flight, and rejects new ones once it is closed. */
 
 import type { CallOptions } from "./call.js";
-import type { Try } from "./core.js";
 import type { Op } from "./error.js";
-import { Failure, answered } from "./failure.js";
+import { Failure, answered, type Try } from "./failure.js";
 import { checkMs } from "./message.js";
 import type { Scope } from "./scope.js";
 import { begun, scopeOf } from "./scope.js";

@@ -1,8 +1,8 @@
 import { onAbort } from "./abort.js";
+import type { RPCOptions } from "./caller.js";
 import { sleep } from "./clock.js";
 import type { Core } from "./core.js";
 import { Failure } from "./failure.js";
-import type { RPCOptions } from "./rpc.js";
 
 /**
  * Makes a read, and makes it once more when it has not been answered after the client's

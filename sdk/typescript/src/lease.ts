@@ -2,10 +2,9 @@
 
 import { onAbort } from "./abort.js";
 import { alarm, leaseClock, sleep } from "./clock.js";
-import type { Try } from "./core.js";
 import { WarifuError } from "./error.js";
 import type { Completion, ProtectedGrant } from "./event.js";
-import { Failure } from "./failure.js";
+import { Failure, type Try } from "./failure.js";
 import type { Logger } from "./options.js";
 
 /** The next extension is sent when a third of what is left has passed, give or take `beatJitter` of it. */

@@ -5,9 +5,9 @@
  */
 
 import { leaseClock, sleep } from "./clock.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "./event.js";
-import { Failure } from "./failure.js";
+import { Failure, type Try } from "./failure.js";
 import { keyOf } from "./holding.js";
 import type { Draft } from "./message.js";
 import { encode, sizeOfTexts } from "./message.js";

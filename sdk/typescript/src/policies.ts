@@ -5,9 +5,9 @@
  */
 
 import { leaseClock, sleep } from "./clock.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { OnUnavailable } from "./error.js";
-import { Failure, distrust, failedCall } from "./failure.js";
+import { Failure, distrust, failedCall, type Try } from "./failure.js";
 import * as pb from "./gen/warifu/v1/claim_pb.js";
 import type { GetPolicyResponse } from "./gen/warifu/v1/claim_wire.js";
 import type { FailurePolicy, Policy } from "./policy.js";

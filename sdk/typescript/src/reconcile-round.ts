@@ -1,7 +1,7 @@
 /** One request of the reconciler, and what its answers settle. */
 
-import type { Core, Try } from "./core.js";
-import { Failure, distrust, failedCall, failedItem } from "./failure.js";
+import type { Core } from "./core.js";
+import { Failure, distrust, failedCall, failedItem, type Try } from "./failure.js";
 import { Evidence, ResultOmitted, Settlement as WireSettlement } from "./gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem, ReconcileResult } from "./gen/warifu/v1/claim_wire.js";
 import { keyOf } from "./holding.js";

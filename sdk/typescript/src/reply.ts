@@ -5,10 +5,9 @@
  */
 
 import { leaseClock } from "./clock.js";
-import type { Try } from "./core.js";
 import type { Op } from "./error.js";
 import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "./event.js";
-import { Failure, answered, distrust } from "./failure.js";
+import { Failure, answered, distrust, type Try } from "./failure.js";
 import * as pb from "./gen/warifu/v1/claim_pb.js";
 import type * as wire from "./gen/warifu/v1/claim_wire.js";
 import type { Span } from "./span.js";

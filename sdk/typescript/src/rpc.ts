@@ -1,32 +1,13 @@
 /** The calls of the service: by our own codec over HTTP, or over a transport of Connect's. */
 
 import type { Transport } from "@connectrpc/connect";
+import { type Caller, headersOf, type Input, type Methods, type Output, type OverConnect, type RPCOptions } from "./caller.js";
 import { methods, service } from "./gen/warifu/v1/claim_wire.js";
 import type { Exchange } from "./transport.js";
 import { Reader, Writer } from "./wire.js";
 
-/** What one request is made with. */
-export interface RPCOptions {
-  readonly signal?: AbortSignal;
-  readonly timeoutMs: number;
-  readonly headers?: Readonly<Record<string, string>>;
-}
-
-/** Completions travel in batches only. */
-type Methods = Omit<typeof methods, "complete">;
-type Input<M extends keyof Methods> = Parameters<Methods[M]["write"]>[1];
-type Output<M extends keyof Methods> = ReturnType<Methods[M]["read"]>;
-
 /** The service's calls, with the credential on each. */
 export type RPC = { readonly [M in keyof Methods]: (input: Input<M>, options: RPCOptions) => Promise<Output<M>> };
-
-/** What makes one call. */
-export type Caller = <M extends keyof Methods>(method: M, input: Input<M>, options: RPCOptions) => Promise<Output<M>>;
-
-/** The headers of a request. */
-export function headersOf(apiKey: string, { headers }: RPCOptions): Record<string, string> {
-  return { ...headers, ...(apiKey !== "" && { authorization: `Bearer ${apiKey}` }) };
-}
 
 /** Makes the calls over HTTP. */
 export function rpcOf(exchange: Exchange, apiKey: string): RPC {
@@ -54,9 +35,6 @@ function expected({ items = [] }: Listing): string[] {
 interface Listing {
   readonly items?: readonly { readonly consumer?: string; readonly eventId?: string; readonly attemptId?: string }[];
 }
-
-/** How calls are made over a transport of Connect's. */
-export type OverConnect = (transport: Transport, apiKey: string) => Caller;
 
 let overConnect: OverConnect | undefined;
 

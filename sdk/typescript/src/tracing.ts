@@ -4,10 +4,9 @@
  */
 
 import type { Handler } from "./call.js";
-import type { Try } from "./core.js";
+import type { RPCOptions } from "./caller.js";
 import type { Op } from "./error.js";
-import { Failure } from "./failure.js";
-import type { RPCOptions } from "./rpc.js";
+import { Failure, type Try } from "./failure.js";
 import type { Scope } from "./scope.js";
 
 /** Makes the spans of a client; `tracing` of `@warifu/client/otel` makes one. Nothing of it may throw. */

@@ -2,10 +2,10 @@
 
 import { releaseTimeoutMs } from "./ask.js";
 import { Batcher } from "./batch.js";
-import type { Core, Try } from "./core.js";
+import type { Core } from "./core.js";
 import type { Op } from "./error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "./event.js";
-import { Failure, failedItem, invalid } from "./failure.js";
+import { Failure, failedItem, invalid, type Try } from "./failure.js";
 import type { CompleteResponse, ExtendAnswer } from "./gen/warifu/v1/claim_wire.js";
 import { hedged } from "./hedge.js";
 import type { Draft } from "./message.js";

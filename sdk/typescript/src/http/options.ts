@@ -8,7 +8,23 @@ import type { ServerErrors } from "./judge.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
 import { type Fingerprint, fingerprintFaults, rawContent } from "./scope.js";
-import { headerOmitted, never, responseBytesMax } from "./stored.js";
+
+/** The most that any consumer keeps. */
+export const responseBytesMax = 512 << 10;
+
+/** Says that the body is not there, and why. */
+export const headerOmitted = "Idempotent-Body-Omitted";
+
+/**
+ * The headers that are of one connection, one credential or one moment. Those that
+ * Connection and Trailer name, and the middleware's own, are treated likewise.
+ */
+export const never: readonly string[] = [
+  "Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
+  "Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
+  "Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
+  "Date", "Content-Length", "Idempotency-Key", "Access-Control-Expose-Headers",
+]; // prettier-ignore
 
 /**
  * Runs a handler once for an event and keeps what it returned: a client is one. Over the

@@ -9,7 +9,7 @@ import type { Completion, Omission, Stored } from "../event.js";
 import { type Bytes, copyOf, latin1 } from "./bytes.js";
 import { decodeForm, encodeForm } from "./form.js";
 import { canonicalName, type HeaderLines, joined, namesIn, set } from "./headers.js";
-import type { Settings } from "./options.js";
+import { headerOmitted, never, responseBytesMax, type Settings } from "./options.js";
 import { type Reply, whole } from "./problem.js";
 
 const metaStatus = "http-status";
@@ -24,22 +24,6 @@ const metaSum = "http-sha256";
 const headerBytesMax = 3 << 10;
 /** The contract's bound, in bytes. */
 const contentTypeMax = 255;
-/** The most that any consumer keeps. */
-export const responseBytesMax = 512 << 10;
-
-/** Says that the body is not there, and why. */
-export const headerOmitted = "Idempotent-Body-Omitted";
-
-/**
- * The headers that are of one connection, one credential or one moment. Those that
- * Connection and Trailer name, and the middleware's own, are treated likewise.
- */
-export const never: readonly string[] = [
-  "Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
-  "Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
-  "Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
-  "Date", "Content-Length", "Idempotency-Key", "Access-Control-Expose-Headers",
-]; // prettier-ignore
 
 /** What a handler made, whole. */
 export interface Response {
