@@ -4,8 +4,8 @@
  * end: with it the client would have the whole response before it is stored.
  */
 
+import { Sha256 } from "../sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
-import { Sha256 } from "./sha256.js";
 import type { Response } from "./stored.js";
 
 /** What came of a part of the body. */

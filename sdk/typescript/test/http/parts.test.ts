@@ -11,7 +11,7 @@ import { judge } from "../../src/http/judge.js";
 import { compositeKey, customKey, headerKey, parseKey, pointerKey, type RequestView } from "../../src/http/key.js";
 import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/scope.js";
-import { Sha256 } from "../../src/http/sha256.js";
+import { Sha256 } from "../../src/sha256.js";
 import { completionOf } from "../../src/http/stored.js";
 import { Memory } from "./memory.js";
 

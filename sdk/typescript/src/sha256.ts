@@ -3,7 +3,7 @@
  * large to be held. FIPS 180-4; everything else is hashed by WebCrypto.
  */
 
-import { hex } from "./bytes.js";
+import { hex } from "./http/bytes.js";
 
 const blockBytes = 64;
 
