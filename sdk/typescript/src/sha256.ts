@@ -1,9 +1,10 @@
 /**
- * SHA-256 of what comes in parts, which WebCrypto has not: of responses that are too
- * large to be held. FIPS 180-4; everything else is hashed by WebCrypto.
+ * SHA-256 (FIPS 180-4) for the two cases that WebCrypto does not cover: hashing a stream, and
+ * hashing synchronously. The in-memory server needs the latter because fake timers cannot
+ * wait for WebCrypto's thread.
  */
 
-import { hex } from "./http/bytes.js";
+import { hex } from "./text.js";
 
 const blockBytes = 64;
 
@@ -23,6 +24,13 @@ function fill(): void {
   }
 }
 fill();
+
+/** Returns the digest of `data` in lower-case hexadecimal. */
+export function sha256Hex(data: Uint8Array): string {
+  const hash = new Sha256();
+  hash.update(data);
+  return hash.end();
+}
 
 /** A hash under way. */
 export class Sha256 {

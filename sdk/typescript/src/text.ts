@@ -12,6 +12,11 @@ export function base64Decode(text: string): Uint8Array {
   return Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
 }
 
+/** Encodes bytes as lower-case hexadecimal. */
+export function hex(bytes: Uint8Array): string {
+  return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
+}
+
 /** The text's length as UTF-8; of a short one estimated from above, at three bytes for a unit. */
 export function bytesOf(text: string): number {
   return text.length < 1024 ? 3 * text.length : utf8(text).length;

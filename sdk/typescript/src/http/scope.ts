@@ -2,8 +2,8 @@
 
 import type { Scheme } from "../digest/index.js";
 import type { Digest } from "../event.js";
-import { messageOf, utf8 } from "../text.js";
-import { type Bytes, concat, hex, joinKey, latin1, sha256 } from "./bytes.js";
+import { hex, messageOf, utf8 } from "../text.js";
+import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
 import { percent } from "./form.js";
 import type { RequestView } from "./key.js";
 

@@ -5,7 +5,7 @@
 
 import { WarifuError } from "../error.js";
 import type { Completion, Digest, WarifuEvent } from "../event.js";
-import { isBytes, utf8, wellFormed } from "../text.js";
+import { hex, isBytes, utf8, wellFormed } from "../text.js";
 
 const eventIdMax = 512;
 const digestsMax = 8;
@@ -101,10 +101,6 @@ export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Arra
 /** A JSON object from scheme to hex, which people can read. */
 export function encodeDigests(digests: readonly Digest[]): string {
   return encodeMap(digests.map(({ scheme, value }) => [scheme, hex(value)]));
-}
-
-function hex(bytes: Uint8Array): string {
-  return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
 }
 
 /** A JSON object as Go writes it: in the order of the keys' bytes, and fit for HTML. */

@@ -4,7 +4,8 @@ import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Digest, Outcome } from "../event.js";
 import type * as pb from "../gen/warifu/v1/claim_pb.js";
 import { Evidence, Outcome as WireOutcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
-import { durationText, utf8 } from "../text.js";
+import { sha256Hex } from "../sha256.js";
+import { durationText, hex, utf8 } from "../text.js";
 import type { InForce } from "./policy.js";
 import { Refusal, invalid } from "./refusal.js";
 import type { Asked } from "./rules/claims.js";
@@ -13,7 +14,6 @@ import type { Found, Kept, Micros } from "./rules/record.js";
 import { live, never } from "./rules/record.js";
 import type { Run } from "./rules/runs.js";
 import { ranAlone } from "./rules/runs.js";
-import { sha256 } from "./sha256.js";
 
 const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;
@@ -193,14 +193,14 @@ function eventTimeOf(time: Timestamp | undefined, p: InForce, now: Micros): Micr
 function omission(m: pb.Completion): ["NONE" | "TOO_LARGE", string] {
   if (m.resultOmitted === ResultOmitted.UNSPECIFIED) {
     if (m.resultSha256.length > 0) throw invalid("result_sha256", "only with result_omitted");
-    return ["NONE", sha256(m.result)];
+    return ["NONE", sha256Hex(m.result)];
   }
   if (m.resultOmitted !== ResultOmitted.TOO_LARGE) {
     throw invalid("result_omitted", "RESULT_OMITTED_TOO_LARGE, or not set; the other reasons are the server's");
   }
   if (m.result.length > 0) throw invalid("result", "empty when result_omitted is set");
   if (m.resultSha256.length !== 32) throw invalid("result_sha256", "32 bytes, the SHA-256 of the result that is left out");
-  return ["TOO_LARGE", Array.from(m.resultSha256, (byte) => byte.toString(16).padStart(2, "0")).join("")];
+  return ["TOO_LARGE", hex(m.resultSha256)];
 }
 
 function metadataOf(metadata: Readonly<Record<string, string>>): readonly (readonly [string, string])[] {

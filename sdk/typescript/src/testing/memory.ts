@@ -6,6 +6,7 @@ import type { Completion, EventRecord } from "../event.js";
 import { Failure } from "../failure.js";
 import { ClaimService, LookupResponseSchema } from "../gen/warifu/v1/claim_pb.js";
 import { readLookup } from "../reply.js";
+import { sha256Hex } from "../sha256.js";
 import { utf8 } from "../text.js";
 import type { ServerClock, TestClock } from "./clock.js";
 import { newClock } from "./clock.js";
@@ -20,7 +21,6 @@ import type { Entry, Found, Kept, Micros } from "./rules/record.js";
 import { effective, overdue } from "./rules/record.js";
 import { forgotten, resolvedDone, resolvedRetry } from "./rules/verbs.js";
 import { serviceOf } from "./service.js";
-import { sha256 } from "./sha256.js";
 import { Store } from "./store.js";
 
 /** What a server begins with. */
@@ -231,5 +231,5 @@ export class MemoryServer extends Link {
 function keptOf({ outcome = "SUCCEEDED", body = "", contentType = "", metadata = {} }: Completion): Kept {
   const bytes = typeof body === "string" ? utf8(body) : body;
   const sorted = Object.entries(metadata).sort(([a], [b]) => (a < b ? -1 : 1));
-  return { outcome, contentType, omitted: "NONE", body: bytes, sum: sha256(bytes), metadata: sorted };
+  return { outcome, contentType, omitted: "NONE", body: bytes, sum: sha256Hex(bytes), metadata: sorted };
 }

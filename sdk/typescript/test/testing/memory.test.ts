@@ -5,9 +5,9 @@ import { createHash } from "node:crypto";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { Decision, OnUnavailable, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
+import { sha256Hex } from "../../src/sha256.js";
 import type { MemoryServer } from "../../src/testing.js";
 import { createMemoryServer } from "../../src/testing.js";
-import { sha256 } from "../../src/testing/sha256.js";
 import { rawClientOver } from "./raw.js";
 import { done, id, own, other, seconds } from "./scene.js";
 
@@ -220,7 +220,7 @@ describe("operators", () => {
 it("hashes as SHA-256 does", () => {
   for (const length of [0, 1, 3, 55, 56, 63, 64, 65, 119, 120, 1000]) {
     const data = Uint8Array.from({ length }, (_, i) => (i * 31 + length) & 0xff);
-    expect(sha256(data)).toBe(createHash("sha256").update(data).digest("hex"));
+    expect(sha256Hex(data)).toBe(createHash("sha256").update(data).digest("hex"));
   }
 });
 
