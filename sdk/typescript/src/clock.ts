@@ -79,6 +79,11 @@ export function sleep(ms: number, signal?: AbortSignal, background = false): Pro
   });
 }
 
+/** Exponential backoff without jitter: `baseMs`, doubled for each earlier retry, at most `maxMs`. */
+export function backoff(baseMs: number, maxMs: number, retries: number): number {
+  return Math.min(maxMs, baseMs * 2 ** retries);
+}
+
 /** Rings once after `ms`, however long that is; the function returned stops it. */
 function after(ms: number, ring: () => void, background = false): () => void {
   let timer: Timer;

@@ -3,7 +3,7 @@
 import type { Breaker, Trip } from "./breaker.js";
 import type { Budget } from "./budget.js";
 import type { RPCOptions } from "./caller.js";
-import { leaseClock, sleep, timerMaxMs } from "./clock.js";
+import { backoff, leaseClock, sleep, timerMaxMs } from "./clock.js";
 import type { Op } from "./error.js";
 import { Failure, answered, failedCall, type Try } from "./failure.js";
 import type { Config } from "./options.js";
@@ -75,7 +75,7 @@ export class Core {
   /** Waits before the next try; false when there will be none, because the caller's time would be over. */
   async #backOff(scope: Scope, f: Failure, n: number): Promise<boolean> {
     const { delayMinMs, delayMaxMs, logger } = this.config;
-    const ms = f.retryAfterMs + f.spread * Math.min(delayMaxMs, delayMinMs * 2 ** (n - 1));
+    const ms = f.retryAfterMs + f.spread * backoff(delayMinMs, delayMaxMs, n - 1);
     if (scope.deadline - leaseClock() <= ms) return false;
     logger.debug("warifu: sending again", { op: f.op, reason: f.reason, code: f.code, try: n + 1, afterMs: ms });
     // Timers let what they wake run one by one: those that failed together share one, so

@@ -2,7 +2,7 @@
 
 import { onAbort } from "./abort.js";
 import type { ClaimOptions, Handler } from "./call.js";
-import { leaseClock, sleep } from "./clock.js";
+import { backoff, leaseClock, sleep } from "./clock.js";
 import type { Core } from "./core.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "./event.js";
 import { Failure, type Try } from "./failure.js";
@@ -32,7 +32,7 @@ const pauseMaxMs = 8000;
  * over. It is pure.
  */
 export function nextRound(round: number, spread: number, askedMs: number, leftMs: number): number | undefined {
-  const bound = Math.max(Math.min(pauseMaxMs, pauseMs * 2 ** Math.min(round, 8), leftMs / 2), pauseMs / 2);
+  const bound = Math.max(Math.min(backoff(pauseMs, pauseMaxMs, round), leftMs / 2), pauseMs / 2);
   const pause = Math.max(askedMs, (bound * (1 + spread)) / 2);
   return pause < leftMs ? pause : undefined;
 }

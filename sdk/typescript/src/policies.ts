@@ -4,7 +4,7 @@
  * reaches the client within that time.
  */
 
-import { leaseClock, sleep } from "./clock.js";
+import { backoff, leaseClock, sleep } from "./clock.js";
 import type { Core } from "./core.js";
 import type { OnUnavailable } from "./error.js";
 import { Failure, distrust, failedCall, type Try } from "./failure.js";
@@ -134,7 +134,7 @@ export class Policies {
       k.policy = { ...none, onUnavailable: effective(none.onUnavailable, onUnavailable) };
       k.failure = answer;
     }
-    const pauseMs = Math.min(refreshDefaultMs, askAgainMinMs * 2 ** Math.min(k.failures, 8));
+    const pauseMs = backoff(askAgainMinMs, refreshDefaultMs, k.failures);
     k.failures++;
     return jittered(pauseMs, Math.random());
   }

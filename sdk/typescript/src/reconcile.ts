@@ -1,7 +1,7 @@
 /** Settles the journal of unprotected runs when the server answers again. */
 
 import { onAbort } from "./abort.js";
-import { leaseClock, sleep } from "./clock.js";
+import { backoff, leaseClock, sleep } from "./clock.js";
 import type { Core } from "./core.js";
 import type { Failure } from "./failure.js";
 import { Pass } from "./reconcile-round.js";
@@ -84,7 +84,7 @@ export class Reconciler {
       this.#core.config.logger.warn("warifu: unprotected runs cannot be reconciled now", { error: f.error() });
     }
     if (!(await sleep(againMinMs / 2, signal, true))) return false;
-    const bound = Math.min(againMaxMs, againMinMs * 2 ** Math.min(failures, 8));
+    const bound = backoff(againMinMs, againMaxMs, failures);
     const pauseMs = Math.max(Math.min(f.retryAfterMs, askedMaxMs), (bound * (1 + Math.random())) / 2);
     const rest = new AbortController();
     const end = onAbort(signal, () => {
@@ -117,7 +117,7 @@ export class Reconciler {
           continue;
         }
         if (last === undefined || !over.signal.aborted) last = did.failure;
-        const bound = Math.min(drainAgainMaxMs, againMinMs * 2 ** Math.min(failures, 8));
+        const bound = backoff(againMinMs, drainAgainMaxMs, failures);
         const pauseMs = Math.max(did.failure.retryAfterMs, Math.random() * bound);
         if (until - leaseClock() <= pauseMs || !(await sleep(pauseMs, over.signal))) return last;
       }

@@ -17,6 +17,7 @@ import type { Server } from "node:net";
 import { connect, createServer } from "node:net";
 import { join, relative } from "node:path";
 import process from "node:process";
+import { sleep } from "../clock.js";
 import { journalError } from "../journal.js";
 import { codeOf } from "./journal-disk.js";
 
@@ -32,7 +33,7 @@ export async function lock(dir: string): Promise<() => Promise<void>> {
   for (let n = 0; n < tries; n++) {
     const unlock = await tryLock(dir);
     if (unlock !== undefined) return unlock;
-    await new Promise((resolve) => setTimeout(resolve, 2 * pauseMs * Math.random()));
+    await sleep(2 * pauseMs * Math.random());
   }
   throw journalError("LOCKED", `another client has ${dir}; give every client a directory of its own`);
 }

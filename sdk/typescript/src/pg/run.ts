@@ -1,6 +1,6 @@
 /** Whole transactions, run again where the database asks for that. */
 
-import { sleep } from "../clock.js";
+import { backoff, sleep } from "../clock.js";
 import { WarifuError } from "../error.js";
 import type { WarifuEvent } from "../event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
@@ -51,7 +51,7 @@ export async function runEvent(pool: ConnectionPool, run: Run): Promise<InboxRes
       open ||= uncertain;
       if (!uncertain && !isRetryable(error)) throw error;
       if (attempt >= run.settings.attempts) throw givenUp(attempt, open, uncertain ? error.reason : error);
-      const pauseMs = Math.ceil(Math.random() * Math.min(backOffMaxMs, backOffMs * 2 ** attempt));
+      const pauseMs = Math.ceil(Math.random() * backoff(backOffMs, backOffMaxMs, attempt));
       if (!(await sleep(pauseMs, run.signal)) && run.signal !== undefined) throw gone(run.signal, !open);
     }
   }

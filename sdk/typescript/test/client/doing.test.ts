@@ -2,6 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { sleep } from "../../src/clock.js";
 import type { Handler } from "../../src/index.js";
 import { disposition, dispositionOf, isRetryable, reject, retryable, RetryableError, WarifuError } from "../../src/index.js";
 import { nextRound } from "../../src/do.js";
@@ -20,7 +21,7 @@ const internal = (): Error => refusal(Reason.INTERNAL, {}, Code.Internal);
 
 /** A handler that takes as long as this. */
 function takes(ms: number): Handler {
-  return () => new Promise<void>((resolve) => setTimeout(resolve, ms));
+  return async () => { await sleep(ms); };
 }
 
 function caught(work: Promise<unknown>): Promise<unknown> {

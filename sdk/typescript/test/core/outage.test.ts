@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { Breaker } from "../../src/breaker.js";
 import { Budget } from "../../src/budget.js";
 import type { Failing } from "../../src/budget.js";
-import { sleep } from "../../src/clock.js";
+import { backoff, sleep } from "../../src/clock.js";
 
 const second = 1000;
 const [tries, delayMinMs, delayMaxMs, timeoutMs] = [3, 50, 2000, 5000];
@@ -57,7 +57,7 @@ class Outage {
       const f: Failing = { op, code, retryAfterMs: 0, again: n < tries, spread: 0 };
       this.budget.settle(0, [f]);
       if (!f.again) return false;
-      await sleep(f.spread * Math.min(delayMaxMs, delayMinMs * 2 ** (n - 1)));
+      await sleep(f.spread * backoff(delayMinMs, delayMaxMs, n - 1));
     }
   }
 }

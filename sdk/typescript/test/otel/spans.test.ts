@@ -4,6 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { SpanKind, type TracerProvider, context, diag, propagation, trace } from "@opentelemetry/api";
 import { AlwaysOffSampler, AlwaysOnSampler, type Sampler } from "@opentelemetry/sdk-trace-base";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { sleep } from "../../src/clock.js";
 import { type Grant, type Handler, reject, retryable, WarifuError } from "../../src/index.js";
 import { tracing } from "../../src/otel.js";
 import { createMemoryServer } from "../../src/testing.js";
@@ -83,7 +84,7 @@ describe("one trace", () => {
   test("heartbeats, and a grant given back, are below their do", async () => {
     const rig = new Rig();
     await expect(ended(rig.client.do(event("e"), async () => {
-      await new Promise((resolve) => setTimeout(resolve, 15_000));
+      await sleep(15_000);
       throw retryable("later");
     }))).rejects.toThrow("later");
     const done = rig.one("warifu do");

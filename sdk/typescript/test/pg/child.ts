@@ -2,6 +2,7 @@
 
 import process from "node:process";
 import pg from "pg";
+import { sleep } from "../../src/clock.js";
 import { createInbox } from "../../src/pg.js";
 import type { Place } from "./postgres.js";
 import { change, event } from "./stock.js";
@@ -27,7 +28,7 @@ function say(line: string): void {
 async function reached(step: Step): Promise<void> {
   say(step);
   // For longer than anybody waits: the end comes from outside.
-  if (step === delivery.stop) await new Promise((resolve) => setTimeout(resolve, 600_000));
+  if (step === delivery.stop) await sleep(600_000);
 }
 
 const inbox = createInbox({ redeliveryWindowMs: 3_600_000 });

@@ -1,5 +1,6 @@
 /** The two servers that have to answer alike, behind one interface. */
 
+import { sleep } from "../../src/clock.js";
 import { State } from "../../src/gen/warifu/v1/claim_pb.js";
 import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
@@ -61,7 +62,7 @@ export async function realServer(): Promise<{ readonly server: DevServer; readon
     prefix: `s${String(++subjects)}-`,
     declare: (name, policy) =>
       admin("TenantAdminService/PutConsumer", { name, policy: declared(policy), change: { reason: "a test" } }),
-    pass: () => new Promise((resolve) => setTimeout(resolve, 1050)),
+    pass: async () => { await sleep(1050); },
     resolveDone: (consumer, eventId, body) =>
       rule("ResolveClaim", consumer, eventId, {
         resolution: "RESOLUTION_COMPLETE",
