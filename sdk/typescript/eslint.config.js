@@ -88,6 +88,7 @@ export default tseslint.config(
     files: ["test/**/*.ts", "*.config.ts"],
     rules: {
       "no-console": "off",
+      "no-restricted-imports": ["error", { name: "fast-check", message: "Import test/fast-check.js, which sets the seed." }],
       "@typescript-eslint/no-non-null-assertion": "off",
       // What a server or a handler of nobody's liking does.
       "@typescript-eslint/no-unsafe-enum-assignment": "off",

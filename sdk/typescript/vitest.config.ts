@@ -1,12 +1,32 @@
 import { defineConfig } from "vitest/config";
+import { soak } from "./test/soak.js";
+
+// Each tier excludes the ones before it, and the last takes the rest, so every file is in exactly one.
+const release = "test/package/**/*.test.ts";
+const integration = "test/**/*.integration.test.ts";
+const all = "test/**/*.test.ts";
+
+// Timeouts only end a test that hangs. They are far above what a busy machine needs.
+const timeoutMs = soak(300_000, 1_800_000);
+const shared = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"] };
 
 export default defineConfig({
   test: {
-    include: ["test/**/*.test.ts"],
     globalSetup: ["test/global-setup.ts"],
     // Half of the machine: the tests of other languages run beside these.
     maxWorkers: 2,
-    testTimeout: 20_000,
-    hookTimeout: 60_000,
+    projects: [
+      { test: { ...shared, name: "release", include: [release] } },
+      {
+        test: {
+          ...shared,
+          name: "integration",
+          include: [integration],
+          exclude: [release],
+          globalSetup: ["test/global-setup-integration.ts"],
+        },
+      },
+      { test: { ...shared, name: "default", include: [all], exclude: [release, integration] } },
+    ],
   },
 });

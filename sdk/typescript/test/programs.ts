@@ -6,8 +6,9 @@ import { basename, join } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
 
-const packages = [
-  "./cmd/warifu",
+export const serverPackage = "./cmd/warifu";
+/** The Go counterparts that the integration tier compares the SDK with. */
+export const peerPackages = [
   "./sdk/go/idemhttp/conformance",
   "./sdk/typescript/test/pg/goworker",
   "./sdk/vectors/run",
@@ -15,18 +16,19 @@ const packages = [
 ] as const;
 
 type NameOf<P extends string> = P extends `${string}/${infer Rest}` ? NameOf<Rest> : P;
-export type ProgramName = NameOf<(typeof packages)[number]>;
+type Package = typeof serverPackage | (typeof peerPackages)[number];
+export type ProgramName = NameOf<Package>;
 
 /** Where the Go module is. */
 export const moduleFolder = fileURLToPath(new URL("../../../", import.meta.url));
 const cache = fileURLToPath(new URL("../node_modules/.cache/warifu/", import.meta.url));
 
 /**
- * Builds all of them by one command. What is up to date is not linked again; that is seen by
+ * Builds the packages by one command. What is up to date is not linked again; that is seen by
  * the files that are there, so the build begins with links to them. It replaces files and
  * writes into none, so runs at the same time do not disturb each other.
  */
-export function buildPrograms(): void {
+export function buildPrograms(packages: readonly Package[]): void {
   const next = join(cache, `next-${String(process.pid)}`);
   mkdirSync(next, { recursive: true });
   const names = packages.map((p) => basename(p));

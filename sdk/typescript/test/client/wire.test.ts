@@ -3,7 +3,6 @@
 import type { DescField, DescMessage, DescMethod } from "@bufbuild/protobuf";
 import { create, fromBinary, ScalarType, toBinary } from "@bufbuild/protobuf";
 import { DurationSchema, durationFromMs, durationMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
-import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { BatchClaimRequestSchema, ClaimService, ReconcileItemSchema } from "../../src/gen/warifu/v1/claim_pb.js";
 import { methods, readReconcileItem, writeReconcileItem } from "../../src/gen/warifu/v1/claim_wire.js";
@@ -11,6 +10,7 @@ import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
 import { readErrorInfo } from "../../src/gen/warifu/v1/error_wire.js";
 import { instantOf, msOf, spanOf } from "../../src/span.js";
 import { Reader, Writer } from "../../src/wire.js";
+import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 
 const numRuns = soak(20, 5000);

@@ -1,8 +1,8 @@
-import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/breaker.js";
 import type { BreakerState, Trip } from "../../src/breaker.js";
+import fc from "../fast-check.js";
 
 const s = 1000;
 const [probeFirst, probeLast, probeTimeout] = [250, 1500, 500];

@@ -1,9 +1,9 @@
-import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 
 import { Budget } from "../../src/budget.js";
 import type { Failing } from "../../src/budget.js";
 import type { Op } from "../../src/error.js";
+import fc from "../fast-check.js";
 
 const second = 1000;
 const hour = 3_600_000;

@@ -1,9 +1,9 @@
 import { getEventListeners } from "node:events";
 
-import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { alarm, clockOf, deadline, leaseClock, sleep, unref } from "../../src/clock.js";
+import fc from "../fast-check.js";
 
 const hour = 3_600_000;
 const day = 24 * hour;

@@ -1,7 +1,7 @@
-import fc from "fast-check";
 import { expect, it } from "vitest";
 
 import { Holding, keyOf } from "../../src/holding.js";
+import fc from "../fast-check.js";
 
 const minute = 60_000;
 const hour = 60 * minute;

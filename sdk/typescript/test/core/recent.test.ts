@@ -1,13 +1,13 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
-import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 
 import type { Digest, Stored } from "../../src/event.js";
 import { keyOf } from "../../src/holding.js";
 import { Recent, windowOf } from "../../src/recent.js";
 import type { Completed } from "../../src/recent.js";
+import fc from "../fast-check.js";
 
 const second = 1000;
 const hour = 3_600_000;

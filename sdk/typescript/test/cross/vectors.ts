@@ -1,8 +1,7 @@
-import { randomInt } from "node:crypto";
-import process from "node:process";
-import fc from "fast-check";
 import { expect, test } from "vitest";
 import { document, pointer } from "../digest/documents.js";
+import fc from "../fast-check.js";
+import { seed } from "../seed.js";
 import { soak } from "../soak.js";
 import { runGo } from "./go.js";
 import { linesOf, type MoreDocument } from "./lines.js";
@@ -10,11 +9,11 @@ import { linesOf, type MoreDocument } from "./lines.js";
 const count = soak(300, 5000);
 
 /** Documents at random, some with a selection, which may be one that is refused. */
-function documents(seed: number): MoreDocument[] {
+function documents(): MoreDocument[] {
   const some = fc.array(pointer, { maxLength: 2 });
   const pointers = fc.oneof({ weight: 3, arbitrary: fc.constant([]) }, { weight: 1, arbitrary: some });
   const arbitrary = fc.record({ bytes: document, include: pointers, optional: pointers, exclude: pointers });
-  return fc.sample(arbitrary, { numRuns: count, seed }).map(({ bytes, ...selection }, i) => ({
+  return fc.sample(arbitrary, { numRuns: count }).map(({ bytes, ...selection }, i) => ({
     name: `seed ${String(seed)}, ${String(i)}`,
     input_base64: bytes.toString("base64"),
     ...selection,
@@ -22,9 +21,7 @@ function documents(seed: number): MoreDocument[] {
 }
 
 test("Go and TypeScript say the same of every document, byte for byte", async () => {
-  const seed = Number(process.env["WARIFU_TEST_SEED"] ?? randomInt(2 ** 31));
-  console.log(`WARIFU_TEST_SEED=${String(seed)}`);
-  const more = documents(seed);
+  const more = documents();
   const [go, ours] = await Promise.all([
     runGo("run", ["sdk/vectors"], JSON.stringify({ cases: more })),
     linesOf(more),

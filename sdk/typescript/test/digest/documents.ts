@@ -1,7 +1,7 @@
 /** Documents at random: well-formed ones, written in odd ways, and ones that are not. */
 
 import { Buffer } from "node:buffer";
-import fc from "fast-check";
+import fc from "../fast-check.js";
 
 const names = ["a", "b", "ab", "a/b", "~", "", "é", "\u{1f600}", "\ufb33", "__proto__", "\u0000", '"', "0"];
 const name = fc.constantFrom(...names);

@@ -1,7 +1,7 @@
 import process from "node:process";
-import fc from "fast-check";
 import { expect, test } from "vitest";
 import * as digest from "../../src/digest/index.js";
+import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 import { document } from "./documents.js";
 

@@ -1,6 +1,5 @@
 /** The bookkeeping of unprotected runs, over a journal that outlives it and one that fails. */
 
-import fc from "fast-check";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { Evidence, Outcome, ResultOmitted } from "../../src/gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../../src/gen/warifu/v1/claim_wire.js";
@@ -10,6 +9,7 @@ import type { Run } from "../../src/runs.js";
 import { Runs } from "../../src/runs.js";
 import { emptied } from "../../src/runs-entry.js";
 import { instantOf } from "../../src/span.js";
+import fc from "../fast-check.js";
 import { fakeTime, pass } from "./fake.js";
 import { MapJournal } from "./map.js";
 

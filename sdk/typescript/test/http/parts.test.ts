@@ -1,5 +1,4 @@
 import { createHash } from "node:crypto";
-import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { key as joinParts } from "../../src/digest/index.js";
 import { utf8 } from "../../src/text.js";
@@ -13,6 +12,7 @@ import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/scope.js";
 import { Sha256 } from "../../src/sha256.js";
 import { completionOf } from "../../src/http/stored.js";
+import fc from "../fast-check.js";
 import { Memory } from "./memory.js";
 
 function view(target: string, headers: Readonly<Record<string, readonly string[]>> = {}): RequestView {

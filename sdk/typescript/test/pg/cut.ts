@@ -30,7 +30,7 @@ function cutsOf(statements: readonly string[], only: readonly string[]): readonl
 export function cutTests(open: OpenShop): void {
   test.each(tables)("%s: wherever its connection is cut, there is one effect", async (_, statements, only, config, known) => {
     const shop = await open();
-    const proxy = await startProxy(shop.place.port);
+    const proxy = await startProxy(shop.place.host, shop.place.port);
     let left = 100;
     let records = 0;
     try {
@@ -85,7 +85,7 @@ export function cutTests(open: OpenShop): void {
 
 /** A delivery through the proxy, over connections of its own. */
 async function through(shop: Shop, port: number, id: string, config: Partial<InboxConfig>): Promise<unknown> {
-  const pool = new pg.Pool({ ...shop.place, port, max: 1 });
+  const pool = new pg.Pool({ ...shop.place, host: "127.0.0.1", port, max: 1 });
   pool.on("error", () => undefined);
   try {
     return await deliver(pool, id, -1, "item", inbox(config)).catch((error: unknown) => error);

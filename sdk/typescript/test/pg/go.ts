@@ -1,13 +1,13 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import fc from "fast-check";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Completion, Outcome, WarifuEvent } from "../../src/event.js";
 import type { InboxResult } from "../../src/pg.js";
 import { ddl } from "../../src/pg.js";
 import { utf8 } from "../../src/text.js";
 import { reject } from "../../src/verdict.js";
+import fc from "../fast-check.js";
 import { programOf } from "../programs.js";
 import { soak } from "../soak.js";
 import type { Place } from "./postgres.js";
@@ -176,8 +176,9 @@ function byNode(shop: Shop, table: string, { tenant, event, done }: Delivery): P
 }
 
 function orderOf(place: Place, table: string, { tenant, event, done }: Delivery): Order {
+  const login = `${encodeURIComponent(place.user)}:${encodeURIComponent(place.password)}`;
   return {
-    URL: `postgres://${place.user}@${place.host}:${String(place.port)}/${place.database}?options=${encodeURIComponent(place.options)}`,
+    URL: `postgres://${login}@${place.host}:${String(place.port)}/${place.database}?options=${encodeURIComponent(place.options)}`,
     Table: table,
     Tenant: tenant,
     Consumer: event.consumer,

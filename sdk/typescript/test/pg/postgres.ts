@@ -1,7 +1,8 @@
-/** A fresh PostgreSQL for one test file: on a port of 127.0.0.1, in a temporary folder, and gone afterwards. */
+/** An empty PostgreSQL database for one test file, removed afterwards. */
 
 import type { ChildProcess } from "node:child_process";
 import { execFile, spawn } from "node:child_process";
+import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readdir, rename, rm } from "node:fs/promises";
@@ -32,9 +33,9 @@ const portMin = 12_000;
 const portMax = 32_000;
 const portTries = 20;
 
-/** A server that runs. */
-export interface Server {
-  readonly port: number;
+/** A database that the caller owns until `stop`. */
+export interface Database {
+  readonly url: string;
   /** Makes a schema of what `statements` create, and says how to connect so that all is found there. */
   schema(statements: string): Promise<Place>;
   stop(): Promise<void>;
@@ -45,13 +46,35 @@ export interface Place {
   readonly host: string;
   readonly port: number;
   readonly user: string;
+  readonly password: string;
   readonly database: string;
   /** Of the session, as the server's command line has them. */
   readonly options: string;
 }
 
-/** Creates a server and starts it; it answers queries when this returns. */
-export async function startPostgres(settings: readonly string[] = []): Promise<Server> {
+/** Creates a database on the server that WARIFU_TEST_POSTGRES names, or starts a private server without it. */
+export async function openDatabase(): Promise<Database> {
+  const external = process.env["WARIFU_TEST_POSTGRES"];
+  if (!external) return startPostgres();
+  const name = `warifu_test_${randomUUID().replaceAll("-", "")}`;
+  await execute(external, `CREATE DATABASE ${name} TEMPLATE template0 ENCODING 'UTF8'`);
+  const url = new URL(external);
+  url.pathname = `/${name}`;
+  return databaseAt(url.href, () => execute(external, `DROP DATABASE ${name} WITH (FORCE)`));
+}
+
+async function execute(connectionString: string, statement: string): Promise<void> {
+  const client = new pg.Client({ connectionString });
+  await client.connect();
+  try {
+    await client.query(statement);
+  } finally {
+    await client.end();
+  }
+}
+
+/** Starts a private server on loopback, for a test that needs server settings. It accepts queries when this returns. */
+export async function startPostgres(settings: readonly string[] = []): Promise<Database> {
   const bin = await programs();
   const folder = await mkdtemp(join(tmpdir(), "warifu-pg-"));
   const asUser = lent();
@@ -62,7 +85,8 @@ export async function startPostgres(settings: readonly string[] = []): Promise<S
     for (let i = 0; i < portTries; i++) {
       const port = await freePort();
       const main = await launch(asUser, join(bin, "postgres"), data, port, settings);
-      if (main !== undefined) return await serverOf(main, port, folder);
+      if (main === undefined) continue;
+      return await databaseAt(`postgres://${role}@127.0.0.1:${String(port)}/${role}`, () => stopServer(main, folder));
     }
     throw new Error("found no free port for PostgreSQL");
   } catch (error) {
@@ -107,7 +131,7 @@ async function programs(): Promise<string> {
 /** A port that was free a moment ago. */
 async function freePort(): Promise<number> {
   for (let i = 0; i < portTries; i++) {
-    const port = portMin + Math.floor(Math.random() * (portMax - portMin));
+    const port = randomInt(portMin, portMax);
     const probe = createServer();
     const free = await new Promise<boolean>((resolve) => {
       probe.once("error", () => {
@@ -156,25 +180,29 @@ async function launch(
   throw new Error(`PostgreSQL ended:\n${text}`);
 }
 
-async function serverOf(main: ChildProcess, port: number, folder: string): Promise<Server> {
+async function stopServer(main: ChildProcess, folder: string): Promise<void> {
+  if (main.exitCode !== null) throw new Error(`PostgreSQL had ended by itself: ${String(main.exitCode)}`);
+  const ended = once(main, "exit");
+  main.kill("SIGQUIT");
+  await ended;
+  await rm(folder, { recursive: true, force: true });
+}
+
+async function databaseAt(url: string, remove: () => Promise<void>): Promise<Database> {
   let names = 0;
-  const place = (options: string): Place => ({ host: "127.0.0.1", port, user: role, database: role, options });
-  const client = new pg.Client(place(""));
+  const client = new pg.Client({ connectionString: url });
   await client.connect();
+  const { host, port, user = role, password, database = role } = client;
   return {
-    port,
+    url,
     schema: async (statements) => {
       const name = `schema_${String(++names)}`;
       await client.query(`CREATE SCHEMA ${name}; SET search_path = ${name}, pg_catalog; ${statements}`);
-      return place(`-c search_path=${name},pg_catalog`);
+      return { host, port, user, password: password ?? "", database, options: `-c search_path=${name},pg_catalog` };
     },
     stop: async () => {
       await client.end();
-      if (main.exitCode !== null) throw new Error(`PostgreSQL had ended by itself: ${String(main.exitCode)}`);
-      const ended = once(main, "exit");
-      main.kill("SIGQUIT");
-      await ended;
-      await rm(folder, { recursive: true, force: true });
+      await remove();
     },
   };
 }

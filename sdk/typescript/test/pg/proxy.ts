@@ -19,13 +19,13 @@ export interface Proxy {
   stop(): void;
 }
 
-/** Listens on a port of its own, and passes everything on to the server at `port`. */
-export async function startProxy(port: number): Promise<Proxy> {
+/** Listens on a port of its own, and passes everything on to the server at `host` and `port`. */
+export async function startProxy(host: string, port: number): Promise<Proxy> {
   let armed: Cut | undefined;
   let cuts = 0;
   const open = new Set<Socket>();
   const server = createServer((client) => {
-    const upstream = connect(port, "127.0.0.1");
+    const upstream = connect(port, host);
     for (const socket of [client, upstream]) {
       open.add(socket);
       socket.setNoDelay(true); // what comes as one is written as many

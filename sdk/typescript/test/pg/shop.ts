@@ -4,7 +4,7 @@ import pg from "pg";
 import { expect } from "vitest";
 import type { Inbox, InboxConfig, InboxResult } from "../../src/pg.js";
 import { createInbox, ddl } from "../../src/pg.js";
-import type { Place, Server } from "./postgres.js";
+import type { Database, Place } from "./postgres.js";
 import { change, event } from "./stock.js";
 
 export const hour = 3_600_000;
@@ -33,8 +33,8 @@ export class Shop {
     readonly other: pg.Pool,
   ) {}
 
-  static async open(server: Server): Promise<Shop> {
-    const place = await server.schema(`${ddl()}
+  static async open(database: Database): Promise<Shop> {
+    const place = await database.schema(`${ddl()}
       CREATE TABLE stock (item TEXT PRIMARY KEY, quantity BIGINT NOT NULL);
       INSERT INTO stock VALUES ('item', 100), ('snack', 0)`);
     return new Shop(place, new pg.Pool({ ...place, max: 8 }), new pg.Pool({ ...place, max: 2 }));
@@ -80,8 +80,10 @@ export type OpenShop = () => Promise<Shop>;
 
 /** Asks until the database says that somebody waits so. */
 export async function untilWaits(shop: Shop, condition: string): Promise<void> {
+  // pg_locks covers the whole server, which other test runs may share.
+  const ours = "pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database())";
   for (;;) {
-    const { rows } = await shop.other.query(`SELECT 1 FROM pg_locks WHERE NOT granted AND ${condition}`);
+    const { rows } = await shop.other.query(`SELECT 1 FROM pg_locks WHERE NOT granted AND ${ours} AND ${condition}`);
     if (rows.length > 0) return;
   }
 }

@@ -1,9 +1,9 @@
 /** A server that is restarted, and crashes, again and again under load. */
 
-import fc from "fast-check";
 import { expect, test } from "vitest";
 import { sleep } from "../../src/clock.js";
 import { textOf } from "../../src/index.js";
+import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 import { consumer, deliver, event, Ledger, newServer, play, second } from "./play.js";
 

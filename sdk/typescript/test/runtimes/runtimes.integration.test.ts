@@ -1,42 +1,15 @@
-/** The built package in every kind of runtime, against a real server. Node comes first, and is what the others are held to. */
+/** The built package in Bun, Deno and Chromium, against a real server. */
 
-import { execFile } from "node:child_process";
 import { join } from "node:path";
-import { promisify } from "node:util";
-import { Worker } from "node:worker_threads";
 import { chromium as browsers } from "playwright-core";
 import { rolldown } from "rolldown";
-import { beforeAll, expect, test } from "vitest";
-import { type DevServer, startDev } from "../../src/testing/dev.js";
-import { mustBeBuilt, root } from "../built.js";
+import { expect, test } from "vitest";
+import { hangTimeoutMs } from "../time.js";
 import { bun, chromium, deno } from "./programs.js";
+import { here, lines, runCommand, settings } from "./scenario.js";
 import { serveSite } from "./site.js";
 
-const run = promisify(execFile);
-const here = join(root, "test/runtimes");
-
-const lines = [
-  "first: GRANTED, fence true",
-  "while it works: IN_PROGRESS",
-  "replay: DUPLICATE, reserved 3, text/plain, by the first",
-  "do: GRANTED run 1, DUPLICATE run 1",
-  "at once: 50 of 100 granted",
-  "other content: GRANTED, MISMATCH",
-  "no ID: true, INVALID, items[0].event_id",
-  "aborted: CANCELED, enough",
-];
-
-let server: DevServer;
-beforeAll(async () => {
-  mustBeBuilt();
-  server = await startDev();
-  return () => server.stop();
-});
-
-const settings = (name: string) => ({ url: server.url, apiKey: server.apiKey, name });
-
 const commands: readonly (readonly [name: string, program: () => string, args: readonly string[]])[] = [
-  ["node", () => process.execPath, []],
   ["bun", bun, ["--no-install"]],
   // Nothing but what is installed, and the permissions that a client needs.
   [
@@ -47,21 +20,11 @@ const commands: readonly (readonly [name: string, program: () => string, args: r
 ];
 
 test.concurrent.each(commands)("%s", async (name, program, args) => {
-  const { stdout } = await run(program(), [...args, join(here, "command.js"), JSON.stringify(settings(name))], {
-    cwd: here,
-    timeout: 20_000,
-  });
-  expect(stdout.trimEnd().split("\n")).toEqual(lines);
-});
-
-test.concurrent("a thread of Node's", async () => {
-  const worker = new Worker(join(here, "worker.js"), { workerData: settings("thread") });
-  const said = await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));
-  expect(said).toEqual(lines);
+  expect(await runCommand(name, program(), args)).toEqual(lines);
 });
 
 test.concurrent("Chromium: a page, and a worker of it", async () => {
-  await using site = await serveSite(await bundled(join(here, "browser.js")), server.url);
+  await using site = await serveSite(await bundled(join(here, "browser.js")), settings("site").url);
   await using browser = await browsers.launch({
     executablePath: chromium(),
     args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
@@ -70,7 +33,7 @@ test.concurrent("Chromium: a page, and a worker of it", async () => {
   const faults: string[] = [];
   page.on("pageerror", (error) => faults.push(error.message));
   page.on("console", (message) => faults.push(message.text()));
-  await page.goto(site.url, { waitUntil: "load" });
+  await page.goto(site.url, { waitUntil: "load", timeout: hangTimeoutMs });
   for (const place of ["inPage", "inWorker"]) {
     const said = await page.evaluate(
       // The page's own functions, which are told the page's own address.

@@ -1,4 +1,4 @@
-import { execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -7,15 +7,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
 import { describe, expect, it } from "vitest";
 import { Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { startDev } from "../../src/testing/dev.js";
-import { programOf } from "../programs.js";
-import { bun } from "../runtimes/programs.js";
+import { mustBeBuilt } from "../built.js";
 import { rawClient } from "./raw.js";
 
-const root = fileURLToPath(new URL("../../", import.meta.url));
 const event = { consumer: "inventory", eventId: "o-1" };
 const first = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01";
 const second = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a02";
@@ -60,13 +57,13 @@ export function devTests(): void {
     });
 
     it("ends with its process, also when that is killed", async ({ expect }) => {
+      mustBeBuilt();
       const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
       try {
-        transpile("src/testing/dev.ts", join(folder, "dev.mjs"));
         await writeFile(join(folder, "owner.mjs"), owner);
         const owning = spawn(process.execPath, [join(folder, "owner.mjs")], {
           stdio: ["ignore", "pipe", "inherit"],
-          env: { ...process.env, WARIFU_BINARY: programOf("warifu"), TMPDIR: folder },
+          env: { ...process.env, TMPDIR: folder },
         });
         const url = String((await once(createInterface(owning.stdout), "line"))[0]);
         const { hostname, port } = new URL(url);
@@ -85,13 +82,8 @@ export function devTests(): void {
 }
 
 const owner = `
-import { startDev } from "./dev.mjs";
+import { startDev } from "${new URL("../../dist/testing/dev.mjs", import.meta.url).href}";
 const server = await startDev();
 console.log(server.url);
 setInterval(() => undefined, 1000);
 `;
-
-/** Makes JavaScript of one module, for Node; the compiler itself would take longer to load. */
-function transpile(from: string, to: string): void {
-  execFileSync(bun(), ["build", "--no-bundle", "--target=node", from, "--outfile", to], { cwd: root, stdio: "pipe" });
-}

@@ -5,11 +5,11 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
-import fc from "fast-check";
 import { beforeAll, describe, expect, it } from "vitest";
 import type { ClaimRequestSchema, CompletionSchema, ReconcileItemSchema } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Decision, Evidence, Outcome, ResultOmitted, Settlement, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
+import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 import type { RawClient } from "./raw.js";
 import type { Event } from "./scene.js";

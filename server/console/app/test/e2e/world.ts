@@ -10,7 +10,7 @@ import process from "node:process";
 import { chromium, type Browser, type BrowserContext, type Page } from "playwright-core";
 import { expect } from "vitest";
 import { type DevServer, startDev } from "../../../../../sdk/typescript/src/testing/dev";
-import { startPostgres } from "../../../../../sdk/typescript/test/pg/postgres";
+import { openDatabase } from "../../../../../sdk/typescript/test/pg/postgres";
 import { ClaimAdminService, TenantAdminService } from "../../src/gen/warifu/v1/admin_pb";
 import { ClaimService } from "../../src/gen/warifu/v1/claim_pb";
 
@@ -81,17 +81,17 @@ async function startOn(store: string, folder: string): Promise<Running> {
 
 export interface WorldOptions {
   readonly args?: readonly string[];
-  /** The store is a PostgreSQL of its own. */
+  /** The store is a new PostgreSQL database. */
   readonly postgres?: boolean;
 }
 
 export async function newWorld(options: WorldOptions = {}): Promise<World> {
   const folder = await mkdtemp(join(tmpdir(), "warifu-console-"));
-  const database = options.postgres === true ? await startPostgres() : undefined;
+  const database = options.postgres === true ? await openDatabase() : undefined;
   const server =
     database === undefined
       ? await startDev({ args: ["--data", folder, ...(options.args ?? [])] })
-      : await startOn(`postgres://postgres@127.0.0.1:${database.port}/postgres`, folder);
+      : await startOn(database.url, folder);
   const browser = await chromium.launch({ executablePath: process.env["WARIFU_CHROMIUM"] ?? "/usr/bin/chromium", args: flags });
   return {
     server,

@@ -1,0 +1,6 @@
+import { buildPrograms, peerPackages } from "./programs.js";
+
+/** Builds the Go programs that the cross-language tests run. */
+export default function setup(): void {
+  buildPrograms(peerPackages);
+}
