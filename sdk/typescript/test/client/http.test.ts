@@ -4,7 +4,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { once } from "node:events";
 import type { IncomingMessage, RequestListener, ServerResponse } from "node:http";
 import { createServer } from "node:http";
-import type { AddressInfo, Socket } from "node:net";
+import { type AddressInfo, Socket } from "node:net";
 import process from "node:process";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import type { ClientOptions } from "../../src/index.js";
@@ -13,6 +13,7 @@ import type { ErrorKind } from "../../src/index.js";
 import { nodePost } from "../../src/node-post.js";
 import { BatchClaimResponseSchema, Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
+import { hangTimeoutMs } from "../time.js";
 
 /** Serves claims with `listener`; policies are not found. */
 async function serving(listener: RequestListener, options: ClientOptions = {}) {
@@ -279,13 +280,13 @@ test("Node's own client: a request ends with its caller", async () => {
     heard.push(request);
     if (heard.length > 1) response.writeHead(404).end(); // what gives the claim back
     else request.socket.once("close", () => closed++);
-  }, { tryTimeoutMs: 60_000 }); // so that only the abort closes the socket in time
+  }, { tryTimeoutMs: Infinity }); // so that only the abort closes the socket
   const caller = new AbortController();
   const left = thrown(client.claim(event, { signal: caller.signal, waitMs: 1 }));
-  await vi.waitFor(() => { expect(heard).toHaveLength(1); }, 15_000);
+  await vi.waitFor(() => { expect(heard).toHaveLength(1); }, hangTimeoutMs);
   caller.abort(new Error("no time"));
   expect(await left).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
-  await vi.waitFor(() => { expect(closed).toBe(1); }, 15_000);
+  await vi.waitFor(() => { expect(closed).toBe(1); }, hangTimeoutMs);
 });
 
 test("Node's own client: an answer by another protocol is one at once", async () => {
@@ -294,18 +295,19 @@ test("Node's own client: an answer by another protocol is one at once", async ()
 });
 
 test("Node's own client: an idle connection ends with the client", async () => {
-  const sockets = new Set<Socket>();
   const { client, server } = await serving((_, response) => {
     response.writeHead(200, { "Content-Type": proto }).end(answer());
   });
-  server.on("connection", (socket) => { sockets.add(socket); });
+  // Without idle timeouts on either side, only close() can end a connection.
+  server.keepAliveTimeout = 0;
+  const idleTimer = vi.spyOn(Socket.prototype, "setTimeout").mockReturnThis();
+  onTestFinished(() => { idleTimer.mockRestore(); });
+  const ends: Promise<unknown>[] = [];
+  server.on("connection", (socket) => { ends.push(once(socket, "close")); });
   await client.claim(event);
-  const ends = [...sockets].map((socket) => once(socket, "close"));
   expect(ends.length).toBeGreaterThan(0);
-  const began = performance.now();
   await client.close();
   await Promise.all(ends);
-  expect(performance.now() - began).toBeLessThan(2000); // rather than when it was idle for 4 s
 });
 
 test("Node's own client: https is spoken where a URL says so, in capitals too", async () => {

@@ -1,6 +1,6 @@
 /** The client against the real server. */
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Client, Handler, ProtectedGrant, WarifuEvent } from "../../src/index.js";
 import { createClient, disposition, isRetryable, reject, retryable, textOf, WarifuError } from "../../src/index.js";
 import { doJSON } from "../../src/json.js";
@@ -85,11 +85,37 @@ describe("do", () => {
   });
 
   test("a lease is kept while the handler runs", async () => {
+    // The client's time is simulated and stands still during requests, so no extension can be late.
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "Date", "performance"] });
+    onTestFinished(() => { vi.useRealTimers(); });
+    const requests: Promise<Response>[] = [];
+    const buffered = async (...request: Parameters<typeof fetch>): Promise<Response> => {
+      const response = await fetch(...request);
+      return new Response(await response.arrayBuffer(), response);
+    };
+    await using worker = createClient({
+      url: server.url,
+      apiKey: server.apiKey,
+      tryTimeoutMs: Infinity,
+      fetch: (...request) => {
+        const response = buffered(...request);
+        requests.push(response);
+        return response;
+      },
+    });
     const event = fresh();
-    const result = await client.do(event, async (_, signal) => {
-      await new Promise((resolve) => setTimeout(resolve, 4600));
+    const leaseMs = 120_000;
+    const stepMs = 2000;
+    const leaseEnd = async (): Promise<number> => Number((await worker.lookup(event.consumer, event.id)).leaseUntil);
+    const result = await worker.do(event, async (_, signal) => {
+      const firstEnd = await leaseEnd();
+      for (let elapsedMs = 0; elapsedMs <= leaseMs; elapsedMs += stepMs) {
+        await vi.advanceTimersByTimeAsync(stepMs);
+        await Promise.all(requests);
+      }
       expect(signal.aborted).toBe(false);
-    }, { leaseMs: 4000 });
+      expect(await leaseEnd()).toBeGreaterThan(firstEnd);
+    }, { leaseMs });
     expect(result).toMatchObject({ decision: "GRANTED", accepted: true });
   });
 });
@@ -153,9 +179,9 @@ describe("claim", () => {
 
   test("hold keeps the lease until it is disposed of", async () => {
     const event = fresh();
-    const claim = await client.claim(event, { leaseMs: 4000 });
+    const claim = await client.claim(event, { leaseMs: 600_000 });
     {
-      await using lease = client.hold(granted(claim), { leaseMs: 4000 });
+      await using lease = client.hold(granted(claim), { leaseMs: 600_000 });
       expect(lease.alive).toBe(true);
       await lease.complete({ body: "done" });
     }
@@ -165,7 +191,7 @@ describe("claim", () => {
   test("waits for another attempt to end", async () => {
     const event = fresh();
     const grant = granted(await client.claim(event));
-    const waiting = client.claim(event, { waitMs: 10_000 });
+    const waiting = client.claim(event, { waitMs: 20_000 });
     await client.complete(grant, { body: "there" });
     expect(await waiting).toMatchObject({ decision: "DUPLICATE" });
   });

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { alarm, clockOf, deadline, leaseClock, sleep, unref } from "../../src/clock.js";
 import fc from "../fast-check.js";
+import { stopClocks } from "../time.js";
 
 const hour = 3_600_000;
 const day = 24 * hour;
@@ -74,8 +75,11 @@ describe("the clock", () => {
   it("begins at the wall clock's time, which other processes know too", async () => {
     vi.useRealTimers();
     vi.resetModules();
+    const resumeClocks = stopClocks();
     const fresh = await import("../../src/clock.js");
-    expect(Math.abs(fresh.leaseClock() - Date.now())).toBeLessThan(1000);
+    const differenceMs = fresh.leaseClock() - Date.now();
+    resumeClocks();
+    expect(differenceMs).toBeCloseTo(0);
     vi.useFakeTimers();
   });
 

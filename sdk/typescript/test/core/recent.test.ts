@@ -293,10 +293,10 @@ function costs(size: number): number {
   return size === 0 ? costOfNone : costOfOne + size;
 }
 
-// It measures the process, in which others work too, and give back what earlier tests left:
-// what is wrong here is wrong each time.
-describe("bytes", { retry: 2 }, () => {
+describe("bytes", () => {
   setFlagsFromString("--expose-gc");
+  // A background thread would free buffers at a time that depends on the machine's load.
+  setFlagsFromString("--no-concurrent-array-buffer-sweeping");
   const collect = runInNewContext("gc") as () => void; // the flag made it one
   const heap = (): number => {
     collect();

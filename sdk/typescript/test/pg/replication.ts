@@ -24,4 +24,4 @@ test("run accepts nothing that the synchronous standby lacks", async () => {
   }
   expect((await deliver(shop.pool, "E1", -3)).decision).toBe("DUPLICATE");
   await shop.want(97, 1);
-}, 60_000);
+});

@@ -38,7 +38,6 @@ test("stopped past the lease", async () => {
   const listening = program.hire({ ...task, work: "stop", eventIds: ["listening"] });
   const workers = [deaf, listening];
   await Promise.all(workers.map((w) => w.expect("granted")));
-  await Promise.all(workers.map((w) => w.stop()));
 
   await using client = createClient({ url: server.url, apiKey: server.apiKey });
   const fences = await Promise.all(["deaf", "listening"].map(async (id) => {

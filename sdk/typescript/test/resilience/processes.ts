@@ -3,7 +3,7 @@
 import type { ChildProcessByStdio } from "node:child_process";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
@@ -80,15 +80,10 @@ export class Worker {
     this.child.stdin.write(`${line}\n`);
   }
 
-  /** Stops it, and returns when it does nothing any more. */
-  async stop(): Promise<void> {
-    this.child.kill("SIGSTOP");
-    // Nobody tells the parent here, so it is looked for in what the kernel shows.
-    while (!/^State:\s+T/m.test(await readFile(`/proc/${String(this.child.pid)}/status`, "utf8"))) await new Promise(setImmediate);
-  }
-
+  /** Resumes a worker that pauses itself. The signal repeats because the pause may not have started yet. */
   goOn(): void {
-    this.child.kill("SIGCONT");
+    const timer = setInterval(() => this.child.kill("SIGCONT"), 20);
+    void this.ended.finally(() => { clearInterval(timer); });
   }
 
   /** Its end by itself. */

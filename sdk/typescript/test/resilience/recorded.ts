@@ -1,17 +1,26 @@
 /** Finished work is recorded by the real server, after an outage and despite an invalid completion. */
 
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { sleep } from "../../src/clock.js";
 import type { Completion } from "../../src/index.js";
 import { createClient, dispositionOf } from "../../src/index.js";
 import { startDev } from "../../src/testing/dev.js";
+import { hangTimeoutMs, stopClocks } from "../time.js";
 import { consumer, deliver, event, refusal } from "./play.js";
 
-test("a server is killed for longer than the lease", { timeout: 60_000 }, async () => {
+test("a server is killed for longer than the lease", async () => {
   await using server = await startDev();
   await using client = createClient({ url: server.url, apiKey: server.apiKey });
   const handler = vi.fn(() => ({ body: "once" }));
-  const work = client.do(event("e"), () => server.kill().then(() => sleep(4000)).then(handler), { leaseMs: 4000 });
+  const leaseMs = 1000;
+  const resumeClocks = stopClocks();
+  onTestFinished(resumeClocks);
+  const work = client.do(event("e"), async () => {
+    resumeClocks();
+    await server.kill();
+    await sleep(leaseMs);
+    return handler();
+  }, { leaseMs });
   expect(await refusal(work)).toMatchObject({ kind: "UNAVAILABLE", applied: true });
   await server.restart();
   expect((await deliver(client, event("e"), handler)).decision).toBe("DUPLICATE");
@@ -38,10 +47,10 @@ const completions = Object.entries<unknown>({
   "rejected in lower case": { outcome: "rejected" },
 });
 
-test.each([false, true])("an invalid completion runs once, unprotected: %s", { timeout: 60_000 }, async (unprotected) => {
+test.each([false, true])("an invalid completion runs once, unprotected: %s", async (unprotected) => {
   await using server = await startDev();
   const options = { url: server.url, apiKey: server.apiKey };
-  const client = createClient({ ...options, failurePolicy: "FAIL_OPEN", closeTimeoutMs: 30_000 });
+  const client = createClient({ ...options, failurePolicy: "FAIL_OPEN", closeTimeoutMs: hangTimeoutMs });
   if (unprotected) await server.kill();
   await Promise.all(completions.map(async ([name, completion]) => {
     const work = client.do(event(name), () => completion as Completion); // as JavaScript may return it

@@ -4,6 +4,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { createClient, WarifuError } from "../../src/index.js";
 import { fileJournal } from "../../src/node.js";
+import { stopClocks } from "../time.js";
 
 /** What a worker is told. */
 export interface Task {
@@ -25,17 +26,20 @@ function say(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
-/** Is granted, waits, and acts whatever its signal says, or stops when it is aborted. */
+/** Is granted, pauses until SIGCONT, and acts whatever its signal says, or stops when it is aborted. */
 async function work(): Promise<void> {
   const client = createClient({ url, apiKey });
   const event = { consumer: "stock", id: task.eventIds[0] ?? "" };
+  const resumeClocks = stopClocks();
   try {
     await client.do(event, async (grant, signal) => {
+      resumeClocks();
       if (grant.unprotected) throw new Error("nobody protects it");
       const aborted = new Promise((resolve) => {
         signal.addEventListener("abort", resolve);
       });
       say("granted");
+      process.kill(process.pid, "SIGSTOP"); // a signal from the parent could arrive after the lease
       await (task.work === "stop" ? aborted : lines.next());
       if (task.work === "stop") throw signal.reason;
       const answer = await fetch(`${task.resource ?? ""}?fence=${String(grant.fence)}`, { method: "POST" });

@@ -85,10 +85,14 @@ export function theClaims(onBoth: OnBoth): void {
     for (const { decision, result } of await Promise.all(waiting)) expect([decision, result?.result]).toEqual([DUPLICATE, bytes("done")]);
     const given = { ...event, eventId: `${s.prefix}let` };
     const held = await granted(s, { ...given, attemptId: own });
-    const wait = seconds(2);
-    const two = Promise.all([2, 3].map((n) => s.rpc.claim({ ...given, attemptId: id(n), wait })));
+    const two = [2, 3].map((n) => s.rpc.claim({ ...given, attemptId: id(n), wait: seconds(20) }));
     await s.rpc.release({ ...given, attemptId: own, fence: held.fence });
-    expect((await two).map((r) => r.decision).sort()).toEqual([GRANTED, IN_PROGRESS]);
+    const { grant: next } = await Promise.race(two);
+    if (next === undefined) throw new Error("no waiting claim was granted");
+    // While the winner holds the claim, a short wait times out.
+    expect((await s.rpc.claim({ ...given, attemptId: id(4), wait: seconds(1) })).decision).toBe(IN_PROGRESS);
+    await s.rpc.complete({ ...given, attemptId: next.attemptId, fence: next.fence, completion: done });
+    expect((await Promise.all(two)).map((r) => r.decision).sort()).toEqual([GRANTED, DUPLICATE]);
   });
 }
 
@@ -109,7 +113,7 @@ export function theOwners(onBoth: OnBoth): void {
 
   onBoth("a lease grows up to the maximum hold, and never shrinks", async (s) => {
     const event = { consumer: "short", eventId: `${s.prefix}x` };
-    const grant = await granted(s, { ...event, attemptId: own, lease: seconds(10) });
+    const grant = await granted(s, { ...event, attemptId: own, lease: seconds(1000) });
     const extend = async (lease?: ReturnType<typeof seconds>): Promise<number> => {
       const item = { ...event, attemptId: own, fence: grant.fence, ...(lease === undefined ? {} : { lease }) };
       const { results } = await s.rpc.extend({ items: [item] });
@@ -119,11 +123,11 @@ export function theOwners(onBoth: OnBoth): void {
       return Number(answer.value.leaseRemaining?.seconds) + Number(answer.value.leaseRemaining?.nanos) / 1e9;
     };
     await s.pass();
-    // Of the real one's 20 s one has passed at least, and up to 9 where the machine is slow.
-    for (const lease of [seconds(21), seconds(20), seconds(1), undefined]) {
+    // At least one of the 2000 s has passed.
+    for (const lease of [seconds(2001), seconds(2000), seconds(1), undefined]) {
       const left = await extend(lease);
-      expect(left).toBeLessThanOrEqual(19);
-      expect(left).toBeGreaterThan(10);
+      expect(left).toBeLessThanOrEqual(1999);
+      expect(left).toBeGreaterThan(1000);
     }
   });
 

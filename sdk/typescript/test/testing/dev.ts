@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
@@ -11,9 +11,10 @@ import { describe, expect, it } from "vitest";
 import { Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { startDev } from "../../src/testing/dev.js";
 import { mustBeBuilt } from "../built.js";
+import { hangTimeoutMs } from "../time.js";
 import { rawClient } from "./raw.js";
 
-const event = { consumer: "inventory", eventId: "o-1" };
+const event = { consumer: "inventory", eventId: "o-1", lease: { seconds: 600n } };
 const first = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01";
 const second = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a02";
 
@@ -52,8 +53,13 @@ export function devTests(): void {
       await expect(startDev({ env: { WARIFU_LOG_LEVEL: "loud" } })).rejects.toThrow(/ended with code \d+:\n.*loud/s);
     });
 
-    it("gives up on what is not ready in time", async () => {
-      await expect(startDev({ startTimeoutMs: 1 })).rejects.toThrow("it was not ready after 1 ms");
+    it("gives up on what is not ready in time", async ({ onTestFinished }) => {
+      const folder = await mkdtemp(join(tmpdir(), "warifu-silent-"));
+      onTestFinished(() => rm(folder, { recursive: true }));
+      const binary = join(folder, "silent");
+      // Synchronous, or a process that another test spawns could inherit the open file (ETXTBSY).
+      writeFileSync(binary, "#!/bin/sh\nexec sleep 600\n", { mode: 0o700 });
+      await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("it was not ready after 1 ms");
     });
 
     it("ends with its process, also when that is killed", async ({ expect }) => {
@@ -73,7 +79,7 @@ export function devTests(): void {
         owning.kill("SIGKILL");
         await closed; // by the server's end
         await expect(fetch(`${url}/livez`)).rejects.toThrow();
-        await expect.poll(() => readdirSync(folder).filter((name) => name.startsWith("warifu-dev-")), { timeout: 15_000 }).toEqual([]);
+        await expect.poll(() => readdirSync(folder).filter((name) => name.startsWith("warifu-dev-")), { timeout: hangTimeoutMs }).toEqual([]);
       } finally {
         await rm(folder, { recursive: true, force: true });
       }

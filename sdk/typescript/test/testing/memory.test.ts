@@ -8,6 +8,7 @@ import { Decision, OnUnavailable, State, Status } from "../../src/gen/warifu/v1/
 import { sha256Hex } from "../../src/sha256.js";
 import type { MemoryServer } from "../../src/testing.js";
 import { createMemoryServer } from "../../src/testing.js";
+import { hangTimeoutMs } from "../time.js";
 import { rawClientOver } from "./raw.js";
 import { done, id, own, other, seconds } from "./scene.js";
 
@@ -24,7 +25,7 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
 
 /** Returns when one claim waits for another attempt. */
 const waited = (server: MemoryServer): Promise<void> =>
-  vi.waitFor(() => { expect(server.waiting).toBe(1); }, { interval: 1 });
+  vi.waitFor(() => { expect(server.waiting).toBe(1); }, { interval: 1, timeout: hangTimeoutMs });
 
 afterEach(() => { vi.useRealTimers(); });
 

@@ -119,7 +119,7 @@ async function answer(
       return [Status[r.status], State[r.state], r.accepted, r.expiresAt !== undefined];
     }
     case "extend": {
-      const { results: [item] } = await s.rpc.extend({ items: [{ ...owner(op), lease: seconds(40) }] });
+      const { results: [item] } = await s.rpc.extend({ items: [{ ...owner(op), lease: seconds(1200) }] });
       if (item?.result.case !== "extend") return item;
       const { status, state, leaseRemaining } = item.result.value;
       return [Status[status], State[state], nearly(leaseRemaining)];
@@ -143,9 +143,9 @@ async function answer(
   }
 }
 
-/** A lease to ten seconds: the real clock goes on. */
+/** A lease to five minutes: the real clock goes on. */
 function nearly(d: { readonly seconds: bigint; readonly nanos: number } | undefined): number {
-  return d === undefined ? -1 : Math.round((Number(d.seconds) + d.nanos / 1e9) / 10);
+  return d === undefined ? -1 : Math.round((Number(d.seconds) + d.nanos / 1e9) / 300);
 }
 
 function resultOf(r: Awaited<ReturnType<RawClient["claim"]>>["result"]): unknown {
@@ -174,7 +174,7 @@ const claims: MessageInitShape<typeof ClaimRequestSchema>[] = [
   { ...ok, attemptId: "x" }, { ...ok, attemptId: id(0).replace(/[1-9a-f]/g, "0") }, { ...ok, attemptId: `{${id(1)}}` }, { ...ok, consumer: "hold", attemptId: "" },
   { ...ok, digests: many(9, (i) => digest("v", `s${String(i)}`)) }, { ...ok, digests: [digest("v", "")] }, { ...ok, digests: [digest("v", "s".repeat(65))] },
   { ...ok, digests: [digest("")] }, { ...ok, digests: [digest("v".repeat(65))] }, { ...ok, digests: [digest("1"), digest("2")] }, { ...ok, digests: [digest("v", "a\n")] },
-  { ...ok, lease: { seconds: 0n, nanos: 999_999_999 } }, { ...ok, lease: seconds(86_401) }, { ...ok, lease: { seconds: 1n, nanos: -1 } }, { ...ok, consumer: "short", lease: seconds(21) },
+  { ...ok, lease: { seconds: 0n, nanos: 999_999_999 } }, { ...ok, lease: seconds(86_401) }, { ...ok, lease: { seconds: 1n, nanos: -1 } }, { ...ok, consumer: "short", lease: seconds(2001) },
   { ...ok, eventTime: seconds(0) }, { ...ok, eventTime: { seconds: 1n, nanos: 1_000_000_000 } }, { ...ok, eventTime: at(600) }, { ...ok, eventTime: at(-1), eventId: "t" },
   { ...ok, consumer: "strict" }, { ...ok, consumer: "strict", digests: [digest("1")] }, { ...ok, consumer: "strict", digests: [digest("1")], eventTime: at(40) },
   { ...ok, wait: seconds(31) }, { ...ok, wait: seconds(-1) }, { ...ok, wait: { seconds: 1n, nanos: -5 } },

@@ -9,13 +9,16 @@ import type { Subject } from "./subject.js";
 /** Declares one test for each of the servers that have to answer alike. */
 export type OnBoth = (name: string, test: (s: Subject) => Promise<void>) => void;
 
+/** Longer than any test, so that a lease on the real server expires only where a test asks for a short one. */
+const leaseMs = 600_000;
+
 /** The consumers that both servers know. */
 export const policies = {
-  plain: {},
-  hold: { hold: true },
-  capped: { attemptsMax: 1 },
-  short: { leaseMs: 1000, leaseMaxMs: 20_000, holdMaxMs: 20_000, resultBytesMax: 10 },
-  lenient: { acceptNoCommonScheme: true },
+  plain: { leaseMs },
+  hold: { leaseMs, hold: true },
+  capped: { leaseMs, attemptsMax: 1 },
+  short: { leaseMs: 1000, leaseMaxMs: 2_000_000, holdMaxMs: 2_000_000, resultBytesMax: 10 },
+  lenient: { leaseMs, acceptNoCommonScheme: true },
   strict: { digestRequired: true, eventTimeRequired: true, windowMs: 60_000 },
   "too-old-granted": { grantTooOld: true },
 } as const;

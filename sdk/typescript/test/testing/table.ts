@@ -79,11 +79,11 @@ async function cellsOf(s: Subject, row: Row, at: (cell: string) => Reached): Pro
   expect((by.retryAfter?.seconds ?? 0n) > 0n).toBe(row.other === IN_PROGRESS || row.other === IN_DOUBT);
   await ownCell(s, row, at("own"));
 
-  const extended = await s.rpc.extend({ items: [{ ...at("extend"), attemptId: own, lease: seconds(60) }] });
+  const extended = await s.rpc.extend({ items: [{ ...at("extend"), attemptId: own, lease: seconds(6000) }] });
   const answer = extended.results[0]?.result;
   if (answer?.case !== "extend") throw new Error("no answer to an extension");
   expect([answer.value.status, answer.value.state]).toEqual([row.extend, row.seen]);
-  expect(Number(answer.value.leaseRemaining?.seconds ?? 0n) > 50).toBe(row.extend === OK);
+  expect(Number(answer.value.leaseRemaining?.seconds ?? 0n) > 5000).toBe(row.extend === OK);
 
   const complete = await s.rpc.complete({ ...at("complete"), attemptId: own, completion: done });
   const ok = row.complete === OK;
