@@ -7,19 +7,12 @@ import process from "node:process";
 import { beforeAll, describe, expect, test } from "vitest";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
 import { mustBeBuilt, root } from "../built.js";
-import { newProject, type Project } from "./project.js";
+import { manifestOf } from "./manifest.js";
+import { claimAndReplayTests, newProject, type Project } from "./project.js";
 
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
 
-interface Manifest {
-  readonly exports: Readonly<Record<string, unknown>>;
-  readonly dependencies: Readonly<Record<string, string>>;
-  readonly peerDependencies: Readonly<Record<string, string>>;
-  readonly peerDependenciesMeta: Readonly<Record<string, { readonly optional?: boolean }>>;
-  readonly devDependencies: Readonly<Record<string, string>>;
-}
-// The file is ours; what the tests say about it would fail on another shape.
-const manifest = JSON.parse(read("package.json")) as Manifest;
+const manifest = manifestOf(root);
 const subpaths = Object.keys(manifest.exports).filter((subpath) => subpath !== "./package.json");
 /** What is of use only on top of a peer, and loads it. */
 const peerOf: Readonly<Record<string, string>> = { "./otel": "@opentelemetry/api" };
@@ -29,17 +22,26 @@ const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./testi
 
 let project: Project;
 let server: DevServer;
+/** What the tarball holds. */
+let packed: readonly string[];
 beforeAll(async () => {
   mustBeBuilt();
   [project, server] = await Promise.all([newProject(), startDev()]);
+  const packing = await project.run("npm", ["pack", root, "--json", "--ignore-scripts"]);
+  // The format that `npm pack --json` documents.
+  const [tarball] = JSON.parse(packing) as readonly [{ filename: string; files: readonly { path: string }[] }];
+  packed = tarball.files.map(({ path }) => path);
+  await project.install(`./${tarball.filename}`);
   return async () => {
     await Promise.all([project[Symbol.asyncDispose](), server.stop()]);
   };
 });
 
 describe("the package", () => {
+  claimAndReplayTests(() => project);
+
   test("holds what was built and what it is licensed under, and nothing else", () => {
-    const others = project.packed.filter((path) => !/^dist\/[\w/.-]+\.[cm](js|d\.ts|ts)$/.test(path));
+    const others = packed.filter((path) => !/^dist\/[\w/.-]+\.[cm](js|d\.ts|ts)$/.test(path));
     expect(others.sort()).toEqual(["LICENSE", "README.md", "package.json"]);
     expect(read("LICENSE")).toBe(read("../../LICENSE"));
   });
@@ -51,7 +53,7 @@ describe("the package", () => {
   });
 
   test("every subpath is documented", () => {
-    // The same: ours.
+    // The file is ours.
     const { entryPoints } = JSON.parse(read("typedoc.json")) as { readonly entryPoints: readonly string[] };
     expect(entryPoints).toHaveLength(subpaths.length);
     expect(entryPoints.filter((source) => !existsSync(join(root, source)))).toEqual([]);
@@ -120,7 +122,7 @@ describe("somebody else's compiler", () => {
     const config = `tsconfig.${moduleResolution}.json`;
     await project.write(config, JSON.stringify({ compilerOptions: { ...strict, lib, module, moduleResolution }, files }));
     expect(await project.run(process.execPath, [tsc, "-p", config])).toBe("");
-  }, 60_000);
+  });
 });
 
 describe("the README", () => {

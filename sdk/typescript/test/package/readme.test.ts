@@ -78,4 +78,4 @@ test("blocks of the documents compile", () => {
   const program = ts.createProgram([...files.keys()], options, host);
   const said = ts.getPreEmitDiagnostics(program).map((each) => ts.formatDiagnostic(each, host));
   expect(said.join("")).toBe("");
-}, 60_000);
+});
