@@ -1,25 +1,19 @@
 // Command warifu is the whole product in one binary: the server (dev, serve),
-// the operator's tools (claims, doctor, conformance, keys, config) and a way
-// to run a command once per event (once).
+// the operator's tools and a way to run a command once per event (once).
 //
-// It is the only place that reads flags, environment, files and clocks, and
-// the only one that picks a storage driver. Everything below it is handed what
-// it needs.
+// Its packages under internal are the only ones that read flags, the
+// environment and the clock, and that choose a storage driver. Start reading at
+// internal/cli.
 package main
 
 import (
-	"context"
 	"os"
-	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/cli"
 )
 
-func main() {
-	os.Exit(run(context.Background(), system{
-		args:    os.Args[1:],
-		environ: os.Environ(),
-		stdin:   os.Stdin,
-		stdout:  os.Stdout,
-		stderr:  os.Stderr,
-		now:     time.Now,
-	}))
-}
+// buildVersion is set with -ldflags "-X main.buildVersion=…". If it is empty,
+// the binary reports its module version.
+var buildVersion string
+
+func main() { os.Exit(cli.Main(buildVersion)) }

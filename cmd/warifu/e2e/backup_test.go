@@ -1,6 +1,7 @@
-package main
+package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,9 +9,14 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cli"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/pebble"
 )
@@ -22,44 +28,44 @@ func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	data, kept := f.path("warifu-data"), f.path("kept")
-	f.inside("backup", kept, "--data", data).want(t, exitNotFound, "", "no such file")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.NotFound, "", "no such file")
 	p := f.dev()
-	once := func(event, says string) outcome {
-		return f.warifu("once", "--url", p.url, "--api-key-file", "warifu-data/dev.key", "--consumer", "demo", "--event-id", event, "--", "echo", says)
+	once := func(event, says string) clitest.Outcome {
+		return f.spawn("once", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", says)
 	}
-	once("before", "first").want(t, exitOK, "first", "")
-	f.inside("backup", kept, "--data", data).want(t, exitPrecondition, "", "in use by another process")
+	once("before", "first").Want(t, exit.OK, "first", "")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.Precondition, "", "in use by another process")
 	p.kill()
 
-	f.inside("backup", kept, "--data", data).want(t, exitOK, "bytes", "")
-	f.inside("backup", kept, "--data", data).want(t, exitConflict, "", "there already")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.OK, "bytes", "")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.Conflict, "", "there already")
 	p = f.dev()
-	once("lost", "second").want(t, exitOK, "second", "")
+	once("lost", "second").Want(t, exit.OK, "second", "")
 	p.kill()
 
 	from := []string{"restore", "from", kept, "--data", data, "--reason", "the disk failed"}
-	f.inside(from...).want(t, exitFailed, "", "not empty")
-	f.inside("restore", "from", f.path("nowhere"), "--data", f.path("new"), "--reason", "r").want(t, exitPrecondition, "", "not a whole backup")
-	f.inside("restore", "from", kept, "--data", data).want(t, exitUsage, "", "--reason")
-	f.inside("restore", "from", kept, "--reason", "r").want(t, exitUsage, "", "--data")
+	f.warifu(from...).Want(t, exit.Failed, "", "not empty")
+	f.warifu("restore", "from", f.path("nowhere"), "--data", f.path("new"), "--reason", "r").Want(t, exit.Precondition, "", "not a whole backup")
+	f.warifu("restore", "from", kept, "--data", data).Want(t, exit.Usage, "", "--reason")
+	f.warifu("restore", "from", kept, "--reason", "r").Want(t, exit.Usage, "", "--data")
 	lose(t, f, data)
-	f.inside(from...).want(t, exitOK, "restored into", "")
+	f.warifu(from...).Want(t, exit.OK, "restored into", "")
 	giveKeys(t, f, data)
 	p = f.dev()
-	once("before", "again").want(t, exitOK, "first", "")
-	once("lost", "again").want(t, exitOnceLater, "", "RESTORED")
+	once("before", "again").Want(t, exit.OK, "first", "")
+	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED")
 	var marked struct {
 		State, Reason, Actor, RestoredTo string
 	}
 	operator := []string{"--url", p.url, "--api-key-file", f.path("warifu-data/dev-platform.key"), "-o", "json"}
-	status := f.inside(append([]string{"restore", "status"}, operator...)...)
-	if err := json.Unmarshal([]byte(status.stdout), &marked); err != nil {
+	status := f.warifu(append([]string{"restore", "status"}, operator...)...)
+	if err := json.Unmarshal([]byte(status.Stdout), &marked); err != nil {
 		t.Fatalf("%v: %+v", err, status)
 	}
-	if marked.State != "RESTORE_STATE_OPEN" || marked.Reason != "the disk failed" || marked.Actor != restoreActor || marked.RestoredTo == "" {
+	if marked.State != "RESTORE_STATE_OPEN" || marked.Reason != "the disk failed" || marked.Actor != "restore" || marked.RestoredTo == "" {
 		t.Errorf("%+v", marked)
 	}
-	if log := f.inside(append([]string{"audit", "list"}, operator...)...).stdout; !strings.Contains(log, "restore.mark") {
+	if log := f.warifu(append([]string{"audit", "list"}, operator...)...).Stdout; !strings.Contains(log, "restore.mark") {
 		t.Error(log)
 	}
 }
@@ -81,10 +87,10 @@ func TestRestoreMarksClockBehindBackup(t *testing.T) {
 	}
 	for _, behind := range []time.Duration{0, time.Hour} {
 		var out strings.Builder
-		if code := run(t.Context(), system{
-			args:   []string{"restore", "from", f.path("kept"), "--data", f.path(behind.String()), "--reason", "r"},
-			stdout: &out, stderr: &out, now: func() time.Time { return time.Now().Add(-behind) },
-		}); code != exitOK {
+		if code := cli.Run(t.Context(), system.System{
+			Args:   []string{"restore", "from", f.path("kept"), "--data", f.path(behind.String()), "--reason", "r"},
+			Stdout: &out, Stderr: &out, Now: func() time.Time { return time.Now().Add(-behind) },
+		}); code != exit.OK {
 			t.Fatal(out.String())
 		}
 		s := open(behind.String())
@@ -96,7 +102,7 @@ func TestRestoreMarksClockBehindBackup(t *testing.T) {
 }
 
 // devKeys lie beside the store of a server of `warifu dev`, and are not in a backup.
-var devKeys = []string{devKeyFile, devOperatorFile}
+var devKeys = []string{"dev.key", "dev-platform.key"}
 
 // lose loses the disk with a store, but for its keys, which somebody has.
 func lose(t *testing.T, f *folder, data string) {
@@ -128,17 +134,17 @@ func TestOnlineBackup(t *testing.T) {
 	f := newFolder(t)
 	data, backups := f.path("warifu-data"), f.path("backups")
 	p := f.dev("--backup-dir", backups)
-	operator := func(args ...string) outcome {
-		return f.inside(append(args, "--url", p.url, "--api-key-file", filepath.Join(data, devOperatorFile))...)
+	operator := func(args ...string) clitest.Outcome {
+		return f.warifu(append(args, "--url", p.url, "--api-key-file", filepath.Join(data, "dev-platform.key"))...)
 	}
-	once := func(event, says string) outcome {
-		return f.warifu("once", "--url", p.url, "--api-key-file", "warifu-data/dev.key", "--consumer", "demo", "--event-id", event, "--", "echo", says)
+	once := func(event, says string) clitest.Outcome {
+		return f.spawn("once", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", says)
 	}
 	fence := func(event string) int64 {
 		t.Helper()
 		var claim struct{ Fence string }
-		got := f.warifu("claims", "get", "--url", p.url, "--api-key-file", "warifu-data/dev.key", "-o", "json", "demo", event)
-		if err := json.Unmarshal([]byte(got.stdout), &claim); err != nil {
+		got := f.warifu("claims", "get", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "-o", "json", "demo", event)
+		if err := json.Unmarshal([]byte(got.Stdout), &claim); err != nil {
 			t.Fatalf("%v: %+v", err, got)
 		}
 		n, err := strconv.ParseInt(claim.Fence, 10, 64)
@@ -147,59 +153,58 @@ func TestOnlineBackup(t *testing.T) {
 		}
 		return n
 	}
-	f.warifu("dev", "--listen", "127.0.0.1:0", "--data", "other", "--backup-dir", backups).want(t, exitPrecondition, "", "used by another server")
-	once("before", "first").want(t, exitOK, "first", "")
-	stop, ended := make(chan struct{}), make(chan int)
-	go func() { // others work meanwhile
-		n := 0
-		for ; ; n++ {
-			select {
-			case <-stop:
-				ended <- n
+	f.warifu("dev", "--listen", "127.0.0.1:0", "--data", f.path("other"), "--backup-dir", backups).Want(t, exit.Precondition, "", "used by another server")
+	once("before", "first").Want(t, exit.OK, "first", "")
+	working, stop := context.WithCancel(t.Context())
+	var worker sync.WaitGroup
+	defer worker.Wait()
+	defer stop()
+	worker.Go(func() { // others work meanwhile
+		for n := 0; n == 0 || working.Err() == nil; n++ {
+			done := claimOf("demo", fmt.Sprint("load-", n), n+1)
+			done["record"] = map[string]any{"outcome": "OUTCOME_SUCCEEDED"}
+			if got := p.call("Claim", done); got.Decision != "DECISION_GRANTED" {
+				t.Errorf("a claim during the backup: %+v", got)
 				return
-			default:
-				once(fmt.Sprint("load-", n), "x").want(t, exitOK, "x", "")
 			}
 		}
-	}()
-	operator("backups", "make").want(t, exitUsage, "", "--reason")
-	operator("backups", "make", "--reason", "r", "--dry-run").want(t, exitOK, "", "nothing was changed")
-	operator("backups", "make", "--reason", "before the upgrade").want(t, exitOK, "WHOLE", "")
+	})
+	operator("backups", "make").Want(t, exit.Usage, "", "--reason")
+	operator("backups", "make", "--reason", "r", "--dry-run").Want(t, exit.OK, "", "nothing was changed")
+	operator("backups", "make", "--reason", "before the upgrade").Want(t, exit.OK, "WHOLE", "")
 	var all struct {
 		Backups []struct{ Name, State, Of string }
 		Keep    int
 	}
-	if err := json.Unmarshal([]byte(operator("backups", "list", "-o", "json").stdout), &all); err != nil || len(all.Backups) != 1 || all.Keep != 7 {
+	if err := json.Unmarshal([]byte(operator("backups", "list", "-o", "json").Stdout), &all); err != nil || len(all.Backups) != 1 || all.Keep != 7 {
 		t.Fatal(all, err)
 	}
 	name := all.Backups[0].Name
 	kept := filepath.Join(backups, name)
-	f.inside("backups", "verify", kept).want(t, exitOK, "records", "")
-	once("lost", "second").want(t, exitOK, "second", "")
-	close(stop)
-	if n := <-ended; n == 0 {
-		t.Error("nobody worked meanwhile")
-	}
+	f.warifu("backups", "verify", kept).Want(t, exit.OK, "records", "")
+	once("lost", "second").Want(t, exit.OK, "second", "")
+	stop()
+	worker.Wait()
 	highest := fence("lost")
 	p.kill()
 
 	lose(t, f, data)
-	f.inside("restore", "from", kept, "--data", data, "--reason", "the disk failed").want(t, exitOK, "restored into", "")
+	f.warifu("restore", "from", kept, "--data", data, "--reason", "the disk failed").Want(t, exit.OK, "restored into", "")
 	giveKeys(t, f, data)
 	p = f.dev("--backup-dir", backups)
-	once("before", "again").want(t, exitOK, "first", "")
-	once("lost", "again").want(t, exitOnceLater, "", "RESTORED")
-	operator("restore", "accept", "--reason", "compared", "--yes").want(t, exitOK, "ACCEPTED", "")
-	once("fresh", "third").want(t, exitOK, "third", "")
+	once("before", "again").Want(t, exit.OK, "first", "")
+	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED")
+	operator("restore", "accept", "--reason", "compared", "--yes").Want(t, exit.OK, "ACCEPTED", "")
+	once("fresh", "third").Want(t, exit.OK, "third", "")
 	if got := fence("fresh"); got <= highest {
 		t.Errorf("fence %d after %d", got, highest)
 	}
 
-	operator("backups", "delete", name, "--reason", "r").want(t, exitDeclined, "", "--yes")
-	operator("backups", "delete", name, "--reason", "r", "--yes").want(t, exitOK, "", "")
-	operator("backups", "delete", name, "--reason", "r", "--yes").want(t, exitNotFound, "", "no such backup")
+	operator("backups", "delete", name, "--reason", "r").Want(t, exit.Declined, "", "--yes")
+	operator("backups", "delete", name, "--reason", "r", "--yes").Want(t, exit.OK, "", "")
+	operator("backups", "delete", name, "--reason", "r", "--yes").Want(t, exit.NotFound, "", "no such backup")
 	if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
 		t.Error("it is there still")
 	}
-	f.inside("backups", "verify", kept).want(t, exitPrecondition, "", "not a whole backup")
+	f.warifu("backups", "verify", kept).Want(t, exit.Precondition, "", "not a whole backup")
 }

@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package e2e
 
 import (
 	"cmp"
@@ -11,6 +13,12 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/cli"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 )
 
 const composeFolder = root + "/deploy/compose"
@@ -78,7 +86,7 @@ func (s *composed) mustServe(t *testing.T, name string) {
 	for key, value := range s.Environment {
 		environ = append(environ, key+"="+inCompose.ReplaceAllString(value, "0123456789abcdef"))
 	}
-	cmd := newServe(&system{})
+	cmd := daemon.ServeCommand(&system.System{})
 	if err := cmd.ParseFlags(wordsOf(s.Command)[1:]); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
@@ -88,19 +96,19 @@ func (s *composed) mustServe(t *testing.T, name string) {
 			t.Fatal(err)
 		}
 	}
-	c, err := loadConfig(&system{environ: environ}, cmd.Flags(), serveDefault)
+	c, err := config.Load(&system.System{Environ: environ}, cmd.Flags(), config.ServeDefault)
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
-	if err := plainAllowed(c.Listen, c.Insecure); err != nil || c.Listen != "0.0.0.0:8080" {
+	if err := tlsfiles.CheckPlaintext(c.Listen, c.Insecure); err != nil || c.Listen != "0.0.0.0:8080" {
 		t.Errorf("%s listens on %q: %v", name, c.Listen, err)
 	}
-	if !c.target.sql() && (!strings.HasPrefix(c.target.dir, "/data/") || !slices.Contains(s.Volumes, "data:/data")) {
-		t.Errorf("%s keeps its store in %q, and has the volumes %q", name, c.target.dir, s.Volumes)
+	if !c.Target().IsSQL() && (!strings.HasPrefix(c.Target().Dir, "/data/") || !slices.Contains(s.Volumes, "data:/data")) {
+		t.Errorf("%s keeps its store in %q, and has the volumes %q", name, c.Target().Dir, s.Volumes)
 	}
 	const composeGrace = "10s" // where a file names none
 	grace, err := time.ParseDuration(cmp.Or(s.Grace, composeGrace))
-	if least := c.DrainDelay + c.ShutdownTimeout + longPollGrace; err != nil || grace < least {
+	if least := c.DrainDelay + c.ShutdownTimeout + daemon.LongPollGrace; err != nil || grace < least {
 		t.Errorf("%s takes up to %v to end, and is killed after %v", name, least, grace)
 	}
 }
@@ -151,8 +159,7 @@ func wordsOf(command any) (words []string) {
 func commandExists(t *testing.T, service string, command any) {
 	t.Helper()
 	args := wordsOf(command)
-	begun := false
-	cmd, rest, err := newRoot(&system{}, &begun).Find(args)
+	cmd, rest, err := cli.Root().Find(args)
 	if err != nil || !cmd.Runnable() || cmd.Parent() == nil {
 		t.Fatalf("%s: no command %q: %v", service, args, err)
 	}
@@ -160,7 +167,7 @@ func commandExists(t *testing.T, service string, command any) {
 		t.Errorf("%s: %v", service, err)
 	}
 	if store := cmd.Flag("store"); store != nil && store.Changed {
-		if _, err := parseTarget(store.Value.String()); err != nil {
+		if _, err := config.ParseTarget(store.Value.String()); err != nil {
 			t.Errorf("%s: --store: %v", service, err)
 		}
 	}

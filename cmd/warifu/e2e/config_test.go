@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/hex"
@@ -6,6 +6,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // kekText is a key-encryption key.
@@ -13,9 +16,10 @@ func kekText(seed byte) string {
 	return hex.EncodeToString([]byte(strings.Repeat(string([]byte{seed, 7}), 16)))
 }
 
-// servers are the commands that serve, on a free port.
-func servers() [][]string {
-	return [][]string{{"serve", "--listen", "127.0.0.1:0", "--metrics-listen", ""}, {"dev", "--listen", "127.0.0.1:0"}}
+// servers are the commands that serve, on a free port and with data in the folder.
+func (f *folder) servers() [][]string {
+	data := f.path("warifu-data")
+	return [][]string{{"serve", "--listen", "127.0.0.1:0", "--metrics-listen", "", "--data", data}, {"dev", "--listen", "127.0.0.1:0", "--data", data}}
 }
 
 // TestServersRefuseEarly: what cannot be served with is a fault of the
@@ -23,39 +27,37 @@ func servers() [][]string {
 func TestServersRefuseEarly(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
-	f.write("a.key", kekText(1))
-	f.write("b.key", kekText(2))
-	f.write("bad.key", "not a key")
-	f.write("text.pem", "text")
+	a, b := f.write("a.key", kekText(1)), f.write("b.key", kekText(2))
+	bad, text := f.write("bad.key", "not a key"), f.write("text.pem", "text")
 	for _, c := range []struct {
 		name string
 		args []string
 		says string
 	}{
 		{"open to the network", []string{"--listen", "0.0.0.0:0"}, "--insecure-listen"},
-		{"no certificate", []string{"--tls-cert-file", "none.pem", "--tls-key-file", "text.pem"}, "none.pem"},
-		{"not a certificate", []string{"--tls-cert-file", "text.pem", "--tls-key-file", "text.pem"}, "text.pem"},
+		{"no certificate", []string{"--tls-cert-file", "none.pem", "--tls-key-file", text}, "none.pem"},
+		{"not a certificate", []string{"--tls-cert-file", text, "--tls-key-file", text}, "text.pem"},
 		{"no sealing key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
-		{"a bad sealing key", []string{"--seal-key-files", "a=a.key,b=bad.key"}, "bad.key"},
+		{"a bad sealing key", []string{"--seal-key-files", "a=" + a + ",b=" + bad}, "bad.key"},
 		{"a public path with a slash", []string{"--public-path", "/a/"}, "public_path"},
 		{"sign-on without an issuer", []string{"--oidc-client-id", "x"}, "oidc_issuer"},
 		{"sign-on without a console", []string{"--console=false", "--oidc-issuer", "https://i"}, "console, which is off"},
 		{"sign-on without a secret", []string{"--console", "--oidc-issuer", "https://i"}, "oidc_client_secret_file"},
-		{"sign-on of nobody", []string{"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", "text.pem"}, "oidc_group_keys"},
+		{"sign-on of nobody", []string{"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text}, "oidc_group_keys"},
 		{"sign-on from nowhere", []string{
-			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", "text.pem", "--oidc-group-keys", "owners=",
+			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "owners=",
 		}, "is not group=key ID"},
 		{"sign-on without an address", []string{
-			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", "text.pem", "--oidc-group-keys", "a=key",
+			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "a=key",
 		}, "public URL"},
 		{"sign-on with no such file", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", "none", "--oidc-group-keys", "a=key", "--public-url", "https://w",
 		}, "none"},
-		{"two of one ID", []string{"--seal-key-files", "a=a.key, a=b.key"}, `two keys have the ID "a"`},
+		{"two of one ID", []string{"--seal-key-files", "a=" + a + ", a=" + b}, `two keys have the ID "a"`},
 	} {
-		for _, command := range servers() {
+		for _, command := range f.servers() {
 			got := f.warifu(append(command, c.args...)...)
-			if got.code != exitUsage || !strings.Contains(got.stderr, c.says) || !strings.Contains(got.stderr, "configuration: ") {
+			if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.says) || !strings.Contains(got.Stderr, "configuration: ") {
 				t.Errorf("%s, %s: %+v, want %q", command[0], c.name, got, c.says)
 			}
 			if _, err := os.Stat(f.path("warifu-data")); err == nil {
@@ -71,11 +73,11 @@ func TestOthersDoNotServe(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	f.write("warifu.yaml", "listen: 0.0.0.0:8080\n")
-	f.setenv("WARIFU_CONFIG=warifu.yaml")
-	f.warifu("migrate", "print", "--all", "--store", "postgres://nowhere.invalid/x").want(t, exitOK, "CREATE TABLE", "")
-	f.warifu("keys", "bootstrap", "--data", "data").want(t, exitOK, "WARIFU_API_KEY=", "")
+	f.setenv("WARIFU_CONFIG=" + f.path("warifu.yaml"))
+	f.warifu("migrate", "print", "--all", "--store", "postgres://nowhere.invalid/x").Want(t, exit.OK, "CREATE TABLE", "")
+	f.warifu("keys", "bootstrap", "--data", f.path("data")).Want(t, exit.OK, "WARIFU_API_KEY=", "")
 	f.write("warifu.yaml", "listen: 0.0.0.0:8080\ntls_cert_file: none.pem\ntls_key_file: none.pem\n")
-	f.warifu("keys", "bootstrap", "--data", "data", "--force").want(t, exitOK, "WARIFU_API_KEY=", "")
+	f.warifu("keys", "bootstrap", "--data", f.path("data"), "--force").Want(t, exit.OK, "WARIFU_API_KEY=", "")
 }
 
 // TestKEKFileMode: a sealing key that others can read, or change, is not used.
@@ -87,9 +89,9 @@ func TestKEKFileMode(t *testing.T) {
 		if err := os.Chmod(f.path("a.key"), mode); err != nil {
 			t.Fatal(err)
 		}
-		for _, command := range servers() {
-			got := f.warifu(append(command, "--seal-key-files", "a=a.key")...)
-			if got.code != exitUsage || !strings.Contains(got.stderr, "chmod 600 "+f.path("a.key")) || strings.Contains(got.stderr, kekText(1)) {
+		for _, command := range f.servers() {
+			got := f.warifu(append(command, "--seal-key-files", "a="+f.path("a.key"))...)
+			if got.Code != exit.Usage || !strings.Contains(got.Stderr, "chmod 600 "+f.path("a.key")) || strings.Contains(got.Stderr, kekText(1)) {
 				t.Errorf("%s, mode %o: %+v", command[0], mode, got)
 			}
 		}
@@ -97,7 +99,7 @@ func TestKEKFileMode(t *testing.T) {
 	if err := os.Chmod(f.path("a.key"), 0o400); err != nil {
 		t.Fatal(err)
 	}
-	f.dev("--seal-key-files", "a=a.key")
+	f.dev("--seal-key-files", "a="+f.path("a.key"))
 }
 
 // TestOpenDataFolder: one that others can look into is used, and told of, once.
@@ -125,4 +127,52 @@ func TestOpenDataFolder(t *testing.T) {
 			t.Errorf("serve, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.stderr)
 		}
 	}
+}
+
+// TestPasswordsAreMasked: not even a driver's complaint about the URL says one.
+func TestPasswordsAreMasked(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	f.configure()
+	for _, url := range []string{
+		"postgres://u:" + clitest.EscapedPassword + "@127.0.0.1:notaport/x",
+		"postgres://u:" + clitest.Password + "@127.0.0.1:1/x", // not escaped: no URL any more
+		"postgres://u:s3cret@halves@127.0.0.1:1/x",
+		"postgres://127.0.0.1:1/x?user=u&password=" + clitest.EscapedPassword + "&pool_max_conns=many",
+		"postgres://u:" + clitest.EscapedPassword + "@127.0.0.1:1/x?sslmode=maybe",
+		"cockroach://u:" + clitest.EscapedPassword + "@127.0.0.1:1/x?default_query_exec_mode=exec",
+	} {
+		for _, command := range [][]string{
+			f.serveArgs("--store-timeout", "100ms"), {"dev", "--listen", "127.0.0.1:0", "--store-timeout", "100ms"}, {"doctor"},
+			{"migrate", "up"}, {"migrate", "status"}, {"migrate", "print"}, {"config", "print", "--effective"}, {"conformance"},
+		} {
+			got := f.warifu(append(command, "--store", url)...)
+			got.WantNoPassword(t)
+			if got.Code == 0 && command[0] != "config" {
+				t.Errorf("%v %s: %+v", command, url, got)
+			}
+		}
+	}
+	f.write("print.yaml", "store: postgres://u:"+clitest.EscapedPassword+"@h/x\n")
+	printed := f.warifu("config", "print", "--effective", "--config", f.path("print.yaml"))
+	printed.Want(t, 0, "store: postgres://u:xxxxx@h/x", "")
+	printed.WantNoPassword(t)
+}
+
+func TestConfigPrint(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	f.write("warifu.yaml", clitest.TenantYAML)
+	f.setenv("WARIFU_CONFIG="+f.path("warifu.yaml"), "WARIFU_LOG_LEVEL=debug")
+	got := f.warifu("config", "print", "--effective", "--data", "elsewhere")
+	got.Want(t, 0, "data: elsewhere", "")
+	got.Want(t, 0, "log_level: debug", "")
+	got.Want(t, 0, "redelivery_window: 4h", "")
+	got.Want(t, 0, `secret_sha256: '********'`, "")
+	if strings.Contains(got.Stdout, clitest.SecretSHA256) {
+		t.Fatal("the hash of a secret is printed")
+	}
+	f.warifu("config", "print").Want(t, 0, "WARIFU_METRICS_LISTEN", "")
+	f.write("warifu.yaml", "tenants: [{id: 0, name: x}]")
+	f.warifu("config", "print", "--effective").Want(t, exit.Usage, "", "x")
 }

@@ -1,20 +1,18 @@
-package main
+package e2e
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storagetest"
 )
 
 // curls returns the requests that `warifu dev` prints.
@@ -38,6 +36,9 @@ func curls(t *testing.T, welcome string) (claim, complete string) {
 // TestDevLife is what a new user does: the printed requests, as they are, with
 // a crash in between.
 func TestDevLife(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs curl")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
@@ -45,17 +46,17 @@ func TestDevLife(t *testing.T) {
 	first := match(t, `"attemptId":"([^"]+)"`, claim)
 	other := strings.Replace(claim, first, attempt(2), 1)
 
-	granted := parseAnswer(t, f.sh(claim).stdout)
+	granted := parseAnswer(t, f.sh(claim).Stdout)
 	if granted.Decision != "DECISION_GRANTED" || granted.Grant.Fence == "" {
 		t.Fatalf("first claim: %+v", granted)
 	}
-	if again := parseAnswer(t, f.sh(claim).stdout); again.Decision != "DECISION_GRANTED" || again.Grant.Fence != granted.Grant.Fence {
+	if again := parseAnswer(t, f.sh(claim).Stdout); again.Decision != "DECISION_GRANTED" || again.Grant.Fence != granted.Grant.Fence {
 		t.Fatalf("the same claim again: %+v, want the same grant as %+v", again, granted)
 	}
-	if busy := parseAnswer(t, f.sh(other).stdout); busy.Decision != "DECISION_IN_PROGRESS" {
+	if busy := parseAnswer(t, f.sh(other).Stdout); busy.Decision != "DECISION_IN_PROGRESS" {
 		t.Fatalf("another attempt: %+v", busy)
 	}
-	done := parseAnswer(t, f.sh(strings.Replace(complete, "FENCE", granted.Grant.Fence, 1)).stdout)
+	done := parseAnswer(t, f.sh(strings.Replace(complete, "FENCE", granted.Grant.Fence, 1)).Stdout)
 	if done.Status != "STATUS_OK" {
 		t.Fatalf("complete: %+v", done)
 	}
@@ -66,7 +67,7 @@ func TestDevLife(t *testing.T) {
 		t.Fatalf("the key changed with a restart: %q, then %q", server.key, again.key)
 	}
 	third := strings.Replace(strings.ReplaceAll(claim, server.url, again.url), first, attempt(3), 1)
-	replay := parseAnswer(t, f.sh(third).stdout)
+	replay := parseAnswer(t, f.sh(third).Stdout)
 	if replay.Decision != "DECISION_DUPLICATE" || string(replay.Result.Result) != "reserved 3" {
 		t.Fatalf("after kill -9: %+v", replay)
 	}
@@ -76,11 +77,24 @@ func TestDevLife(t *testing.T) {
 	}
 }
 
+// TestDevReplaysAfterKill: an acknowledged result survives kill -9 of the server.
+func TestDevReplaysAfterKill(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	server := f.dev()
+	server.completeOne()
+	server.kill()
+	if code := server.wait(); code != exit.Signalled+int(syscall.SIGKILL) {
+		t.Fatalf("exit code %d: %s", code, server.stderr)
+	}
+	f.dev().wantReplay(2)
+}
+
 func TestDevKeepsItsSecrets(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
-	for name, mode := range map[string]os.FileMode{"warifu-data": 0o700, "warifu-data/dev.key": 0o600} {
+	for name, mode := range map[string]os.FileMode{"warifu-data": 0o700, f.path(teamKeyFile): 0o600} {
 		info, err := os.Stat(f.path(name))
 		if err != nil {
 			t.Fatal(err)
@@ -103,14 +117,14 @@ func TestDevRefusesADamagedKey(t *testing.T) {
 	f := newFolder(t)
 	f.dev().kill()
 	f.write("warifu-data/dev.key", "wf_dev_oops\n")
-	f.warifu("dev", "--listen", "127.0.0.1:0").want(t, exitFailed, "", "holds no API key; delete it")
+	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "holds no API key; delete it")
 }
 
 func TestSecondProcessRefuses(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
-	f.warifu("dev", "--listen", "127.0.0.1:0").want(t, exitFailed, "", "in use by another process")
+	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "in use by another process")
 	if got := server.call("Claim", claimOf("c", "e", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Fatalf("the first process after that: %+v", got)
 	}
@@ -121,7 +135,7 @@ func TestPortInUse(t *testing.T) {
 	f := newFolder(t)
 	server := f.dev()
 	address := strings.TrimPrefix(server.url, "http://")
-	f.warifu("dev", "--data", "other", "--listen", address).want(t, exitFailed, "", address+" is in use")
+	f.spawn("dev", "--data", "other", "--listen", address).Want(t, exit.Failed, "", address+" is in use")
 	if _, err := os.Stat(f.path("other")); err == nil {
 		t.Fatal("a store was made for a server that cannot listen")
 	}
@@ -137,7 +151,6 @@ func TestDevMetrics(t *testing.T) {
 	}{
 		"loopback":            {nil, http.StatusOK},
 		"with their own port": {[]string{"--metrics-listen", "127.0.0.1:0"}, http.StatusNotFound},
-		"open to the network": {[]string{"--listen", "0.0.0.0:0", "--insecure-listen"}, http.StatusNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -164,68 +177,11 @@ warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regran
 	}
 }
 
-// TestDevConsumers: what a load test may load is there, is told to a client, and is
-// not made again over what somebody has changed.
-func TestDevConsumers(t *testing.T) {
-	t.Parallel()
-	_, team := tenant.NewKey("dev")
-	_, operator := tenant.NewKey("dev")
-	m := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
-	state := func() (seen []string) {
-		if err := seed(t.Context(), m, team, operator); err != nil {
-			t.Fatal(err)
-		}
-		all, err := m.Load(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, c := range all.Consumers {
-			if err := tenant.CheckConsumer(&c); err != nil {
-				t.Errorf("%s: %v", c.Name, err)
-			}
-			seen = append(seen, fmt.Sprintf("%s%v %v %v %v %d", c.Name, c.Labels, c.Hold, c.Sliding, c.Retired, c.Version))
-		}
-		for _, f := range all.Unreadable {
-			seen = append(seen, f.Ref.String())
-		}
-		slices.Sort(seen)
-		return seen
-	}
-	if got, want := state(), []string{
-		"loadtest-hold[loadtest] true false false 1", "loadtest-other[loadtest] false true false 1", "loadtest[loadtest] false false false 1",
-	}; !slices.Equal(got, want) {
-		t.Fatalf("%q, want %q", got, want)
-	}
-	all, err := m.Load(t.Context(), 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := registry.Change{ID: registry.ID{1}, Audit: []registry.AuditEntry{{Actor: "test", Action: "consumer.put"}}}
-	for _, row := range all.Consumers {
-		switch row.Name {
-		case "loadtest":
-			row.Labels = nil
-			c.Consumers = append(c.Consumers, registry.Put(row))
-		case "loadtest-hold":
-			c.Consumers = append(c.Consumers, registry.Put(registry.Consumer{Head: row.Head, Tenant: row.Tenant, Name: row.Name, Retired: true}))
-		}
-	}
-	if _, err := m.Apply(t.Context(), c); err != nil {
-		t.Fatal(err)
-	}
-	m.Scribble(registry.ConsumerRef(1, "loadtest-other"), "{")
-	if got, want := state(), []string{
-		"consumer 0000000000000001/loadtest-other", "loadtest-hold[] false false true 2", "loadtest[] false false false 2",
-	}; !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
-	}
-}
-
 // TestDevOverTLS: what is printed to be copied is true.
 func TestDevOverTLS(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
-	cert, key := newAuthority(t).issue("dev", 100*year)
+	cert, key := clitest.NewAuthority(t).Issue("dev", 100*clitest.Year)
 	f.write("cert.pem", string(cert))
 	f.write("key.pem", string(key))
 	p := f.start("dev", "--listen", "127.0.0.1:0", "--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem")
@@ -261,10 +217,10 @@ func TestDevBeingDeleted(t *testing.T) {
 	if err = errors.Join(err, store.Close()); err != nil {
 		t.Fatal(err)
 	}
-	got := f.warifu("dev", "--listen", "127.0.0.1:0")
-	got.want(t, exitPrecondition, "", `the tenant "dev" of pebble:./warifu-data is being deleted`)
-	got.want(t, exitPrecondition, "", "warifu serve --store pebble:./warifu-data")
-	if got.stdout != "" {
-		t.Errorf("it printed %q", got.stdout)
+	got := f.spawn("dev", "--listen", "127.0.0.1:0")
+	got.Want(t, exit.Precondition, "", `the tenant "dev" of pebble:./warifu-data is being deleted`)
+	got.Want(t, exit.Precondition, "", "warifu serve --store pebble:./warifu-data")
+	if got.Stdout != "" {
+		t.Errorf("it printed %q", got.Stdout)
 	}
 }

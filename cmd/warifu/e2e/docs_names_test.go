@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package e2e
 
 import (
 	"cmp"
@@ -13,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/cli"
 )
 
 // TestDocumentsNames looks up what the text between blocks says of the packages,
@@ -89,7 +93,9 @@ func inlineCode(t *testing.T, file string) (all []string) {
 // TestDocumentsCommands finds every command and flag that the documents name.
 func TestDocumentsCommands(t *testing.T) {
 	t.Parallel()
-	begun, found := false, 0
+	tree := cli.Root()
+	tree.InitDefaultCompletionCmd()
+	found := 0
 	for file := range documents(t) {
 		lines := inlineCode(t, file)
 		for _, b := range readBlocks(t, file) {
@@ -101,8 +107,6 @@ func TestDocumentsCommands(t *testing.T) {
 			command, _, _ := strings.Cut(line, " #")
 			if args := strings.Fields(command); len(args) > 1 && args[0] == "warifu" {
 				found++
-				tree := newRoot(&system{}, &begun)
-				tree.InitDefaultCompletionCmd()
 				if err := knownCommand(tree, args[1:]); err != nil {
 					t.Errorf("%s: %s: %v", file, line, err)
 				}

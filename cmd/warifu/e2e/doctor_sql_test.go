@@ -1,26 +1,31 @@
-package main
+package e2e
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/warifu/warifu/storage/sqlstore"
-	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+// finding is one check in the JSON output of `warifu doctor`.
+type finding struct{ Check, Status, Detail string }
+
+const (
+	statusOK   = "ok"
+	statusWarn = "warn"
+	statusFail = "fail"
 )
 
 // doctor returns what the doctor finds, by check.
 func (f *folder) doctor(code int, args ...string) map[string]finding {
 	f.t.Helper()
 	got := f.warifu(append([]string{"doctor", "-o", "json"}, args...)...)
-	got.want(f.t, code, "", "")
-	got.wantNoPassword(f.t)
+	got.Want(f.t, code, "", "")
+	got.WantNoPassword(f.t)
 	var all []finding
-	if err := json.Unmarshal([]byte(got.stdout), &all); err != nil {
+	if err := json.Unmarshal([]byte(got.Stdout), &all); err != nil {
 		f.t.Fatalf("%v: %+v", err, got)
 	}
 	found := map[string]finding{}
@@ -48,13 +53,16 @@ func wantFinding(t *testing.T, found map[string]finding, check, status, detail s
 }
 
 func TestDoctorOfAGoodDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	url := f.migratedDatabase()
 	if got := f.doctor(0, "--store", url)["plans"]; got.Status == statusFail {
 		t.Errorf("plans for an empty table: %+v", got)
 	}
-	grow(t, url)
+	clitest.FillClaims(t, url)
 	found := f.doctor(0, "--store", url)
 	for check, detail := range map[string]string{
 		"connect": "127.0.0.1:", "dialect": "postgres", "version": "15 or newer", "isolation": "read committed",
@@ -68,16 +76,18 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 	if len(found) != 15 {
 		t.Errorf("%d findings: %+v", len(found), found)
 	}
-	f.write("store.url", url)
-	f.write("warifu.yaml", "store_file: store.url\nstore_isolation: serializable\n")
-	if got := f.doctor(0, "--config", "warifu.yaml")["isolation"]; !strings.Contains(got.Detail, "serializable") {
+	f.write("warifu.yaml", "store_file: "+f.write("store.url", url)+"\nstore_isolation: serializable\n")
+	if got := f.doctor(0, "--config", f.path("warifu.yaml"))["isolation"]; !strings.Contains(got.Detail, "serializable") {
 		t.Errorf("by its configuration: %+v", got)
 	}
-	execSQL(t, url, "UPDATE warifu_schema SET version = 99")
+	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	wantFinding(t, f.doctor(0, "--store", url), "schema", statusOK, "newer is fine")
 }
 
 func TestDoctorOfBadDatabases(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	for _, c := range []struct {
 		name, spoil string // DB is the database's name
@@ -103,19 +113,19 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 			url := f.migratedDatabase()
 			name := match(t, `/(database_\d+)`, url)
 			if c.grown {
-				grow(t, url)
+				clitest.FillClaims(t, url)
 			}
 			if c.spoil != "" {
-				execSQL(t, url, strings.ReplaceAll(c.spoil, " DB ", " "+name+" "))
+				clitest.ExecSQL(t, url, strings.ReplaceAll(c.spoil, " DB ", " "+name+" "))
 			}
 			if c.scheme != "" {
-				url = asScheme(c.scheme, url)
+				url = clitest.WithScheme(c.scheme, url)
 			}
 			if c.check == "" {
 				f.doctor(0, "--store", url)
 				return
 			}
-			found := f.doctor(exitFailed, "--store", url)
+			found := f.doctor(exit.Failed, "--store", url)
 			if got := found[c.check]; got.Status != statusFail || !strings.Contains(got.Detail, c.detail) {
 				t.Errorf("%s: %+v, want fail with %q; all: %+v", c.check, got, c.detail, found)
 			}
@@ -129,9 +139,12 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 }
 
 func TestDoctorOfAnEmptyDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
-	found := f.doctor(exitFailed, "--store", database(t))
+	found := f.doctor(exit.Failed, "--store", clitest.Database(t))
 	wantFinding(t, found, "schema", statusFail, "run 'warifu migrate up'")
 	if got := found["plans"]; got.Status != statusWarn {
 		t.Errorf("plans: %+v", got)
@@ -139,32 +152,38 @@ func TestDoctorOfAnEmptyDatabase(t *testing.T) {
 }
 
 func TestDoctorOfAnotherEncoding(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
-	server := postgresServer(t)
-	execSQL(t, server.URL(), "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'")
-	url := strings.Replace(withPassword(t, server.URL()), "/warifu?", "/latin?", 1)
-	f.warifu("migrate", "up", "--store", url).want(t, 0, "", "")
-	wantFinding(t, f.doctor(exitFailed, "--store", url), "encoding", statusFail, "LATIN1: create the database anew WITH ENCODING 'UTF8'")
+	server := clitest.Postgres(t)
+	clitest.ExecSQL(t, server.URL(), "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'")
+	url := strings.Replace(clitest.WithPassword(t, server.URL()), "/warifu?", "/latin?", 1)
+	f.warifu("migrate", "up", "--store", url).Want(t, 0, "", "")
+	wantFinding(t, f.doctor(exit.Failed, "--store", url), "encoding", statusFail, "LATIN1: create the database anew WITH ENCODING 'UTF8'")
 	f.configure()
-	f.warifu(serveArgs("--store", url)...).want(t, exitFailed, "", "encoding is not UTF8")
+	f.warifu(f.serveArgs("--store", url)...).Want(t, exit.Failed, "", "encoding is not UTF8")
 }
 
 func TestDoctorWithoutADatabase(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
-	wantFinding(t, f.doctor(exitFailed, "--store", "postgres://u:"+escaped+"@127.0.0.1:1/x"), "connect", statusFail, "u:xxxxx@127.0.0.1:1")
-	f.warifu("doctor", "--store", "tape").want(t, exitUsage, "", "store: it is pebble:DIR, cockroach://")
-	f.warifu("doctor", "--store", "pebble:a", "--data", "b").want(t, exitUsage, "", "give one of them")
+	wantFinding(t, f.doctor(exit.Failed, "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x"), "connect", statusFail, "u:xxxxx@127.0.0.1:1")
+	f.warifu("doctor", "--store", "tape").Want(t, exit.Usage, "", "store: it is pebble:DIR, cockroach://")
+	f.warifu("doctor", "--store", "pebble:a", "--data", "b").Want(t, exit.Usage, "", "give one of them")
 }
 
 // TestDoctorOfServerAndStore: with the store in a variable it looks at both.
 func TestDoctorOfServerAndStore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	f.setenv("WARIFU_STORE="+f.migratedDatabase(), "WARIFU_STORE_CONNS=4")
 	server := f.dev()
-	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE=warifu-data/dev.key")
+	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	found := f.doctor(0)
 	for _, check := range []string{"server", "ready", "api key", "connect", "schema", "plans"} {
 		if found[check].Status == "" {
@@ -173,33 +192,15 @@ func TestDoctorOfServerAndStore(t *testing.T) {
 	}
 }
 
-// cockroachProxy announces CockroachDB before a PostgreSQL, and returns its
-// URL. It shows that the code for CockroachDB is taken, not what CockroachDB
-// would answer.
-func cockroachProxy(t *testing.T, url, version string) string {
-	t.Helper()
-	server := postgresServer(t)
-	p, err := mitm.New(mitm.Config{Upstream: server.Addr(), Announce: map[string]string{"crdb_version": version}})
-	if err == nil {
-		err = p.Start(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Close(); err != nil && !errors.Is(err, context.Canceled) {
-			t.Error(err)
-		}
-	})
-	return asScheme("cockroach", strings.Replace(url, server.Addr(), p.Addr(), 1))
-}
-
 func TestDoctorOnTheCockroachPath(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	made := f.migratedDatabase()
-	url := cockroachProxy(t, made, "CockroachDB CCL v25.2.1 (x86_64-pc-linux-gnu)")
-	found := f.doctor(exitFailed, "--store", url) // PostgreSQL's plans and files are not CockroachDB's
+	url := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.2.1 (x86_64-pc-linux-gnu)")
+	found := f.doctor(exit.Failed, "--store", url) // PostgreSQL's plans and files are not CockroachDB's
 	for check, detail := range map[string]string{
 		"dialect": "cockroach", "version": "v25.2.1 (x86_64-pc-linux-gnu); 25.2 or newer", "isolation": "serializable", "encoding": "UTF8",
 	} {
@@ -213,71 +214,9 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 	if got, ok := found["connections"]; ok {
 		t.Errorf("CockroachDB says nothing of connections: %+v", got)
 	}
-	wantFinding(t, f.doctor(exitFailed, "--store", asScheme("postgres", url)), "dialect", statusFail, "write cockroach://")
-	old := cockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
-	if got := f.doctor(exitFailed, "--store", old)["version"]; got.Status != statusFail {
+	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "write cockroach://")
+	old := clitest.CockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
+	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
 		t.Errorf("version: %+v", got)
-	}
-}
-
-// TestDoctorJudgesPlans: what is read too much of while the table is nearly
-// empty is worth a warning, a whole table never is only that.
-func TestDoctorJudgesPlans(t *testing.T) {
-	t.Parallel()
-	good, wide := sqlstore.Plan{Statement: "get"}, sqlstore.Plan{Statement: "renew", WideScans: []string{"claims_expiry_idx"}}
-	full := sqlstore.Plan{Statement: "list", FullScans: []string{"claims"}}
-	for _, c := range []struct {
-		name  string
-		bytes int64
-		plans []sqlstore.Plan
-		want  []string // status and check of each
-	}{
-		{"good", 1 << 30, []sqlstore.Plan{good}, []string{"ok plans"}},
-		{"wide and small", nearlyEmpty - 1, []sqlstore.Plan{good, wide}, []string{"warn plans"}},
-		{"wide and large", nearlyEmpty, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
-		{"wide and nobody knows", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
-		{"full and small", 0, []sqlstore.Plan{full, wide, good}, []string{"fail plan of list"}},
-		{"new CockroachDB", -1, []sqlstore.Plan{{Statement: "get", SmallScans: []string{"claims"}}}, []string{"warn plans"}},
-		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
-	} {
-		var got []string
-		for _, f := range judgePlans(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
-			got = append(got, f.Status+" "+f.Check)
-		}
-		if strings.Join(got, ", ") != strings.Join(c.want, ", ") {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
-		}
-	}
-}
-
-func TestDoctorClockAndRoom(t *testing.T) {
-	t.Parallel()
-	for off, status := range map[time.Duration]string{
-		0: statusOK, time.Second: statusOK, -time.Second: statusOK, 1100 * time.Millisecond: statusWarn, -time.Hour: statusWarn,
-	} {
-		if got := clockOf(sqlstore.Inspection{Offset: off}); got.Status != status || !strings.Contains(got.Detail, fmt.Sprintf("%+.3f s", off.Seconds())) {
-			t.Errorf("%v apart: %+v, want %s", off, got, status)
-		}
-	}
-	for _, c := range []struct {
-		c            sqlstore.Connections
-		status, says string
-	}{
-		{sqlstore.Connections{Max: 97, InUse: 1, Server: 18}, statusOK, "room for 5 more"},
-		{sqlstore.Connections{Max: 97, InUse: 80, Server: 18}, statusOK, "room for 1 more"},
-		{sqlstore.Connections{Max: 97, InUse: 81, Server: 18}, statusWarn, "room for 0 more"},
-		{sqlstore.Connections{Max: 17, InUse: 1, Server: 18}, statusFail, "lower store_conns"},
-		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "room for 1 more"},
-		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "room for 0 more"},
-	} {
-		if got := room(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
-			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.says)
-		}
-	}
-	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432"}); got.Status != statusWarn {
-		t.Errorf("no TLS on a network: %+v", got)
-	}
-	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432", TLS: "TLS 1.3"}); got.Status != statusOK {
-		t.Errorf("TLS: %+v", got)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
@@ -9,6 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
 // TestInDoubt: a worker under HOLD that dies turns up in doubt by itself, is told
@@ -30,9 +33,9 @@ func TestInDoubt(t *testing.T) {
 	const secret = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	server := f.dev("--webhook-url", receiver.URL+"/canary-path", "--webhook-secret-file", f.write("hook", secret))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
-	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "no double payments", "--yes").want(t, 0, "", "")
+	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "no double payments", "--yes").Want(t, 0, "", "")
 	server.eventually("the policy is in force", func() bool {
-		return strings.Contains(f.warifu("consumers", "get", "pay").stdout, "HOLD")
+		return strings.Contains(f.warifu("consumers", "get", "pay").Stdout, "HOLD")
 	})
 	for i, event := range []string{"canary-1", "canary-2", "canary-3"} {
 		m := claimOf("pay", event, i)
@@ -51,14 +54,14 @@ func TestInDoubt(t *testing.T) {
 			t.Errorf("message %s is %s", id, body)
 		}
 	}
-	f.warifu("claims", "list", "--consumer", "pay", "--state", "IN_DOUBT").want(t, 0, "canary-3", "")
-	f.warifu("findings", "list").want(t, 0, "in_doubt", "")
+	f.warifu("claims", "list", "--consumer", "pay", "--state", "IN_DOUBT").Want(t, 0, "canary-3", "")
+	f.warifu("findings", "list").Want(t, 0, "in_doubt", "")
 
-	counts := func(args ...string) (n bulkCounts) {
+	counts := func(args ...string) (n struct{ Matched, Changed int }) {
 		t.Helper()
 		o := f.warifu(append(args, "pay", "--states", "IN_DOUBT", "--reason", "looked at", "--output", "json")...)
-		if o.code != 0 || json.Unmarshal([]byte(o.stdout), &n) != nil {
-			t.Fatalf("%v: code %d, %s%s", args, o.code, o.stdout, o.stderr)
+		if o.Code != 0 || json.Unmarshal([]byte(o.Stdout), &n) != nil {
+			t.Fatalf("%v: code %d, %s%s", args, o.Code, o.Stdout, o.Stderr)
 		}
 		return n
 	}
@@ -89,7 +92,7 @@ func TestWebhookSettings(t *testing.T) {
 	f := newFolder(t)
 	good := f.write("hook", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
 	open := f.write("open", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
-	if err := os.Chmod(f.path(open), 0o644); err != nil {
+	if err := os.Chmod(open, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	for says, args := range map[string][]string{
@@ -101,10 +104,10 @@ func TestWebhookSettings(t *testing.T) {
 		"whsec_":                          {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.write("wrong", "canary")},
 		"no name of a host":               {"--webhook-url", "https://example.com/x", "--webhook-secret-file", good, "--webhook-allow-hosts", "*.example.com"},
 	} {
-		f.warifu(append([]string{"config", "print", "--effective"}, args...)...).want(t, exitUsage, "", says)
+		f.warifu(append([]string{"config", "print", "--effective"}, args...)...).Want(t, exit.Usage, "", says)
 	}
 	o := f.warifu("config", "print", "--effective", "--webhook-url", "https://example.com/canary-path?canary", "--webhook-secret-file", good)
-	if o.want(t, 0, "https://example.com/"+maskedSecret, ""); strings.Contains(o.stdout, "canary") {
-		t.Errorf("it shows the path:\n%s", o.stdout)
+	if o.Want(t, 0, "https://example.com/"+output.MaskedSecret, ""); strings.Contains(o.Stdout, "canary") {
+		t.Errorf("it shows the path:\n%s", o.Stdout)
 	}
 }

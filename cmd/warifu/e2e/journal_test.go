@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -40,32 +41,42 @@ func (f *folder) unprotected(of claim.TenantID, events ...string) {
 
 // TestJournal is the journal of a server that is gone: looked at, settled in its
 // store, and settled by a server that has it.
+//
+// It is not parallel: a process that another test starts would hold the journal's
+// lock between fork and exec.
 func TestJournal(t *testing.T) {
-	t.Parallel()
 	f := newFolder(t)
-	f.inside("journal", "status", "--data", f.path("warifu-data")).want(t, exitPrecondition, "", "there is no journal in")
-	f.inside("journal", "settle", "--data", f.path("warifu-data")).want(t, exitPrecondition, "", "there is no store in")
+	f.warifu("journal", "status", "--data", f.path("warifu-data")).Want(t, exit.Precondition, "", "there is no journal in")
+	f.warifu("journal", "settle", "--data", f.path("warifu-data")).Want(t, exit.Precondition, "", "there is no store in")
 	p := f.dev()
 	place := []string{"--data", f.path("warifu-data")}
-	f.inside(append([]string{"journal", "status"}, place...)...).want(t, exitPrecondition, "", "in use by another process")
-	f.inside(append([]string{"journal", "settle"}, place...)...).want(t, exitPrecondition, "", "a server is running on")
+	f.warifu(append([]string{"journal", "status"}, place...)...).Want(t, exit.Precondition, "", "in use by another process")
+	f.warifu(append([]string{"journal", "settle"}, place...)...).Want(t, exit.Precondition, "", "a server is running on")
 	p.kill()
 
 	f.unprotected(1, "e-1", "e-2\n", "e-3")
-	f.inside(append([]string{"journal", "status"}, place...)...).want(t, exitOK, "entries  3", "")
-	f.inside(append([]string{"journal", "list", "--limit", "2"}, place...)...).want(t, exitOK, `"e-2\n"`, "")
-	var listed []journalEntry
-	if err := json.Unmarshal([]byte(f.inside(append([]string{"journal", "list", "-o", "json"}, place...)...).stdout), &listed); err != nil {
+	f.warifu(append([]string{"journal", "status"}, place...)...).Want(t, exit.OK, "entries  3", "")
+	f.warifu(append([]string{"journal", "list", "--limit", "2"}, place...)...).Want(t, exit.OK, `"e-2\n"`, "")
+	var listed []struct {
+		EventID string `json:"event_id"`
+		Attempt string `json:"attempt_id"`
+		KeyID   string `json:"key_id"`
+	}
+	if err := json.Unmarshal([]byte(f.warifu(append([]string{"journal", "list", "-o", "json"}, place...)...).Stdout), &listed); err != nil {
 		t.Fatal(err)
 	}
 	if len(listed) != 3 || listed[2].EventID != "e-3" || listed[2].Attempt != "01000000-0000-0000-0000-000000000002" || listed[2].KeyID != "k1" {
 		t.Errorf("listed %+v", listed)
 	}
+	type settled struct {
+		Files, Findings int64
+		Runs            map[string]int64
+	}
 	for _, want := range []settled{{1, 1, map[string]int64{"UNKNOWN_RUN": 3}}, {0, 0, map[string]int64{}}} {
-		got := f.inside(append([]string{"journal", "settle", "-o", "json"}, place...)...)
-		got.want(t, exitOK, "", "")
+		got := f.warifu(append([]string{"journal", "settle", "-o", "json"}, place...)...)
+		got.Want(t, exit.OK, "", "")
 		var done settled
-		if err := json.Unmarshal([]byte(got.stdout), &done); err != nil || fmt.Sprint(done) != fmt.Sprint(want) {
+		if err := json.Unmarshal([]byte(got.Stdout), &done); err != nil || fmt.Sprint(done) != fmt.Sprint(want) {
 			t.Errorf("settled %+v, %v, want %+v", done, err, want)
 		}
 	}
@@ -74,7 +85,7 @@ func TestJournal(t *testing.T) {
 	p = f.dev("--journal-grace", "1s", "--log-level", "info")
 	p.until(p.stderr, "a file of the journal of unprotected runs is settled")
 	p.kill()
-	f.inside(append([]string{"journal", "status"}, place...)...).want(t, exitOK, "entries  0", "")
+	f.warifu(append([]string{"journal", "status"}, place...)...).Want(t, exit.OK, "entries  0", "")
 	store := f.openEmbedded("warifu-data")
 	defer store.Close() //nolint:errcheck // it was only read
 	page, err := store.Registry().Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(1), Limit: 10})

@@ -1,42 +1,43 @@
-package main
+package e2e
 
 import (
 	"bytes"
-	"encoding/json"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
+	"strconv"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/loadcmd"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// killed is a server that dies at a low load, short enough for every test run. The
-// files of loadtest/scenarios do it at length.
+// killed crashes its server under a light load. The test stops the run when it has
+// seen enough. The files in loadtest/scenarios do the same at length.
 const killed = `
 name: killed
 lab: {store: embedded}
 streams:
-  - {name: orders, duplicates: {share: 0.5, lag: 2s}, lease: 2s}
+  - {name: orders, duplicates: {share: 0.5, lag: 200ms}, lease: 2s}
 stages:
-  - {name: load, for: 4s, rate: 100}
+  - {name: load, for: 1h, rate: 100}
 faults:
-  - {kind: kill_replica, at: 500ms, for: 300ms}
+  - {kind: kill_replica, at: 2s, for: 2s}
 thresholds:
   - "violations == 0"
 `
 
-// labReport runs a scenario with servers of its own and reads what was found.
-func labReport(t *testing.T, f *folder, scenarioFile string) *loadreport.Report {
+// labReport reads the report of a run with its own servers, and checks its
+// thresholds and that it cleaned up.
+func labReport(t *testing.T, f *folder) *loadreport.Report {
 	t.Helper()
-	got := f.warifu("loadtest", "run", scenarioFile)
-	if got.code != exitOK {
-		t.Fatalf("exit code %d\n%s\n%s", got.code, got.stdout, got.stderr)
-	}
-	r := &loadreport.Report{}
-	if err := json.Unmarshal([]byte(f.read("report.json")), r); err != nil {
+	r, err := loadcmd.ReadWholeReport(f.path("report.json"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range r.Thresholds {
@@ -50,37 +51,31 @@ func labReport(t *testing.T, f *folder, scenarioFile string) *loadreport.Report 
 	return r
 }
 
-// TestLoadtestKillsItsServer: how long a server takes to come back is the machine's
-// matter, so a run that was over before is made again, longer. Promises hold in each.
+// TestLoadtestKillsItsServer: claims fail while the server is down and succeed after
+// its restart, however long that takes, and no guarantee is violated.
 func TestLoadtestKillsItsServer(t *testing.T) {
-	t.Parallel()
-	for _, try := range []struct{ length, killAt string }{{"4s", "500ms"}, {"15s", "3s"}, {"60s", "10s"}} {
-		f := newFolder(t)
-		f.patience = 3 * patience
-		// Settings of the user are not those of the lab's servers, nor is their server asked.
-		f.setenv("WARIFU_URL=http://127.0.0.1:1", "WARIFU_API_KEY=wk_x", "WARIFU_DATA=elsewhere", "TMPDIR="+f.dir)
-		text := strings.NewReplacer("for: 4s", "for: "+try.length, "at: 500ms", "at: "+try.killAt).Replace(killed)
-		r := labReport(t, f, f.write("killed.yaml", text))
-		if !r.Server.Lab || r.Server.Store != "embedded" {
-			t.Errorf("server %+v", r.Server)
-		}
-		if len(r.Faults) != 1 || r.Faults[0].Ended-r.Faults[0].Began > 350*time.Millisecond {
-			t.Fatalf("faults %+v", r.Faults)
-		}
-		// On a busy machine the kill can come before the stage's first cost reading.
-		if r.Faults[0].Began > r.Stages[0].From && wentAndCameBack(r) {
-			if c := r.Stages[0].Costs; c.ServerCPU != 0 || c.Written != 0 {
-				t.Errorf("costs %+v are counted over a start", c)
-			}
-			return
-		}
-		t.Logf("in %s: %+v\n%+v", try.length, r.Stages[0].All().Tally, r.Intervals)
+	if testing.Short() {
+		t.Skip("integration tier: generates load with several processes")
 	}
-	t.Error("no run had failures, below 60 %, and work of the server that is back")
-}
+	t.Parallel()
+	f := newFolder(t)
+	// The lab's servers ignore the user's settings, and the user's server is not called.
+	f.setenv("WARIFU_URL=http://127.0.0.1:1", "WARIFU_API_KEY=wk_x", "WARIFU_DATA=elsewhere", "TMPDIR="+f.dir)
+	p := f.start("loadtest", "run", f.write("killed.yaml", killed))
+	p.eventually("claims fail and then succeed again", func() bool { return recovered(p.stderr.String()) })
+	p.signal(syscall.SIGTERM)
+	if code := p.wait(); code != exit.Failed { // an interrupted run does not pass
+		t.Fatalf("exit code %d\n%s\n%s", code, p.stdout, p.stderr)
+	}
 
-// wentAndCameBack reports whether claims failed, less than 60 % of them, and were answered after the fault.
-func wentAndCameBack(r *loadreport.Report) bool {
+	r := labReport(t, f)
+	if !r.Interrupted || len(r.Thresholds) != 1 || !r.Server.Lab || r.Server.Store != "embedded" {
+		t.Errorf("interrupted: %v, thresholds %+v, server %+v", r.Interrupted, r.Thresholds, r.Server)
+	}
+	// The report caps a fault at its planned length, so this does not measure the restart.
+	if len(r.Faults) != 1 || r.Faults[0].Ended-r.Faults[0].Began > r.Faults[0].For {
+		t.Fatalf("faults %+v", r.Faults)
+	}
 	var failed, answered, back int64
 	for i := range r.Intervals {
 		s := &r.Intervals[i]
@@ -90,62 +85,79 @@ func wentAndCameBack(r *loadreport.Report) bool {
 			back += s.Answered
 		}
 	}
-	all := r.Stages[0].All()
-	return failed > 0 && 100*failed < 60*(failed+answered) && back > 0 && all.Replays > 0 && all.Completed > 0
+	if all := r.Stages[0].All(); failed == 0 || 100*failed >= 60*(failed+answered) || back == 0 || all.Replays == 0 || all.Completed == 0 {
+		t.Errorf("%+v\n%+v", all.Tally, r.Intervals)
+	}
+	// On a busy machine the kill can come before the stage's first cost reading.
+	if c := r.Stages[0].Costs; r.Faults[0].Began > r.Stages[0].From && (c.ServerCPU != 0 || c.Written != 0) {
+		t.Errorf("costs %+v are counted across a restart", c)
+	}
 }
 
-func TestLoadtestLabRefuses(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	warifu := func(args ...string) (o outcome) {
-		var stdout, stderr bytes.Buffer
-		o.code = run(t.Context(), system{args: append([]string{"loadtest"}, args...), stdout: &stdout, stderr: &stderr, now: time.Now})
-		o.stdout, o.stderr = stdout.String(), stderr.String()
-		return o
-	}
-	write := func(name, text string) string {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+var progressLine = regexp.MustCompile(`answered=(\d+)/s .* failed=(\d+) `)
+
+// recovered reports whether a run's progress lines show failed claims, followed by at
+// least two seconds in which more claims succeeded than had failed.
+func recovered(progress string) bool {
+	var failed, answeredSince, secondsSince int
+	for _, m := range progressLine.FindAllStringSubmatch(progress, -1) {
+		answered, _ := strconv.Atoi(m[1]) // the pattern matches only digits
+		switch n, _ := strconv.Atoi(m[2]); {
+		case n > 0:
+			failed, answeredSince, secondsSince = failed+n, 0, 0
+		case answered > 0:
+			answeredSince, secondsSince = answeredSince+answered, secondsSince+1
 		}
-		return filepath.Join(dir, name)
 	}
-	file := write("killed.yaml", killed)
-	for _, flag := range []string{"--url=http://127.0.0.1:1", "--api-key-file=x", "--metrics=http://127.0.0.1:1", "--context=x", "--key=a=b"} {
-		warifu("run", file, flag).want(t, exitUsage, "", "servers of its own")
-	}
-	tenant := write("tenant.yaml", strings.Replace(killed, "name: orders", "name: orders, tenant: acme", 1))
-	warifu("run", tenant).want(t, exitUsage, "", "only one")
-	if got := warifu("--help"); strings.Contains(got.stdout, "  server ") || !strings.Contains(got.stdout, "  run ") {
-		t.Errorf("the lab's own command is shown:\n%s", got.stdout)
-	}
+	return failed > 0 && secondsSince >= 2 && answeredSince > failed
 }
 
-// TestFailureScenarios is every trouble at load, as the files say: minutes.
-func TestFailureScenarios(t *testing.T) {
-	t.Parallel()
-	files, err := filepath.Glob("../../loadtest/scenarios/failure-*.yaml")
+// failureScenarios reads the scenarios that inject faults, by file name.
+func failureScenarios(t *testing.T) map[string]*scenario.Scenario {
+	t.Helper()
+	files, err := filepath.Glob(root + "/loadtest/scenarios/failure-*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files: %v", err)
 	}
-	for _, file := range files { // one after the other: they are loads
-		in, err := os.Open(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, err := scenario.Read(in)
-		_ = in.Close()
-		if err != nil || s.Lab == nil || len(s.Faults) == 0 {
-			t.Fatalf("%s: %v", file, err)
-		}
-		if os.Getenv("WARIFU_SOAK") == "" {
-			continue
-		}
-		f := newFolder(t)
-		f.patience = s.SlowestPass() + 2*patience
+	all := map[string]*scenario.Scenario{}
+	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		labReport(t, f, f.write(filepath.Base(file), string(text)))
+		if all[file], err = scenario.Read(bytes.NewReader(text)); err != nil {
+			t.Fatalf("%s: %v", file, err)
+		}
+	}
+	return all
+}
+
+func TestFailureScenariosAreValid(t *testing.T) {
+	t.Parallel()
+	for file, s := range failureScenarios(t) {
+		if s.Lab == nil || len(s.Faults) == 0 {
+			t.Errorf("%s has no lab or no faults", file)
+		}
+	}
+}
+
+// TestFailureScenarios runs them at full length, one at a time because each loads
+// the machine.
+func TestFailureScenarios(t *testing.T) {
+	if os.Getenv("WARIFU_SOAK") == "" {
+		t.Skip("soak tier: needs WARIFU_SOAK=1")
+	}
+	for file, s := range failureScenarios(t) {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			path, err := filepath.Abs(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			f := newFolder(t)
+			f.patience = s.SlowestPass() + 2*clitest.Timeout
+			f.setenv("TMPDIR=" + f.dir)
+			f.spawn("loadtest", "run", path).Want(t, exit.OK, "", "")
+			labReport(t, f)
+		})
 	}
 }

@@ -1,10 +1,11 @@
-package main
+package e2e
 
 import (
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,13 +13,31 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
+	"github.com/warifu/warifu/cmd/warifu/internal/cli"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+// root is the repository's top directory.
+const root = "../../.."
+
+const module = "github.com/warifu/warifu"
+
+// The key files of `warifu dev`, relative to its working directory.
+const (
+	teamKeyFile     = "warifu-data/dev.key"
+	operatorKeyFile = "warifu-data/dev-platform.key"
 )
 
 // asWarifu makes the test binary behave as the program: what is tested is a
@@ -28,20 +47,15 @@ const asWarifu = "GO_TEST_AS_WARIFU"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asWarifu) != "" {
-		main()
+		os.Exit(cli.Main(""))
 	}
-	code := m.Run()
-	for _, err := range []error{closePostgres(), goleak.Find()} {
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = max(code, 1)
-		}
+	// Many tests wait for a lease or a timer, so run more than one per core.
+	// An explicit -parallel is parsed later and overrides this.
+	if err := flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6))); err != nil {
+		panic(err)
 	}
-	os.Exit(code)
+	os.Exit(clitest.Main(m))
 }
-
-// patience bounds waiting for another process on a busy machine.
-const patience = time.Minute
 
 // buildPatience bounds waiting for the compiler, whose cache may be empty.
 const buildPatience = 10 * time.Minute
@@ -57,7 +71,7 @@ type folder struct {
 
 func newFolder(t *testing.T) *folder {
 	t.Helper()
-	f := &folder{t: t, dir: t.TempDir(), patience: patience}
+	f := &folder{t: t, dir: t.TempDir(), patience: clitest.Timeout}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -66,11 +80,13 @@ func newFolder(t *testing.T) *folder {
 		t.Fatal(err)
 	}
 	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, envPrefix) && !strings.HasPrefix(entry, "HTTP_PROXY") && !strings.HasPrefix(entry, "http_proxy") {
+		if !strings.HasPrefix(entry, config.EnvPrefix) && !strings.HasPrefix(entry, "HTTP_PROXY") && !strings.HasPrefix(entry, "http_proxy") {
 			f.env = append(f.env, entry)
 		}
 	}
-	f.env = append(f.env, asWarifu+"=1", "NO_COLOR=1")
+	f.setenv(asWarifu+"=1", "NO_COLOR=1",
+		"XDG_CONFIG_HOME="+f.path("config"),             // hides the developer's contexts
+		"GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE")) // the default delays every exit by a second
 	return f
 }
 
@@ -78,12 +94,13 @@ func (f *folder) setenv(entries ...string) { f.env = append(f.env, entries...) }
 
 func (f *folder) path(name string) string { return filepath.Join(f.dir, name) }
 
+// write creates a file and returns its absolute path.
 func (f *folder) write(name, text string) string {
 	f.t.Helper()
 	if err := os.WriteFile(f.path(name), []byte(text), 0o600); err != nil {
 		f.t.Fatal(err)
 	}
-	return name
+	return f.path(name)
 }
 
 func (f *folder) read(name string) string {
@@ -103,25 +120,35 @@ func (f *folder) command(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// outcome is what a finished process left.
-type outcome struct {
-	stdout, stderr string
-	code           int
+// warifu runs a command in this process, which is much faster than starting one.
+// The working directory is not the folder, so paths must be absolute.
+func (f *folder) warifu(args ...string) clitest.Outcome {
+	f.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), f.patience)
+	defer cancel()
+	stdout, stderr := newStream(), newStream()
+	code := cli.Run(ctx, system.System{
+		Args: args, Environ: f.env, Stdin: strings.NewReader(""), Stdout: stdout, Stderr: stderr, Now: time.Now,
+	})
+	if ctx.Err() != nil {
+		f.t.Fatalf("%q did not finish\nstdout: %s\nstderr: %s", args, stdout, stderr)
+	}
+	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }
 
-// warifu runs the program to its end.
-func (f *folder) warifu(args ...string) outcome {
+// spawn runs a command in a new process, with the folder as its working directory.
+func (f *folder) spawn(args ...string) clitest.Outcome {
 	f.t.Helper()
 	return f.finish(f.command("./warifu", args...))
 }
 
 // sh runs a script.
-func (f *folder) sh(script string) outcome {
+func (f *folder) sh(script string) clitest.Outcome {
 	f.t.Helper()
 	return f.finish(f.command("sh", "-eu", "-c", script))
 }
 
-func (f *folder) finish(cmd *exec.Cmd) outcome {
+func (f *folder) finish(cmd *exec.Cmd) clitest.Outcome {
 	f.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -129,15 +156,7 @@ func (f *folder) finish(cmd *exec.Cmd) outcome {
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		f.t.Fatalf("%s: %v", cmd, err)
 	}
-	return outcome{stdout.String(), stderr.String(), exitCodeOfProcess(cmd.ProcessState)}
-}
-
-func (o outcome) want(t *testing.T, code int, stdout, stderr string) {
-	t.Helper()
-	if o.code != code || !strings.Contains(o.stdout, stdout) || !strings.Contains(o.stderr, stderr) {
-		t.Fatalf("got code %d, stdout %q, stderr %q;\nwant code %d, stdout with %q, stderr with %q",
-			o.code, o.stdout, o.stderr, code, stdout, stderr)
-	}
+	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: exit.CodeOfProcess(cmd.ProcessState)}
 }
 
 // process is a server that runs beside the test.
@@ -182,7 +201,7 @@ func (f *folder) start(args ...string) *process {
 // until returns what the process has said once text is in it.
 func (p *process) until(s *stream, text string) string {
 	p.t.Helper()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(clitest.Timeout)
 	defer timer.Stop()
 	for {
 		said, more := s.look()
@@ -212,14 +231,14 @@ func (p *process) signal(sig syscall.Signal) {
 // wait waits for the process's end and returns its exit code.
 func (p *process) wait() int {
 	p.t.Helper()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(clitest.Timeout)
 	defer timer.Stop()
 	select {
 	case <-p.ended:
 	case <-timer.C:
 		p.t.Fatalf("it does not end\nstdout: %s\nstderr: %s", p.stdout, p.stderr)
 	}
-	return exitCodeOfProcess(p.cmd.ProcessState)
+	return exit.CodeOfProcess(p.cmd.ProcessState)
 }
 
 func (p *process) kill() {
@@ -290,7 +309,7 @@ func (p *process) call(method string, message map[string]any) answer {
 	req.Header.Set("Authorization", "Bearer "+p.key)
 	req.Header.Set("Content-Type", "application/json")
 	req.Close = true // no connection outlives the test
-	client := &http.Client{Timeout: patience}
+	client := &http.Client{Timeout: clitest.Timeout}
 	reply, err := client.Do(req)
 	if err != nil {
 		p.t.Fatalf("%s: %v\nstderr: %s", method, err, p.stderr)
@@ -326,4 +345,16 @@ func match(t *testing.T, pattern, text string) string {
 		t.Fatalf("%q is not in %q", pattern, text)
 	}
 	return m[len(m)-1]
+}
+
+// eventually polls until a condition holds.
+func (p *process) eventually(what string, holds func() bool) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.t.Context(), clitest.Timeout)
+	defer cancel()
+	for !holds() {
+		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
+			p.t.Fatalf("never: %s\nstderr: %s", what, p.stderr)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"os"
@@ -6,6 +6,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // onceFolder is a folder with a server and the variables to use it.
@@ -13,15 +16,15 @@ func onceFolder(t *testing.T) (*folder, *process) {
 	t.Helper()
 	f := newFolder(t)
 	server := f.dev()
-	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE=warifu-data/dev.key")
+	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	return f, server
 }
 
 // once runs a shell script for an event, which counts its runs in ./ran.
-func (f *folder) once(event string, flags []string, script string) outcome {
+func (f *folder) once(event string, flags []string, script string) clitest.Outcome {
 	f.t.Helper()
 	args := append([]string{"once", "--consumer", "c", "--event-id", event}, flags...)
-	return f.warifu(append(args, "--", "sh", "-c", "echo ran >> ran; "+script)...)
+	return f.spawn(append(args, "--", "sh", "-c", "echo ran >> ran; "+script)...)
 }
 
 func (f *folder) runs() int {
@@ -48,7 +51,7 @@ func TestOnceReplays(t *testing.T) {
 	for _, c := range []struct {
 		name, script, stdout, stderr string
 		code                         int
-		outcome                      string
+		Outcome                      string
 	}{
 		{"Success", "echo out; echo err >&2", "out\n", "err\n", 0, "SUCCEEDED"},
 		{"Failure", "echo out; echo err >&2; exit 3", "out\n", "err\n", 3, "REJECTED"},
@@ -62,12 +65,12 @@ func TestOnceReplays(t *testing.T) {
 			f, _ := onceFolder(t)
 			for range 3 {
 				got := f.once("e", nil, c.script)
-				if got.stdout != c.stdout || got.stderr != c.stderr || got.code != c.code {
+				if got.Stdout != c.stdout || got.Stderr != c.stderr || got.Code != c.code {
 					t.Fatalf("got %+v, want %+v", got, c)
 				}
 			}
 			f.wantRuns(1)
-			f.warifu("claims", "get", "c", "e").want(t, 0, c.outcome, "")
+			f.warifu("claims", "get", "c", "e").Want(t, 0, c.Outcome, "")
 		})
 	}
 }
@@ -76,15 +79,15 @@ func TestOnceReplays(t *testing.T) {
 func TestOnceStoresPartOfMuch(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
-	const bytes = 300_000
-	script := "head -c " + strconv.Itoa(bytes) + " /dev/zero; exit 4"
-	if first := f.once("e", nil, script); first.code != 4 || len(first.stdout) != bytes || first.stderr != "" {
-		t.Fatalf("first: code %d, %d bytes, stderr %q", first.code, len(first.stdout), first.stderr)
+	const bytes, captureBytesMax = 300_000, 90 << 10
+	script := "dd if=/dev/zero bs=1000 count=300 2> /dev/null; exit 4"
+	if first := f.once("e", nil, script); first.Code != 4 || len(first.Stdout) != bytes || first.Stderr != "" {
+		t.Fatalf("first: code %d, %d bytes, stderr %q", first.Code, len(first.Stdout), first.Stderr)
 	}
 	again := f.once("e", nil, script)
-	again.want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not kept")
-	if len(again.stdout) != captureBytesMax {
-		t.Fatalf("replayed %d bytes, want %d", len(again.stdout), captureBytesMax)
+	again.Want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not kept")
+	if len(again.Stdout) != captureBytesMax {
+		t.Fatalf("replayed %d bytes, want %d", len(again.Stdout), captureBytesMax)
 	}
 	f.wantRuns(1)
 }
@@ -93,12 +96,12 @@ func TestOnceStoresPartOfMuch(t *testing.T) {
 func TestOnceLater(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
-	f.once("e", nil, "exit 75").want(t, exitOnceLater, "", "")
-	f.once("e", []string{"--retry-exit", "9,10"}, "exit 10").want(t, exitOnceLater, "", "")
-	f.once("e", []string{"--retry-exit", "any"}, "exit 1").want(t, exitOnceLater, "", "")
+	f.once("e", nil, "exit 75").Want(t, exit.OnceLater, "", "")
+	f.once("e", []string{"--retry-exit", "9,10"}, "exit 10").Want(t, exit.OnceLater, "", "")
+	f.once("e", []string{"--retry-exit", "any"}, "exit 1").Want(t, exit.OnceLater, "", "")
 	f.wantRuns(3)
-	f.once("e", []string{"--retry-exit", "9,10"}, "exit 75").want(t, 75, "", "")
-	f.once("e", nil, "echo never").want(t, 75, "", "")
+	f.once("e", []string{"--retry-exit", "9,10"}, "exit 75").Want(t, 75, "", "")
+	f.once("e", nil, "echo never").Want(t, 75, "", "")
 	f.wantRuns(4)
 }
 
@@ -118,9 +121,9 @@ func TestOnceWithoutAnAnswer(t *testing.T) {
 		{"exit 192", 192, "signal 64"},
 	} {
 		event := strconv.Itoa(i)
-		f.once(event, nil, c.script).want(t, c.code, "", c.says)
-		f.warifu("claims", "get", "c", event).want(t, 0, "IN_PROGRESS", "")
-		f.once(event, nil, "echo never").want(t, exitOnceLater, "", "another attempt is in progress")
+		f.once(event, nil, c.script).Want(t, c.code, "", c.says)
+		f.warifu("claims", "get", "c", event).Want(t, 0, "IN_PROGRESS", "")
+		f.once(event, nil, "echo never").Want(t, exit.OnceLater, "", "another attempt is in progress")
 		f.wantRuns(i + 1)
 	}
 }
@@ -142,11 +145,11 @@ func TestOnceAnswersAll(t *testing.T) {
 		{[]string{"--answer-exit", "any"}, "exit 192", 192, "REJECTED"},
 		{[]string{"--answer-exit", "130"}, "exit 137", 137, "IN_PROGRESS"},
 		{[]string{"--answer-exit", "any"}, "kill -9 $$", 137, "IN_PROGRESS"},
-		{[]string{"--retry-exit", "137"}, "exit 137", exitOnceLater, "RELEASED"},
+		{[]string{"--retry-exit", "137"}, "exit 137", exit.OnceLater, "RELEASED"},
 	} {
 		event := strconv.Itoa(i)
-		f.once(event, c.flags, c.script).want(t, c.code, "", "")
-		f.warifu("claims", "get", "c", event).want(t, 0, c.state, "")
+		f.once(event, c.flags, c.script).Want(t, c.code, "", "")
+		f.warifu("claims", "get", "c", event).Want(t, 0, c.state, "")
 	}
 }
 
@@ -159,9 +162,9 @@ func TestOncePassesSignalsOn(t *testing.T) {
 		code       int
 		state      string
 	}{
-		{"Fails", "exit 7", exitSignalled + int(syscall.SIGTERM), "IN_PROGRESS"},
+		{"Fails", "exit 7", exit.Signalled + int(syscall.SIGTERM), "IN_PROGRESS"},
 		{"Succeeds", "exit 0", 0, "COMPLETED"},
-		{"SaysLater", "exit 75", exitOnceLater, "RELEASED"},
+		{"SaysLater", "exit 75", exit.OnceLater, "RELEASED"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -173,7 +176,7 @@ func TestOncePassesSignalsOn(t *testing.T) {
 			if code := p.wait(); code != c.code {
 				t.Fatalf("exit code %d, want %d: %s", code, c.code, p.stderr)
 			}
-			f.warifu("claims", "get", "c", "e").want(t, 0, c.state, "")
+			f.warifu("claims", "get", "c", "e").Want(t, 0, c.state, "")
 		})
 	}
 }
@@ -181,11 +184,14 @@ func TestOncePassesSignalsOn(t *testing.T) {
 // TestOnceKeepsItsLease: a command that takes longer than its lease is the only
 // one all the same.
 func TestOnceKeepsItsLease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: waits for leases to expire")
+	}
 	t.Parallel()
 	f, _ := onceFolder(t)
 	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "4s", "--", "sh", "-c", "echo up; exec sleep 1000")
 	p.until(p.stdout, "up")
-	f.once("e", []string{"--wait", "9s"}, "echo never").want(t, exitOnceLater, "", "in progress")
+	f.once("e", []string{"--wait", "9s"}, "echo never").Want(t, exit.OnceLater, "", "in progress")
 	f.wantRuns(0)
 }
 
@@ -193,15 +199,15 @@ func TestOnceTellsTheCommand(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
 	got := f.once("e 1", nil, `echo "$WARIFU_CONSUMER|$WARIFU_EVENT_ID|$WARIFU_ATTEMPT|$WARIFU_ATTEMPT_ID|$WARIFU_FENCE"`)
-	match(t, `^c\|e 1\|1\|[0-9a-f-]{36}\|[1-9][0-9]{15,}\n$`, got.stdout)
+	match(t, `^c\|e 1\|1\|[0-9a-f-]{36}\|[1-9][0-9]{15,}\n$`, got.Stdout)
 }
 
 func TestOnceRefuses(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
-	f.once("e", []string{"--digest", "sha256/v1:00ff"}, "echo done").want(t, 0, "done\n", "")
-	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").want(t, exitOnceRefused, "", "other content")
-	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").want(t, exitOnceRefused, "", "older than what is remembered")
+	f.once("e", []string{"--digest", "sha256/v1:00ff"}, "echo done").Want(t, 0, "done\n", "")
+	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").Want(t, exit.OnceRefused, "", "other content")
+	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").Want(t, exit.OnceRefused, "", "older than what is remembered")
 	f.wantRuns(1)
 }
 
@@ -209,10 +215,11 @@ func TestOnceRefuses(t *testing.T) {
 func TestOnceOfAnotherKind(t *testing.T) {
 	t.Parallel()
 	f, server := onceFolder(t)
+	const onceContentType = "application/vnd.warifu.once+json"
 	for event, record := range map[string]map[string]any{
-		"type": {"contentType": "text/plain", "metadata": map[string]string{exitCodeName: "0"}},
+		"type": {"contentType": "text/plain", "metadata": map[string]string{"exit-code": "0"}},
 		"code": {"contentType": onceContentType},
-		"many": {"contentType": onceContentType, "metadata": map[string]string{exitCodeName: "256"}},
+		"many": {"contentType": onceContentType, "metadata": map[string]string{"exit-code": "256"}},
 	} {
 		record["outcome"] = "OUTCOME_SUCCEEDED"
 		recorded := claimOf("c", event, 1)
@@ -220,7 +227,7 @@ func TestOnceOfAnotherKind(t *testing.T) {
 		if got := server.call("Claim", recorded); got.Decision != "DECISION_GRANTED" {
 			t.Fatalf("record: %+v", got)
 		}
-		f.once(event, nil, "echo never").want(t, exitOnceRefused, "", "completed by something else")
+		f.once(event, nil, "echo never").Want(t, exit.OnceRefused, "", "completed by something else")
 	}
 	f.wantRuns(0)
 }
@@ -235,24 +242,24 @@ func TestOnceItselfFails(t *testing.T) {
 		code int
 		says string
 	}{
-		{[]string{"--event-id", "e", "--", "true"}, exitOnceBroken, "--consumer is missing"},
-		{[]string{"--consumer", "c", "--", "true"}, exitOnceBroken, "--event-id is missing"},
-		{[]string{"--consumer", "c", "--event-id", "e"}, exitOnceBroken, "no command"},
-		{[]string{"--consumers", "c", "--", "true"}, exitOnceBroken, "unknown flag"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--digest", "x", "--", "true"}, exitOnceBroken, "SCHEME:HEX"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--retry-exit", "256", "--", "true"}, exitOnceBroken, "1-255"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--answer-exit", "128", "--", "true"}, exitOnceBroken, "129-192"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--answer-exit", "193", "--", "true"}, exitOnceBroken, "129-192"},
-		{[]string{"--consumer", "c d", "--event-id", "e", "--", "true"}, exitOnceBroken, "consumer"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--api-key-file", "wrong.key", "--", "true"}, exitOnceBroken, "API key"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--url", "http://127.0.0.1:1", "--", "true"}, exitOnceLater, ""},
-		{[]string{"--consumer", "c", "--event-id", "e", "--", "no-such-command"}, exitOnceNotFound, "no-such-command"},
-		{[]string{"--consumer", "c", "--event-id", "e", "--", "./plain"}, exitOnceNotExecutable, "permission denied"},
+		{[]string{"--event-id", "e", "--", "true"}, exit.OnceBroken, "--consumer is missing"},
+		{[]string{"--consumer", "c", "--", "true"}, exit.OnceBroken, "--event-id is missing"},
+		{[]string{"--consumer", "c", "--event-id", "e"}, exit.OnceBroken, "no command"},
+		{[]string{"--consumers", "c", "--", "true"}, exit.OnceBroken, "unknown flag"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--digest", "x", "--", "true"}, exit.OnceBroken, "SCHEME:HEX"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--retry-exit", "256", "--", "true"}, exit.OnceBroken, "1-255"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--answer-exit", "128", "--", "true"}, exit.OnceBroken, "129-192"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--answer-exit", "193", "--", "true"}, exit.OnceBroken, "129-192"},
+		{[]string{"--consumer", "c d", "--event-id", "e", "--", "true"}, exit.OnceBroken, "consumer"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--api-key-file", f.path("wrong.key"), "--", "true"}, exit.OnceBroken, "API key"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--url", "http://127.0.0.1:1", "--", "true"}, exit.OnceLater, ""},
+		{[]string{"--consumer", "c", "--event-id", "e", "--", "no-such-command"}, exit.OnceNotFound, "no-such-command"},
+		{[]string{"--consumer", "c", "--event-id", "e", "--", f.path("plain")}, exit.OnceNotExecutable, "permission denied"},
 	} {
-		f.warifu(append([]string{"once"}, c.args...)...).want(t, c.code, "", c.says)
+		f.warifu(append([]string{"once"}, c.args...)...).Want(t, c.code, "", c.says)
 	}
 	// Nothing was claimed for any of them.
-	f.warifu("claims", "get", "c", "e").want(t, exitNotFound, "", "nothing is stored")
+	f.warifu("claims", "get", "c", "e").Want(t, exit.NotFound, "", "nothing is stored")
 }
 
 // TestOnceCannotStart: a file that cannot be executed after all has done
@@ -264,8 +271,8 @@ func TestOnceCannotStart(t *testing.T) {
 	if err := os.Chmod(f.path("garbage"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	f.warifu("once", "--consumer", "c", "--event-id", "e", "--", "./garbage").want(t, exitOnceNotExecutable, "", "exec format error")
-	f.warifu("claims", "get", "c", "e").want(t, 0, "RELEASED", "")
+	f.spawn("once", "--consumer", "c", "--event-id", "e", "--", "./garbage").Want(t, exit.OnceNotExecutable, "", "exec format error")
+	f.warifu("claims", "get", "c", "e").Want(t, 0, "RELEASED", "")
 }
 
 // wrongKey is well formed and nobody's.

@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package e2e
 
 import (
 	"os"
@@ -7,6 +9,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 const packaged = root + "/deploy/release/linux"
@@ -34,21 +41,21 @@ func TestPackageUnit(t *testing.T) {
 		words = append(words, w)
 	}
 	commandExists(t, "warifu.service", words)
-	if !slices.Equal(strings.Fields(unit["RestartPreventExitStatus"]), []string{"2", "6"}) || exitUsage != 2 || exitSchema != 6 {
+	if !slices.Equal(strings.Fields(unit["RestartPreventExitStatus"]), []string{"2", "6"}) || exit.Usage != 2 || exit.Schema != 6 {
 		t.Errorf("RestartPreventExitStatus is %q", unit["RestartPreventExitStatus"])
 	}
 	stop, err := time.ParseDuration(unit["TimeoutStopSec"] + "s")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := loadConfig(&system{environ: []string{"WARIFU_CONFIG=" + filepath.Join(packaged, "warifu.yaml")}}, newServe(&system{}).Flags(), serveDefault)
+	c, err := config.Load(&system.System{Environ: []string{"WARIFU_CONFIG=" + filepath.Join(packaged, "warifu.yaml")}}, daemon.ServeCommand(&system.System{}).Flags(), config.ServeDefault)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if least := c.DrainDelay + c.ShutdownTimeout + longPollGrace; stop < least {
+	if least := c.DrainDelay + c.ShutdownTimeout + daemon.LongPollGrace; stop < least {
 		t.Errorf("a server that ends takes up to %v, and is killed after %v", least, stop)
 	}
-	if c.target.dir != "/var/lib/warifu" || unit["StateDirectory"] != "warifu" {
-		t.Errorf("the configuration keeps its store in %q, and the unit may write to %q below /var/lib", c.target.dir, unit["StateDirectory"])
+	if c.Target().Dir != "/var/lib/warifu" || unit["StateDirectory"] != "warifu" {
+		t.Errorf("the configuration keeps its store in %q, and the unit may write to %q below /var/lib", c.Target().Dir, unit["StateDirectory"])
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"fmt"
@@ -11,9 +11,6 @@ import (
 	"strings"
 	"testing"
 )
-
-// root is the project's folder, seen from here.
-const root = "../.."
 
 // blocks returns the README's code blocks of a language.
 func blocks(t *testing.T, language string) []string {
@@ -35,6 +32,9 @@ func blocks(t *testing.T, language string) []string {
 // TestREADMECommands runs what the README says, in its order and in one shell,
 // against a server with the README's data folder.
 func TestREADMECommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs curl")
+	}
 	t.Parallel()
 	f, server := onceFolder(t)
 	f.followREADME(server, server)
@@ -61,15 +61,15 @@ func (f *folder) followREADME(claims, completion *process) {
 	// Replies of the API end in no newline.
 	script = strings.ReplaceAll(script, "curl -sS", `curl -w '\n' -sS`)
 	got := f.sh(script)
-	if got.code != 0 {
+	if got.Code != 0 {
 		t.Fatalf("%+v", got)
 	}
-	order := regexp.MustCompile(`(DECISION|STATUS)_[A-Z_]+`).FindAllString(got.stdout, -1)
+	order := regexp.MustCompile(`(DECISION|STATUS)_[A-Z_]+`).FindAllString(got.Stdout, -1)
 	want := "DECISION_GRANTED DECISION_IN_PROGRESS STATUS_OK DECISION_DUPLICATE"
 	if strings.Join(order, " ") != want {
-		t.Errorf("answers are %v, want %s\n%s", order, want, got.stdout)
+		t.Errorf("answers are %v, want %s\n%s", order, want, got.Stdout)
 	}
-	lines := strings.Split(got.stdout, "\n")
+	lines := strings.Split(got.Stdout, "\n")
 	for i := range lines { // `date` twice: the second is the first
 		if strings.HasPrefix(lines[i], "CONSUMER") {
 			if lines[i-1] != lines[i-2] || lines[i-1] == "" {
@@ -78,12 +78,15 @@ func (f *folder) followREADME(claims, completion *process) {
 			return
 		}
 	}
-	t.Errorf("claims list printed nothing: %s", got.stdout)
+	t.Errorf("claims list printed nothing: %s", got.Stdout)
 }
 
 // TestREADMEProgram pastes the README's program into a new module and follows the
 // README: one effect and one replay. Each command says what it prints.
 func TestREADMEProgram(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: builds a program in a new module")
+	}
 	t.Parallel()
 	f, server := onceFolder(t)
 	program, script := blocks(t, "go")[0], blocks(t, "shell")[0]
@@ -102,7 +105,7 @@ func TestREADMEProgram(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^go run \. # (.*)$`).FindAllStringSubmatch(script, -1) {
 		want = append(want, m[1]+"\n")
 	}
-	if got.code != 0 || len(want) != 2 || got.stdout != strings.Join(want, "") {
+	if got.Code != 0 || len(want) != 2 || got.Stdout != strings.Join(want, "") {
 		t.Fatalf("%+v; want %q", got, want)
 	}
 	f.wantSDKReadme(program)
@@ -116,7 +119,7 @@ func (f *folder) newModule(name, program string) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	f.setenv("warifu=" + checkout)
+	f.setenv("warifu="+checkout, "XDG_CONFIG_HOME="+os.Getenv("XDG_CONFIG_HOME")) // the go command has its settings there
 	f.patience = buildPatience
 	if err := os.Mkdir(f.path(name), 0o700); err != nil {
 		f.t.Fatal(err)
@@ -147,7 +150,7 @@ func (f *folder) wantSDKReadme(program string) {
 		f.t.Error("sdk/go/README.md does not begin with the README's program")
 	}
 	listed := f.finish(f.inModule("first", "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", "."))
-	linked := slices.Sorted(strings.FieldsSeq(listed.stdout))
+	linked := slices.Sorted(strings.FieldsSeq(listed.Stdout))
 	linked = slices.DeleteFunc(slices.Compact(linked), func(m string) bool { return m == module || m == "example.com/first" })
 	if len(linked) != 8 || !strings.Contains(string(text), "links eight modules beside this one") {
 		f.t.Errorf("the README says that eight modules are linked, beside ours; these are: %q", linked)
@@ -158,6 +161,9 @@ func (f *folder) wantSDKReadme(program string) {
 // shell, on an embedded store: first key, tenants, consumers, keys, metrics,
 // rotation, suspension, audit log.
 func TestREADMEOperator(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs bash and curl")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	if err := os.Mkdir(f.path("bin"), 0o700); err != nil {
@@ -176,18 +182,18 @@ func TestREADMEOperator(t *testing.T) {
 	}
 	script = fmt.Sprintf("set -euo pipefail; export PATH=$PWD/bin:$PATH WARIFU_LISTEN=%s WARIFU_METRICS_LISTEN=%s\n%s\nwait", api, metrics, script)
 	got := f.finish(f.command("bash", "-c", script))
-	if got.code != 0 {
-		t.Fatalf("code %d\n%s\n%s", got.code, got.stdout, got.stderr)
+	if got.Code != 0 {
+		t.Fatalf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 	for _, want := range []string{
 		"tenant.create", "consumer.put", "key.create", "key.rotate", "tenant.suspend", "on request",
 		`decision="granted"`,
 	} {
-		if !strings.Contains(got.stdout, want) {
-			t.Errorf("without %q:\n%s", want, got.stdout)
+		if !strings.Contains(got.Stdout, want) {
+			t.Errorf("without %q:\n%s", want, got.Stdout)
 		}
 	}
-	dates := regexp.MustCompile(`(?m)^.*\d\d:\d\d:\d\d .*\d{4}$`).FindAllString(got.stdout, -1)
+	dates := regexp.MustCompile(`(?m)^.*\d\d:\d\d:\d\d .*\d{4}$`).FindAllString(got.Stdout, -1)
 	if len(dates) != 3 || dates[1] != dates[0] || dates[2] != dates[0] {
 		t.Errorf("the command was to run once, and to be replayed under either key: %q", dates)
 	}

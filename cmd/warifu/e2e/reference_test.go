@@ -1,7 +1,6 @@
-package main
+package e2e
 
 import (
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -12,17 +11,9 @@ import (
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
-	"github.com/spf13/cobra"
-
-	openapi "github.com/warifu/warifu/api"
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/server/fault"
 )
 
 var update = flag.Bool("update", false, "write docs/reference anew")
-
-// reference is where pages are that are made of the program.
-const reference = "docs/reference/"
 
 // holdPages compares pages with what is in the repository, and writes them where that
 // was asked for.
@@ -47,121 +38,11 @@ func holdPages(t *testing.T, pages map[string]string) {
 
 const madeOf = "<!-- Made of the program: `make docs`. -->\n\n"
 
-// TestReferenceOfCommands: a page for each command, with what its --help says, and
-// none for a command that is gone.
-func TestReferenceOfCommands(t *testing.T) {
-	t.Parallel()
-	begun := false
-	tree := newRoot(&system{}, &begun)
-	tree.InitDefaultCompletionCmd()
-	pages := map[string]string{}
-	index := "# Commands\n\n" + madeOf + fenced(tree.Long) + "\nFlags of all commands:\n\n" + fenced(tree.PersistentFlags().FlagUsages()) + "\n| | |\n|---|---|\n"
-	for _, cmd := range tree.Commands() {
-		if (cmd.IsAvailableCommand() || cmd.IsAdditionalHelpTopicCommand()) && cmd.Name() != "help" {
-			page := cmd.Name() + ".md"
-			pages["cli/"+page] = "# " + cmd.CommandPath() + "\n\n" + madeOf + commandText(cmd, 2)
-			index += fmt.Sprintf("| [`%s`](%s) | %s |\n", cmd.CommandPath(), page, cmd.Short)
-		}
-	}
-	pages["cli/README.md"] = index
-	holdPages(t, pages)
-	there, err := filepath.Glob(filepath.Join(root, reference, "cli", "*.md"))
-	if err != nil || len(there) != len(pages) || len(pages) < 20 {
-		t.Errorf("%d pages are there, and %d commands (%v)", len(there), len(pages), err)
-	}
-}
-
-// commandText describes a command, and those below it under headings.
-func commandText(cmd *cobra.Command, level int) string {
-	text := cmd.Short + ".\n\n" + fenced(cmd.UseLine())
-	if cmd.Long != "" {
-		text += "\n" + fenced(cmd.Long)
-	}
-	if cmd.Example != "" {
-		text += "\n" + fenced(cmd.Example)
-	}
-	cmd.InitDefaultHelpFlag()
-	text += "\n" + fenced(cmd.NonInheritedFlags().FlagUsages())
-	for _, below := range cmd.Commands() {
-		if below.IsAvailableCommand() {
-			text += "\n" + strings.Repeat("#", level) + " " + below.CommandPath() + "\n\n" + commandText(below, min(level+1, 4))
-		}
-	}
-	return text
-}
-
-// fenced is text as it is; "text" is no snippet that a test would run.
-func fenced(text string) string { return "```text\n" + strings.Trim(text, "\n") + "\n```\n" }
-
-// TestReferenceOfSettings: every setting, with its defaults.
-func TestReferenceOfSettings(t *testing.T) {
-	t.Parallel()
-	text := "# Settings\n\n" + madeOf + "Settings of `warifu serve` and `warifu dev`. Each stands in the YAML file under its name, in\n" +
-		"a variable, or in a flag; the later overrides. An unknown name is an error. `tenants` stands in\n" +
-		"the file only: `warifu serve --help` shows it.\n\n| setting | variable, flag | `serve` | `dev` | meaning |\n|---|---|---|---|---|\n"
-	value := func(s string) string {
-		if s == "" {
-			return ""
-		}
-		return "`" + s + "`"
-	}
-	for _, s := range settings {
-		text += fmt.Sprintf("| `%s` | `%s`, `--%s` | %s | %s | %s |\n", s.key, s.variable(), s.flag(), value(s.serve), value(s.dev), tableText(s.help))
-	}
-	holdPages(t, map[string]string{"config.md": text})
-}
-
-// TestReferenceOfErrors: every reason, with what it means for who called.
-func TestReferenceOfErrors(t *testing.T) {
-	t.Parallel()
-	var described struct {
-		Components struct {
-			Schemas map[string]struct{ Description string }
-		}
-	}
-	if err := json.Unmarshal(openapi.OpenAPI, &described); err != nil {
-		t.Fatal(err)
-	}
-	meanings := map[string]string{}
-	for line := range strings.SplitSeq(described.Components.Schemas["warifu.v1.Reason"].Description, "\n") {
-		if name, meaning, found := strings.Cut(line, ": "); found {
-			meanings[name] = meaning
-		}
-	}
-	text := "# Errors\n\n" + madeOf + "An error says that a question was not answered. Its first detail is an\n" +
-		"[ErrorInfo](rpc/claim-service.md#errorinfo) with one of these reasons. *Not applied* is a promise: the call\n" +
-		"changed nothing. Where it is not said, send the same attempt ID again to find out. The table shows the usual value: OVERLOADED, STORE_FULL and CLOCK_SUSPECT can follow a write with an unknown outcome, so read the field.\n\n" +
-		"| reason | code | not applied | ask again after | meaning |\n|---|---|---|---|---|\n"
-	for _, number := range reasons() {
-		f, name := fault.New(number, ""), number.String()
-		if meanings[name] == "" {
-			t.Errorf("nothing is said of %s", name)
-		}
-		after, applied := "", ""
-		if f.RetryAfter() > 0 {
-			after = f.RetryAfter().String()
-		}
-		if f.NotApplied() {
-			applied = "yes"
-		}
-		text += fmt.Sprintf("| `%s` | `%s` | %s | %s | %s |\n", strings.TrimPrefix(name, "REASON_"), f.Code(), applied, after, tableText(meanings[name]))
-	}
-	holdPages(t, map[string]string{"errors.md": text})
-}
-
-// reasons are all but the one that says nothing.
-func reasons() (all []warifuv1.Reason) {
-	for number := range warifuv1.Reason_name {
-		if number != 0 {
-			all = append(all, warifuv1.Reason(number))
-		}
-	}
-	slices.Sort(all)
-	return all
-}
-
 // TestReferenceOfMetrics: what a server with either store shows after a claim.
 func TestReferenceOfMetrics(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	rows := map[string]string{}
 	for _, args := range [][]string{{"--backup-dir", newFolder(t).path("backups")}, {"--store", newFolder(t).migratedDatabase()}} {

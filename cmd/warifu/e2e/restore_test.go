@@ -1,8 +1,11 @@
-package main
+package e2e
 
 import (
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // TestRestoreCommands: a restore is marked and accepted from the command line, both
@@ -11,8 +14,8 @@ func TestRestoreCommands(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
-	restore := func(args ...string) outcome {
-		return f.warifu(append([]string{"restore", "--url", server.url, "--api-key-file", "warifu-data/dev-platform.key"}, args...)...)
+	restore := func(args ...string) clitest.Outcome {
+		return f.warifu(append([]string{"restore", "--url", server.url, "--api-key-file", f.path(operatorKeyFile)}, args...)...)
 	}
 	claim := func(event string, made time.Time) string {
 		m := claimOf("demo", event, 1)
@@ -26,13 +29,13 @@ func TestRestoreCommands(t *testing.T) {
 	if got := claim(known, time.Time{}); got != "DECISION_GRANTED" {
 		t.Fatal(got)
 	}
-	restore("status").want(t, exitOK, "", "no restore was marked")
-	restore("accept", "--reason", "r", "--yes").want(t, exitOK, "", "no restore was marked")
-	restore("mark", "--at", "yesterday", "--reason", "r").want(t, exitUsage, "", "--at")
-	restore("mark", "--reason", "r").want(t, exitDeclined, "", "REASON_RESTORED")
-	restore("mark", "--reason", "r", "--dry-run").want(t, exitOK, "OPEN", "nothing was changed")
-	restore("status").want(t, exitOK, "", "no restore was marked")
-	restore("mark", "--restored-to", "1h", "--reason", "the disk broke", "--yes").want(t, exitOK, "the disk broke", "TOO_OLD")
+	restore("status").Want(t, exit.OK, "", "no restore was marked")
+	restore("accept", "--reason", "r", "--yes").Want(t, exit.OK, "", "no restore was marked")
+	restore("mark", "--at", "yesterday", "--reason", "r").Want(t, exit.Usage, "", "--at")
+	restore("mark", "--reason", "r").Want(t, exit.Declined, "", "REASON_RESTORED")
+	restore("mark", "--reason", "r", "--dry-run").Want(t, exit.OK, "OPEN", "nothing was changed")
+	restore("status").Want(t, exit.OK, "", "no restore was marked")
+	restore("mark", "--restored-to", "1h", "--reason", "the disk broke", "--yes").Want(t, exit.OK, "the disk broke", "TOO_OLD")
 	server.kill()
 	server = f.dev()
 	for event, c := range map[string]struct {
@@ -45,11 +48,11 @@ func TestRestoreCommands(t *testing.T) {
 			t.Errorf("%s made %v: %q, want %q", event, c.made, got, c.want)
 		}
 	}
-	restore("status", "-o", "json").want(t, exitOK, "RESTORE_STATE_OPEN", "")
-	restore("accept", "--reason", "compared").want(t, exitDeclined, "", "run again")
-	restore("accept", "--reason", "compared", "--yes").want(t, exitOK, "ACCEPTED", "")
+	restore("status", "-o", "json").Want(t, exit.OK, "RESTORE_STATE_OPEN", "")
+	restore("accept", "--reason", "compared").Want(t, exit.Declined, "", "run again")
+	restore("accept", "--reason", "compared", "--yes").Want(t, exit.OK, "ACCEPTED", "")
 	if got := claim(attempt(2), time.Time{}); got != "DECISION_GRANTED" {
 		t.Errorf("accepted: %q", got)
 	}
-	f.warifu("restore", "status", "--url", server.url, "--api-key-file", "warifu-data/dev.key").want(t, exitDenied, "", "")
+	f.warifu("restore", "status", "--url", server.url, "--api-key-file", f.path(teamKeyFile)).Want(t, exit.Denied, "", "")
 }

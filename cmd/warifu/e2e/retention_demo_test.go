@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"net"
@@ -11,6 +11,9 @@ import (
 // TestRetentionDemo runs the demonstration of retention, which checks itself: claims,
 // duplicates, TOO_OLD, a killed worker, an operator, and the store getting smaller.
 func TestRetentionDemo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs bash and curl")
+	}
 	t.Parallel()
 	script, err := filepath.Abs(filepath.Join(root, "retention/demo/run"))
 	if err != nil {
@@ -20,13 +23,13 @@ func TestRetentionDemo(t *testing.T) {
 	f.patience = 4 * time.Minute // thirty commands on a busy machine, and what each may wait for
 	f.setenv("WARIFU_BIN="+f.path("warifu"), "TMPDIR="+f.dir)
 	got := f.finish(f.command("bash", script))
-	if got.code != 0 || !strings.HasSuffix(got.stdout, "All of it was seen.\n") {
-		t.Fatalf("code %d\n%s\n%s", got.code, got.stdout, got.stderr)
+	if got.Code != 0 || !strings.HasSuffix(got.Stdout, "All of it was seen.\n") {
+		t.Fatalf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 	if left, err := filepath.Glob(f.path("tmp.*")); err != nil || len(left) > 0 {
 		t.Errorf("it left %v, %v", left, err)
 	}
-	if c, err := net.Dial("tcp", match(t, `listens on http://(\S+)`, got.stdout)); err == nil {
+	if c, err := net.Dial("tcp", match(t, `listens on http://(\S+)`, got.Stdout)); err == nil {
 		t.Errorf("its server runs still: %v", c.Close())
 	}
 }

@@ -1,25 +1,19 @@
-package main
+package e2e
 
 import (
-	"bytes"
 	"encoding/json"
 	"os"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// rewrap runs the command on this folder, as it is: without the program's root.
-func (f *folder) rewrap(args ...string) outcome {
+func (f *folder) rewrap(args ...string) clitest.Outcome {
 	f.t.Helper()
-	var stdout, stderr bytes.Buffer
-	cmd := newDataKeysRewrap(&system{stdin: strings.NewReader(""), stdout: &stdout, stderr: &stderr, now: time.Now})
-	cmd.SilenceErrors, cmd.SilenceUsage = true, true
-	cmd.SetArgs(args)
-	code := report(&stderr, cmd.Name(), cmd.ExecuteContext(f.t.Context()))
-	return outcome{stdout.String(), stderr.String(), code}
+	return f.warifu(append([]string{"data-keys", "rewrap"}, args...)...)
 }
 
 // kekFlag names keys of the folder, the first for new results.
@@ -36,10 +30,13 @@ func (f *folder) wantRewrapped(place []string, keys int) {
 	f.t.Helper()
 	args := append(f.kekFlag("new", "old"), "--reason", "the old one was seen", "-o", "json")
 	got := f.rewrap(append(args, place...)...)
-	got.want(f.t, exitOK, "", "")
-	got.wantNoPassword(f.t)
-	var done rewrapped
-	if err := json.Unmarshal([]byte(got.stdout), &done); err != nil {
+	got.Want(f.t, exit.OK, "", "")
+	got.WantNoPassword(f.t)
+	var done struct {
+		KEK, Store string
+		Rows, Keys int
+	}
+	if err := json.Unmarshal([]byte(got.Stdout), &done); err != nil {
 		f.t.Fatal(err)
 	}
 	if done.KEK != "new" || done.Keys != keys || done.Rows != keys || done.Store == "" {
@@ -47,8 +44,8 @@ func (f *folder) wantRewrapped(place []string, keys int) {
 	}
 }
 
-// sealOne has a server complete an event, whose result is sealed.
-func (p *process) sealOne() {
+// completeOne claims an event and completes it with the result that wantReplay expects.
+func (p *process) completeOne() {
 	p.t.Helper()
 	granted := p.call("Claim", claimOf("inventory", "e", 1))
 	done := claimOf("inventory", "e", 1)
@@ -61,7 +58,7 @@ func (p *process) sealOne() {
 func (p *process) wantReplay(n int) {
 	p.t.Helper()
 	if got := p.call("Claim", claimOf("inventory", "e", n)); got.Decision != "DECISION_DUPLICATE" || string(got.Result.Result) != "reserved 3" {
-		p.t.Errorf("the sealed result: %+v", got)
+		p.t.Errorf("the replay: %+v", got)
 	}
 }
 
@@ -80,12 +77,12 @@ func TestRewrapEmbedded(t *testing.T) {
 	f := rewrapFolder(t)
 	place := []string{"--data", f.path("warifu-data")}
 	p := f.dev(f.kekFlag("old")...)
-	p.sealOne()
+	p.completeOne()
 	busy := f.rewrap(append(f.kekFlag("new", "old"), append(place, "--reason", "r")...)...)
-	busy.want(t, exitPrecondition, "", "stop it, run this again")
+	busy.Want(t, exit.Precondition, "", "stop it, run this again")
 	p.kill()
 	// A key that is missing: nothing is wrapped, and that is said.
-	f.rewrap(append(f.kekFlag("new"), append(place, "--reason", "r")...)...).want(t, exitUsage, "data keys                 0", `seal_key_files has to name "old", too`)
+	f.rewrap(append(f.kekFlag("new"), append(place, "--reason", "r")...)...).Want(t, exit.Usage, "data keys                 0", `seal_key_files has to name "old", too`)
 	f.wantRewrapped(place, 1)
 	f.wantRewrapped(place, 0)
 	f.dev(f.kekFlag("new")...).wantReplay(2)
@@ -96,7 +93,7 @@ func TestRewrapRows(t *testing.T) {
 	t.Parallel()
 	f := rewrapFolder(t)
 	p := f.dev(f.kekFlag("old")...)
-	p.sealOne()
+	p.completeOne()
 	p.kill()
 	f.wantRewrapped([]string{"--store", "pebble:" + f.path("warifu-data")}, 1)
 	store := f.openEmbedded("warifu-data")
@@ -113,19 +110,22 @@ func TestRewrapRows(t *testing.T) {
 	if err != nil || len(log.Entries) != 1 {
 		t.Fatal(err, log)
 	}
-	if e := log.Entries[0]; e.Actor != rewrapActor || e.Action != "data_key.rewrap" || e.Reason != "the old one was seen" {
+	if e := log.Entries[0]; e.Actor != "data-keys rewrap" || e.Action != "data_key.rewrap" || e.Reason != "the old one was seen" {
 		t.Errorf("%+v", e)
 	}
 }
 
 // TestRewrapOnDatabase: also beside a server that has both keys.
 func TestRewrapOnDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := rewrapFolder(t)
 	url := f.migratedDatabase()
 	place := []string{"--store", url}
 	both := f.dev(append(f.kekFlag("old", "new"), append(place, "--store-conns", "4")...)...)
-	both.sealOne()
+	both.completeOne()
 	f.wantRewrapped(place, 1)
 	both.wantReplay(2)
 	both.kill()
@@ -134,6 +134,9 @@ func TestRewrapOnDatabase(t *testing.T) {
 }
 
 func TestRewrapRefuses(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := rewrapFolder(t)
 	keys, place := f.kekFlag("new", "old"), []string{"--data", f.path("none")}
@@ -141,17 +144,17 @@ func TestRewrapRefuses(t *testing.T) {
 		code int
 		args []string
 	}{
-		"--reason":                {exitUsage, keys},
-		"1-1024 bytes":            {exitUsage, append([]string{"--reason", strings.Repeat("x", 1025)}, keys...)},
-		"seal_key_files is empty": {exitUsage, []string{"--reason", "r"}},
-		"two keys have the ID":    {exitUsage, append([]string{"--reason", "r"}, f.kekFlag("new", "new")...)},
-		"table, json, yaml":       {exitUsage, append([]string{"--reason", "r", "-o", "xml"}, keys...)},
-		"there is no store in":    {exitPrecondition, append([]string{"--reason", "r"}, keys...)},
+		"--reason":                {exit.Usage, keys},
+		"1-1024 bytes":            {exit.Usage, append([]string{"--reason", strings.Repeat("x", 1025)}, keys...)},
+		"seal_key_files is empty": {exit.Usage, []string{"--reason", "r"}},
+		"two keys have the ID":    {exit.Usage, append([]string{"--reason", "r"}, f.kekFlag("new", "new")...)},
+		"table, json, yaml":       {exit.Usage, append([]string{"--reason", "r", "-o", "xml"}, keys...)},
+		"there is no store in":    {exit.Precondition, append([]string{"--reason", "r"}, keys...)},
 	} {
-		f.rewrap(append(c.args, place...)...).want(t, c.code, "", says)
+		f.rewrap(append(c.args, place...)...).Want(t, c.code, "", says)
 	}
 	if _, err := os.Stat(f.path("none")); err == nil {
 		t.Error("a store was made")
 	}
-	f.rewrap(append(keys, "--reason", "r", "--store", database(t))...).want(t, exitSchema, "", "migrate up")
+	f.rewrap(append(keys, "--reason", "r", "--store", clitest.Database(t))...).Want(t, exit.Schema, "", "migrate up")
 }

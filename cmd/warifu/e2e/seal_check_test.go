@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"crypto/sha256"
@@ -6,6 +6,8 @@ import (
 	"os"
 	"syscall"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // TestSealedStoreWantsItsKey: a server without the key that results are sealed
@@ -20,16 +22,16 @@ func TestSealedStoreWantsItsKey(t *testing.T) {
 		}
 	}
 	p := f.dev("--seal-key-files", "k1=kek")
-	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE=warifu-data/dev.key")
-	f.warifu("once", "--consumer", "c", "--event-id", "e", "--", "echo", "a secret").want(t, 0, "a secret", "")
+	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
+	f.spawn("once", "--consumer", "c", "--event-id", "e", "--", "echo", "a secret").Want(t, 0, "a secret", "")
 	p.signal(syscall.SIGTERM)
 	p.wait()
-	f.warifu("dev", "--listen", "127.0.0.1:0").want(t, exitUsage, "", "does not name")
-	f.warifu("dev", "--listen", "127.0.0.1:0", "--seal-key-files", "k1=other").want(t, exitUsage, "", "does not open")
-	f.warifu("dev", "--listen", "127.0.0.1:0", "--seal-key-files", "k2=other").want(t, exitUsage, "", "does not name")
+	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Usage, "", "does not name")
+	f.spawn("dev", "--listen", "127.0.0.1:0", "--seal-key-files", "k1=other").Want(t, exit.Usage, "", "does not open")
+	f.spawn("dev", "--listen", "127.0.0.1:0", "--seal-key-files", "k2=other").Want(t, exit.Usage, "", "does not name")
 	p = f.dev("--seal-key-files", "k2=other,k1=kek")
-	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE=warifu-data/dev.key")
-	f.warifu("once", "--consumer", "c", "--event-id", "e", "--", "echo", "another").want(t, 0, "a secret", "")
+	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
+	f.spawn("once", "--consumer", "c", "--event-id", "e", "--", "echo", "another").Want(t, 0, "a secret", "")
 	p.signal(syscall.SIGTERM)
 	p.wait()
 }

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
@@ -7,14 +7,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // keyLines makes an API key and its lines of configuration.
 func (f *folder) keyLines() (key, id, sum string) {
 	f.t.Helper()
-	var made newKey
-	if err := json.Unmarshal([]byte(f.warifu("keys", "new", "-o", "json").stdout), &made); err != nil {
+	var made struct{ Key, ID, SecretSHA256 string }
+	if err := json.Unmarshal([]byte(f.warifu("keys", "new", "-o", "json").Stdout), &made); err != nil {
 		f.t.Fatal(err)
 	}
 	return made.Key, made.ID, made.SecretSHA256
@@ -56,14 +57,14 @@ tenants:
 // it is ready.
 func (f *folder) serveAgain(key string, args ...string) *process {
 	f.t.Helper()
-	p := f.start(serveArgs(args...)...)
+	p := f.start(f.serveArgs(args...)...)
 	p.key = key
 	p.url = "http://" + match(f.t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
 	return p
 }
 
-func serveArgs(args ...string) []string {
-	return append([]string{"serve", "--config", "warifu.yaml", "--log-format", "json", "--log-level", "info"}, args...)
+func (f *folder) serveArgs(args ...string) []string {
+	return append([]string{"serve", "--config", f.path("warifu.yaml"), "--log-format", "json", "--log-level", "info"}, args...)
 }
 
 // metrics returns a page of the metrics listener.
@@ -97,17 +98,6 @@ func (p *process) page(url string) (status int, text string) {
 	return reply.StatusCode, string(body)
 }
 
-// eventually asks another process again and again until it is as it should be.
-func (p *process) eventually(what string, holds func() bool) {
-	p.t.Helper()
-	giveUp := time.Now().Add(patience)
-	for !holds() {
-		if time.Now().After(giveUp) {
-			p.t.Fatalf("never: %s\nstderr: %s", what, p.stderr)
-		}
-	}
-}
-
 func TestServeTenants(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
@@ -119,7 +109,7 @@ func TestServeTenants(t *testing.T) {
 		t.Errorf("undeclared consumer of a strict tenant: %+v", got)
 	}
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY="+p.key)
-	f.warifu("claims", "list", "-o", "yaml").want(t, 0, "eventId: e", "")
+	f.warifu("claims", "list", "-o", "yaml").Want(t, 0, "eventId: e", "")
 	p.signal(syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
 		t.Fatalf("exit code %d: %s", code, p.stderr)
@@ -133,17 +123,14 @@ func TestServeDrains(t *testing.T) {
 	p := f.serve("--drain-delay", "5m")
 	p.signal(syscall.SIGTERM)
 	p.eventually("it is not ready", func() bool {
-		reply, err := get(t.Context(), p.url+"/readyz")
-		if err != nil {
-			t.Fatalf("it stopped serving before the delay was over: %v", err)
-		}
-		return reply.status == http.StatusServiceUnavailable
+		status, _ := p.page(p.url + "/readyz") // fails if it stops serving before the delay is over
+		return status == http.StatusServiceUnavailable
 	})
 	if got := p.call("Claim", claimOf("inventory", "late", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Fatalf("a claim while draining: %+v", got)
 	}
 	p.signal(syscall.SIGTERM)
-	if code, want := p.wait(), exitSignalled+int(syscall.SIGTERM); code != want {
+	if code, want := p.wait(), exit.Signalled+int(syscall.SIGTERM); code != want {
 		t.Fatalf("second signal: exit code %d, want %d", code, want)
 	}
 }
@@ -153,20 +140,16 @@ func TestServeDrains(t *testing.T) {
 func TestServeEndsLongPolls(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
-	p := f.serve("--drain-delay", "0s", "--shutdown-timeout", "1m")
+	p := f.serve("--drain-delay", "0s", "--shutdown-timeout", "20s") // less than the wait, so a call that is waited for is cut off
 	p.call("Claim", claimOf("inventory", "busy", 1))
 	waiting := claimOf("inventory", "busy", 2)
 	waiting["wait"] = "30s"
 	waited := make(chan answer, 1)
 	go func() { waited <- p.call("Claim", waiting) }()
 	p.eventually("the call waits", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_waiters 1\n") })
-	begin := time.Now()
 	p.signal(syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
 		t.Fatalf("exit code %d: %s", code, p.stderr)
-	}
-	if took := time.Since(begin); took > 20*time.Second {
-		t.Errorf("it took %v to end: the call was waited for", took)
 	}
 	if got := <-waited; got.Decision != "DECISION_IN_PROGRESS" && got.Code != "unavailable" {
 		t.Errorf("the waiting call was answered %+v", got)

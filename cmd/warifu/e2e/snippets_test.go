@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"encoding/json"
@@ -14,6 +14,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // Every block of every document is run or checked by a test, or says why not in a comment
@@ -39,7 +43,7 @@ var checks = map[string]func(*testing.T, *block) error{
 	"sh platform": nil, // the same, with the platform's key
 	"sh team":     nil, // the same, with a tenant's
 	"json":        func(_ *testing.T, b *block) error { var v any; return json.Unmarshal([]byte(b.text), &v) },
-	"sql fence":   checkFence,
+	"sql fence":   nil, // by TestSnippetsOfSQL: it needs PostgreSQL
 	"promql":      checkMetrics,
 }
 
@@ -92,6 +96,9 @@ func TestSnippets(t *testing.T) {
 // TestSnippetsRun follows each document that has commands, in its order, in one shell and
 // against a server of its own.
 func TestSnippetsRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs curl, and runs every document against its own server")
+	}
 	t.Parallel()
 	for file := range documents(t) {
 		script := scriptOf(t, file)
@@ -104,13 +111,6 @@ func TestSnippetsRun(t *testing.T) {
 		})
 	}
 }
-
-// Keys that `warifu dev` keeps. Runbooks are for who runs an installation, and
-// all other pages for a team.
-const (
-	teamKeyFile     = "warifu-data/dev.key"
-	operatorKeyFile = "warifu-data/dev-platform.key"
-)
 
 // scriptOf is all commands of a document.
 func scriptOf(t *testing.T, file string) string {
@@ -169,8 +169,8 @@ func runDocument(t *testing.T, file, script string) {
 	}
 	f.setenv("PATH="+f.path("bin")+string(filepath.ListSeparator)+os.Getenv("PATH"), "WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+key)
 	got := f.sh(script)
-	if got.code != 0 {
-		t.Errorf("code %d\n%s\n%s", got.code, got.stdout, got.stderr)
+	if got.Code != 0 {
+		t.Errorf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 }
 
@@ -191,24 +191,45 @@ func checkConfig(t *testing.T, b *block) error {
 		return err
 	}
 	cmd := &cobra.Command{}
-	configFlags(cmd, serveDefault)
+	config.BindFlags(cmd, config.ServeDefault)
 	if err := cmd.Flags().Set("config", path); err != nil {
 		return err
 	}
-	c, err := loadConfig(&system{}, cmd.Flags(), serveDefault)
+	c, err := config.Load(&system.System{}, cmd.Flags(), config.ServeDefault)
 	if err != nil {
 		return err
 	}
-	_, err = tenantTable(c.Tenants)
+	_, err = config.TenantTable(c.Tenants)
 	return err
+}
+
+func TestSnippetsOfSQL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+	t.Parallel()
+	found := 0
+	for file := range documents(t) {
+		for _, b := range readBlocks(t, file) {
+			if b.kind() == "sql fence" {
+				found++
+				if err := checkFence(t, &b); err != nil {
+					t.Errorf("%s: %v", b.at(), err)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no document has a fenced statement")
+	}
 }
 
 // checkFence runs a statement that takes a quantity, a fence and an order: only a fence
 // that is larger than all before it changes the row.
 func checkFence(t *testing.T, b *block) (err error) {
 	t.Helper()
-	url := database(t)
-	execSQL(t, url, "CREATE TABLE reservation AS SELECT 17 AS order_id, 0 AS quantity, 0::INT8 AS fence")
+	url := clitest.Database(t)
+	clitest.ExecSQL(t, url, "CREATE TABLE reservation AS SELECT 17 AS order_id, 0 AS quantity, 0::INT8 AS fence")
 	conn, err := pgx.Connect(t.Context(), url)
 	if err != nil {
 		return err

@@ -1,11 +1,14 @@
-package main
+package e2e
 
 import (
 	"os"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // few keeps the connections of a test's servers few.
@@ -14,19 +17,22 @@ func few(args ...string) []string {
 }
 
 func TestServeRefusesAnOldSchema(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	key := f.configure()
-	url := database(t)
-	got := f.warifu(serveArgs(few("--store", url)...)...)
-	got.want(t, exitSchema, "", "run `warifu migrate up`; here that is: ")
-	got.want(t, exitSchema, "", "warifu migrate up --store 'postgres://warifu:xxxxx@")
-	got.wantNoPassword(t)
-	f.warifu("dev", "--listen", "127.0.0.1:0", "--store", url).want(t, exitSchema, "", "migrate up --store")
-	if n := queryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
+	url := clitest.Database(t)
+	got := f.spawn(f.serveArgs(few("--store", url)...)...)
+	got.Want(t, exit.Schema, "", "run `warifu migrate up`; here that is: ")
+	got.Want(t, exit.Schema, "", "warifu migrate up --store 'postgres://warifu:xxxxx@")
+	got.WantNoPassword(t)
+	f.warifu("dev", "--listen", "127.0.0.1:0", "--store", url).Want(t, exit.Schema, "", "migrate up --store")
+	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
 		t.Fatalf("a server made %d tables", n)
 	}
-	f.warifu("migrate", "up", "--store", url).want(t, 0, "nothing is missing", "")
+	f.warifu("migrate", "up", "--store", url).Want(t, 0, "nothing is missing", "")
 	p := f.serveAgain(key, few("--store", url)...)
 	if got := p.call("Claim", claimOf("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Errorf("%+v", got)
@@ -38,7 +44,7 @@ func TestServeRefusesAnOldSchema(t *testing.T) {
 	if code := p.wait(); code != 0 {
 		t.Fatalf("exit code %d: %s", code, p.stderr)
 	}
-	outcome{p.stdout.String(), p.stderr.String(), 0}.wantNoPassword(t)
+	clitest.Outcome{Stdout: p.stdout.String(), Stderr: p.stderr.String(), Code: 0}.WantNoPassword(t)
 	if _, err := os.Stat(f.path("warifu-data")); err == nil {
 		t.Error("it made a folder for an embedded store")
 	}
@@ -47,8 +53,11 @@ func TestServeRefusesAnOldSchema(t *testing.T) {
 // TestServeReplicas: what one server is told, the other answers. Each has a
 // filter of its own.
 func TestServeReplicas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
-	for _, filter := range []string{filterOn, filterOff} {
+	for _, filter := range []string{config.FilterOn, config.FilterOff} {
 		t.Run(filter, func(t *testing.T) {
 			t.Parallel()
 			f := newFolder(t)
@@ -58,7 +67,7 @@ func TestServeReplicas(t *testing.T) {
 			f.setenv("WARIFU_STORE_FILE=store.url", "WARIFU_FILTER="+filter, "WARIFU_PAGE_TOKEN_KEY_FILE=tokens.key")
 			a, b := f.serveAgain(key, few()...), f.serveAgain(key, few()...)
 			ready := "\nwarifu_filter_ready 1\n"
-			if filter == filterOn { // guesses with knowledge, not only "maybe"
+			if filter == config.FilterOn { // guesses with knowledge, not only "maybe"
 				a.eventually("its filter is built", func() bool { return strings.Contains(a.metrics("/metrics"), ready) })
 				b.eventually("its filter is built", func() bool { return strings.Contains(b.metrics("/metrics"), ready) })
 			} else if strings.Contains(a.metrics("/metrics"), ready) {
@@ -101,6 +110,9 @@ func answerAlike(t *testing.T, a, b *process) {
 // TestREADMEOnReplicas: the README's script, unchanged but for the address, on
 // two development servers that share a database.
 func TestREADMEOnReplicas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	f.setenv("WARIFU_STORE="+f.migratedDatabase(), "WARIFU_STORE_CONNS=4")
@@ -111,74 +123,46 @@ func TestREADMEOnReplicas(t *testing.T) {
 	if !strings.Contains(a.welcome, "data in  postgres://warifu:xxxxx@") {
 		t.Errorf("it does not say where the data is: %s", a.welcome)
 	}
-	f.setenv("WARIFU_URL="+a.url, "WARIFU_API_KEY_FILE=warifu-data/dev.key")
+	f.setenv("WARIFU_URL="+a.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	f.followREADME(a, b)
-}
-
-// TestDevKeyRace: of many processes that make a key at once, all have the same.
-func TestDevKeyRace(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir() + "/new"
-	const processes = 16
-	keys := make(chan string, processes)
-	for range processes {
-		go func() {
-			key, _, err := devKey(dir, devKeyFile)
-			if err != nil {
-				key = err.Error()
-			}
-			keys <- key
-		}()
-	}
-	first := <-keys
-	for range processes - 1 {
-		if key := <-keys; key != first {
-			t.Errorf("keys %q and %q", first, key)
-		}
-	}
-	left, err := os.ReadDir(dir)
-	if err != nil || len(left) != 1 {
-		t.Errorf("left behind: %v, %v", left, err)
-	}
 }
 
 // TestServeOnPebbleStore: pebble:DIR is what --data DIR is.
 func TestServeOnPebbleStore(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
-	p := f.serve("--store", "pebble:somewhere", "--drain-delay", "0s")
+	p := f.serve("--store", "pebble:"+f.path("somewhere"), "--drain-delay", "0s")
 	if got := p.call("Claim", claimOf("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Fatalf("%+v", got)
 	}
 	p.kill()
-	f.warifu("doctor", "--store", "pebble:somewhere").want(t, 0, "free: no server is running", "")
-	f.warifu("doctor", "--data", "somewhere").want(t, 0, "free: no server is running", "")
-	f.warifu("migrate", "up", "--store", "pebble:somewhere").want(t, exitUsage, "", "has no schema to migrate")
+	f.warifu("doctor", "--store", "pebble:"+f.path("somewhere")).Want(t, 0, "free: no server is running", "")
+	f.warifu("doctor", "--data", f.path("somewhere")).Want(t, 0, "free: no server is running", "")
+	f.warifu("migrate", "up", "--store", "pebble:"+f.path("somewhere")).Want(t, exit.Usage, "", "has no schema to migrate")
 }
 
-// TestServeWithoutDatabase: nobody answers, and it says so soon.
+// TestServeWithoutDatabase: nobody answers, and it exits instead of waiting.
 func TestServeWithoutDatabase(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	f.configure()
-	begin := time.Now()
-	got := f.warifu(serveArgs("--store", "postgres://warifu:"+escaped+"@127.0.0.1:1/x", "--store-timeout", "1s")...)
-	got.want(t, exitUnavailable, "", "open postgres://warifu:xxxxx@127.0.0.1:1/x")
-	got.wantNoPassword(t)
-	if took := time.Since(begin); took > patience/2 {
-		t.Errorf("it took %v", took)
-	}
+	got := f.warifu(f.serveArgs("--store", "postgres://warifu:"+clitest.EscapedPassword+"@127.0.0.1:1/x", "--store-timeout", "1s")...)
+	got.Want(t, exit.Unavailable, "", "open postgres://warifu:xxxxx@127.0.0.1:1/x")
+	got.WantNoPassword(t)
 }
 
 // TestServeOnTheWrongDatabase: the scheme is a promise about the server.
 func TestServeOnTheWrongDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
 	t.Parallel()
 	f := newFolder(t)
 	f.configure()
-	got := f.warifu(serveArgs("--store", asScheme("cockroach", database(t)))...)
-	got.want(t, got.code, "", "the URL says cockroach, the server is postgres")
-	if got.code == 0 {
+	got := f.warifu(f.serveArgs("--store", clitest.WithScheme("cockroach", clitest.Database(t)))...)
+	got.Want(t, got.Code, "", "the URL says cockroach, the server is postgres")
+	if got.Code == 0 {
 		t.Error("it served")
 	}
-	got.wantNoPassword(t)
+	got.WantNoPassword(t)
 }

@@ -1,4 +1,4 @@
-package main
+package e2e
 
 import (
 	"bytes"
@@ -9,57 +9,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
-
-	"github.com/warifu/warifu/server/interceptor"
-	"github.com/warifu/warifu/storage/sqlstore"
 )
-
-// TestTracingVariables: which variables ask for traces, and which are refused.
-func TestTracingVariables(t *testing.T) {
-	t.Parallel()
-	const endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4318"
-	for _, c := range []struct {
-		environ string
-		on      bool
-		fault   string
-	}{
-		{"", false, ""},
-		{endpoint, true, ""},
-		{"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://127.0.0.1:4318/v1/traces", true, ""},
-		{"OTEL_TRACES_EXPORTER=otlp", true, ""},
-		{endpoint + " OTEL_TRACES_EXPORTER=none", false, ""},
-		{endpoint + " OTEL_SDK_DISABLED=true", false, ""},
-		{endpoint + " OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf", true, ""},
-		{endpoint + " OTEL_EXPORTER_OTLP_PROTOCOL=grpc", false, "OTEL_EXPORTER_OTLP_PROTOCOL"},
-		{endpoint + " OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=grpc OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf", false, "OTEL_EXPORTER_OTLP_PROTOCOL"},
-		{"OTEL_TRACES_EXPORTER=zipkin", false, "OTEL_TRACES_EXPORTER"},
-		{"OTEL_SERVICE_NAME=claims", false, ""},
-	} {
-		on, err := tracing(&system{environ: strings.Fields(c.environ)})
-		if on != c.on || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
-			t.Errorf("%q: %v, %v", c.environ, on, err)
-		}
-	}
-}
-
-// TestHashIsTheServers: `warifu claims hash` says what logs say.
-func TestHashIsTheServers(t *testing.T) {
-	t.Parallel()
-	key := []byte("0123456789abcdef")
-	if got, want := eventHash(key, "order-1"), interceptor.EventHash(key, "order-1"); got != want || hashKeyBytesMin != interceptor.EventHashKeyBytesMin {
-		t.Errorf("hash %s, in logs %s", got, want)
-	}
-	f := newFolder(t)
-	c := &config{platformConfig: platformConfig{LogHashKey: f.path(f.write("short", "0123456789abcde\n"))}}
-	if _, err := c.eventHashKey(); err == nil || !strings.Contains(err.Error(), "15 bytes") {
-		t.Errorf("a key of 15 bytes: %v", err)
-	}
-}
 
 // collector takes spans as they come over the network.
 type collector struct {
@@ -112,7 +64,7 @@ func TestServeTellsAboutItself(t *testing.T) {
 	if code := p.wait(); code != 0 {
 		t.Fatalf("exit code %d: %s", code, p.stderr)
 	}
-	hash := strings.TrimSpace(f.warifu("claims", "hash", "CANARY-1", "--key-file", "hash.key").stdout)
+	hash := strings.TrimSpace(f.warifu("claims", "hash", "CANARY-1", "--key-file", f.path("hash.key")).Stdout)
 	if log := p.stderr.String(); len(hash) != 16 || !strings.Contains(log, `"event":"`+hash+`"`) || strings.Contains(log, "CANARY") {
 		t.Errorf("the log has not the hash %q, or has the event: %s", hash, log)
 	}
@@ -126,37 +78,5 @@ func TestServeTellsAboutItself(t *testing.T) {
 	}
 	if strings.Contains(spans, "CANARY") {
 		t.Error("a span tells the event")
-	}
-}
-
-// TestPoolMetrics: pools and the certificate are shown where there are any.
-func TestPoolMetrics(t *testing.T) {
-	t.Parallel()
-	registry := prometheus.NewPedanticRegistry()
-	tel := &telemetry{registry: registry}
-	registry.MustRegister(certificate{tel}, &pools{stats: func() []sqlstore.PoolStats {
-		return []sqlstore.PoolStats{{Name: "traffic", Max: 16, Idle: 3, Used: 4, Making: 5, Acquired: 6, Waited: 7, Left: 8, Wait: 9 * time.Second, Made: 10}}
-	}})
-	end := time.Unix(1_800_000_000, 0)
-	reloader := &tlsReloader{}
-	reloader.current.Store(&tlsLoaded{end: end})
-	tel.tls.Store(reloader)
-	w := httptest.NewRecorder()
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-	text := w.Body.String()
-	for _, want := range []string{
-		`connections{pool="traffic",state="idle"} 3`, `connections{pool="traffic",state="used"} 4`, `connections{pool="traffic",state="making"} 5`,
-		`limit_connections{pool="traffic"} 16`, `acquired_total{pool="traffic"} 6`, `waited_total{pool="traffic"} 7`, `left_total{pool="traffic"} 8`,
-		`wait_seconds_total{pool="traffic"} 9`, `connections_made_total{pool="traffic"} 10`,
-	} {
-		if !strings.Contains(text, "\nwarifu_sql_pool_"+want+"\n") {
-			t.Errorf("metrics lack %s", want)
-		}
-	}
-	if !strings.Contains(text, "\nwarifu_tls_certificate_expiry_timestamp_seconds 1.8e+09\n") {
-		t.Error("metrics lack the end of the certificate")
-	}
-	if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
-		t.Errorf("promlint: %v, %v", problems, err)
 	}
 }

@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package e2e
 
 import (
 	"fmt"
@@ -7,6 +9,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // TestUpgradesNameFormats: whoever changes a format has to say in docs/upgrades.md what
@@ -29,13 +34,13 @@ func TestUpgradesNameFormats(t *testing.T) {
 		}
 		return string(found[1])
 	}
-	steps, err := schemaSteps("postgres://127.0.0.1/warifu")
+	steps, err := stores.SchemaSteps("postgres://127.0.0.1/warifu")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
 		fmt.Sprintf("the database's schema (version %d)", steps[len(steps)-1].Version),
-		fmt.Sprintf("the API (`protocol_version` %d)", protocolVersion),
+		fmt.Sprintf("the API (`protocol_version` %d)", system.ProtocolVersion),
 		fmt.Sprintf("the embedded store (format %s, records %s, registry %s, engine `%s`)", constant("storage/pebble/open.go", "identityFormat"),
 			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_keys.go", "adminFormat"),
 			constant("storage/pebble/open.go", "formatVersion")),

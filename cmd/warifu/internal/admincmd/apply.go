@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -10,6 +10,11 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 const applyHelp = `Compares a file with what is declared on the server, shows the difference, and
@@ -43,12 +48,13 @@ What a tenant has no list of is not looked at. Tenants, and the key that this co
 runs with, always stay. A policy that promises less, and everything that --prune
 deletes, has to be confirmed.`
 
-func newApply(sys *system) *cobra.Command {
+// ApplyCommand returns `warifu apply`.
+func ApplyCommand(sys *system.System) *cobra.Command {
 	var a applier
 	var file string
 	var prune bool
 	cmd := &cobra.Command{
-		Use: "apply -f FILE", Short: "Make tenants, consumers and keys what a file says", GroupID: groupAdmin, Args: cobra.NoArgs,
+		Use: "apply -f FILE", Short: "Make tenants, consumers and keys what a file says", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: applyHelp,
 	}
 	a.bind(sys, cmd)
@@ -57,7 +63,7 @@ func newApply(sys *system) *cobra.Command {
 	cmd.Flags().StringVar(&a.keys, "keys", "", "the folder for the texts of new keys; required where one is made")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
-			return usageError("--file is missing")
+			return exit.Usagef("--file is missing")
 		}
 		wanted, err := readDeclaration(sys, file)
 		if err != nil {
@@ -77,28 +83,28 @@ func newApply(sys *system) *cobra.Command {
 
 // applier makes a server what a file says.
 type applier struct {
-	sys      *system
-	client   clientFlags
-	change   changeFlags
-	out      output
+	sys      *system.System
+	client   client.Flags
+	change   client.ChangeFlags
+	out      output.Flag
 	keys     string // the folder for the texts of new keys
 	team     warifuv1connect.TenantAdminServiceClient
 	platform warifuv1connect.PlatformAdminServiceClient
 }
 
-func (a *applier) bind(sys *system, cmd *cobra.Command) {
+func (a *applier) bind(sys *system.System, cmd *cobra.Command) {
 	a.sys = sys
-	a.client.bind(sys, cmd)
-	a.client.bindTenant(cmd)
-	a.out.bind(cmd)
-	a.change.bindReason(sys, cmd)
+	a.client.Bind(sys, cmd)
+	a.client.BindTenant(cmd)
+	a.out.Bind(cmd)
+	a.change.BindReason(sys, cmd)
 }
 
 func (a *applier) find() error {
-	if err := a.out.validate(); err != nil {
+	if err := a.out.Validate(); err != nil {
 		return err
 	}
-	c, err := a.client.connection()
+	c, err := a.client.Connection()
 	if err != nil {
 		return err
 	}
@@ -124,7 +130,7 @@ func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) 
 		}
 		todo = append(todo, more...)
 	}
-	more, err := a.compareLists(ctx, a.client.actsFor(), true, &wanted.declaredLists, prune)
+	more, err := a.compareLists(ctx, a.client.Tenant(), true, &wanted.declaredLists, prune)
 	return append(todo, more...), err
 }
 
@@ -147,36 +153,36 @@ func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, 
 func (a *applier) run(ctx context.Context, todo []*step) error {
 	dangerous := false
 	for _, s := range todo {
-		s.show(a.sys.stderr)
+		s.show(a.sys.Stderr)
 		dangerous = dangerous || len(s.warnings) > 0
 	}
 	if len(todo) == 0 {
 		return a.print(todo)
 	}
-	if err := a.change.prepare(); err != nil {
+	if err := a.change.Prepare(); err != nil {
 		return err
 	}
 	if err := a.rehearse(ctx, todo); err != nil {
 		return err
 	}
-	if a.change.dryRun {
+	if a.change.DryRun {
 		return a.print(todo)
 	}
 	if err := a.roomForKeys(todo); err != nil {
 		return err
 	}
 	if dangerous {
-		if err := a.change.confirm("apply"); err != nil {
+		if err := a.change.Confirm("apply"); err != nil {
 			return err
 		}
 	}
 	for n, s := range todo {
 		if _, err := s.send(ctx, a.changeOf(s, false)); err != nil {
-			return exit(exitCodeOf(err), fmt.Errorf("%s: %w\nmade %d of %s; run it again, and it goes on with the rest", s.name(), err, n, changesOf(len(todo))))
+			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\nmade %d of %s; run it again, and it goes on with the rest", s.name(), err, n, changesOf(len(todo))))
 		}
 		s.Done = true
 		if s.File != "" {
-			row(a.sys.stderr, s.name()+" is in "+plain(s.File))
+			output.Row(a.sys.Stderr, s.name()+" is in "+output.Plain(s.File))
 		}
 	}
 	return a.print(todo)
@@ -197,8 +203,8 @@ func (a *applier) rehearse(ctx context.Context, todo []*step) error {
 			continue
 		}
 		if len(s.warnings) > 0 && what != nil {
-			row(a.sys.stderr, s.name()+":")
-			consequence(a.sys.stderr, what)
+			output.Row(a.sys.Stderr, s.name()+":")
+			client.PrintConsequence(a.sys.Stderr, what)
 		}
 	}
 	if err := errors.Join(faults...); err != nil {
@@ -209,21 +215,21 @@ func (a *applier) rehearse(ctx context.Context, todo []*step) error {
 
 // changeOf is the same for a step whenever it is sent.
 func (a *applier) changeOf(s *step, dryRun bool) *warifuv1.Change {
-	return &warifuv1.Change{Reason: a.change.reason, ChangeId: s.id, DryRun: dryRun, ExpectedVersion: s.version}
+	return &warifuv1.Change{Reason: a.change.Reason, ChangeId: s.id, DryRun: dryRun, ExpectedVersion: s.version}
 }
 
 func (a *applier) print(todo []*step) error {
 	if todo == nil {
 		todo = []*step{}
 	}
-	return a.out.write(a.sys.stdout, todo, func(w io.Writer) {
+	return a.out.Write(a.sys.Stdout, todo, func(w io.Writer) {
 		switch {
 		case len(todo) == 0:
-			row(w, "no change")
-		case a.change.dryRun:
-			row(w, "would make "+changesOf(len(todo)))
+			output.Row(w, "no change")
+		case a.change.DryRun:
+			output.Row(w, "would make "+changesOf(len(todo)))
 		default:
-			row(w, "made "+changesOf(len(todo)))
+			output.Row(w, "made "+changesOf(len(todo)))
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -48,27 +51,27 @@ const (
 func (s *step) name() string {
 	of := ""
 	if s.Tenant != "" {
-		of = plain(s.Tenant) + "/"
+		of = output.Plain(s.Tenant) + "/"
 	}
 	switch {
 	case s.Consumer != "":
-		return "consumer " + of + plain(s.Consumer)
+		return "consumer " + of + output.Plain(s.Consumer)
 	case s.KeyID != "":
-		return fmt.Sprintf("key %s%s (%s)", of, orDash(plain(s.Key)), plain(s.KeyID))
+		return fmt.Sprintf("key %s%s (%s)", of, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
 	case s.Key != "":
-		return "key " + of + plain(s.Key)
+		return "key " + of + output.Plain(s.Key)
 	}
-	return "tenant " + plain(s.Tenant)
+	return "tenant " + output.Plain(s.Tenant)
 }
 
 func (s *step) show(w io.Writer) {
 	mark := map[string]string{stepCreate: "+", stepUpdate: "~", stepDelete: "-"}[s.Action]
-	row(w, mark+" "+s.name())
+	output.Row(w, mark+" "+s.name())
 	for _, f := range s.Fields {
-		row(w, fmt.Sprintf("    %s: %s -> %s", f.Field, plain(f.Before), plain(f.After)))
+		output.Row(w, fmt.Sprintf("    %s: %s -> %s", f.Field, output.Plain(f.Before), output.Plain(f.After)))
 	}
 	for _, text := range s.warnings {
-		row(w, "    ! "+text)
+		output.Row(w, "    ! "+text)
 	}
 }
 
@@ -83,7 +86,7 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	if stored == nil {
 		s.Action = stepCreate
 		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := call(ctx, &a.client, a.platform.CreateTenant, &warifuv1.CreateTenantRequest{
+			_, err := client.Call(ctx, &a.client, a.platform.CreateTenant, &warifuv1.CreateTenantRequest{
 				Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
 			})
 			return nil, err
@@ -98,7 +101,7 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 		s.warnings = []string{"claims may be refused that were not refused before"}
 	}
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		answer, err := call(ctx, &a.client, a.platform.UpdateTenant, &warifuv1.UpdateTenantRequest{
+		answer, err := client.Call(ctx, &a.client, a.platform.UpdateTenant, &warifuv1.UpdateTenantRequest{
 			Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
 		})
 		return answer.GetConsequence(), err
@@ -108,23 +111,23 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 
 // storedTenant is a tenant as it is now; nil where there is none.
 func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	found, err := call(ctx, &a.client, a.platform.GetTenant, &warifuv1.GetTenantRequest{Name: name})
+	found, err := client.Call(ctx, &a.client, a.platform.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 	switch {
-	case err != nil && exitCodeOf(err) == exitNotFound:
+	case err != nil && exit.CodeOf(err) == exit.NotFound:
 		return nil, nil //nolint:nilnil // documented: there is none
 	case err != nil:
 		return nil, err
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETED:
 		return nil, nil //nolint:nilnil // documented: there is none
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETING:
-		return nil, exit(exitPrecondition, fmt.Errorf("tenant %s is being deleted; its name is free when its records are gone", plain(name)))
+		return nil, exit.With(exit.Precondition, fmt.Errorf("tenant %s is being deleted; its name is free when its records are gone", output.Plain(name)))
 	}
 	return found.GetTenant(), nil
 }
 
 func tenantDifference(stored, next *warifuv1.Tenant) []fieldChange {
 	var out []fieldChange
-	out = differ(out, "strict", yesNo(stored.GetStrictConsumers()), yesNo(next.GetStrictConsumers()))
+	out = differ(out, "strict", output.YesNo(stored.GetStrictConsumers()), output.YesNo(next.GetStrictConsumers()))
 	was := quotasOf(quotasIn(stored))
 	for i, q := range quotasOf(quotasIn(next)) {
 		out = differ(out, q.name, quota(*was[i].value), quota(*q.value))
@@ -143,8 +146,8 @@ func differ(all []fieldChange, field, before, after string) []fieldChange {
 func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bool, wanted []declaredConsumer, prune bool) ([]*step, error) {
 	stored := map[string]*warifuv1.Consumer{}
 	if exists {
-		found, _, err := collect(0, func(size uint32, token string) (*warifuv1.ListConsumersResponse, error) {
-			return call(ctx, &a.client, a.team.ListConsumers, &warifuv1.ListConsumersRequest{Tenant: tenant, PageSize: size, PageToken: token})
+		found, _, err := client.Collect(0, func(size uint32, token string) (*warifuv1.ListConsumersResponse, error) {
+			return client.Call(ctx, &a.client, a.team.ListConsumers, &warifuv1.ListConsumersRequest{Tenant: tenant, PageSize: size, PageToken: token})
 		}, (*warifuv1.ListConsumersResponse).GetConsumers)
 		if err != nil {
 			return nil, err
@@ -189,7 +192,7 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 	}
 	name, note, labels := wanted.Name, wanted.Note, wanted.Labels
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		answer, err := call(ctx, &a.client, a.team.PutConsumer, &warifuv1.PutConsumerRequest{
+		answer, err := client.Call(ctx, &a.client, a.team.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: tenant, Name: name, Policy: proto.CloneOf(policy), Note: note, Labels: labels, Change: c,
 		})
 		return answer.GetConsequence(), err
@@ -215,7 +218,7 @@ func (a *applier) pruned(tenant string, left map[string]*warifuv1.Consumer) []*s
 			Action: stepDelete, Tenant: tenant, Consumer: name, id: uuid.NewString(), version: c.GetVersion(),
 			warnings: []string{"the declaration is taken back"},
 			send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-				answer, err := call(ctx, &a.client, a.team.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
+				answer, err := client.Call(ctx, &a.client, a.team.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
 				return answer.GetConsequence(), err
 			},
 		})

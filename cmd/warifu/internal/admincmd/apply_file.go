@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -64,31 +66,31 @@ type declaredConsumer struct {
 const declarationBytesMax = 4 << 20
 
 // readDeclaration reads and checks a file; all faults are reported together.
-func readDeclaration(sys *system, path string) (*declaration, error) {
+func readDeclaration(sys *system.System, path string) (*declaration, error) {
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(sys.stdin, declarationBytesMax+1))
+		text, err = io.ReadAll(io.LimitReader(sys.Stdin, declarationBytesMax+1))
 	} else {
 		text, err = os.ReadFile(path)
 	}
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("--file: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))
 	}
 	if len(text) > declarationBytesMax {
-		return nil, usageError("--file: it has more than %d bytes", declarationBytesMax)
+		return nil, exit.Usagef("--file: it has more than %d bytes", declarationBytesMax)
 	}
 	wanted := &declaration{}
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	dec.KnownFields(true)
 	if err := dec.Decode(wanted); err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("--file: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))
 	}
 	if err := dec.Decode(&declaration{}); !errors.Is(err, io.EOF) {
-		return nil, usageError("--file: it holds more than one document")
+		return nil, exit.Usagef("--file: it holds more than one document")
 	}
 	if err := wanted.check(); err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("--file: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))
 	}
 	return wanted, nil
 }

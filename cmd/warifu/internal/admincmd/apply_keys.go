@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -13,6 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 )
 
@@ -79,8 +83,8 @@ func (a *applier) compareKeys(ctx context.Context, of string, exists bool, wante
 	for i := range wanted {
 		switch d := &wanted[i]; {
 		case slices.ContainsFunc(active, d.is):
-		case d.expiry() != nil && !d.Expires.After(a.sys.now()):
-			row(a.sys.stderr, fmt.Sprintf("key %s is not made: the file has it end at %s", d.Name, instant(d.expiry())))
+		case d.expiry() != nil && !d.Expires.After(a.sys.Now()):
+			output.Row(a.sys.Stderr, fmt.Sprintf("key %s is not made: the file has it end at %s", d.Name, output.Time(d.expiry())))
 		default:
 			s := a.keyToMake(of, d)
 			s.unrehearsed = !exists
@@ -90,12 +94,12 @@ func (a *applier) compareKeys(ctx context.Context, of string, exists bool, wante
 	for _, k := range active {
 		switch s := a.keyToRevoke(of, k); {
 		case slices.ContainsFunc(wanted, func(d declaredKey) bool { return d.allows(k) }):
-		case k.GetId() == a.client.keyID:
-			row(a.sys.stderr, s.name()+" is not declared, and stays: this command runs with it")
+		case k.GetId() == a.client.KeyID:
+			output.Row(a.sys.Stderr, s.name()+" is not declared, and stays: this command runs with it")
 		case prune:
 			todo = append(todo, s)
 		default:
-			row(a.sys.stderr, s.name()+" is not declared so, and works on: --prune revokes it")
+			output.Row(a.sys.Stderr, s.name()+" is not declared so, and works on: --prune revokes it")
 		}
 	}
 	return todo, nil
@@ -106,21 +110,21 @@ func (a *applier) activeKeys(ctx context.Context, of string) ([]*warifuv1.Key, e
 	// Without a tenant, a key of the platform would be shown the platform's keys, and a team's
 	// file would make keys to all tenants. Only tenants have consumers, so this is refused then.
 	if of == "" {
-		if _, err := call(ctx, &a.client, a.team.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
+		if _, err := client.Call(ctx, &a.client, a.team.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
 			return nil, err
 		}
 	}
-	found, _, err := collect(0, keyPages(ctx, &a.client, a.team, of), (*warifuv1.ListKeysResponse).GetKeys)
-	return slices.DeleteFunc(found, func(k *warifuv1.Key) bool { return keyState(k, a.sys.now()) != keyActive }), err
+	found, _, err := client.Collect(0, keyPages(ctx, &a.client, a.team, of), (*warifuv1.ListKeysResponse).GetKeys)
+	return slices.DeleteFunc(found, func(k *warifuv1.Key) bool { return keyState(k, a.sys.Now()) != keyActive }), err
 }
 
 func (a *applier) keyToMake(of string, d *declaredKey) *step {
 	s := &step{Action: stepCreate, Tenant: of, Key: d.Name, id: uuid.NewString()}
 	s.Fields = differ(s.Fields, "scopes", "-", scopeText(d.Scopes))
-	s.Fields = differ(s.Fields, "consumer_prefix", "-", orDash(d.ConsumerPrefix))
-	s.Fields = differ(s.Fields, "expires", instant(nil), instant(d.expiry()))
+	s.Fields = differ(s.Fields, "consumer_prefix", "-", output.OrDash(d.ConsumerPrefix))
+	s.Fields = differ(s.Fields, "expires", output.Time(nil), output.Time(d.expiry()))
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		made, err := call(ctx, &a.client, a.team.CreateKey, &warifuv1.CreateKeyRequest{
+		made, err := client.Call(ctx, &a.client, a.team.CreateKey, &warifuv1.CreateKeyRequest{
 			Tenant: of, Note: d.Name, Scopes: d.Scopes, ConsumerPrefix: d.ConsumerPrefix, ExpiresAt: d.expiry(), Change: c,
 		})
 		switch {
@@ -143,7 +147,7 @@ func (a *applier) keep(ctx context.Context, s *step, made *warifuv1.CreateKeyRes
 		name = s.Tenant + "." + name
 	}
 	s.File = filepath.Join(a.keys, filepath.Base(name))
-	err := writeSecretFile(s.File, made.GetSecret())
+	err := system.WriteSecretFile(s.File, made.GetSecret())
 	if err == nil {
 		return nil
 	}
@@ -157,9 +161,9 @@ func (a *applier) keep(ctx context.Context, s *step, made *warifuv1.CreateKeyRes
 func (a *applier) keyToRevoke(of string, k *warifuv1.Key) *step {
 	return &step{
 		Action: stepDelete, Tenant: of, Key: k.GetNote(), KeyID: k.GetId(), id: uuid.NewString(), version: k.GetVersion(),
-		warnings: []string{"it is revoked, and whoever has it is refused within 5 s; last used: " + instant(k.GetLastUsedAt())},
+		warnings: []string{"it is revoked, and whoever has it is refused within 5 s; last used: " + output.Time(k.GetLastUsedAt())},
 		send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := call(ctx, &a.client, a.team.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: of, Id: k.GetId(), Change: c})
+			_, err := client.Call(ctx, &a.client, a.team.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: of, Id: k.GetId(), Change: c})
 			return nil, err
 		},
 	}
@@ -171,7 +175,7 @@ func (a *applier) roomForKeys(todo []*step) error {
 	case !slices.ContainsFunc(todo, func(s *step) bool { return s.Action == stepCreate && s.Key != "" }):
 		return nil
 	case a.keys == "":
-		return usageError("--keys is missing: the folder for the texts of new keys, which are given once; nothing was changed")
+		return exit.Usagef("--keys is missing: the folder for the texts of new keys, which are given once; nothing was changed")
 	}
-	return takesKeys(a.keys)
+	return system.PrepareKeyDir(a.keys)
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"strings"
@@ -8,10 +8,16 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newAudit(sys *system) *cobra.Command {
-	cmd := &cobra.Command{Use: "audit", Short: "Read who did what, when and why", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand}
+// AuditCommand returns `warifu audit`.
+func AuditCommand(sys *system.System) *cobra.Command {
+	cmd := &cobra.Command{Use: "audit", Short: "Read who did what, when and why", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.AddCommand(newAuditList(sys))
 	return cmd
 }
@@ -20,9 +26,9 @@ func newAudit(sys *system) *cobra.Command {
 // kept for good.
 const auditLimit = 100
 
-func newAuditList(sys *system) *cobra.Command {
+func newAuditList(sys *system.System) *cobra.Command {
 	var c teamCommand
-	var list listFlags
+	var list client.ListFlags
 	var from, until string
 	cmd := &cobra.Command{
 		Use: "list", Short: "List the audit log, newest first", Args: cobra.NoArgs,
@@ -30,31 +36,31 @@ func newAuditList(sys *system) *cobra.Command {
 the log of everything. JSON and YAML show what was before and after, too.`,
 	}
 	c.bindRead(sys, cmd)
-	list.bind(cmd, auditLimit)
+	list.Bind(cmd, auditLimit)
 	cmd.Flags().StringVar(&from, "from", "", "not before this instant, or not longer ago than this, such as 7d")
 	cmd.Flags().StringVar(&until, "until", "", "before this instant, or longer ago than this")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		want := &warifuv1.ListAuditRequest{Tenant: c.client.actsFor()}
+		want := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
 		var err error
-		if want.From, err = instantOrAgo(sys.now(), "--from", from); err != nil {
+		if want.From, err = instantOrAgo(sys.Now(), "--from", from); err != nil {
 			return err
 		}
-		if want.Until, err = instantOrAgo(sys.now(), "--until", until); err != nil {
+		if want.Until, err = instantOrAgo(sys.Now(), "--until", until); err != nil {
 			return err
 		}
-		api, err := ready(&c.out, &list, c.client.team)
+		api, err := ready(&c.out, &list, c.client.TenantAdmin)
 		if err != nil {
 			return err
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListAuditResponse, error) {
 			want.PageSize, want.PageToken = size, token
-			return call(cmd.Context(), &c.client, api.ListAudit, want)
+			return client.Call(cmd.Context(), &c.client, api.ListAudit, want)
 		}
-		return printList(sys, &list, &c.out, fetch, (*warifuv1.ListAuditResponse).GetEntries,
+		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListAuditResponse).GetEntries,
 			[]string{"AT", "ACTOR", "ACTION", "TARGET", "REASON", "REQUEST"}, func(e *warifuv1.AuditEntry) []string {
 				return []string{
-					instant(e.GetAt()), plain(e.GetActor()), plain(e.GetAction()), orDash(plain(e.GetTarget())),
-					orDash(plain(e.GetReason())), orDash(plain(e.GetRequestId())),
+					output.Time(e.GetAt()), output.Plain(e.GetActor()), output.Plain(e.GetAction()), output.OrDash(output.Plain(e.GetTarget())),
+					output.OrDash(output.Plain(e.GetReason())), output.OrDash(output.Plain(e.GetRequestId())),
 				}
 			})
 	}
@@ -67,9 +73,9 @@ func instantOrAgo(now time.Time, flag, text string) (*timestamppb.Timestamp, err
 	if text == "" || strings.Contains(text, ":") {
 		return instantOrLater(now, flag, text)
 	}
-	length, err := parseDuration(text)
+	length, err := cmdline.ParseDuration(text)
 	if err != nil || length < 0 {
-		return nil, usageError("%s %q: it is an instant such as 2027-01-31T00:00:00Z or a length of time such as 7d", flag, text)
+		return nil, exit.Usagef("%s %q: it is an instant such as 2027-01-31T00:00:00Z or a length of time such as 7d", flag, text)
 	}
 	return timestamppb.New(now.Add(-length)), nil
 }

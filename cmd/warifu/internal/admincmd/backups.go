@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -6,50 +6,54 @@ import (
 	"io"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/storage/pebble"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // backupLookEvery is how often a command that waits for a backup asks for it.
 const backupLookEvery = time.Second
 
-func newBackups(sys *system) *cobra.Command {
+// BackupsCommand returns `warifu backups` with the subcommands that call a server.
+func BackupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "backups", Short: "Backups that a server makes of its embedded store; needs a key of the platform", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "backups", Short: "Backups that a server makes of its embedded store; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A server with an embedded store and a backup_dir makes backups while it runs: when
 asked, and every backup_every. They lie on its disk: copy them elsewhere, and look at
 the copies with 'warifu backups verify'. 'warifu restore from' makes a store of one;
 'warifu backup' makes one without a server.`,
 	}
-	cmd.AddCommand(newBackupsMake(sys), newBackupsList(sys), newBackupsDelete(sys), newBackupsVerify(sys))
+	cmd.AddCommand(newBackupsMake(sys), newBackupsList(sys), newBackupsDelete(sys))
 	return cmd
 }
 
 // backupsCommand is a command about a server's backups.
 type backupsCommand struct {
-	sys    *system
-	client clientFlags
-	change changeFlags
-	out    output
+	sys    *system.System
+	client client.Flags
+	change client.ChangeFlags
+	out    output.Flag
 	api    warifuv1connect.PlatformAdminServiceClient
 }
 
-func (c *backupsCommand) bind(sys *system, cmd *cobra.Command) {
+func (c *backupsCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
-	c.client.bind(sys, cmd)
-	c.out.bind(cmd)
+	c.client.Bind(sys, cmd)
+	c.out.Bind(cmd)
 }
 
 // find checks the output flag and finds the service.
 func (c *backupsCommand) find() error {
-	if err := c.out.validate(); err != nil {
+	if err := c.out.Validate(); err != nil {
 		return err
 	}
-	conn, err := c.client.connection()
+	conn, err := c.client.Connection()
 	if err != nil {
 		return err
 	}
@@ -58,10 +62,10 @@ func (c *backupsCommand) find() error {
 }
 
 func (c *backupsCommand) list(ctx context.Context) (*warifuv1.ListBackupsResponse, error) {
-	return call(ctx, &c.client, c.api.ListBackups, &warifuv1.ListBackupsRequest{})
+	return client.Call(ctx, &c.client, c.api.ListBackups, &warifuv1.ListBackupsRequest{})
 }
 
-func newBackupsMake(sys *system) *cobra.Command {
+func newBackupsMake(sys *system.System) *cobra.Command {
 	var c backupsCommand
 	var noWait bool
 	cmd := &cobra.Command{
@@ -70,7 +74,7 @@ func newBackupsMake(sys *system) *cobra.Command {
 acknowledged before the call, and some of what came later. Exit code 1: it failed.`,
 	}
 	c.bind(sys, cmd)
-	c.change.bind(sys, cmd)
+	c.change.Bind(sys, cmd)
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return when it is begun")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
@@ -82,16 +86,16 @@ acknowledged before the call, and some of what came later. Exit code 1: it faile
 }
 
 func (c *backupsCommand) make(ctx context.Context, noWait bool) error {
-	if err := c.change.prepare(); err != nil {
+	if err := c.change.Prepare(); err != nil {
 		return err
 	}
 	var b *warifuv1.Backup
-	err := c.change.make(ctx, "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		a, err := callOnce(ctx, &c.client, c.api.StartBackup, &warifuv1.StartBackupRequest{Change: c.change.change(0, dryRun)})
+	err := c.change.Apply(ctx, "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		a, err := client.CallOnce(ctx, &c.client, c.api.StartBackup, &warifuv1.StartBackupRequest{Change: c.change.Message(0, dryRun)})
 		b = a.GetBackup()
 		return nil, err
 	})
-	if err != nil || c.change.dryRun {
+	if err != nil || c.change.DryRun {
 		return err
 	}
 	if !noWait {
@@ -99,7 +103,7 @@ func (c *backupsCommand) make(ctx context.Context, noWait bool) error {
 			return err
 		}
 	}
-	return printMessage(c.sys, &c.out, b, func(w io.Writer) { printBackup(w, b) })
+	return client.PrintMessage(c.sys, &c.out, b, func(w io.Writer) { printBackup(w, b) })
 }
 
 // wait waits until a backup is whole, or failed.
@@ -115,9 +119,9 @@ func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backu
 			return b, nil
 		case warifuv1.BackupState_BACKUP_STATE_RUNNING:
 		default:
-			return nil, fmt.Errorf("the backup failed: %s", orDash(plain(all.GetLastError())))
+			return nil, fmt.Errorf("the backup failed: %s", output.OrDash(output.Plain(all.GetLastError())))
 		}
-		if !wait(ctx, backupLookEvery) {
+		if backoff.Sleep(ctx, backupLookEvery) != nil {
 			return nil, context.Cause(ctx)
 		}
 	}
@@ -134,16 +138,16 @@ func named(all []*warifuv1.Backup, name string) *warifuv1.Backup {
 }
 
 func printBackup(w io.Writer, b *warifuv1.Backup) {
-	row(w, "backup", orDash(plain(b.GetName())))
-	row(w, "state", word(b.GetState(), "BACKUP_STATE_"))
+	output.Row(w, "backup", output.OrDash(output.Plain(b.GetName())))
+	output.Row(w, "state", output.Enum(b.GetState(), "BACKUP_STATE_"))
 	if b.GetState() == warifuv1.BackupState_BACKUP_STATE_WHOLE {
-		row(w, "of", instant(b.GetOf()))
-		row(w, "files", number(int64(b.GetFiles())))
-		row(w, "bytes", number(b.GetBytes()))
+		output.Row(w, "of", output.Time(b.GetOf()))
+		output.Row(w, "files", output.Number(int64(b.GetFiles())))
+		output.Row(w, "bytes", output.Number(b.GetBytes()))
 	}
 }
 
-func newBackupsList(sys *system) *cobra.Command {
+func newBackupsList(sys *system.System) *cobra.Command {
 	var c backupsCommand
 	cmd := &cobra.Command{Use: "list", Short: "Show the backups in the server's folder, newest first", Args: cobra.NoArgs}
 	c.bind(sys, cmd)
@@ -155,71 +159,34 @@ func newBackupsList(sys *system) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printMessage(c.sys, &c.out, all, func(w io.Writer) {
-			row(w, "BACKUP", "STATE", "OF", "FILES", "BYTES")
+		return client.PrintMessage(c.sys, &c.out, all, func(w io.Writer) {
+			output.Row(w, "BACKUP", "STATE", "OF", "FILES", "BYTES")
 			for _, b := range all.GetBackups() {
-				row(w, plain(b.GetName()), word(b.GetState(), "BACKUP_STATE_"), instant(b.GetOf()), number(int64(b.GetFiles())), number(b.GetBytes()))
+				output.Row(w, output.Plain(b.GetName()), output.Enum(b.GetState(), "BACKUP_STATE_"), output.Time(b.GetOf()), output.Number(int64(b.GetFiles())), output.Number(b.GetBytes()))
 			}
 			if all.GetLastError() != "" {
-				row(w, "the last one failed: "+plain(all.GetLastError()))
+				output.Row(w, "the last one failed: "+output.Plain(all.GetLastError()))
 			}
 		})
 	}
 	return cmd
 }
 
-func newBackupsDelete(sys *system) *cobra.Command {
+func newBackupsDelete(sys *system.System) *cobra.Command {
 	var c backupsCommand
 	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete a backup from the server's folder", Args: cobra.ExactArgs(1)}
 	c.bind(sys, cmd)
-	c.change.bind(sys, cmd)
+	c.change.Bind(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.find(); err != nil {
 			return err
 		}
-		if err := c.change.prepare(); err != nil {
+		if err := c.change.Prepare(); err != nil {
 			return err
 		}
-		return c.change.make(cmd.Context(), args[0], true, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			_, err := call(ctx, &c.client, c.api.DeleteBackup, &warifuv1.DeleteBackupRequest{Name: args[0], Change: c.change.change(0, dryRun)})
+		return c.change.Apply(cmd.Context(), args[0], true, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+			_, err := client.Call(ctx, &c.client, c.api.DeleteBackup, &warifuv1.DeleteBackupRequest{Name: args[0], Change: c.change.Message(0, dryRun)})
 			return nil, err
-		})
-	}
-	return cmd
-}
-
-// verifiedFacts is what is known of a backup that was read whole.
-type verifiedFacts struct {
-	backupFacts
-	Records int64 `json:"records"`
-}
-
-func newBackupsVerify(sys *system) *cobra.Command {
-	var out output
-	cmd := &cobra.Command{
-		Use: "verify DIR", Short: "Look whether a backup, or a copy of one, can be restored; asks no server", Args: cobra.ExactArgs(1),
-		Long: `Compares every file of a backup with the manifest, which is written last: a copy that
-is not complete, or has changed, is found. Then it reads every record: a store that was
-damaged before its backup was made is found as well. It changes nothing. Exit code 9: it
-cannot be restored.`,
-	}
-	out.bind(cmd)
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := out.validate(); err != nil {
-			return err
-		}
-		disk := sys.disk
-		if disk == nil {
-			disk = vfs.Default
-		}
-		m, records, err := pebble.VerifyBackup(cmd.Context(), disk, args[0])
-		if err != nil {
-			return exit(exitPrecondition, err)
-		}
-		looked := verifiedFacts{factsOf(args[0], m), records}
-		return out.write(sys.stdout, looked, func(w io.Writer) {
-			looked.print(w)
-			row(w, "records", number(records))
 		})
 	}
 	return cmd

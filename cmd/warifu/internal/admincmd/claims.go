@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -11,10 +11,16 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newClaims(sys *system) *cobra.Command {
-	cmd := &cobra.Command{Use: "claims", Short: "Look at stored claims, and decide what nobody else can", GroupID: groupClient, Args: cobra.NoArgs, RunE: needsCommand}
+// ClaimsCommand returns `warifu claims`.
+func ClaimsCommand(sys *system.System) *cobra.Command {
+	cmd := &cobra.Command{Use: "claims", Short: "Look at stored claims, and decide what nobody else can", GroupID: cmdline.GroupClient, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.AddCommand(newClaimsGet(sys), newClaimsList(sys), newClaimsHash(sys))
 	for _, verb := range []claimVerb{resolveVerb, retryVerb, forgetVerb} {
 		cmd.AddCommand(newClaimsDecide(sys, verb), newClaimsDecideAll(sys, verb))
@@ -22,49 +28,49 @@ func newClaims(sys *system) *cobra.Command {
 	return cmd
 }
 
-func newClaimsGet(sys *system) *cobra.Command {
-	var client clientFlags
-	var out output
+func newClaimsGet(sys *system.System) *cobra.Command {
+	var remote client.Flags
+	var out output.Flag
 	cmd := &cobra.Command{
 		Use: "get CONSUMER EVENT_ID", Short: "Show what is stored of one event", Args: cobra.ExactArgs(2),
 		Long: `Shows what is stored of one event, its result included. With a key of the platform
 and --tenant the result is left out. Exit code 5: nothing is stored.`,
-		ValidArgsFunction: client.completeFirst(client.completeConsumers),
+		ValidArgsFunction: remote.CompleteFirst(remote.CompleteConsumers),
 	}
-	client.bind(sys, cmd)
-	client.bindTenant(cmd)
-	out.bind(cmd)
+	remote.Bind(sys, cmd)
+	remote.BindTenant(cmd)
+	out.Bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := out.validate(); err != nil {
+		if err := out.Validate(); err != nil {
 			return err
 		}
-		rec, err := lookUp(cmd.Context(), &client, args[0], args[1])
+		rec, err := lookUp(cmd.Context(), &remote, args[0], args[1])
 		if err != nil {
 			return err
 		}
-		v, err := asJSON(rec)
+		v, err := output.ProtoJSON(rec)
 		if err != nil {
 			return err
 		}
-		return out.write(sys.stdout, v, func(w io.Writer) { describe(w, rec, client.actsFor() == "") })
+		return out.Write(sys.Stdout, v, func(w io.Writer) { describe(w, rec, remote.Tenant() == "") })
 	}
 	return cmd
 }
 
 // lookUp asks for one record. Who acts for a tenant asks for a list of one.
-func lookUp(ctx context.Context, client *clientFlags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
-	if client.actsFor() != "" {
-		api, err := client.admin()
+func lookUp(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
+	if remote.Tenant() != "" {
+		api, err := remote.ClaimAdmin()
 		if err != nil {
 			return nil, err
 		}
-		return findClaim(ctx, client, api, consumer, eventID)
+		return findClaim(ctx, remote, api, consumer, eventID)
 	}
-	api, err := client.claims()
+	api, err := remote.Claims()
 	if err != nil {
 		return nil, err
 	}
-	reply, err := call(ctx, client, api.Lookup, &warifuv1.LookupRequest{Consumer: consumer, EventId: eventID})
+	reply, err := client.Call(ctx, remote, api.Lookup, &warifuv1.LookupRequest{Consumer: consumer, EventId: eventID})
 	if err != nil {
 		return nil, err
 	}
@@ -75,64 +81,64 @@ func lookUp(ctx context.Context, client *clientFlags, consumer, eventID string) 
 }
 
 func nothingStored(consumer, eventID string) error {
-	return exit(exitNotFound, fmt.Errorf("nothing is stored of event %s of consumer %s", plain(eventID), plain(consumer)))
+	return exit.With(exit.NotFound, fmt.Errorf("nothing is stored of event %s of consumer %s", output.Plain(eventID), output.Plain(consumer)))
 }
 
 // describe writes a record; body says whether the reply it is from holds results.
 func describe(w io.Writer, r *warifuv1.ClaimRecord, body bool) {
-	row(w, "consumer", plain(r.GetConsumer()))
-	row(w, "event ID", plain(r.GetEventId()))
-	row(w, "state", word(r.GetState(), "STATE_"))
-	row(w, "attempt", fmt.Sprintf("%d, %s", r.GetAttempt(), r.GetAttemptId()))
+	output.Row(w, "consumer", output.Plain(r.GetConsumer()))
+	output.Row(w, "event ID", output.Plain(r.GetEventId()))
+	output.Row(w, "state", output.Enum(r.GetState(), "STATE_"))
+	output.Row(w, "attempt", fmt.Sprintf("%d, %s", r.GetAttempt(), r.GetAttemptId()))
 	if r.GetTakeover() != warifuv1.Takeover_TAKEOVER_UNSPECIFIED {
-		row(w, "takeover", word(r.GetTakeover(), "TAKEOVER_"))
+		output.Row(w, "takeover", output.Enum(r.GetTakeover(), "TAKEOVER_"))
 	}
-	row(w, "fence", strconv.FormatInt(r.GetFence(), 10))
-	row(w, "digests", orDash(plain(strings.Join(r.GetDigestSchemes(), ", "))))
-	row(w, "event time", instant(r.GetEventTime()))
-	row(w, "claimed", instant(r.GetClaimedAt()))
-	row(w, "granted", instant(r.GetGrantedAt()))
-	row(w, "lease until", instant(r.GetLeaseUntil()))
-	row(w, "on lease loss", word(r.GetOnLeaseLoss(), "ON_LEASE_LOSS_"))
-	row(w, "expires", instant(r.GetExpiresAt()))
+	output.Row(w, "fence", strconv.FormatInt(r.GetFence(), 10))
+	output.Row(w, "digests", output.OrDash(output.Plain(strings.Join(r.GetDigestSchemes(), ", "))))
+	output.Row(w, "event time", output.Time(r.GetEventTime()))
+	output.Row(w, "claimed", output.Time(r.GetClaimedAt()))
+	output.Row(w, "granted", output.Time(r.GetGrantedAt()))
+	output.Row(w, "lease until", output.Time(r.GetLeaseUntil()))
+	output.Row(w, "on lease loss", output.Enum(r.GetOnLeaseLoss(), "ON_LEASE_LOSS_"))
+	output.Row(w, "expires", output.Time(r.GetExpiresAt()))
 	stored := r.GetResult()
 	if stored == nil {
 		return
 	}
-	row(w, "completed", instant(stored.GetCompletedAt()))
-	row(w, "outcome", word(stored.GetOutcome(), "OUTCOME_"))
-	row(w, "content type", orDash(plain(stored.GetContentType())))
+	output.Row(w, "completed", output.Time(stored.GetCompletedAt()))
+	output.Row(w, "outcome", output.Enum(stored.GetOutcome(), "OUTCOME_"))
+	output.Row(w, "content type", output.OrDash(output.Plain(stored.GetContentType())))
 	for name, value := range stored.GetMetadata() {
-		row(w, "metadata "+plain(name), plain(value))
+		output.Row(w, "metadata "+output.Plain(name), output.Plain(value))
 	}
 	if stored.GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_UNSPECIFIED {
-		row(w, "result", "omitted: "+word(stored.GetResultOmitted(), "RESULT_OMITTED_"))
+		output.Row(w, "result", "omitted: "+output.Enum(stored.GetResultOmitted(), "RESULT_OMITTED_"))
 		return
 	}
 	if !body {
-		row(w, "result", "not shown here")
+		output.Row(w, "result", "not shown here")
 		return
 	}
-	row(w, "result", fmt.Sprintf("%d bytes: %s", len(stored.GetResult()), preview(stored.GetResult())))
+	output.Row(w, "result", fmt.Sprintf("%d bytes: %s", len(stored.GetResult()), preview(stored.GetResult())))
 }
 
 // stateWords are the states that records can have.
 const stateWords = "IN_PROGRESS, RELEASED, IN_DOUBT, COMPLETED, FORGOTTEN"
 
-func newClaimsList(sys *system) *cobra.Command {
-	var client clientFlags
-	var out output
-	var list listFlags
+func newClaimsList(sys *system.System) *cobra.Command {
+	var remote client.Flags
+	var out output.Flag
+	var list client.ListFlags
 	var want warifuv1.ListClaimsRequest
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
 		Use: "list", Short: "List stored claims, ordered by consumer and event ID", Args: cobra.NoArgs,
 	}
-	client.bind(sys, cmd)
-	client.bindTenant(cmd)
-	out.bind(cmd)
-	list.bind(cmd, claimsLimit)
+	remote.Bind(sys, cmd)
+	remote.BindTenant(cmd)
+	out.Bind(cmd)
+	list.Bind(cmd, claimsLimit)
 	cmd.Flags().StringVar(&want.Consumer, "consumer", "", "only this consumer")
 	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs that begin so; needs --consumer")
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+stateWords)
@@ -140,7 +146,7 @@ func newClaimsList(sys *system) *cobra.Command {
 	completeStates(cmd, "state")
 	bindOutcomes(cmd, "outcome", &outcomes)
 	bindAttempts(cmd, &want.AttemptsMin)
-	_ = cmd.RegisterFlagCompletionFunc("consumer", client.completeConsumers)
+	_ = cmd.RegisterFlagCompletionFunc("consumer", remote.CompleteConsumers)
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
 		if want.States, err = enums[warifuv1.State]("--state", states, "STATE_", warifuv1.State_value, stateWords); err != nil {
 			return err
@@ -151,20 +157,20 @@ func newClaimsList(sys *system) *cobra.Command {
 		if want.Outcomes, err = outcomesOf("--outcome", outcomes); err != nil {
 			return err
 		}
-		api, err := ready(&out, &list, client.admin)
+		api, err := ready(&out, &list, remote.ClaimAdmin)
 		if err != nil {
 			return err
 		}
-		want.Tenant = client.actsFor()
+		want.Tenant = remote.Tenant()
 		fetch := func(size uint32, token string) (*warifuv1.ListClaimsResponse, error) {
 			want.PageSize, want.PageToken = size, token
-			return call(cmd.Context(), &client, api.ListClaims, &want)
+			return client.Call(cmd.Context(), &remote, api.ListClaims, &want)
 		}
-		return printList(sys, &list, &out, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
+		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
 			[]string{"CONSUMER", "EVENT ID", "STATE", "ATTEMPT", "FENCE", "CLAIMED", "LEASE UNTIL", "EXPIRES"}, func(r *warifuv1.ClaimRecord) []string {
 				return []string{
-					plain(r.GetConsumer()), plain(r.GetEventId()), word(r.GetState(), "STATE_"), strconv.FormatUint(uint64(r.GetAttempt()), 10),
-					number(r.GetFence()), instant(r.GetClaimedAt()), instant(r.GetLeaseUntil()), instant(r.GetExpiresAt()),
+					output.Plain(r.GetConsumer()), output.Plain(r.GetEventId()), output.Enum(r.GetState(), "STATE_"), strconv.FormatUint(uint64(r.GetAttempt()), 10),
+					output.Number(r.GetFence()), output.Time(r.GetClaimedAt()), output.Time(r.GetLeaseUntil()), output.Time(r.GetExpiresAt()),
 				}
 			})
 	}
@@ -200,18 +206,11 @@ func ageOf(text string) (*durationpb.Duration, error) {
 	if text == "" {
 		return nil, nil //nolint:nilnil // documented: nothing was given
 	}
-	d, err := parseDuration(text)
+	d, err := cmdline.ParseDuration(text)
 	if err != nil || d < 0 {
-		return nil, usageError("--age %q: it is a length of time such as 36h or 7d", text)
+		return nil, exit.Usagef("--age %q: it is a length of time such as 36h or 7d", text)
 	}
 	return durationpb.New(d), nil
-}
-
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
 }
 
 // previewBytes is how much of a result a table shows.

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -10,6 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // bulkCounts is what became of many claims.
@@ -20,7 +24,7 @@ type bulkCounts struct {
 	DryRun  bool   `json:"dryRun"`
 }
 
-func newClaimsDecideAll(sys *system, verb claimVerb) *cobra.Command {
+func newClaimsDecideAll(sys *system.System, verb claimVerb) *cobra.Command {
 	var d decision
 	want := &warifuv1.ResolveClaimsRequest{Action: verb.action}
 	var states, outcomes []string
@@ -33,7 +37,7 @@ Does so with all claims of a consumer that match the filter. They are counted
 first, and the number has to be confirmed. Claims that move on meanwhile are left
 alone and counted (exit code 7). When it is broken off, run it again: it goes on
 with what still matches.`,
-		ValidArgsFunction: d.client.completeFirst(d.client.completeConsumers),
+		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
 	}
 	d.bind(sys, verb, cmd)
 	cmd.Flags().StringSliceVar(&states, "states", nil, "only these states (required): "+stateWords)
@@ -46,7 +50,7 @@ with what still matches.`,
 	bindAttempts(cmd, &want.AttemptsMin)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if len(states) == 0 {
-			return usageError("--states is missing: which claims? %s", stateWords)
+			return exit.Usagef("--states is missing: which claims? %s", stateWords)
 		}
 		if want.States, err = enums[warifuv1.State]("--states", states, "STATE_", warifuv1.State_value, stateWords); err != nil {
 			return err
@@ -60,7 +64,7 @@ with what still matches.`,
 		if want.Completion, err = d.prepare(); err != nil {
 			return err
 		}
-		want.Tenant, want.Consumer, want.Reason = d.client.actsFor(), args[0], d.change.reason
+		want.Tenant, want.Consumer, want.Reason = d.client.Tenant(), args[0], d.change.Reason
 		return d.all(cmd.Context(), want)
 	}
 	return cmd
@@ -72,23 +76,23 @@ func (d *decision) all(ctx context.Context, want *warifuv1.ResolveClaimsRequest)
 	if err != nil {
 		return err
 	}
-	row(d.sys.stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, plain(want.GetConsumer())))
-	if d.change.dryRun || counted.Matched == 0 {
-		counted.DryRun = d.change.dryRun
+	output.Row(d.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(want.GetConsumer())))
+	if d.change.DryRun || counted.Matched == 0 {
+		counted.DryRun = d.change.DryRun
 		return d.printCounts(counted)
 	}
-	if err := d.change.confirm(want.GetConsumer()); err != nil {
+	if err := d.change.Confirm(want.GetConsumer()); err != nil {
 		return err
 	}
 	done, err := d.pages(ctx, want, false)
 	if err != nil {
-		return exit(exitCodeOf(err), fmt.Errorf("after %d claims: %w\nrun it again: it goes on with what still matches", done.Changed, err))
+		return exit.With(exit.CodeOf(err), fmt.Errorf("after %d claims: %w\nrun it again: it goes on with what still matches", done.Changed, err))
 	}
 	if err := d.printCounts(done); err != nil {
 		return err
 	}
 	if done.MovedOn > 0 {
-		return exit(exitConflict, fmt.Errorf("%d claims moved on meanwhile and were left alone; look at them again", done.MovedOn))
+		return exit.With(exit.Conflict, fmt.Errorf("%d claims moved on meanwhile and were left alone; look at them again", done.MovedOn))
 	}
 	return nil
 }
@@ -100,7 +104,7 @@ func (d *decision) pages(ctx context.Context, want *warifuv1.ResolveClaimsReques
 	request := proto.CloneOf(want)
 	request.DryRun = dryRun
 	for {
-		a, err := callOnce(ctx, &d.client, d.api.ResolveClaims, request)
+		a, err := client.CallOnce(ctx, &d.client, d.api.ResolveClaims, request)
 		if err != nil {
 			return sum, err
 		}
@@ -112,16 +116,16 @@ func (d *decision) pages(ctx context.Context, want *warifuv1.ResolveClaimsReques
 			return sum, nil
 		}
 		if next == request.GetPageToken() {
-			return sum, errSamePage
+			return sum, client.ErrSamePage
 		}
 		request.PageToken = next
 	}
 }
 
 func (d *decision) printCounts(c bulkCounts) error {
-	return d.out.write(d.sys.stdout, c, func(w io.Writer) {
-		row(w, "matched", strconv.FormatUint(c.Matched, 10))
-		row(w, "changed", strconv.FormatUint(c.Changed, 10))
-		row(w, "moved on", strconv.FormatUint(c.MovedOn, 10))
+	return d.out.Write(d.sys.Stdout, c, func(w io.Writer) {
+		output.Row(w, "matched", strconv.FormatUint(c.Matched, 10))
+		output.Row(w, "changed", strconv.FormatUint(c.Changed, 10))
+		output.Row(w, "moved on", strconv.FormatUint(c.MovedOn, 10))
 	})
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -10,6 +10,10 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // claimVerb is what an operator decides about claims.
@@ -68,7 +72,7 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	c := &warifuv1.Completion{Outcome: outcomes[0], Result: []byte(f.text), ContentType: f.contentType, Metadata: f.metadata}
 	if f.file != "" {
 		if c.Result, err = os.ReadFile(f.file); err != nil {
-			return nil, exit(exitUsage, fmt.Errorf("--result-file: %w", err))
+			return nil, exit.With(exit.Usage, fmt.Errorf("--result-file: %w", err))
 		}
 	}
 	return c, nil
@@ -76,39 +80,39 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 
 // decision is a command that decides about claims.
 type decision struct {
-	sys    *system
+	sys    *system.System
 	verb   claimVerb
-	client clientFlags
-	change changeFlags
-	out    output
+	client client.Flags
+	change client.ChangeFlags
+	out    output.Flag
 	result completionFlags
 	fence  int64
 	api    warifuv1connect.ClaimAdminServiceClient
 }
 
-func (d *decision) bind(sys *system, verb claimVerb, cmd *cobra.Command) {
+func (d *decision) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
 	d.sys, d.verb = sys, verb
-	d.client.bind(sys, cmd)
-	d.client.bindTenant(cmd)
-	d.out.bind(cmd)
-	d.change.bindReason(sys, cmd)
+	d.client.Bind(sys, cmd)
+	d.client.BindTenant(cmd)
+	d.out.Bind(cmd)
+	d.change.BindReason(sys, cmd)
 	d.result.bind(cmd, verb)
 }
 
 func (d *decision) prepare() (result *warifuv1.Completion, err error) {
-	if err := d.out.validate(); err != nil {
+	if err := d.out.Validate(); err != nil {
 		return nil, err
 	}
 	if result, err = d.result.message(); err != nil {
 		return nil, err
 	}
-	if d.api, err = d.client.admin(); err != nil {
+	if d.api, err = d.client.ClaimAdmin(); err != nil {
 		return nil, err
 	}
-	return result, d.change.prepare()
+	return result, d.change.Prepare()
 }
 
-func newClaimsDecide(sys *system, verb claimVerb) *cobra.Command {
+func newClaimsDecide(sys *system.System, verb claimVerb) *cobra.Command {
 	var d decision
 	cmd := &cobra.Command{
 		Use: verb.name + " CONSUMER EVENT_ID", Short: verb.short, Args: cobra.ExactArgs(2),
@@ -116,7 +120,7 @@ func newClaimsDecide(sys *system, verb claimVerb) *cobra.Command {
 
 The claim is looked at first, shown, and has to be confirmed; a claim that moves on
 meanwhile is left alone (exit code 7).`,
-		ValidArgsFunction: d.client.completeFirst(d.client.completeConsumers),
+		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
 	}
 	d.bind(sys, verb, cmd)
 	cmd.Flags().Int64Var(&d.fence, "expected-fence", 0, "decide about this grant and no other; default: the one that is there now")
@@ -136,32 +140,32 @@ func (d *decision) one(ctx context.Context, consumer, eventID string, result *wa
 		return err
 	}
 	if d.fence != 0 && d.fence != rec.GetFence() {
-		return exit(exitConflict, fmt.Errorf("the claim has fence %d, not %d: it moved on; nothing was changed, look again", rec.GetFence(), d.fence))
+		return exit.With(exit.Conflict, fmt.Errorf("the claim has fence %d, not %d: it moved on; nothing was changed, look again", rec.GetFence(), d.fence))
 	}
-	row(d.sys.stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", plain(eventID), plain(consumer),
-		word(rec.GetState(), "STATE_"), rec.GetAttempt(), rec.GetFence(), instant(rec.GetGrantedAt())))
+	output.Row(d.sys.Stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", output.Plain(eventID), output.Plain(consumer),
+		output.Enum(rec.GetState(), "STATE_"), rec.GetAttempt(), rec.GetFence(), output.Time(rec.GetGrantedAt())))
 	if rec.GetState() == warifuv1.State_STATE_IN_PROGRESS {
-		row(d.sys.stderr, fmt.Sprintf("- an attempt has it until %s: what it does may still happen, and it cannot complete", instant(rec.GetLeaseUntil())))
+		output.Row(d.sys.Stderr, fmt.Sprintf("- an attempt has it until %s: what it does may still happen, and it cannot complete", output.Time(rec.GetLeaseUntil())))
 	}
-	if d.change.dryRun {
-		row(d.sys.stderr, "dry run: nothing was changed")
+	if d.change.DryRun {
+		output.Row(d.sys.Stderr, "dry run: nothing was changed")
 	} else {
-		if err := d.change.confirm(eventID); err != nil {
+		if err := d.change.Confirm(eventID); err != nil {
 			return err
 		}
 		if rec, err = d.send(ctx, rec, result); err != nil {
 			return err
 		}
 	}
-	return printMessage(d.sys, &d.out, rec, func(w io.Writer) { describe(w, rec, false) })
+	return client.PrintMessage(d.sys, &d.out, rec, func(w io.Writer) { describe(w, rec, false) })
 }
 
 // send decides about a claim as it was looked at. It may be sent again: what it
 // did already it does not do twice.
 func (d *decision) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
-	tenant, consumer, eventID, reason := d.client.actsFor(), rec.GetConsumer(), rec.GetEventId(), d.change.reason
+	tenant, consumer, eventID, reason := d.client.Tenant(), rec.GetConsumer(), rec.GetEventId(), d.change.Reason
 	if d.verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET {
-		a, err := call(ctx, &d.client, d.api.ForgetClaim, &warifuv1.ForgetClaimRequest{
+		a, err := client.Call(ctx, &d.client, d.api.ForgetClaim, &warifuv1.ForgetClaimRequest{
 			Tenant: tenant, Consumer: consumer, EventId: eventID, ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason,
 		})
 		return a.GetRecord(), err
@@ -170,7 +174,7 @@ func (d *decision) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *
 	if result != nil {
 		resolution = warifuv1.Resolution_RESOLUTION_COMPLETE
 	}
-	a, err := call(ctx, &d.client, d.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
+	a, err := client.Call(ctx, &d.client, d.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
 		Tenant: tenant, Consumer: consumer, EventId: eventID, Resolution: resolution, Completion: result,
 		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason,
 	})
@@ -185,11 +189,11 @@ const findPagesMax = 100
 // is no other way. The list is ordered, so that an event ID comes before all that
 // begin with it.
 func findClaim(
-	ctx context.Context, client *clientFlags, api warifuv1connect.ClaimAdminServiceClient, consumer, eventID string,
+	ctx context.Context, remote *client.Flags, api warifuv1connect.ClaimAdminServiceClient, consumer, eventID string,
 ) (*warifuv1.ClaimRecord, error) {
-	want := &warifuv1.ListClaimsRequest{Tenant: client.actsFor(), Consumer: consumer, EventIdPrefix: eventID, PageSize: 1}
+	want := &warifuv1.ListClaimsRequest{Tenant: remote.Tenant(), Consumer: consumer, EventIdPrefix: eventID, PageSize: 1}
 	for range findPagesMax {
-		page, err := call(ctx, client, api.ListClaims, want)
+		page, err := client.Call(ctx, remote, api.ListClaims, want)
 		if err != nil {
 			return nil, err
 		}

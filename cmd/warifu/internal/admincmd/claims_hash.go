@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"crypto/hmac"
@@ -7,6 +7,10 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 const (
@@ -25,8 +29,8 @@ type hashedEvent struct {
 	Hash    string `json:"hash"`
 }
 
-func newClaimsHash(sys *system) *cobra.Command {
-	var out output
+func newClaimsHash(sys *system.System) *cobra.Command {
+	var out output.Flag
 	var keyFile string
 	cmd := &cobra.Command{
 		Use: "hash EVENT_ID", Short: "Print the hash under which logs show an event", Args: cobra.ExactArgs(1),
@@ -35,27 +39,27 @@ IDs. It needs the key that the server has (log_hash_key_file); a server without
 one draws a key at its start, and its hashes lead nowhere.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	out.bind(cmd)
+	out.Bind(cmd)
 	cmd.Flags().StringVar(&keyFile, "key-file", "", "file with the key ("+hashKeyVariable+")")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := out.validate(); err != nil {
+		if err := out.Validate(); err != nil {
 			return err
 		}
 		if keyFile == "" {
-			keyFile = sys.env(hashKeyVariable)
+			keyFile = sys.Env(hashKeyVariable)
 		}
 		if keyFile == "" {
-			return usageError("--key-file is missing: the file that the server's log_hash_key_file names")
+			return exit.Usagef("--key-file is missing: the file that the server's log_hash_key_file names")
 		}
-		key, err := readSecretFile(keyFile)
+		key, err := system.ReadSecretFile(keyFile)
 		if err != nil {
-			return exit(exitUsage, err)
+			return exit.With(exit.Usage, err)
 		}
 		if len(key) < hashKeyBytesMin {
-			return usageError("--key-file: %s has %d bytes; a key has %d or more", keyFile, len(key), hashKeyBytesMin)
+			return exit.Usagef("--key-file: %s has %d bytes; a key has %d or more", keyFile, len(key), hashKeyBytesMin)
 		}
 		shown := hashedEvent{EventID: args[0], Hash: eventHash([]byte(key), args[0])}
-		return out.write(sys.stdout, shown, func(w io.Writer) { row(w, shown.Hash) })
+		return out.Write(sys.Stdout, shown, func(w io.Writer) { output.Row(w, shown.Hash) })
 	}
 	return cmd
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -9,12 +9,18 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func newConsumers(sys *system) *cobra.Command {
+// ConsumersCommand returns `warifu consumers`.
+func ConsumersCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "consumers", Short: "Declare consumers and their policies", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "consumers", Short: "Declare consumers and their policies", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newConsumersPut(sys), newConsumersGet(sys), newConsumersList(sys), newConsumersDelete(sys), newConsumersApplyRetention(sys))
 	return cmd
@@ -22,32 +28,32 @@ func newConsumers(sys *system) *cobra.Command {
 
 // teamCommand is a command about something of one tenant.
 type teamCommand struct {
-	sys    *system
-	client clientFlags
-	change changeFlags
-	out    output
+	sys    *system.System
+	client client.Flags
+	change client.ChangeFlags
+	out    output.Flag
 	api    warifuv1connect.TenantAdminServiceClient
 }
 
 // bindRead is for commands that change nothing.
-func (c *teamCommand) bindRead(sys *system, cmd *cobra.Command) {
+func (c *teamCommand) bindRead(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
-	c.client.bind(sys, cmd)
-	c.client.bindTenant(cmd)
-	c.out.bind(cmd)
+	c.client.Bind(sys, cmd)
+	c.client.BindTenant(cmd)
+	c.out.Bind(cmd)
 }
 
-func (c *teamCommand) bind(sys *system, cmd *cobra.Command) {
+func (c *teamCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.bindRead(sys, cmd)
-	c.change.bind(sys, cmd)
+	c.change.Bind(sys, cmd)
 }
 
 // find checks the output flag and finds the service.
 func (c *teamCommand) find() (err error) {
-	if err := c.out.validate(); err != nil {
+	if err := c.out.Validate(); err != nil {
 		return err
 	}
-	c.api, err = c.client.team()
+	c.api, err = c.client.TenantAdmin()
 	return err
 }
 
@@ -56,32 +62,32 @@ func (c *teamCommand) prepare() error {
 	if err := c.find(); err != nil {
 		return err
 	}
-	return c.change.prepare()
+	return c.change.Prepare()
 }
 
 func (c *teamCommand) consumer(ctx context.Context, name string) (*warifuv1.Consumer, error) {
-	found, err := call(ctx, &c.client, c.api.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: c.client.actsFor(), Name: name})
+	found, err := client.Call(ctx, &c.client, c.api.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: c.client.Tenant(), Name: name})
 	return found.GetConsumer(), err
 }
 
 func (c *teamCommand) printConsumer(m *warifuv1.Consumer) error {
-	return printMessage(c.sys, &c.out, m, func(w io.Writer) {
-		row(w, "name", plain(m.GetName()))
+	return client.PrintMessage(c.sys, &c.out, m, func(w io.Writer) {
+		output.Row(w, "name", output.Plain(m.GetName()))
 		for _, field := range declared(m.GetPolicy()).rows() {
-			row(w, field[0], field[1])
+			output.Row(w, field[0], field[1])
 		}
-		row(w, "labels", labelText(m.GetLabels()))
-		row(w, "note", orDash(plain(m.GetNote())))
-		row(w, "version", number(m.GetVersion()))
-		row(w, "policy version", orDash(m.GetPolicyVersion()))
-		row(w, "created", instant(m.GetCreatedAt()))
-		row(w, "updated", instant(m.GetUpdatedAt()))
+		output.Row(w, "labels", labelText(m.GetLabels()))
+		output.Row(w, "note", output.OrDash(output.Plain(m.GetNote())))
+		output.Row(w, "version", output.Number(m.GetVersion()))
+		output.Row(w, "policy version", output.OrDash(m.GetPolicyVersion()))
+		output.Row(w, "created", output.Time(m.GetCreatedAt()))
+		output.Row(w, "updated", output.Time(m.GetUpdatedAt()))
 	})
 }
 
-func labelText(labels []string) string { return orDash(plain(strings.Join(labels, ","))) }
+func labelText(labels []string) string { return output.OrDash(output.Plain(strings.Join(labels, ","))) }
 
-func newConsumersPut(sys *system) *cobra.Command {
+func newConsumersPut(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var policy declaredPolicy
 	var note string
@@ -89,7 +95,7 @@ func newConsumersPut(sys *system) *cobra.Command {
 	var keep bool
 	cmd := &cobra.Command{
 		Use: "put NAME", Short: "Declare a consumer, or replace its policy", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: c.client.completeFirst(c.client.completeConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 		Long: `Declares a consumer, or replaces its policy, labels and note as a whole: what is
 left out is the default. With --keep what is left out stays as it is.
 
@@ -97,7 +103,7 @@ A policy that promises less than the one before is shown with what it means for
 what is stored, and has to be confirmed.`,
 	}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	policy.bind(cmd)
 	cmd.Flags().StringSliceVar(&labels, "label", nil, "words for programs: 'loadtest' says that it may be loaded for a test; empty: none")
 	cmd.Flags().StringVar(&note, "note", "", "a note for people")
@@ -107,13 +113,13 @@ what is stored, and has to be confirmed.`,
 			return err
 		}
 		if err := registry.CheckLabels(labels); err != nil {
-			return usageError("--label: %v", err)
+			return exit.Usagef("--label: %v", err)
 		}
 		if err := c.prepare(); err != nil {
 			return err
 		}
 		stored, err := c.consumer(cmd.Context(), args[0])
-		if err != nil && exitCodeOf(err) != exitNotFound {
+		if err != nil && exit.CodeOf(err) != exit.NotFound {
 			return err
 		}
 		if keep {
@@ -139,7 +145,7 @@ what is stored, and has to be confirmed.`,
 
 // put declares what next says over what is stored, which may be nil.
 func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) error {
-	version, err := c.change.version(func() (int64, error) { return stored.GetVersion(), nil })
+	version, err := c.change.Version(func() (int64, error) { return stored.GetVersion(), nil })
 	if err != nil {
 		return err
 	}
@@ -148,13 +154,13 @@ func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) 
 		less = weakens(stored.GetPolicy(), next.GetPolicy())
 	}
 	for _, text := range less {
-		row(c.sys.stderr, "- "+text)
+		output.Row(c.sys.Stderr, "- "+text)
 	}
 	name := next.GetName()
-	err = c.change.make(ctx, name, len(less) > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		answer, err := call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
-			Tenant: c.client.actsFor(), Name: name, Policy: next.GetPolicy(), Note: next.GetNote(), Labels: next.GetLabels(),
-			Change: c.change.change(version, dryRun),
+	err = c.change.Apply(ctx, name, len(less) > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		answer, err := client.Call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
+			Tenant: c.client.Tenant(), Name: name, Policy: next.GetPolicy(), Note: next.GetNote(), Labels: next.GetLabels(),
+			Change: c.change.Message(version, dryRun),
 		})
 		if err == nil && answer.GetConsumer() != nil && !dryRun {
 			next = answer.GetConsumer()
@@ -167,11 +173,11 @@ func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) 
 	return c.printConsumer(next)
 }
 
-func newConsumersGet(sys *system) *cobra.Command {
+func newConsumersGet(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
 		Use: "get NAME", Short: "Show a declared consumer; '-' is a default", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: c.client.completeFirst(c.client.completeConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
 	c.bindRead(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -187,49 +193,49 @@ func newConsumersGet(sys *system) *cobra.Command {
 	return cmd
 }
 
-func newConsumersList(sys *system) *cobra.Command {
+func newConsumersList(sys *system.System) *cobra.Command {
 	var c teamCommand
-	var list listFlags
+	var list client.ListFlags
 	var prefix string
 	cmd := &cobra.Command{Use: "list", Short: "List declared consumers by name", Args: cobra.NoArgs}
 	c.bindRead(sys, cmd)
-	list.bind(cmd, 0)
+	list.Bind(cmd, 0)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that begin so")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		api, err := ready(&c.out, &list, c.client.team)
+		api, err := ready(&c.out, &list, c.client.TenantAdmin)
 		if err != nil {
 			return err
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListConsumersResponse, error) {
-			return call(cmd.Context(), &c.client, api.ListConsumers, &warifuv1.ListConsumersRequest{
-				Tenant: c.client.actsFor(), Prefix: prefix, PageSize: size, PageToken: token,
+			return client.Call(cmd.Context(), &c.client, api.ListConsumers, &warifuv1.ListConsumersRequest{
+				Tenant: c.client.Tenant(), Prefix: prefix, PageSize: size, PageToken: token,
 			})
 		}
-		return printList(sys, &list, &c.out, fetch, (*warifuv1.ListConsumersResponse).GetConsumers,
+		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListConsumersResponse).GetConsumers,
 			[]string{"NAME", "WINDOW", "RETENTION", "ON LEASE LOSS", "ON UNAVAILABLE", "LABELS", "VERSION", "UPDATED"}, func(m *warifuv1.Consumer) []string {
 				p := declared(m.GetPolicy())
 				return []string{
-					plain(m.GetName()), orDash(p.RedeliveryWindow), orDash(p.Retention), p.OnLeaseLoss, p.OnUnavailable, labelText(m.GetLabels()),
-					number(m.GetVersion()), instant(m.GetUpdatedAt()),
+					output.Plain(m.GetName()), output.OrDash(p.RedeliveryWindow), output.OrDash(p.Retention), p.OnLeaseLoss, p.OnUnavailable, labelText(m.GetLabels()),
+					output.Number(m.GetVersion()), output.Time(m.GetUpdatedAt()),
 				}
 			})
 	}
 	return cmd
 }
 
-func newConsumersDelete(sys *system) *cobra.Command {
+func newConsumersDelete(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
 		Use: "delete NAME", Short: "Take a declaration back; records stay until they expire", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: c.client.completeFirst(c.client.completeConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		version, err := c.change.version(func() (int64, error) {
+		version, err := c.change.Version(func() (int64, error) {
 			found, err := c.consumer(cmd.Context(), args[0])
 			return found.GetVersion(), err
 		})
@@ -237,16 +243,16 @@ func newConsumersDelete(sys *system) *cobra.Command {
 			return err
 		}
 		var last *warifuv1.DeleteConsumerResponse
-		err = c.change.make(cmd.Context(), args[0], true, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			last, err = call(ctx, &c.client, c.api.DeleteConsumer, &warifuv1.DeleteConsumerRequest{
-				Tenant: c.client.actsFor(), Name: args[0], Change: c.change.change(version, dryRun),
+		err = c.change.Apply(cmd.Context(), args[0], true, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+			last, err = client.Call(ctx, &c.client, c.api.DeleteConsumer, &warifuv1.DeleteConsumerRequest{
+				Tenant: c.client.Tenant(), Name: args[0], Change: c.change.Message(version, dryRun),
 			})
 			return last.GetConsequence(), err
 		})
 		if err != nil {
 			return err
 		}
-		return printMessage(sys, &c.out, last, func(w io.Writer) { row(w, c.change.done("deleted", plain(args[0]))) })
+		return client.PrintMessage(sys, &c.out, last, func(w io.Writer) { output.Row(w, c.change.Summary("deleted", output.Plain(args[0]))) })
 	}
 	return cmd
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"cmp"
@@ -11,6 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
 // declaredPolicy is a consumer's policy as people write it: in files with the
@@ -94,15 +97,15 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 	}
 	lost, known := warifuv1.OnLeaseLoss_value["ON_LEASE_LOSS_"+cmp.Or(p.OnLeaseLoss, "REGRANT")]
 	if !known || lost == 0 {
-		return nil, usageError("on_lease_loss: %q is not REGRANT or HOLD", p.OnLeaseLoss)
+		return nil, exit.Usagef("on_lease_loss: %q is not REGRANT or HOLD", p.OnLeaseLoss)
 	}
 	away, known := warifuv1.OnUnavailable_value["ON_UNAVAILABLE_"+cmp.Or(p.OnUnavailable, "FAIL_CLOSED")]
 	if !known || away == 0 {
-		return nil, usageError("on_unavailable: %q is not FAIL_CLOSED or FAIL_OPEN", p.OnUnavailable)
+		return nil, exit.Usagef("on_unavailable: %q is not FAIL_CLOSED or FAIL_OPEN", p.OnUnavailable)
 	}
 	old, known := warifuv1.OnTooOld_value["ON_TOO_OLD_"+cmp.Or(p.OnTooOld, "REFUSE")]
 	if !known || old == 0 {
-		return nil, usageError("on_too_old: %q is not REFUSE or GRANT", p.OnTooOld)
+		return nil, exit.Usagef("on_too_old: %q is not REFUSE or GRANT", p.OnTooOld)
 	}
 	out.OnLeaseLoss, out.OnUnavailable, out.OnTooOld = warifuv1.OnLeaseLoss(lost), warifuv1.OnUnavailable(away), warifuv1.OnTooOld(old)
 	for _, d := range []struct {
@@ -115,9 +118,9 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 		if d.text == "" {
 			continue
 		}
-		length, err := parseDuration(d.text)
+		length, err := cmdline.ParseDuration(d.text)
 		if err != nil {
-			return nil, usageError("%s: %v", d.name, err)
+			return nil, exit.Usagef("%s: %v", d.name, err)
 		}
 		if length != 0 {
 			*d.into = durationpb.New(length)
@@ -132,7 +135,7 @@ func declared(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 		if d.AsDuration() == 0 {
 			return ""
 		}
-		return lengthText(d.AsDuration())
+		return cmdline.FormatDuration(d.AsDuration())
 	}
 	out := &declaredPolicy{
 		OnLeaseLoss: "REGRANT", OnUnavailable: "FAIL_CLOSED", AcceptHoldFailOpen: p.GetAcceptHoldFailOpen(),
@@ -142,35 +145,15 @@ func declared(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 		Sliding: p.GetSliding(), OnTooOld: "REFUSE", EventTimeRequired: p.GetEventTimeRequired(),
 	}
 	if p.GetOnTooOld() != warifuv1.OnTooOld_ON_TOO_OLD_UNSPECIFIED {
-		out.OnTooOld = word(p.GetOnTooOld(), "ON_TOO_OLD_")
+		out.OnTooOld = output.Enum(p.GetOnTooOld(), "ON_TOO_OLD_")
 	}
 	if p.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_UNSPECIFIED {
-		out.OnLeaseLoss = word(p.GetOnLeaseLoss(), "ON_LEASE_LOSS_")
+		out.OnLeaseLoss = output.Enum(p.GetOnLeaseLoss(), "ON_LEASE_LOSS_")
 	}
 	if p.GetOnUnavailable() != warifuv1.OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED {
-		out.OnUnavailable = word(p.GetOnUnavailable(), "ON_UNAVAILABLE_")
+		out.OnUnavailable = output.Enum(p.GetOnUnavailable(), "ON_UNAVAILABLE_")
 	}
 	return out
-}
-
-// lengthText writes a length of time so that parseDuration reads the same.
-func lengthText(d time.Duration) string {
-	const day = 24 * time.Hour
-	text := ""
-	if d >= 2*day {
-		text = fmt.Sprintf("%dd", d/day)
-		if d %= day; d == 0 {
-			return text
-		}
-	}
-	rest := d.String()
-	if strings.HasSuffix(rest, "m0s") {
-		rest = strings.TrimSuffix(rest, "0s")
-	}
-	if strings.HasSuffix(rest, "h0m") {
-		rest = strings.TrimSuffix(rest, "0m")
-	}
-	return text + rest
 }
 
 // rows are the fields with their values; "-" is the default.

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -11,6 +11,12 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // retainCommand is the command that has stored records follow their policy.
@@ -21,11 +27,11 @@ type retainCommand struct {
 	wait                          bool
 }
 
-func newConsumersApplyRetention(sys *system) *cobra.Command {
+func newConsumersApplyRetention(sys *system.System) *cobra.Command {
 	var c retainCommand
 	cmd := &cobra.Command{
 		Use: "apply-retention NAME", Short: "Have stored records follow the consumer's window and retention", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: c.client.completeFirst(c.client.completeConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 		Long: `A policy that is changed holds for new records. This has those that are stored
 follow its redelivery window and its retention; the rest of the policy they were
 granted under stays. It counts first what changes, and asks where records are kept
@@ -35,7 +41,7 @@ that is cancelled has changed stays changed. --wait ends with exit code 1 unless
 job is done: it does not wait for one that is paused.`,
 	}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	cmd.Flags().BoolVar(&c.status, "status", false, "show the newest job")
 	cmd.Flags().BoolVar(&c.pause, "pause", false, "have the job wait")
 	cmd.Flags().BoolVar(&c.resume, "resume", false, "have it go on")
@@ -45,10 +51,10 @@ job is done: it does not wait for one that is paused.`,
 	cmd.MarkFlagsMutuallyExclusive("wait", "pause")
 	cmd.MarkFlagsMutuallyExclusive("wait", "cancel")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := c.out.validate(); err != nil {
+		if err := c.out.Validate(); err != nil {
 			return err
 		}
-		conn, err := c.client.connection()
+		conn, err := c.client.Connection()
 		if err != nil {
 			return err
 		}
@@ -57,7 +63,7 @@ job is done: it does not wait for one that is paused.`,
 		if err != nil || job == nil {
 			return err
 		}
-		if c.wait && !c.change.dryRun {
+		if c.wait && !c.change.DryRun {
 			if job, err = c.await(cmd.Context(), job); err != nil {
 				return err
 			}
@@ -65,7 +71,7 @@ job is done: it does not wait for one that is paused.`,
 		if err := c.printJob(job); err != nil {
 			return err
 		}
-		if c.wait && !c.change.dryRun {
+		if c.wait && !c.change.DryRun {
 			return unfinished(job)
 		}
 		return nil
@@ -79,9 +85,9 @@ func unfinished(job *warifuv1.RetentionJob) error {
 	case state == warifuv1.JobState_JOB_STATE_DONE:
 		return nil
 	case job.GetPaused():
-		return exit(exitFailed, errors.New("the job is paused: --resume has it go on"))
+		return exit.With(exit.Failed, errors.New("the job is paused: --resume has it go on"))
 	default:
-		return exit(exitFailed, fmt.Errorf("the job is %s: %s", word(state, "JOB_STATE_"), orDash(plain(job.GetError()))))
+		return exit.With(exit.Failed, fmt.Errorf("the job is %s: %s", output.Enum(state, "JOB_STATE_"), output.OrDash(output.Plain(job.GetError()))))
 	}
 }
 
@@ -90,7 +96,7 @@ func (c *retainCommand) run(ctx context.Context, name string) (*warifuv1.Retenti
 	if c.status {
 		return c.job(ctx, name)
 	}
-	if err := c.change.prepare(); err != nil {
+	if err := c.change.Prepare(); err != nil {
 		return nil, err
 	}
 	switch {
@@ -105,13 +111,13 @@ func (c *retainCommand) run(ctx context.Context, name string) (*warifuv1.Retenti
 }
 
 func (c *retainCommand) job(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
-	a, err := call(ctx, &c.client, c.retention.GetRetentionJob, &warifuv1.GetRetentionJobRequest{Tenant: c.client.actsFor(), Consumer: name})
+	a, err := client.Call(ctx, &c.client, c.retention.GetRetentionJob, &warifuv1.GetRetentionJobRequest{Tenant: c.client.Tenant(), Consumer: name})
 	return a.GetJob(), err
 }
 
 func (c *retainCommand) update(ctx context.Context, name string, action warifuv1.RetentionJobAction) (*warifuv1.RetentionJob, error) {
-	a, err := call(ctx, &c.client, c.retention.UpdateRetentionJob, &warifuv1.UpdateRetentionJobRequest{
-		Tenant: c.client.actsFor(), Consumer: name, Action: action, Change: c.change.change(c.change.expected, c.change.dryRun),
+	a, err := client.Call(ctx, &c.client, c.retention.UpdateRetentionJob, &warifuv1.UpdateRetentionJobRequest{
+		Tenant: c.client.Tenant(), Consumer: name, Action: action, Change: c.change.Message(c.change.ExpectedVersion, c.change.DryRun),
 	})
 	return a.GetJob(), err
 }
@@ -122,18 +128,18 @@ func (c *retainCommand) begin(ctx context.Context, name string) (*warifuv1.Reten
 	if err != nil {
 		return nil, err
 	}
-	if version, err = c.change.version(func() (int64, error) { return version, nil }); err != nil {
+	if version, err = c.change.Version(func() (int64, error) { return version, nil }); err != nil {
 		return nil, err
 	}
-	if c.change.dryRun {
-		row(c.sys.stderr, "dry run: nothing was changed")
-		return nil, printMessage(c.sys, &c.out, effect, func(w io.Writer) { describeEffect(w, effect) })
+	if c.change.DryRun {
+		output.Row(c.sys.Stderr, "dry run: nothing was changed")
+		return nil, client.PrintMessage(c.sys, &c.out, effect, func(w io.Writer) { describeEffect(w, effect) })
 	}
-	row(c.sys.stderr, fmt.Sprintf("%d records: %d are kept longer, %d less long", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
+	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d are kept longer, %d less long", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
 	var job *warifuv1.RetentionJob
-	err = c.change.make(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		a, err := call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
-			Tenant: c.client.actsFor(), Consumer: name, Change: c.change.change(version, dryRun),
+	err = c.change.Apply(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		a, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
+			Tenant: c.client.Tenant(), Consumer: name, Change: c.change.Message(version, dryRun),
 		})
 		job = a.GetJob()
 		return a.GetConsequence(), err
@@ -145,8 +151,8 @@ func (c *retainCommand) begin(ctx context.Context, name string) (*warifuv1.Reten
 func (c *retainCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {
-		a, err := call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
-			Tenant: c.client.actsFor(), Consumer: name, PageToken: token,
+		a, err := client.Call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
+			Tenant: c.client.Tenant(), Consumer: name, PageToken: token,
 		})
 		if err != nil {
 			return nil, 0, err
@@ -159,7 +165,7 @@ func (c *retainCommand) preview(ctx context.Context, name string) (sum *warifuv1
 		case next == "":
 			return sum, version, nil
 		case next == token:
-			return nil, 0, errSamePage
+			return nil, 0, client.ErrSamePage
 		default:
 			token = next
 		}
@@ -185,19 +191,19 @@ func addEffect(sum, e *warifuv1.RetentionEffect) {
 }
 
 func describeEffect(w io.Writer, e *warifuv1.RetentionEffect) {
-	row(w, "records", number(e.GetLooked()))
-	row(w, "unchanged", number(e.GetUnchanged()))
-	row(w, "kept longer", number(e.GetLonger()))
-	row(w, "kept less long", number(e.GetShorter()))
-	row(w, "same expiry", number(e.GetSameExpiry()))
-	row(w, "")
-	row(w, "BY UP TO", "LONGER", "LESS LONG")
+	output.Row(w, "records", output.Number(e.GetLooked()))
+	output.Row(w, "unchanged", output.Number(e.GetUnchanged()))
+	output.Row(w, "kept longer", output.Number(e.GetLonger()))
+	output.Row(w, "kept less long", output.Number(e.GetShorter()))
+	output.Row(w, "same expiry", output.Number(e.GetSameExpiry()))
+	output.Row(w, "")
+	output.Row(w, "BY UP TO", "LONGER", "LESS LONG")
 	for _, s := range e.GetShifts() {
 		by := "more"
 		if s.GetUpTo() != nil {
-			by = lengthText(s.GetUpTo().AsDuration())
+			by = cmdline.FormatDuration(s.GetUpTo().AsDuration())
 		}
-		row(w, by, number(s.GetLonger()), number(s.GetShorter()))
+		output.Row(w, by, output.Number(s.GetLonger()), output.Number(s.GetShorter()))
 	}
 }
 
@@ -207,7 +213,7 @@ const awaitPause = time.Second
 // await waits until a job has ended, or waits itself.
 func (c *retainCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (*warifuv1.RetentionJob, error) {
 	for !job.GetPaused() && (job.GetState() == warifuv1.JobState_JOB_STATE_PENDING || job.GetState() == warifuv1.JobState_JOB_STATE_RUNNING) {
-		if err := pause(ctx, awaitPause); err != nil {
+		if err := backoff.Sleep(ctx, awaitPause); err != nil {
 			return job, err
 		}
 		var err error
@@ -219,19 +225,19 @@ func (c *retainCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (
 }
 
 func (c *retainCommand) printJob(j *warifuv1.RetentionJob) error {
-	return printMessage(c.sys, &c.out, j, func(w io.Writer) {
-		state := word(j.GetState(), "JOB_STATE_")
+	return client.PrintMessage(c.sys, &c.out, j, func(w io.Writer) {
+		state := output.Enum(j.GetState(), "JOB_STATE_")
 		if j.GetPaused() {
 			state += ", paused"
 		}
-		row(w, "job", plain(j.GetId()))
-		row(w, "consumer", plain(j.GetConsumer()))
-		row(w, "state", state)
-		row(w, "redelivery window", lengthText(j.GetRedeliveryWindow().AsDuration()))
-		row(w, "retention", lengthText(j.GetRetention().AsDuration()))
-		row(w, "looked at", number(j.GetLooked()))
-		row(w, "changed", number(j.GetChanged()))
-		row(w, "error", orDash(plain(j.GetError())))
-		row(w, "updated", instant(j.GetUpdatedAt()))
+		output.Row(w, "job", output.Plain(j.GetId()))
+		output.Row(w, "consumer", output.Plain(j.GetConsumer()))
+		output.Row(w, "state", state)
+		output.Row(w, "redelivery window", cmdline.FormatDuration(j.GetRedeliveryWindow().AsDuration()))
+		output.Row(w, "retention", cmdline.FormatDuration(j.GetRetention().AsDuration()))
+		output.Row(w, "looked at", output.Number(j.GetLooked()))
+		output.Row(w, "changed", output.Number(j.GetChanged()))
+		output.Row(w, "error", output.OrDash(output.Plain(j.GetError())))
+		output.Row(w, "updated", output.Time(j.GetUpdatedAt()))
 	})
 }

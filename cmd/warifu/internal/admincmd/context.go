@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"errors"
@@ -10,12 +10,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 	"github.com/warifu/warifu/server/tenant"
 )
 
-func newContext(sys *system) *cobra.Command {
+// ContextCommand returns `warifu context`.
+func ContextCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "context", Short: "Keep servers and keys under names", GroupID: groupTools, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "context", Short: "Keep servers and keys under names", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A context is a server with a key, and for keys of the platform a tenant. Commands
 that ask a server take what their flags say, else what WARIFU_URL, WARIFU_API_KEY
 and WARIFU_API_KEY_FILE say, else what the context says. A context that --context
@@ -31,8 +38,8 @@ to a server that a variable or --url names, never to one that a context names.`,
 	return cmd
 }
 
-func newContextAdd(sys *system) *cobra.Command {
-	var c savedContext
+func newContextAdd(sys *system.System) *cobra.Command {
+	var c client.Context
 	var stdin, replace bool
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Keep a server and a key; the first one added is in use from then on", Args: cobra.ExactArgs(1),
@@ -50,17 +57,17 @@ func newContextAdd(sys *system) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("api-key-file", "api-key-stdin")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		name := args[0]
-		if !contextNameForm.MatchString(name) {
-			return usageError("a context's name is 1-64 characters of [A-Za-z0-9._-] and begins with none of the last three")
+		if !client.ContextNameForm.MatchString(name) {
+			return exit.Usagef("a context's name is 1-64 characters of [A-Za-z0-9._-] and begins with none of the last three")
 		}
-		kept, err := readContexts(sys)
+		kept, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
 		if _, there := kept.Contexts[name]; there && !replace {
-			return exit(exitConflict, fmt.Errorf("there is a context %q already; --replace replaces it", name))
+			return exit.With(exit.Conflict, fmt.Errorf("there is a context %q already; --replace replaces it", name))
 		}
-		if err := c.complete(sys, stdin); err != nil {
+		if err := checkContext(&c, sys, stdin); err != nil {
 			return err
 		}
 		kept.Contexts[name] = c
@@ -68,50 +75,50 @@ func newContextAdd(sys *system) *cobra.Command {
 			kept.Current = name
 		}
 		if strings.HasPrefix(c.URL, "http://") && !isLoopbackURL(c.URL) {
-			row(sys.stderr, "warning: over http:// the key and all data travel readable")
+			output.Row(sys.Stderr, "warning: over http:// the key and all data travel readable")
 		}
-		if err := kept.write(); err != nil {
+		if err := kept.Write(); err != nil {
 			return err
 		}
-		row(sys.stderr, fmt.Sprintf("kept context %q in %s; in use: %q", name, kept.path, kept.Current))
+		output.Row(sys.Stderr, fmt.Sprintf("kept context %q in %s; in use: %q", name, kept.Path, kept.Current))
 		return nil
 	}
 	return cmd
 }
 
-// complete checks what was given and reads the key, to find a wrong one now.
-func (c *savedContext) complete(sys *system, stdin bool) error {
+// checkContext checks what was given and reads the key, to find a wrong one now.
+func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 	if c.URL == "" {
-		return usageError("--url is missing")
+		return exit.Usagef("--url is missing")
 	}
-	if err := checkServerURL(c.URL); err != nil {
+	if err := client.CheckServerURL(c.URL); err != nil {
 		return err
 	}
 	for _, path := range []*string{&c.CAFile, &c.ClientCertFile, &c.ClientKeyFile} {
 		if *path != "" {
-			*path = absolute(*path)
+			*path = system.Absolute(*path)
 		}
 	}
-	if _, err := clientTLS(clientTLSFiles{ca: c.CAFile, cert: c.ClientCertFile, key: c.ClientKeyFile}, sys.now); err != nil {
-		return exit(exitUsage, err)
+	if _, err := tlsfiles.ClientConfig(tlsfiles.Client{CA: c.CAFile, Cert: c.ClientCertFile, Key: c.ClientKeyFile}, sys.Now); err != nil {
+		return exit.With(exit.Usage, err)
 	}
 	var key string
 	var err error
 	switch {
 	case stdin:
-		key, err = readKeyLine(sys.stdin)
+		key, err = readKeyLine(sys.Stdin)
 		c.APIKey = key
 	case c.APIKeyFile != "":
-		c.APIKeyFile = absolute(c.APIKeyFile)
-		key, err = keyIn(c.APIKeyFile)
+		c.APIKeyFile = system.Absolute(c.APIKeyFile)
+		key, err = client.ReadKey(c.APIKeyFile)
 	default:
-		return usageError("no API key: give --api-key-file, or --api-key-stdin")
+		return exit.Usagef("no API key: give --api-key-file, or --api-key-stdin")
 	}
 	if err != nil {
 		return err
 	}
 	if _, _, ok := tenant.ParseKey(key); !ok {
-		return usageError("that is no API key, or it has a typing error: it reads wf_ENVIRONMENT_ID_SECRET_CHECKSUM")
+		return exit.Usagef("that is no API key, or it has a typing error: it reads wf_ENVIRONMENT_ID_SECRET_CHECKSUM")
 	}
 	return nil
 }
@@ -122,7 +129,7 @@ const keyBytesMax = 4 << 10
 func readKeyLine(r io.Reader) (string, error) {
 	b, err := io.ReadAll(io.LimitReader(r, keyBytesMax))
 	if err != nil {
-		return "", exit(exitUsage, fmt.Errorf("read the API key: %w", err))
+		return "", exit.With(exit.Usage, fmt.Errorf("read the API key: %w", err))
 	}
 	return strings.TrimSpace(string(b)), nil
 }
@@ -136,41 +143,41 @@ func isLoopbackURL(text string) bool {
 	return u.Hostname() == "localhost" || err == nil && ip.IsLoopback()
 }
 
-func newContextUse(sys *system) *cobra.Command {
+func newContextUse(sys *system.System) *cobra.Command {
 	return &cobra.Command{
 		Use: "use NAME", Short: "Have commands use a context when nothing else is said", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
-			kept, err := readContexts(sys)
+			kept, err := client.ReadContexts(sys)
 			if err != nil {
 				return err
 			}
-			if _, err := kept.get(args[0]); err != nil {
+			if _, err := kept.Get(args[0]); err != nil {
 				return err
 			}
 			kept.Current = args[0]
-			return kept.write()
+			return kept.Write()
 		},
 	}
 }
 
-func newContextRemove(sys *system) *cobra.Command {
+func newContextRemove(sys *system.System) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Short: "Forget a context; its key stays valid", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
-			kept, err := readContexts(sys)
+			kept, err := client.ReadContexts(sys)
 			if err != nil {
 				return err
 			}
-			if _, err := kept.get(args[0]); err != nil {
+			if _, err := kept.Get(args[0]); err != nil {
 				return err
 			}
 			delete(kept.Contexts, args[0])
 			if kept.Current == args[0] {
 				kept.Current = ""
 			}
-			return kept.write()
+			return kept.Write()
 		},
 	}
 }
@@ -188,89 +195,89 @@ type shownContext struct {
 	ClientKey  string `json:"clientKeyFile,omitempty"`
 }
 
-func (k *contextFile) shown(name string) shownContext {
+func showContext(k *client.ContextFile, name string) shownContext {
 	c := k.Contexts[name]
 	out := shownContext{
 		Name: name, Current: name == k.Current, URL: c.URL, APIKeyFile: c.APIKeyFile, Tenant: c.Tenant,
 		CAFile: c.CAFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile,
 	}
 	if c.APIKey != "" {
-		out.APIKey = maskKey(c.APIKey)
+		out.APIKey = client.MaskKey(c.APIKey)
 	}
 	return out
 }
 
-func newContextList(sys *system) *cobra.Command {
-	var out output
+func newContextList(sys *system.System) *cobra.Command {
+	var out output.Flag
 	cmd := &cobra.Command{Use: "list", Short: "List contexts", Args: cobra.NoArgs}
-	out.bind(cmd)
+	out.Bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := out.validate(); err != nil {
+		if err := out.Validate(); err != nil {
 			return err
 		}
-		kept, err := readContexts(sys)
+		kept, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
 		all := []shownContext{}
-		for _, name := range kept.names() {
-			all = append(all, kept.shown(name))
+		for _, name := range kept.Names() {
+			all = append(all, showContext(kept, name))
 		}
-		return out.write(sys.stdout, all, func(w io.Writer) {
-			row(w, "", "NAME", "URL", "KEY", "TENANT")
+		return out.Write(sys.Stdout, all, func(w io.Writer) {
+			output.Row(w, "", "NAME", "URL", "KEY", "TENANT")
 			for _, c := range all {
 				mark := ""
 				if c.Current {
 					mark = "*"
 				}
-				row(w, mark, c.Name, plain(c.URL), plain(c.APIKey+c.APIKeyFile), orDash(plain(c.Tenant)))
+				output.Row(w, mark, c.Name, output.Plain(c.URL), output.Plain(c.APIKey+c.APIKeyFile), output.OrDash(output.Plain(c.Tenant)))
 			}
 		})
 	}
 	return cmd
 }
 
-func newContextShow(sys *system) *cobra.Command {
-	var out output
+func newContextShow(sys *system.System) *cobra.Command {
+	var out output.Flag
 	cmd := &cobra.Command{
 		Use: "show [NAME]", Short: "Show a context, or the one in use", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeContext(sys),
 	}
-	out.bind(cmd)
+	out.Bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := out.validate(); err != nil {
+		if err := out.Validate(); err != nil {
 			return err
 		}
-		c, err := chooseContext(sys, strings.Join(args, ""))
+		c, err := client.ChooseContext(sys, strings.Join(args, ""))
 		if err != nil {
 			return err
 		}
 		if c == nil {
-			return exit(exitNotFound, errors.New("no context is in use; see 'warifu context add'"))
+			return exit.With(exit.NotFound, errors.New("no context is in use; see 'warifu context add'"))
 		}
-		kept, err := readContexts(sys)
+		kept, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
-		shown := kept.shown(c.name)
-		return out.write(sys.stdout, shown, func(w io.Writer) {
-			row(w, "name", shown.Name)
-			row(w, "current", yesNo(shown.Current))
-			row(w, "url", plain(shown.URL))
-			row(w, "api key", orDash(plain(shown.APIKey)))
-			row(w, "api key file", orDash(plain(shown.APIKeyFile)))
-			row(w, "tenant", orDash(plain(shown.Tenant)))
-			row(w, "ca file", orDash(plain(shown.CAFile)))
-			row(w, "client certificate", orDash(plain(shown.ClientCert)))
+		shown := showContext(kept, c.Name)
+		return out.Write(sys.Stdout, shown, func(w io.Writer) {
+			output.Row(w, "name", shown.Name)
+			output.Row(w, "current", output.YesNo(shown.Current))
+			output.Row(w, "url", output.Plain(shown.URL))
+			output.Row(w, "api key", output.OrDash(output.Plain(shown.APIKey)))
+			output.Row(w, "api key file", output.OrDash(output.Plain(shown.APIKeyFile)))
+			output.Row(w, "tenant", output.OrDash(output.Plain(shown.Tenant)))
+			output.Row(w, "ca file", output.OrDash(output.Plain(shown.CAFile)))
+			output.Row(w, "client certificate", output.OrDash(output.Plain(shown.ClientCert)))
 		})
 	}
 	return cmd
 }
 
-func completeContext(sys *system) cobra.CompletionFunc {
+func completeContext(sys *system.System) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return contextNames(sys), cobra.ShellCompDirectiveNoFileComp
+		return client.ContextNames(sys), cobra.ShellCompDirectiveNoFileComp
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -8,11 +8,17 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newFindings(sys *system) *cobra.Command {
+// FindingsCommand returns `warifu findings`.
+func FindingsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "findings", Short: "Look after what the system wants people to look at", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "findings", Short: "Look after what the system wants people to look at", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newFindingsList(sys), newFindingsAssign(sys), newFindingsResolve(sys))
 	return cmd
@@ -20,14 +26,14 @@ func newFindings(sys *system) *cobra.Command {
 
 const findingStateWords = "OPEN, ASSIGNED, RESOLVED"
 
-func newFindingsList(sys *system) *cobra.Command {
+func newFindingsList(sys *system.System) *cobra.Command {
 	var c teamCommand
-	var list listFlags
+	var list client.ListFlags
 	var states []string
 	var asked warifuv1.ListFindingsRequest
 	cmd := &cobra.Command{Use: "list", Short: "List findings, newest first", Args: cobra.NoArgs}
 	c.bindRead(sys, cmd)
-	list.bind(cmd, 0)
+	list.Bind(cmd, 0)
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+findingStateWords)
 	cmd.Flags().StringVar(&asked.Kind, "kind", "", "only this kind; with a dot at its end all that begin so: reconcile.")
 	cmd.Flags().StringVar(&asked.Consumer, "consumer", "", "only this consumer")
@@ -37,14 +43,14 @@ func newFindingsList(sys *system) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if c.api, err = ready(&c.out, &list, c.client.team); err != nil {
+		if c.api, err = ready(&c.out, &list, c.client.TenantAdmin); err != nil {
 			return err
 		}
-		return printList(sys, &list, &c.out, c.findingPages(cmd.Context(), &asked), (*warifuv1.ListFindingsResponse).GetFindings,
+		return client.PrintList(sys, &list, &c.out, c.findingPages(cmd.Context(), &asked), (*warifuv1.ListFindingsResponse).GetFindings,
 			[]string{"ID", "KIND", "STATE", "CONSUMER", "EVENT ID", "ASSIGNEE", "CREATED"}, func(f *warifuv1.Finding) []string {
 				return []string{
-					plain(f.GetId()), plain(f.GetKind()), word(f.GetState(), "FINDING_STATE_"), orDash(plain(f.GetConsumer())),
-					orDash(plain(f.GetEventId())), orDash(plain(f.GetAssignee())), instant(f.GetCreatedAt()),
+					output.Plain(f.GetId()), output.Plain(f.GetKind()), output.Enum(f.GetState(), "FINDING_STATE_"), output.OrDash(output.Plain(f.GetConsumer())),
+					output.OrDash(output.Plain(f.GetEventId())), output.OrDash(output.Plain(f.GetAssignee())), output.Time(f.GetCreatedAt()),
 				}
 			})
 	}
@@ -54,8 +60,8 @@ func newFindingsList(sys *system) *cobra.Command {
 // findingPages reads the pages of a list with the filters of asked.
 func (c *teamCommand) findingPages(ctx context.Context, asked *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
 	return func(size uint32, token string) (*warifuv1.ListFindingsResponse, error) {
-		return call(ctx, &c.client, c.api.ListFindings, &warifuv1.ListFindingsRequest{
-			Tenant: c.client.actsFor(), States: asked.GetStates(), Kind: asked.GetKind(), Consumer: asked.GetConsumer(),
+		return client.Call(ctx, &c.client, c.api.ListFindings, &warifuv1.ListFindingsRequest{
+			Tenant: c.client.Tenant(), States: asked.GetStates(), Kind: asked.GetKind(), Consumer: asked.GetConsumer(),
 			PageSize: size, PageToken: token,
 		})
 	}
@@ -63,7 +69,7 @@ func (c *teamCommand) findingPages(ctx context.Context, asked *warifuv1.ListFind
 
 // findingWith returns a finding as it is now.
 func (c *teamCommand) findingWith(ctx context.Context, id string) (*warifuv1.Finding, error) {
-	found, _, err := collect(0, c.findingPages(ctx, &warifuv1.ListFindingsRequest{}), (*warifuv1.ListFindingsResponse).GetFindings)
+	found, _, err := client.Collect(0, c.findingPages(ctx, &warifuv1.ListFindingsRequest{}), (*warifuv1.ListFindingsResponse).GetFindings)
 	if err != nil {
 		return nil, err
 	}
@@ -72,30 +78,30 @@ func (c *teamCommand) findingWith(ctx context.Context, id string) (*warifuv1.Fin
 			return f, nil
 		}
 	}
-	return nil, exit(exitNotFound, fmt.Errorf("no finding %s; 'warifu findings list' shows all", plain(id)))
+	return nil, exit.With(exit.NotFound, fmt.Errorf("no finding %s; 'warifu findings list' shows all", output.Plain(id)))
 }
 
-func newFindingsAssign(sys *system) *cobra.Command {
+func newFindingsAssign(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var to string
 	cmd := &cobra.Command{Use: "assign ID", Short: "Say who looks at a finding", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	cmd.Flags().StringVar(&to, "to", "", "who (required)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if to == "" {
-			return usageError("--to is missing: who looks at it")
+			return exit.Usagef("--to is missing: who looks at it")
 		}
 		return c.updateFinding(cmd.Context(), args[0], warifuv1.FindingState_FINDING_STATE_ASSIGNED, &to)
 	}
 	return cmd
 }
 
-func newFindingsResolve(sys *system) *cobra.Command {
+func newFindingsResolve(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{Use: "resolve ID", Short: "Say that a finding is dealt with", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		return c.updateFinding(cmd.Context(), args[0], warifuv1.FindingState_FINDING_STATE_RESOLVED, nil)
 	}
@@ -114,13 +120,13 @@ func (c *teamCommand) updateFinding(ctx context.Context, id string, state warifu
 	if assignee == nil {
 		assignee = &now.Assignee
 	}
-	version, err := c.change.version(func() (int64, error) { return now.GetVersion(), nil })
+	version, err := c.change.Version(func() (int64, error) { return now.GetVersion(), nil })
 	if err != nil {
 		return err
 	}
-	err = c.change.make(ctx, id, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		answer, err := call(ctx, &c.client, c.api.UpdateFinding, &warifuv1.UpdateFindingRequest{
-			Tenant: c.client.actsFor(), Id: id, State: state, Assignee: *assignee, Change: c.change.change(version, dryRun),
+	err = c.change.Apply(ctx, id, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		answer, err := client.Call(ctx, &c.client, c.api.UpdateFinding, &warifuv1.UpdateFindingRequest{
+			Tenant: c.client.Tenant(), Id: id, State: state, Assignee: *assignee, Change: c.change.Message(version, dryRun),
 		})
 		now = answer.GetFinding()
 		return nil, err
@@ -128,14 +134,14 @@ func (c *teamCommand) updateFinding(ctx context.Context, id string, state warifu
 	if err != nil {
 		return err
 	}
-	return printMessage(c.sys, &c.out, now, func(w io.Writer) {
-		row(w, "id", plain(now.GetId()))
-		row(w, "kind", plain(now.GetKind()))
-		row(w, "state", word(now.GetState(), "FINDING_STATE_"))
-		row(w, "consumer", orDash(plain(now.GetConsumer())))
-		row(w, "event ID", orDash(plain(now.GetEventId())))
-		row(w, "assignee", orDash(plain(now.GetAssignee())))
-		row(w, "details", orDash(plain(now.GetDetails())))
-		row(w, "version", number(now.GetVersion()))
+	return client.PrintMessage(c.sys, &c.out, now, func(w io.Writer) {
+		output.Row(w, "id", output.Plain(now.GetId()))
+		output.Row(w, "kind", output.Plain(now.GetKind()))
+		output.Row(w, "state", output.Enum(now.GetState(), "FINDING_STATE_"))
+		output.Row(w, "consumer", output.OrDash(output.Plain(now.GetConsumer())))
+		output.Row(w, "event ID", output.OrDash(output.Plain(now.GetEventId())))
+		output.Row(w, "assignee", output.OrDash(output.Plain(now.GetAssignee())))
+		output.Row(w, "details", output.OrDash(output.Plain(now.GetDetails())))
+		output.Row(w, "version", output.Number(now.GetVersion()))
 	})
 }

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"fmt"
@@ -8,11 +8,17 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newJobs(sys *system) *cobra.Command {
+// JobsCommand returns `warifu jobs`.
+func JobsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "jobs", Short: "Follow background jobs; needs a key of the platform", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "jobs", Short: "Follow background jobs; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newJobsList(sys))
 	return cmd
@@ -20,15 +26,15 @@ func newJobs(sys *system) *cobra.Command {
 
 const jobStateWords = "PENDING, RUNNING, DONE, FAILED, CANCELLED"
 
-func newJobsList(sys *system) *cobra.Command {
-	var client clientFlags
-	var out output
-	var list listFlags
+func newJobsList(sys *system.System) *cobra.Command {
+	var remote client.Flags
+	var out output.Flag
+	var list client.ListFlags
 	var states []string
 	cmd := &cobra.Command{Use: "list", Short: "List background jobs, newest first", Args: cobra.NoArgs}
-	client.bind(sys, cmd)
-	out.bind(cmd)
-	list.bind(cmd, 0)
+	remote.Bind(sys, cmd)
+	out.Bind(cmd)
+	list.Bind(cmd, 0)
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+jobStateWords)
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(strings.Split(jobStateWords, ", "), cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -36,18 +42,18 @@ func newJobsList(sys *system) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		api, err := ready(&out, &list, client.platform)
+		api, err := ready(&out, &list, remote.PlatformAdmin)
 		if err != nil {
 			return err
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListJobsResponse, error) {
-			return call(cmd.Context(), &client, api.ListJobs, &warifuv1.ListJobsRequest{States: wanted, PageSize: size, PageToken: token})
+			return client.Call(cmd.Context(), &remote, api.ListJobs, &warifuv1.ListJobsRequest{States: wanted, PageSize: size, PageToken: token})
 		}
-		return printList(sys, &list, &out, fetch, (*warifuv1.ListJobsResponse).GetJobs,
+		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListJobsResponse).GetJobs,
 			[]string{"ID", "KIND", "STATE", "TENANT ID", "DONE", "ERROR", "UPDATED"}, func(j *warifuv1.Job) []string {
 				return []string{
-					plain(j.GetId()), plain(j.GetKind()), word(j.GetState(), "JOB_STATE_"), number(j.GetTenantId()), progress(j),
-					orDash(plain(j.GetError())), instant(j.GetUpdatedAt()),
+					output.Plain(j.GetId()), output.Plain(j.GetKind()), output.Enum(j.GetState(), "JOB_STATE_"), output.Number(j.GetTenantId()), progress(j),
+					output.OrDash(output.Plain(j.GetError())), output.Time(j.GetUpdatedAt()),
 				}
 			})
 	}
@@ -56,7 +62,7 @@ func newJobsList(sys *system) *cobra.Command {
 
 func progress(j *warifuv1.Job) string {
 	if j.GetTotal() == 0 {
-		return number(j.GetDone())
+		return output.Number(j.GetDone())
 	}
 	return fmt.Sprintf("%d of %d", j.GetDone(), j.GetTotal())
 }
@@ -67,7 +73,7 @@ func enums[E ~int32](flag string, words []string, prefix string, values map[stri
 	for _, text := range words {
 		value := values[prefix+strings.ToUpper(text)]
 		if value == 0 || !slices.Contains(strings.Split(known, ", "), strings.ToUpper(text)) {
-			return nil, usageError("%s %q: it is one of %s", flag, text, known)
+			return nil, exit.Usagef("%s %q: it is one of %s", flag, text, known)
 		}
 		if !slices.Contains(out, E(value)) {
 			out = append(out, E(value))

@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -11,11 +11,16 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newSweep(sys *system) *cobra.Command {
+// SweepCommand returns `warifu sweep`.
+func SweepCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "sweep", Short: "Look after the deletion of expired records; needs a key of the platform", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "sweep", Short: "Look after the deletion of expired records; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `Servers delete expired records by themselves, beside traffic. No answer to a
 claim depends on it: sweeps that are off, or late, cost space and nothing else.`,
 	}
@@ -25,25 +30,25 @@ claim depends on it: sweeps that are off, or late, cost space and nothing else.`
 
 // sweepCommand is a command about sweeps.
 type sweepCommand struct {
-	sys    *system
-	client clientFlags
-	change changeFlags
-	out    output
+	sys    *system.System
+	client client.Flags
+	change client.ChangeFlags
+	out    output.Flag
 	api    warifuv1connect.RetentionAdminServiceClient
 }
 
-func (c *sweepCommand) bind(sys *system, cmd *cobra.Command) {
+func (c *sweepCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
-	c.client.bind(sys, cmd)
-	c.out.bind(cmd)
+	c.client.Bind(sys, cmd)
+	c.out.Bind(cmd)
 }
 
 // find checks the output flag and finds the service.
 func (c *sweepCommand) find() error {
-	if err := c.out.validate(); err != nil {
+	if err := c.out.Validate(); err != nil {
 		return err
 	}
-	conn, err := c.client.connection()
+	conn, err := c.client.Connection()
 	if err != nil {
 		return err
 	}
@@ -52,24 +57,24 @@ func (c *sweepCommand) find() error {
 }
 
 func (c *sweepCommand) get(ctx context.Context) (*warifuv1.Sweeps, error) {
-	a, err := call(ctx, &c.client, c.api.GetSweep, &warifuv1.GetSweepRequest{})
+	a, err := client.Call(ctx, &c.client, c.api.GetSweep, &warifuv1.GetSweepRequest{})
 	return a.GetSweeps(), err
 }
 
 func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
-	return printMessage(c.sys, &c.out, s, func(w io.Writer) {
+	return client.PrintMessage(c.sys, &c.out, s, func(w io.Writer) {
 		if p := s.GetPause(); p != nil {
-			row(w, fmt.Sprintf("paused since %s by %s: %s", instant(p.GetSince()), orDash(plain(p.GetActor())), orDash(plain(p.GetReason()))))
+			output.Row(w, fmt.Sprintf("paused since %s by %s: %s", output.Time(p.GetSince()), output.OrDash(output.Plain(p.GetActor())), output.OrDash(output.Plain(p.GetReason()))))
 		}
-		row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "LAST RUN", "EXPIRING/S", "LAST END", "ERROR")
+		output.Row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "LAST RUN", "EXPIRING/S", "LAST END", "ERROR")
 		for _, x := range s.GetShards() {
-			row(w, number(int64(x.GetShard())), word(x.GetState(), "SWEEP_STATE_"), x.GetLag().AsDuration().Round(time.Second).String(), number(x.GetBacklog()),
-				number(x.GetDeleted()), number(x.GetRunDeleted()), fmt.Sprintf("%.1f", x.GetExpiringPerSecond()), instant(x.GetDoneAt()), orDash(plain(x.GetError())))
+			output.Row(w, output.Number(int64(x.GetShard())), output.Enum(x.GetState(), "SWEEP_STATE_"), x.GetLag().AsDuration().Round(time.Second).String(), output.Number(x.GetBacklog()),
+				output.Number(x.GetDeleted()), output.Number(x.GetRunDeleted()), fmt.Sprintf("%.1f", x.GetExpiringPerSecond()), output.Time(x.GetDoneAt()), output.OrDash(output.Plain(x.GetError())))
 		}
 	})
 }
 
-func newSweepStatus(sys *system) *cobra.Command {
+func newSweepStatus(sys *system.System) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{Use: "status", Short: "Show how far sweeps are, of all servers", Args: cobra.NoArgs}
 	c.bind(sys, cmd)
@@ -90,7 +95,7 @@ func newSweepStatus(sys *system) *cobra.Command {
 // before the client has given up.
 func (c *sweepCommand) timeMax() *durationpb.Duration {
 	const most, share = 30 * time.Second, 4 // of the timeout a quarter is for the way
-	return durationpb.New(min(most, max(time.Millisecond, c.client.timeout-c.client.timeout/share)))
+	return durationpb.New(min(most, max(time.Millisecond, c.client.Timeout-c.client.Timeout/share)))
 }
 
 // sweepSum is what all calls of a run did.
@@ -101,7 +106,7 @@ type sweepSum struct {
 	Complete bool  `json:"complete"`
 }
 
-func newSweepRun(sys *system) *cobra.Command {
+func newSweepRun(sys *system.System) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{
 		Use: "run", Short: "Sweep everything now, to its end", Args: cobra.NoArgs,
@@ -115,7 +120,7 @@ sweep that goes on already is waited for. It yields to traffic.`,
 		}
 		var sum sweepSum
 		for !sum.Complete {
-			a, err := call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
+			a, err := client.Call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
 			if err != nil {
 				return err
 			}
@@ -123,16 +128,16 @@ sweep that goes on already is waited for. It yields to traffic.`,
 			sum.Deleted += a.GetDeleted()
 			sum.Held, sum.Complete = int64(a.GetHeld()), a.GetComplete()
 		}
-		return c.out.write(sys.stdout, sum, func(w io.Writer) {
-			row(w, "looked at", number(sum.Looked))
-			row(w, "deleted", number(sum.Deleted))
-			row(w, "shards of other servers", number(sum.Held))
+		return c.out.Write(sys.Stdout, sum, func(w io.Writer) {
+			output.Row(w, "looked at", output.Number(sum.Looked))
+			output.Row(w, "deleted", output.Number(sum.Deleted))
+			output.Row(w, "shards of other servers", output.Number(sum.Held))
 		})
 	}
 	return cmd
 }
 
-func newSweepPreview(sys *system) *cobra.Command {
+func newSweepPreview(sys *system.System) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{Use: "preview", Short: "Count what a sweep would delete now, and delete nothing", Args: cobra.NoArgs}
 	c.bind(sys, cmd)
@@ -140,51 +145,51 @@ func newSweepPreview(sys *system) *cobra.Command {
 		if err := c.find(); err != nil {
 			return err
 		}
-		p, err := call(cmd.Context(), &c.client, c.api.PreviewSweep, &warifuv1.PreviewSweepRequest{TimeMax: c.timeMax()})
+		p, err := client.Call(cmd.Context(), &c.client, c.api.PreviewSweep, &warifuv1.PreviewSweepRequest{TimeMax: c.timeMax()})
 		if err != nil {
 			return err
 		}
-		return printMessage(sys, &c.out, p, func(w io.Writer) {
-			due := number(p.GetDue())
+		return client.PrintMessage(sys, &c.out, p, func(w io.Writer) {
+			due := output.Number(p.GetDue())
 			if !p.GetComplete() {
 				due = "at least " + due
 			}
-			row(w, "due", due)
-			row(w, "looked at", number(p.GetLooked()))
-			row(w, "oldest expiry", instant(p.GetOldestDueAt()))
+			output.Row(w, "due", due)
+			output.Row(w, "looked at", output.Number(p.GetLooked()))
+			output.Row(w, "oldest expiry", output.Time(p.GetOldestDueAt()))
 		})
 	}
 	return cmd
 }
 
-func newSweepPause(sys *system) *cobra.Command {
+func newSweepPause(sys *system.System) *cobra.Command {
 	return newSweepChange(sys, "pause", "Stop the sweeps of all servers until they are resumed",
 		func(ctx context.Context, c *sweepCommand, _ int64, dryRun bool) (*warifuv1.Sweeps, error) {
-			a, err := call(ctx, &c.client, c.api.PauseSweep, &warifuv1.PauseSweepRequest{Change: c.change.change(0, dryRun)})
+			a, err := client.Call(ctx, &c.client, c.api.PauseSweep, &warifuv1.PauseSweepRequest{Change: c.change.Message(0, dryRun)})
 			return a.GetSweeps(), err
 		})
 }
 
-func newSweepResume(sys *system) *cobra.Command {
+func newSweepResume(sys *system.System) *cobra.Command {
 	return newSweepChange(sys, "resume", "Let sweeps go on",
 		func(ctx context.Context, c *sweepCommand, version int64, dryRun bool) (*warifuv1.Sweeps, error) {
-			a, err := call(ctx, &c.client, c.api.ResumeSweep, &warifuv1.ResumeSweepRequest{Change: c.change.change(version, dryRun)})
+			a, err := client.Call(ctx, &c.client, c.api.ResumeSweep, &warifuv1.ResumeSweepRequest{Change: c.change.Message(version, dryRun)})
 			return a.GetSweeps(), err
 		})
 }
 
 func newSweepChange(
-	sys *system, name, short string, send func(context.Context, *sweepCommand, int64, bool) (*warifuv1.Sweeps, error),
+	sys *system.System, name, short string, send func(context.Context, *sweepCommand, int64, bool) (*warifuv1.Sweeps, error),
 ) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{Use: name, Short: short, Args: cobra.NoArgs}
 	c.bind(sys, cmd)
-	c.change.bind(sys, cmd)
+	c.change.Bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
 			return err
 		}
-		if err := c.change.prepare(); err != nil {
+		if err := c.change.Prepare(); err != nil {
 			return err
 		}
 		now, err := c.get(cmd.Context())
@@ -192,10 +197,10 @@ func newSweepChange(
 			return err
 		}
 		if now.GetVersion() == 0 && name == "resume" {
-			row(sys.stderr, "sweeps are not paused")
+			output.Row(sys.Stderr, "sweeps are not paused")
 			return c.print(now)
 		}
-		err = c.change.make(cmd.Context(), name, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		err = c.change.Apply(cmd.Context(), name, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 			now, err = send(ctx, &c, now.GetVersion(), dryRun)
 			return nil, err
 		})

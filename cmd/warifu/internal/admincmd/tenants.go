@@ -1,4 +1,4 @@
-package main
+package admincmd
 
 import (
 	"context"
@@ -9,11 +9,17 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newTenants(sys *system) *cobra.Command {
+// TenantsCommand returns `warifu tenants`.
+func TenantsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "tenants", Short: "Make, change and end tenants; needs a key of the platform", GroupID: groupAdmin, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "tenants", Short: "Make, change and end tenants; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newTenantsCreate(sys), newTenantsList(sys), newTenantsGet(sys), newTenantsUpdate(sys))
 	for _, verb := range []tenantVerb{suspendVerb, resumeVerb, deleteVerb} {
@@ -24,64 +30,64 @@ func newTenants(sys *system) *cobra.Command {
 
 // tenantCommand is a command about one tenant.
 type tenantCommand struct {
-	sys    *system
-	client clientFlags
-	change changeFlags
-	out    output
+	sys    *system.System
+	client client.Flags
+	change client.ChangeFlags
+	out    output.Flag
 	api    warifuv1connect.PlatformAdminServiceClient
 	seen   int64 // the number of the tenant that was looked at
 }
 
-func (c *tenantCommand) bind(sys *system, cmd *cobra.Command) {
+func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
-	c.client.bind(sys, cmd)
-	c.out.bind(cmd)
-	c.change.bind(sys, cmd)
+	c.client.Bind(sys, cmd)
+	c.out.Bind(cmd)
+	c.change.Bind(sys, cmd)
 }
 
 // prepare checks what needs no server and finds one.
 func (c *tenantCommand) prepare() (err error) {
-	if err := c.out.validate(); err != nil {
+	if err := c.out.Validate(); err != nil {
 		return err
 	}
-	if c.api, err = c.client.platform(); err != nil {
+	if c.api, err = c.client.PlatformAdmin(); err != nil {
 		return err
 	}
-	return c.change.prepare()
+	return c.change.Prepare()
 }
 
 func (c *tenantCommand) get(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	a, err := call(ctx, &c.client, c.api.GetTenant, &warifuv1.GetTenantRequest{Name: name})
+	a, err := client.Call(ctx, &c.client, c.api.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 	c.seen = a.GetTenant().GetId()
 	return a.GetTenant(), err
 }
 
 func (c *tenantCommand) print(t *warifuv1.Tenant) error {
-	return printMessage(c.sys, &c.out, t, func(w io.Writer) { describeTenant(w, t) })
+	return client.PrintMessage(c.sys, &c.out, t, func(w io.Writer) { describeTenant(w, t) })
 }
 
 func describeTenant(w io.Writer, t *warifuv1.Tenant) {
-	row(w, "name", plain(t.GetName()))
-	row(w, "id", number(t.GetId()))
-	row(w, "state", word(t.GetState(), "TENANT_STATE_"))
-	row(w, "strict", yesNo(t.GetStrictConsumers()))
+	output.Row(w, "name", output.Plain(t.GetName()))
+	output.Row(w, "id", output.Number(t.GetId()))
+	output.Row(w, "state", output.Enum(t.GetState(), "TENANT_STATE_"))
+	output.Row(w, "strict", output.YesNo(t.GetStrictConsumers()))
 	for _, q := range quotasOf(quotasIn(t)) {
-		row(w, q.name, quota(*q.value))
+		output.Row(w, q.name, quota(*q.value))
 	}
-	row(w, "note", orDash(plain(t.GetNote())))
-	row(w, "version", number(t.GetVersion()))
-	row(w, "created", instant(t.GetCreatedAt()))
-	row(w, "updated", instant(t.GetUpdatedAt()))
+	output.Row(w, "note", output.OrDash(output.Plain(t.GetNote())))
+	output.Row(w, "version", output.Number(t.GetVersion()))
+	output.Row(w, "created", output.Time(t.GetCreatedAt()))
+	output.Row(w, "updated", output.Time(t.GetUpdatedAt()))
 }
 
 func quota(n int64) string {
 	if n == 0 {
 		return "default"
 	}
-	return number(n)
+	return output.Number(n)
 }
 
-func newTenantsCreate(sys *system) *cobra.Command {
+func newTenantsCreate(sys *system.System) *cobra.Command {
 	var c tenantCommand
 	var settings tenantFlags
 	cmd := &cobra.Command{Use: "create NAME", Short: "Make a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
@@ -92,9 +98,9 @@ func newTenantsCreate(sys *system) *cobra.Command {
 			return err
 		}
 		var made *warifuv1.Tenant
-		err := c.change.make(cmd.Context(), args[0], false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			answer, err := call(ctx, &c.client, c.api.CreateTenant, &warifuv1.CreateTenantRequest{
-				Name: args[0], StrictConsumers: settings.strict, Quotas: &settings.quotas, Note: settings.note, Change: c.change.change(0, dryRun),
+		err := c.change.Apply(cmd.Context(), args[0], false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+			answer, err := client.Call(ctx, &c.client, c.api.CreateTenant, &warifuv1.CreateTenantRequest{
+				Name: args[0], StrictConsumers: settings.strict, Quotas: &settings.quotas, Note: settings.note, Change: c.change.Message(0, dryRun),
 			})
 			made = answer.GetTenant()
 			return nil, err
@@ -107,27 +113,27 @@ func newTenantsCreate(sys *system) *cobra.Command {
 	return cmd
 }
 
-func newTenantsList(sys *system) *cobra.Command {
-	var client clientFlags
-	var out output
-	var list listFlags
+func newTenantsList(sys *system.System) *cobra.Command {
+	var remote client.Flags
+	var out output.Flag
+	var list client.ListFlags
 	cmd := &cobra.Command{Use: "list", Short: "List tenants by their numbers, those being deleted included", Args: cobra.NoArgs}
-	client.bind(sys, cmd)
-	out.bind(cmd)
-	list.bind(cmd, 0)
+	remote.Bind(sys, cmd)
+	out.Bind(cmd)
+	list.Bind(cmd, 0)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		api, err := ready(&out, &list, client.platform)
+		api, err := ready(&out, &list, remote.PlatformAdmin)
 		if err != nil {
 			return err
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListTenantsResponse, error) {
-			return call(cmd.Context(), &client, api.ListTenants, &warifuv1.ListTenantsRequest{PageSize: size, PageToken: token})
+			return client.Call(cmd.Context(), &remote, api.ListTenants, &warifuv1.ListTenantsRequest{PageSize: size, PageToken: token})
 		}
-		return printList(sys, &list, &out, fetch, (*warifuv1.ListTenantsResponse).GetTenants,
+		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListTenantsResponse).GetTenants,
 			[]string{"ID", "NAME", "STATE", "STRICT", "VERSION", "UPDATED"}, func(t *warifuv1.Tenant) []string {
 				return []string{
-					number(t.GetId()), plain(t.GetName()), word(t.GetState(), "TENANT_STATE_"), yesNo(t.GetStrictConsumers()),
-					number(t.GetVersion()), instant(t.GetUpdatedAt()),
+					output.Number(t.GetId()), output.Plain(t.GetName()), output.Enum(t.GetState(), "TENANT_STATE_"), output.YesNo(t.GetStrictConsumers()),
+					output.Number(t.GetVersion()), output.Time(t.GetUpdatedAt()),
 				}
 			})
 	}
@@ -135,28 +141,28 @@ func newTenantsList(sys *system) *cobra.Command {
 }
 
 // ready checks the flags of a list and returns the service that it asks.
-func ready[S any](out *output, list *listFlags, service func() (S, error)) (S, error) {
+func ready[S any](out *output.Flag, list *client.ListFlags, service func() (S, error)) (S, error) {
 	var none S
-	if err := out.validate(); err != nil {
+	if err := out.Validate(); err != nil {
 		return none, err
 	}
-	if err := list.validate(); err != nil {
+	if err := list.Validate(); err != nil {
 		return none, err
 	}
 	return service()
 }
 
-func newTenantsGet(sys *system) *cobra.Command {
+func newTenantsGet(sys *system.System) *cobra.Command {
 	var c tenantCommand
-	cmd := &cobra.Command{Use: "get NAME", Short: "Show a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.completeFirst(c.client.completeTenants)}
+	cmd := &cobra.Command{Use: "get NAME", Short: "Show a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants)}
 	c.sys = sys
-	c.client.bind(sys, cmd)
-	c.out.bind(cmd)
+	c.client.Bind(sys, cmd)
+	c.out.Bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
-		if err := c.out.validate(); err != nil {
+		if err := c.out.Validate(); err != nil {
 			return err
 		}
-		if c.api, err = c.client.platform(); err != nil {
+		if c.api, err = c.client.PlatformAdmin(); err != nil {
 			return err
 		}
 		found, err := c.get(cmd.Context(), args[0])
@@ -168,21 +174,21 @@ func newTenantsGet(sys *system) *cobra.Command {
 	return cmd
 }
 
-func newTenantsUpdate(sys *system) *cobra.Command {
+func newTenantsUpdate(sys *system.System) *cobra.Command {
 	var c tenantCommand
 	var settings tenantFlags
 	var newName string
 	cmd := &cobra.Command{
 		Use: "update NAME", Short: "Change what is given of a tenant; the rest stays", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: c.client.completeFirst(c.client.completeTenants),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
 	}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	settings.bind(cmd)
 	cmd.Flags().StringVar(&newName, "name", "", "the tenant's new name")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if newName == "" && !settings.given() {
-			return usageError("nothing to change was given; see --help")
+			return exit.Usagef("nothing to change was given; see --help")
 		}
 		if err := c.prepare(); err != nil {
 			return err
@@ -191,15 +197,15 @@ func newTenantsUpdate(sys *system) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		version, err := c.change.version(func() (int64, error) { return stored.GetVersion(), nil })
+		version, err := c.change.Version(func() (int64, error) { return stored.GetVersion(), nil })
 		if err != nil {
 			return err
 		}
 		next := settings.over(stored)
-		err = c.change.make(cmd.Context(), args[0], newName != "" || tightens(stored, next), func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			answer, err := call(ctx, &c.client, c.api.UpdateTenant, &warifuv1.UpdateTenantRequest{
+		err = c.change.Apply(cmd.Context(), args[0], newName != "" || tightens(stored, next), func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+			answer, err := client.Call(ctx, &c.client, c.api.UpdateTenant, &warifuv1.UpdateTenantRequest{
 				Name: args[0], NewName: newName, StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
-				Change: c.change.change(version, dryRun),
+				Change: c.change.Message(version, dryRun),
 			})
 			next = answer.GetTenant()
 			return answer.GetConsequence(), err
@@ -223,7 +229,7 @@ var suspendVerb = tenantVerb{
 	use: "suspend NAME", short: "Refuse a tenant's new claims", dangerous: true,
 	long: "Refuses new claims within 5 s. What was granted can still be completed, extended and released; 'resume' takes it back.",
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		a, err := call(ctx, &c.client, c.api.SuspendTenant, &warifuv1.SuspendTenantRequest{Name: name, Change: change})
+		a, err := client.Call(ctx, &c.client, c.api.SuspendTenant, &warifuv1.SuspendTenantRequest{Name: name, Change: change})
 		return a.GetTenant(), a.GetConsequence(), err
 	},
 }
@@ -231,7 +237,7 @@ var suspendVerb = tenantVerb{
 var resumeVerb = tenantVerb{
 	use: "resume NAME", short: "Take a suspended tenant's claims again",
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		a, err := call(ctx, &c.client, c.api.ResumeTenant, &warifuv1.ResumeTenantRequest{Name: name, Change: change})
+		a, err := client.Call(ctx, &c.client, c.api.ResumeTenant, &warifuv1.ResumeTenantRequest{Name: name, Change: change})
 		return a.GetTenant(), nil, err
 	},
 }
@@ -245,23 +251,23 @@ var deleteVerb = tenantVerb{
 				return nil, nil, err
 			}
 		}
-		a, err := call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.seen, Change: change})
+		a, err := client.Call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.seen, Change: change})
 		return a.GetTenant(), a.GetConsequence(), err
 	},
 }
 
-func newTenantsVerb(sys *system, verb tenantVerb) *cobra.Command {
+func newTenantsVerb(sys *system.System, verb tenantVerb) *cobra.Command {
 	var c tenantCommand
 	cmd := &cobra.Command{
-		Use: verb.use, Short: verb.short, Long: verb.long, Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.completeFirst(c.client.completeTenants),
+		Use: verb.use, Short: verb.short, Long: verb.long, Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
 	}
 	c.bind(sys, cmd)
-	c.change.bindVersion(cmd)
+	c.change.BindVersion(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		version, err := c.change.version(func() (int64, error) {
+		version, err := c.change.Version(func() (int64, error) {
 			t, err := c.get(cmd.Context(), args[0])
 			return t.GetVersion(), err
 		})
@@ -269,12 +275,12 @@ func newTenantsVerb(sys *system, verb tenantVerb) *cobra.Command {
 			return err
 		}
 		var now *warifuv1.Tenant
-		err = c.change.make(cmd.Context(), args[0], verb.dangerous, func(ctx context.Context, dryRun bool) (what *warifuv1.Consequence, err error) {
-			now, what, err = verb.send(ctx, &c, args[0], c.change.change(version, dryRun))
+		err = c.change.Apply(cmd.Context(), args[0], verb.dangerous, func(ctx context.Context, dryRun bool) (what *warifuv1.Consequence, err error) {
+			now, what, err = verb.send(ctx, &c, args[0], c.change.Message(version, dryRun))
 			return what, err
 		})
 		if err != nil {
-			return fmt.Errorf("tenant %s: %w", plain(args[0]), err)
+			return fmt.Errorf("tenant %s: %w", output.Plain(args[0]), err)
 		}
 		return c.print(now)
 	}

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"encoding/json"
@@ -10,6 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/server/interceptor"
 )
 
 // many is a fake with more consumers than one page has.
@@ -40,7 +43,7 @@ func namesIn(t *testing.T, text string) []string {
 func TestListsAll(t *testing.T) {
 	t.Parallel()
 	f := many(t, 1203)
-	got := namesIn(t, f.do("consumers", "list", "-o", "json").stdout)
+	got := namesIn(t, f.do("consumers", "list", "-o", "json").Stdout)
 	if len(got) != 1203 || got[0] != "c0000" || got[1202] != "c1202" {
 		t.Errorf("%d names, from %v", len(got), got[:1])
 	}
@@ -48,7 +51,7 @@ func TestListsAll(t *testing.T) {
 		t.Error(asked)
 	}
 	for limit, sizes := range map[int][]uint32{1: {1}, 500: {500}, 501: {500, 1}, 1203: {500, 500, 203}} {
-		got := namesIn(t, f.do("consumers", "list", "-o", "json", "--limit", fmt.Sprint(limit)).stdout)
+		got := namesIn(t, f.do("consumers", "list", "-o", "json", "--limit", fmt.Sprint(limit)).Stdout)
 		all := f.got()
 		if len(got) != limit || len(all) != len(sizes) {
 			t.Errorf("--limit %d: %d names with %d requests", limit, len(got), len(all))
@@ -74,7 +77,7 @@ func TestListsPage(t *testing.T) {
 	args := []string{"consumers", "list", "-o", "json", "--page-size", "2"}
 	for range 3 {
 		page.NextPageToken, page.Consumers = "", nil
-		if err := json.Unmarshal([]byte(f.do(args...).stdout), &page); err != nil {
+		if err := json.Unmarshal([]byte(f.do(args...).Stdout), &page); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range page.Consumers {
@@ -85,8 +88,8 @@ func TestListsPage(t *testing.T) {
 	if seen != "c0000 c0001 c0002 c0003 c0004 " || page.NextPageToken != "" {
 		t.Errorf("%q, then %q", seen, page.NextPageToken)
 	}
-	f.do("consumers", "list", "--page-size", "2").want(t, exitOK, "c0001", "--page-token 2")
-	f.do("consumers", "list", "--page-size", "2", "--limit", "2").want(t, exitUsage, "", "none of the others can be")
+	f.do("consumers", "list", "--page-size", "2").Want(t, exit.OK, "c0001", "--page-token 2")
+	f.do("consumers", "list", "--page-size", "2", "--limit", "2").Want(t, exit.Usage, "", "none of the others can be")
 }
 
 // TestListsNothing is an empty array, not null.
@@ -95,7 +98,7 @@ func TestListsNothing(t *testing.T) {
 	f := newFakeAPI(t)
 	for _, args := range []string{"tenants list", "consumers list", "keys list", "audit list", "findings list", "claims list", "context list"} {
 		got := f.do(append(strings.Fields(args), "-o", "json")...)
-		if got.code != exitOK || got.stdout != "[]\n" {
+		if got.Code != exit.OK || got.Stdout != "[]\n" {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
@@ -107,12 +110,12 @@ func TestListsReadAgain(t *testing.T) {
 	t.Parallel()
 	f := many(t, 600)
 	f.fail("ListConsumers", nil, lost())
-	if got := namesIn(t, f.do("consumers", "list", "-o", "json").stdout); len(got) != 600 {
+	if got := namesIn(t, f.do("consumers", "list", "-o", "json").Stdout); len(got) != 600 {
 		t.Errorf("%d names", len(got))
 	}
 	f.fail("ListConsumers", nil, lost(), lost(), lost())
 	got := f.do("consumers", "list", "-o", "json")
-	if got.code != exitUnavailable || got.stdout != "" {
+	if got.Code != exit.Unavailable || got.Stdout != "" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -121,7 +124,7 @@ func TestListsReadAgain(t *testing.T) {
 func TestSameTokenForEver(t *testing.T) {
 	t.Parallel()
 	asked := 0
-	_, _, err := collect(0, func(uint32, string) (*warifuv1.ListKeysResponse, error) {
+	_, _, err := client.Collect(0, func(uint32, string) (*warifuv1.ListKeysResponse, error) {
 		asked++
 		return &warifuv1.ListKeysResponse{Keys: []*warifuv1.Key{{}}, NextPageToken: "again"}, nil
 	}, (*warifuv1.ListKeysResponse).GetKeys)
@@ -150,12 +153,12 @@ func TestAdminTables(t *testing.T) {
 	} {
 		got := f.do(strings.Fields(args)...)
 		for _, text := range want {
-			if got.code != exitOK || !strings.Contains(got.stdout, text) {
+			if got.Code != exit.OK || !strings.Contains(got.Stdout, text) {
 				t.Errorf("%s lacks %q: %+v", args, text, got)
 			}
 		}
-		if strings.Contains(got.stdout, "\x1b") {
-			t.Errorf("%s: an escape reaches the terminal: %q", args, got.stdout)
+		if strings.Contains(got.Stdout, "\x1b") {
+			t.Errorf("%s: an escape reaches the terminal: %q", args, got.Stdout)
 		}
 	}
 }
@@ -172,8 +175,8 @@ func TestAdminYAML(t *testing.T) {
 		} `yaml:"policy"`
 	}
 	got := f.do("consumers", "get", "inventory", "-o", "yaml")
-	if err := yaml.Unmarshal([]byte(got.stdout), &row); err != nil || row.Version != "3" || len(row.Labels) != 2 || row.Policy.RedeliveryWindow != "14400s" {
-		t.Errorf("%v: %+v of %q", err, row, got.stdout)
+	if err := yaml.Unmarshal([]byte(got.Stdout), &row); err != nil || row.Version != "3" || len(row.Labels) != 2 || row.Policy.RedeliveryWindow != "14400s" {
+		t.Errorf("%v: %+v of %q", err, row, got.Stdout)
 	}
 }
 
@@ -182,16 +185,16 @@ func TestKeyIsShownOnce(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	got := f.do("keys", "create", "--scope", "read", "--reason", "r")
-	got.want(t, exitOK, "WARIFU_API_KEY=wf_live_key1_secret_sum\n", "")
-	if strings.Count(got.stdout, "secret_sum") != 1 || strings.Contains(got.stderr, "secret_sum") {
+	got.Want(t, exit.OK, "WARIFU_API_KEY=wf_live_key1_secret_sum\n", "")
+	if strings.Count(got.Stdout, "secret_sum") != 1 || strings.Contains(got.Stderr, "secret_sum") {
 		t.Errorf("%+v", got)
 	}
 	got = f.do("keys", "create", "--scope", "read", "--reason", "r", "--dry-run")
-	if got.code != exitOK || strings.Contains(got.stdout, "WARIFU_API_KEY") || !strings.Contains(got.stdout, "nothing was made") {
+	if got.Code != exit.OK || strings.Contains(got.Stdout, "WARIFU_API_KEY") || !strings.Contains(got.Stdout, "nothing was made") {
 		t.Errorf("%+v", got)
 	}
-	f.do("keys", "rotate", "none", "--reason", "r").want(t, exitNotFound, "", "no key none")
-	f.do("keys", "rotate", "key1", "--reason", "r", "-o", "json").want(t, exitOK, `"secret": "wf_live_key9_secret_sum"`, "")
+	f.do("keys", "rotate", "none", "--reason", "r").Want(t, exit.NotFound, "", "no key none")
+	f.do("keys", "rotate", "key1", "--reason", "r", "-o", "json").Want(t, exit.OK, `"secret": "wf_live_key9_secret_sum"`, "")
 }
 
 // TestFindClaim: an event ID is not taken for another that begins with it.
@@ -199,7 +202,7 @@ func TestFindClaim(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "a-1", State: warifuv1.State_STATE_IN_DOUBT, Fence: 1}}
-	f.do("claims", "forget", "c", "a", "--reason", "r", "--yes").want(t, exitNotFound, "", "nothing is stored of event a")
+	f.do("claims", "forget", "c", "a", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "nothing is stored of event a")
 	if asked := f.methods(); asked != "ListClaims" {
 		t.Error(asked)
 	}
@@ -222,15 +225,15 @@ func TestCompletionOfNames(t *testing.T) {
 		"consumers put x --on-lease-loss REG": "REGRANT\nHOLD\n:4\n",
 	} {
 		got := f.do(append([]string{"__complete"}, strings.Split(args, " ")...)...)
-		if got.code != exitOK || !strings.HasSuffix(got.stdout, want) {
+		if got.Code != exit.OK || !strings.HasSuffix(got.Stdout, want) {
 			t.Errorf("%s: %+v, want %q", args, got, want)
 		}
 	}
 	f.mu.hang = make(chan struct{})
 	defer close(f.mu.hang)
-	f.do("__complete", "consumers", "get", "--timeout", "10m", "").want(t, exitOK, ":4\n", "")
+	f.do("__complete", "consumers", "get", "--timeout", "10m", "").Want(t, exit.OK, ":4\n", "")
 	f.env = []string{"XDG_CONFIG_HOME=" + f.home} // no key
-	f.do("__complete", "tenants", "get", "").want(t, exitOK, ":4\n", "")
+	f.do("__complete", "tenants", "get", "").Want(t, exit.OK, ":4\n", "")
 }
 
 // TestClaimsHash: HMAC-SHA-256 of the event ID under the key, its first 8 bytes.
@@ -239,12 +242,25 @@ func TestClaimsHash(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	path := f.keyFile("0123456789abcdef")
-	f.do("claims", "hash", "order-1", "--key-file", path).want(t, exitOK, hashOfOrder1+"\n", "")
+	f.do("claims", "hash", "order-1", "--key-file", path).Want(t, exit.OK, hashOfOrder1+"\n", "")
 	f.env = append(f.env, "WARIFU_LOG_HASH_KEY_FILE="+path)
-	f.do("claims", "hash", "order-1", "-o", "json").want(t, exitOK, `"hash": "`+hashOfOrder1+`"`, "")
-	f.do("claims", "hash", "order-1", "--key-file", f.keyFile("short")).want(t, exitUsage, "", "16 or more")
+	f.do("claims", "hash", "order-1", "-o", "json").Want(t, exit.OK, `"hash": "`+hashOfOrder1+`"`, "")
+	f.do("claims", "hash", "order-1", "--key-file", f.keyFile("short")).Want(t, exit.Usage, "", "16 or more")
 	f.env = nil
-	f.do("claims", "hash", "order-1").want(t, exitUsage, "", "--key-file is missing")
+	f.do("claims", "hash", "order-1").Want(t, exit.Usage, "", "--key-file is missing")
 }
 
 const hashOfOrder1 = "b50d76ee9190799b"
+
+// TestHashIsTheServers: `warifu claims hash` prints the hash that logs contain, and
+// accepts the same keys as the server.
+func TestHashIsTheServers(t *testing.T) {
+	t.Parallel()
+	f := newFakeAPI(t)
+	key := strings.Repeat("k", interceptor.EventHashKeyBytesMin)
+	f.do("claims", "hash", "order-1", "--key-file", f.keyFile(key)).Want(t, exit.OK, interceptor.EventHash([]byte(key), "order-1")+"\n", "")
+
+	short := f.keyFile(key[1:])
+	f.do("claims", "hash", "order-1", "--key-file", short).Want(t, exit.Usage, "", "16 or more")
+	f.do("config", "print", "--effective", "--log-hash-key-file", short).Want(t, exit.Usage, "", "15 bytes")
+}

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // furnished is a fake with one of everything.
@@ -140,7 +142,7 @@ func TestAdminRequests(t *testing.T) {
 			if hasFlag(t, args, "reason") {
 				args = append(args, "--reason", "why")
 			}
-			f.do(args...).want(t, exitOK, "", "")
+			f.do(args...).Want(t, exit.OK, "", "")
 			f.lastIs(c.want)
 		})
 	}
@@ -149,8 +151,7 @@ func TestAdminRequests(t *testing.T) {
 // hasFlag asks the command itself.
 func hasFlag(t *testing.T, args []string, name string) bool {
 	t.Helper()
-	begun := false
-	root := newRoot(&system{}, &begun)
+	root := Root()
 	cmd, _, err := root.Find(args)
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +189,7 @@ func (f *fakeAPI) lastIs(want proto.Message) {
 func TestAdminUsage(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	long := strings.Repeat("x", reasonBytesMax+1)
+	long := strings.Repeat("x", client.ReasonBytesMax+1)
 	for _, c := range []struct {
 		args []string
 		says string
@@ -230,11 +231,11 @@ func TestAdminUsage(t *testing.T) {
 		{[]string{"apply", "--reason", "r"}, "--file"},
 	} {
 		got := f.do(c.args...)
-		if got.code != exitUsage || !strings.Contains(got.stderr, c.says) {
-			t.Errorf("%v: code %d, %q; want %d and %q", c.args, got.code, got.stderr, exitUsage, c.says)
+		if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.says) {
+			t.Errorf("%v: code %d, %q; want %d and %q", c.args, got.Code, got.Stderr, exit.Usage, c.says)
 		}
-		if strings.Contains(got.stderr, fakeKey) {
-			t.Errorf("%v: a key is shown: %q", c.args, got.stderr)
+		if strings.Contains(got.Stderr, fakeKey) {
+			t.Errorf("%v: a key is shown: %q", c.args, got.Stderr)
 		}
 		if asked := f.methods(); asked != "" {
 			t.Errorf("%v: %s was asked", c.args, asked)
@@ -250,7 +251,7 @@ func TestResultFile(t *testing.T) {
 	if err := os.WriteFile(path, []byte("\xff\x00\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.do("claims", "resolve", "inventory", "a", "--yes", "--reason", "r", "--result-file", path).want(t, exitOK, "COMPLETED", "IN_DOUBT")
+	f.do("claims", "resolve", "inventory", "a", "--yes", "--reason", "r", "--result-file", path).Want(t, exit.OK, "COMPLETED", "IN_DOUBT")
 	all := f.got()
 	if got := all[len(all)-1].message.(*warifuv1.ResolveClaimRequest).GetCompletion().GetResult(); string(got) != "\xff\x00\n" {
 		t.Errorf("result %q", got)

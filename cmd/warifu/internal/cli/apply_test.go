@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"encoding/json"
@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 const twoTenants = `
@@ -39,7 +41,7 @@ func (f *fakeAPI) declare(text string) string {
 }
 
 // apply runs it with a reason.
-func (f *fakeAPI) apply(text string, more ...string) outcome {
+func (f *fakeAPI) apply(text string, more ...string) clitest.Outcome {
 	return f.do(append([]string{"apply", "-f", f.declare(text), "--reason", "why"}, more...)...)
 }
 
@@ -59,7 +61,7 @@ func (f *fakeAPI) changes() string {
 func TestApply(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	f.apply(twoTenants).want(t, exitOK, "made 4 changes", "+ consumer shop/inventory")
+	f.apply(twoTenants).Want(t, exit.OK, "made 4 changes", "+ consumer shop/inventory")
 	if got := f.changes(); got != "CreateTenant PutConsumer PutConsumer CreateTenant" {
 		t.Error(got)
 	}
@@ -70,17 +72,17 @@ func TestApply(t *testing.T) {
 	if tt := f.mu.tenants["shop"]; !tt.GetStrictConsumers() || tt.GetQuotas().GetRetainedKeysMax() != 1000 || tt.GetNote() != "team shop" {
 		t.Errorf("%v", tt)
 	}
-	f.do("apply", "-f", f.declare(twoTenants)).want(t, exitOK, "no change", "") // no reason is needed
+	f.do("apply", "-f", f.declare(twoTenants)).Want(t, exit.OK, "no change", "") // no reason is needed
 	if got := f.changes(); got != "" {
 		t.Errorf("the second run made %s", got)
 	}
 	longer := strings.Replace(twoTenants, "4h", "6h", 1)
-	f.apply(longer).want(t, exitOK, "made 1 change", "redelivery_window: 4h -> 6h")
+	f.apply(longer).Want(t, exit.OK, "made 1 change", "redelivery_window: 4h -> 6h")
 	if got := f.changes(); got != "PutConsumer" {
 		t.Error(got)
 	}
 	wider := strings.Replace(longer, "1000", "2000", 1)
-	f.apply(wider, "-o", "json").want(t, exitOK, `"field": "retained-keys-max"`, "")
+	f.apply(wider, "-o", "json").Want(t, exit.OK, `"field": "retained-keys-max"`, "")
 	if got := f.changes(); got != "UpdateTenant" {
 		t.Error(got)
 	}
@@ -91,12 +93,12 @@ func TestApplyOwn(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	const own = "consumers:\n  - name: inventory\n    retention: 3d\n"
-	f.pipe(own, "apply", "-f", "-", "--reason", "r").want(t, exitOK, "made 1 change", "+ consumer inventory")
-	f.pipe(own, "apply", "-f", "-").want(t, exitOK, "no change", "")
+	f.pipe(own, "apply", "-f", "-", "--reason", "r").Want(t, exit.OK, "made 1 change", "+ consumer inventory")
+	f.pipe(own, "apply", "-f", "-").Want(t, exit.OK, "no change", "")
 	if asked := f.methods(); strings.Contains(asked, "Tenant") {
 		t.Errorf("tenants were asked for: %s", asked)
 	}
-	f.pipe(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").want(t, exitOK, "made 1 change", "shop/inventory")
+	f.pipe(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").Want(t, exit.OK, "made 1 change", "shop/inventory")
 	if f.mu.consumers["shop/inventory"] == nil {
 		t.Error("--tenant was not heard")
 	}
@@ -111,31 +113,31 @@ func TestApplyEqual(t *testing.T) {
 	}}
 	f.mu.consumers["/b"] = &warifuv1.Consumer{Name: "b", Version: 1}
 	f.do("apply", "-f", f.declare("consumers:\n  - {name: a, redelivery_window: 1d12h, lease_max: 1h30m, retention: 0s}\n  - {name: b, on_lease_loss: REGRANT}\n")).
-		want(t, exitOK, "no change", "")
+		Want(t, exit.OK, "no change", "")
 }
 
 // TestApplyAsks: for what promises less, and for what is deleted.
 func TestApplyAsks(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	f.apply(twoTenants).want(t, exitOK, "", "")
+	f.apply(twoTenants).Want(t, exit.OK, "", "")
 	f.mu.consumers["shop/old"] = &warifuv1.Consumer{Name: "old", Version: 9}
 	f.mu.consumers["ink/other"] = &warifuv1.Consumer{Name: "other", Version: 9}
 	f.mu.tenants["ink"] = &warifuv1.Tenant{Name: "ink", Version: 1}
 	_ = f.got()
-	f.apply(twoTenants).want(t, exitOK, "no change", "")
-	f.apply(twoTenants, "--prune").want(t, exitDeclined, "", "- consumer shop/old")
-	f.apply(strings.Replace(twoTenants, "4h", "3h", 1)).want(t, exitDeclined, "", "shortened")
-	f.apply(strings.Replace(twoTenants, "1000", "999", 1)).want(t, exitDeclined, "", "claims may be refused")
-	f.typing("no\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").want(t, exitDeclined, "", "Type apply")
+	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
+	f.apply(twoTenants, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
+	f.apply(strings.Replace(twoTenants, "4h", "3h", 1)).Want(t, exit.Declined, "", "shortened")
+	f.apply(strings.Replace(twoTenants, "1000", "999", 1)).Want(t, exit.Declined, "", "claims may be refused")
+	f.typing("no\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.Declined, "", "Type apply")
 	if got := f.changes(); got != "" {
 		t.Fatalf("%s without a confirmation", got)
 	}
-	f.do("apply", "-f", f.declare(twoTenants), "--prune", "--dry-run").want(t, exitOK, "would make 1 change", "42 retained keys")
+	f.do("apply", "-f", f.declare(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would make 1 change", "42 retained keys")
 	if got := f.changes(); got != "" {
 		t.Fatalf("a dry run sends %s", got)
 	}
-	f.typing("apply\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").want(t, exitOK, "made 1 change", "42 retained keys")
+	f.typing("apply\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.OK, "made 1 change", "42 retained keys")
 	if got := f.changes(); got != "DeleteConsumer" {
 		t.Error(got)
 	}
@@ -155,16 +157,16 @@ func TestApplyPrunesLists(t *testing.T) {
 	}
 	f.mu.consumers["/own"] = &warifuv1.Consumer{Name: "own", Version: 3}
 	for _, text := range []string{"tenants: [{name: shop}, {name: paper}]\n", "tenants:\n  - name: shop\n    consumers:\n"} {
-		f.apply(text, "--prune", "--yes").want(t, exitOK, "no change", "")
+		f.apply(text, "--prune", "--yes").Want(t, exit.OK, "no change", "")
 	}
 	const empty = "tenants: [{name: shop, consumers: []}, {name: paper}]\n"
-	f.apply(empty).want(t, exitOK, "no change", "")
-	f.apply(empty, "--prune").want(t, exitDeclined, "", "- consumer shop/old")
+	f.apply(empty).Want(t, exit.OK, "no change", "")
+	f.apply(empty, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
 	if got := f.changes(); got != "" {
 		t.Fatalf("%s without a confirmation, or without a list", got)
 	}
-	f.apply(empty, "--prune", "--yes").want(t, exitOK, "made 1 change", "")
-	f.apply("consumers: []\n", "--prune", "--yes").want(t, exitOK, "made 1 change", "- consumer own")
+	f.apply(empty, "--prune", "--yes").Want(t, exit.OK, "made 1 change", "")
+	f.apply("consumers: []\n", "--prune", "--yes").Want(t, exit.OK, "made 1 change", "- consumer own")
 	if f.mu.consumers["shop/old"] != nil || f.mu.consumers["/own"] != nil || f.mu.consumers["paper/old"] == nil {
 		t.Errorf("left: %v", f.mu.consumers)
 	}
@@ -177,9 +179,9 @@ func TestApplyRehearses(t *testing.T) {
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", Version: 1}
 	f.fail("PutConsumer", refusal(warifuv1.Reason_REASON_INVALID_FIELD))
 	got := f.apply(twoTenants)
-	got.want(t, exitUsage, "", "nothing was changed")
-	if !strings.Contains(got.stderr, "consumer shop/inventory: ") {
-		t.Errorf("%q", got.stderr)
+	got.Want(t, exit.Usage, "", "nothing was changed")
+	if !strings.Contains(got.Stderr, "consumer shop/inventory: ") {
+		t.Errorf("%q", got.Stderr)
 	}
 	if got := f.changes(); got != "" {
 		t.Error(got)
@@ -192,7 +194,7 @@ func TestApplyGoesOn(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.fail("PutConsumer", nil, refusal(warifuv1.Reason_REASON_CONFLICT))
-	f.apply(twoTenants).want(t, exitConflict, "", "made 2 of 4 changes")
+	f.apply(twoTenants).Want(t, exit.Conflict, "", "made 2 of 4 changes")
 	ids := map[string]bool{}
 	for _, r := range f.got() {
 		if c := changeIn(r.message); c != nil && !c.GetDryRun() {
@@ -202,25 +204,28 @@ func TestApplyGoesOn(t *testing.T) {
 	if len(ids) != 3 {
 		t.Errorf("change IDs: %v", ids)
 	}
-	f.apply(twoTenants).want(t, exitOK, "made 2 changes", "")
-	f.apply(twoTenants).want(t, exitOK, "no change", "")
+	f.apply(twoTenants).Want(t, exit.OK, "made 2 changes", "")
+	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 }
 
 // TestApplyJSON says what was done.
 func TestApplyJSON(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	var steps []step
-	if err := json.Unmarshal([]byte(f.apply(twoTenants, "-o", "json", "--dry-run").stdout), &steps); err != nil {
+	var steps []struct {
+		Action, Consumer string
+		Done             bool
+	}
+	if err := json.Unmarshal([]byte(f.apply(twoTenants, "-o", "json", "--dry-run").Stdout), &steps); err != nil {
 		t.Fatal(err)
 	}
-	if len(steps) != 4 || steps[1].Action != stepCreate || steps[1].Consumer != "inventory" || steps[1].Done {
+	if len(steps) != 4 || steps[1].Action != "create" || steps[1].Consumer != "inventory" || steps[1].Done {
 		t.Errorf("%+v", steps)
 	}
-	if err := json.Unmarshal([]byte(f.apply(twoTenants, "-o", "json").stdout), &steps); err != nil || !steps[3].Done {
+	if err := json.Unmarshal([]byte(f.apply(twoTenants, "-o", "json").Stdout), &steps); err != nil || !steps[3].Done {
 		t.Errorf("%v, %+v", err, steps)
 	}
-	f.apply(twoTenants, "-o", "json").want(t, exitOK, "[]\n", "")
+	f.apply(twoTenants, "-o", "json").Want(t, exit.OK, "[]\n", "")
 }
 
 // TestApplyRefusesFiles: all faults are told, and nothing is asked.
@@ -239,11 +244,11 @@ func TestApplyRefusesFiles(t *testing.T) {
 		"consumers: []\n---\nconsumers: []":                                         "more than one document",
 	} {
 		got := f.apply(text)
-		if got.code != exitUsage || !strings.Contains(got.stderr, says) {
+		if got.Code != exit.Usage || !strings.Contains(got.Stderr, says) {
 			t.Errorf("%q: %+v, want %q", text, got, says)
 		}
 	}
-	f.do("apply", "-f", "none", "--reason", "r").want(t, exitUsage, "", "none")
+	f.do("apply", "-f", "none", "--reason", "r").Want(t, exit.Usage, "", "none")
 	if asked := f.methods(); asked != "" {
 		t.Error(asked)
 	}
@@ -254,28 +259,9 @@ func TestApplyOnDeleting(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", State: warifuv1.TenantState_TENANT_STATE_DELETING, Version: 2}
-	f.apply(twoTenants).want(t, exitPrecondition, "", "being deleted")
+	f.apply(twoTenants).Want(t, exit.Precondition, "", "being deleted")
 	if got := f.changes(); got != "" {
 		t.Error(got)
-	}
-}
-
-// TestLengthsAreReadAsWritten: what lengthText writes parseDuration reads.
-func TestLengthsAreReadAsWritten(t *testing.T) {
-	t.Parallel()
-	for _, d := range []time.Duration{
-		time.Nanosecond, time.Second, 90 * time.Second, time.Minute, time.Hour, 90 * time.Minute, 24 * time.Hour, 36 * time.Hour, 48 * time.Hour,
-		49 * time.Hour, 400 * 24 * time.Hour, 72*time.Hour + 10*time.Minute, 10*time.Hour + time.Second, 48*time.Hour + time.Millisecond,
-	} {
-		got, err := parseDuration(lengthText(d))
-		if err != nil || got != d {
-			t.Errorf("%v is written %q and read %v, %v", d, lengthText(d), got, err)
-		}
-	}
-	for d, want := range map[time.Duration]string{10 * time.Minute: "10m", 4 * time.Hour: "4h", 24 * time.Hour: "24h", 84 * time.Hour: "3d12h"} {
-		if got := lengthText(d); got != want {
-			t.Errorf("%v is written %q", d, got)
-		}
 	}
 }
 
@@ -290,18 +276,18 @@ func TestApplyLabels(t *testing.T) {
 		"consumers: [{name: a, labels: [stock]}]":           "labels: loadtest,stock -> stock",
 		"consumers: [{name: a}]":                            "labels: loadtest,stock -> -",
 	} {
-		if got := f.do("apply", "-f", f.declare(text), "--dry-run", "--reason", "r"); got.code != exitOK || !strings.Contains(got.stdout+got.stderr, says) {
+		if got := f.do("apply", "-f", f.declare(text), "--dry-run", "--reason", "r"); got.Code != exit.OK || !strings.Contains(got.Stdout+got.Stderr, says) {
 			t.Errorf("%s: %+v", text, got)
 		}
 	}
-	f.apply("consumers: [{name: a, labels: [x, stock]}, {name: b, labels: [one]}]").want(t, exitOK, "made 2 changes", "")
+	f.apply("consumers: [{name: a, labels: [x, stock]}, {name: b, labels: [one]}]").Want(t, exit.OK, "made 2 changes", "")
 	if a, b := f.mu.consumers["/a"].GetLabels(), f.mu.consumers["/b"].GetLabels(); len(a) != 2 || len(b) != 1 {
 		t.Errorf("%q, %q", a, b)
 	}
 	_ = f.got()
 	bad := f.apply("consumers: [{name: a, labels: [A, b, b], on_too_old: OLD}, {name: c, labels: [-]}]")
 	for _, says := range []string{"labels[0] is not", "labels[2] is labels[1] again", "REFUSE or GRANT", `consumer "c": labels[0]`} {
-		bad.want(t, exitUsage, "", says)
+		bad.Want(t, exit.Usage, "", says)
 	}
 	if asked := f.methods(); asked != "" {
 		t.Errorf("asked for %s", asked)

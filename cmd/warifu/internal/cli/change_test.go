@@ -1,12 +1,17 @@
-package main
+package cli
 
 import (
 	"strings"
 	"testing"
 
 	"connectrpc.com/connect/v2"
+	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // destructive are commands that have to be confirmed, with the name to type and
@@ -49,26 +54,26 @@ func TestDestructiveAsks(t *testing.T) {
 			args := append(strings.Fields(c.args), "--reason", "why")
 			for _, try := range []struct {
 				name string
-				run  func() outcome
+				Run  func() clitest.Outcome
 				code int
 				want string
 			}{
-				{"nobody there", func() outcome { return f.do(args...) }, exitDeclined, c.dry},
-				{"another name", func() outcome { return f.typing("yes\n", args...) }, exitDeclined, c.dry},
-				{"nothing typed", func() outcome { return f.typing("\n", args...) }, exitDeclined, c.dry},
-				{"end of input", func() outcome { return f.typing("", args...) }, exitDeclined, c.dry},
-				{"dry run", func() outcome { return f.do(append(args, "--dry-run")...) }, exitOK, c.dry},
-				{"dry run, yes", func() outcome { return f.do(append(args, "--dry-run", "--yes")...) }, exitOK, c.dry},
-				{"the name", func() outcome { return f.typing(c.name+"\n", args...) }, exitOK, c.dry + " " + c.real},
+				{"nobody there", func() clitest.Outcome { return f.do(args...) }, exit.Declined, c.dry},
+				{"another name", func() clitest.Outcome { return f.typing("yes\n", args...) }, exit.Declined, c.dry},
+				{"nothing typed", func() clitest.Outcome { return f.typing("\n", args...) }, exit.Declined, c.dry},
+				{"end of input", func() clitest.Outcome { return f.typing("", args...) }, exit.Declined, c.dry},
+				{"dry run", func() clitest.Outcome { return f.do(append(args, "--dry-run")...) }, exit.OK, c.dry},
+				{"dry run, yes", func() clitest.Outcome { return f.do(append(args, "--dry-run", "--yes")...) }, exit.OK, c.dry},
+				{"the name", func() clitest.Outcome { return f.typing(c.name+"\n", args...) }, exit.OK, c.dry + " " + c.real},
 			} {
-				got := try.run()
-				if asked := f.methods(); got.code != try.code || asked != try.want {
-					t.Errorf("%s: code %d after %q, want %d after %q\n%s", try.name, got.code, asked, try.code, try.want, got.stderr)
+				got := try.Run()
+				if asked := f.methods(); got.Code != try.code || asked != try.want {
+					t.Errorf("%s: code %d after %q, want %d after %q\n%s", try.name, got.Code, asked, try.code, try.want, got.Stderr)
 				}
 			}
 			f = furnished(t)
 			f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
-			f.do(append(args, "-y")...).want(t, exitOK, "", "")
+			f.do(append(args, "-y")...).Want(t, exit.OK, "", "")
 			if asked := f.methods(); asked != c.dry+" "+c.real {
 				t.Errorf("--yes: %s", asked)
 			}
@@ -93,8 +98,8 @@ func TestHarmlessDoesNotAsk(t *testing.T) {
 	} {
 		f := furnished(t)
 		got := f.do(append(strings.Fields(args), "--reason", "why")...)
-		if asked := f.methods(); got.code != exitOK || asked != want {
-			t.Errorf("%s: code %d after %q, want %q\n%s", args, got.code, asked, want, got.stderr)
+		if asked := f.methods(); got.Code != exit.OK || asked != want {
+			t.Errorf("%s: code %d after %q, want %q\n%s", args, got.Code, asked, want, got.Stderr)
 		}
 	}
 }
@@ -104,7 +109,7 @@ func TestConsequenceIsShown(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
 	got := f.typing("no\n", "tenants", "delete", "shop", "--reason", "why")
-	before, _, asked := strings.Cut(got.stderr, "Type shop to go on: ")
+	before, _, asked := strings.Cut(got.Stderr, "Type shop to go on: ")
 	if !asked || !strings.Contains(before, "42 retained keys, 3 live leases, 1 in doubt") || !strings.Contains(before, "a note of the server") {
 		t.Errorf("%+v", got)
 	}
@@ -114,23 +119,23 @@ func TestConsequenceIsShown(t *testing.T) {
 func TestReasonIsAskedFor(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
-	f.typing("  they left \nshop\n", "tenants", "delete", "shop").want(t, exitOK, "DELETING", "Why?")
+	f.typing("  they left \nshop\n", "tenants", "delete", "shop").Want(t, exit.OK, "DELETING", "Why?")
 	all := f.got()
 	if reason := changeIn(all[len(all)-1].message).GetReason(); reason != "they left" {
 		t.Errorf("reason %q", reason)
 	}
-	f.typing("\n", "tenants", "resume", "shop").want(t, exitUsage, "", "--reason")
+	f.typing("\n", "tenants", "resume", "shop").Want(t, exit.Usage, "", "--reason")
 }
 
 // TestExpectedVersion: what was looked at is what is changed.
 func TestExpectedVersion(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
-	f.do("tenants", "delete", "shop", "--reason", "r", "--yes", "--expected-version", "3").want(t, exitConflict, "", "CONFLICT")
+	f.do("tenants", "delete", "shop", "--reason", "r", "--yes", "--expected-version", "3").Want(t, exit.Conflict, "", "CONFLICT")
 	if asked := f.methods(); asked != "GetTenant DeleteTenant(dry)" { // its number has to be known
 		t.Errorf("%s was asked", asked)
 	}
-	f.do("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").want(t, exitConflict, "", "fence 77, not 76")
+	f.do("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").Want(t, exit.Conflict, "", "fence 77, not 76")
 	if asked := f.methods(); asked != "ListClaims" {
 		t.Errorf("%s was asked", asked)
 	}
@@ -142,7 +147,7 @@ func TestChangeIsSentAgain(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.fail("CreateTenant", lost(), lost())
-	f.do("tenants", "create", "paper", "--reason", "r").want(t, exitOK, "paper", "")
+	f.do("tenants", "create", "paper", "--reason", "r").Want(t, exit.OK, "paper", "")
 	ids := map[string]int{}
 	for _, r := range f.got() {
 		ids[changeIn(r.message).GetChangeId()]++
@@ -153,9 +158,9 @@ func TestChangeIsSentAgain(t *testing.T) {
 	f.fail("CreateTenant", lost(), lost(), lost(), lost())
 	got := f.do("tenants", "create", "ink", "--reason", "r")
 	sent := f.got()
-	got.want(t, exitUnavailable, "", "--change-id "+changeIn(sent[0].message).GetChangeId())
-	if len(sent) != callTriesMax {
-		t.Errorf("%d tries, want %d", len(sent), callTriesMax)
+	got.Want(t, exit.Unavailable, "", "--change-id "+changeIn(sent[0].message).GetChangeId())
+	if len(sent) != 3 {
+		t.Errorf("%d tries, want 3", len(sent))
 	}
 }
 
@@ -167,9 +172,9 @@ func TestNotApplied(t *testing.T) {
 	full := refusal(warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	f.fail("CreateTenant", full)
 	got := f.do("tenants", "create", "paper", "--reason", "r")
-	got.want(t, exitQuota, "", "QUOTA")
-	if strings.Contains(got.stderr, "--change-id") {
-		t.Errorf("%q", got.stderr)
+	got.Want(t, exit.Quota, "", "QUOTA")
+	if strings.Contains(got.Stderr, "--change-id") {
+		t.Errorf("%q", got.Stderr)
 	}
 	if asked := f.methods(); asked != "CreateTenant" {
 		t.Errorf("a refusal was sent again: %s", asked)
@@ -179,21 +184,22 @@ func TestNotApplied(t *testing.T) {
 // TestAdminExitCodes: each reason has its code.
 func TestAdminExitCodes(t *testing.T) {
 	t.Parallel()
+	var remote client.Flags
+	remote.Bind(&system.System{Environ: []string{"WARIFU_URL=http://x"}}, &cobra.Command{})
 	for reason, code := range map[warifuv1.Reason]int{
-		warifuv1.Reason_REASON_INVALID_FIELD: exitUsage, warifuv1.Reason_REASON_UNAUTHENTICATED: exitDenied,
-		warifuv1.Reason_REASON_PERMISSION_DENIED: exitDenied, warifuv1.Reason_REASON_UNKNOWN_CONSUMER: exitUsage,
-		warifuv1.Reason_REASON_NOT_FOUND: exitNotFound, warifuv1.Reason_REASON_ALREADY_EXISTS: exitConflict,
-		warifuv1.Reason_REASON_CONFLICT: exitConflict, warifuv1.Reason_REASON_PRECONDITION: exitPrecondition,
-		warifuv1.Reason_REASON_TENANT_SUSPENDED: exitPrecondition, warifuv1.Reason_REASON_QUOTA_EXCEEDED: exitQuota,
-		warifuv1.Reason_REASON_INVALID_PAGE_TOKEN: exitUsage, warifuv1.Reason_REASON_INTERNAL: exitFailed,
-		warifuv1.Reason_REASON_STORE_FULL: exitUnavailable, warifuv1.Reason_REASON_CLOCK_SUSPECT: exitUnavailable,
+		warifuv1.Reason_REASON_INVALID_FIELD: exit.Usage, warifuv1.Reason_REASON_UNAUTHENTICATED: exit.Denied,
+		warifuv1.Reason_REASON_PERMISSION_DENIED: exit.Denied, warifuv1.Reason_REASON_UNKNOWN_CONSUMER: exit.Usage,
+		warifuv1.Reason_REASON_NOT_FOUND: exit.NotFound, warifuv1.Reason_REASON_ALREADY_EXISTS: exit.Conflict,
+		warifuv1.Reason_REASON_CONFLICT: exit.Conflict, warifuv1.Reason_REASON_PRECONDITION: exit.Precondition,
+		warifuv1.Reason_REASON_TENANT_SUSPENDED: exit.Precondition, warifuv1.Reason_REASON_QUOTA_EXCEEDED: exit.Quota,
+		warifuv1.Reason_REASON_INVALID_PAGE_TOKEN: exit.Usage, warifuv1.Reason_REASON_INTERNAL: exit.Failed,
+		warifuv1.Reason_REASON_STORE_FULL: exit.Unavailable, warifuv1.Reason_REASON_CLOCK_SUSPECT: exit.Unavailable,
 	} {
-		client := clientFlags{sys: &system{environ: []string{"WARIFU_URL=http://x"}}}
-		if got := exitCodeOf(client.failedCall(refusal(reason))); got != code {
+		if got := exit.CodeOf(remote.WrapError(refusal(reason))); got != code {
 			t.Errorf("%s: %d, want %d", reason, got, code)
 		}
 	}
-	if got := exitCodeOf((&clientFlags{sys: &system{}}).failedCall(connect.NewError(connect.CodeUnimplemented, "no"))); got != exitFailed {
+	if got := exit.CodeOf(remote.WrapError(connect.NewError(connect.CodeUnimplemented, "no"))); got != exit.Failed {
 		t.Errorf("another code: %d", got)
 	}
 }
@@ -204,9 +210,9 @@ func TestBulkPages(t *testing.T) {
 	f := furnished(t)
 	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}, {}, {Matched: 3, Changed: 2, MovedOn: 1}}
 	got := f.do("claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes", "-o", "json")
-	got.want(t, exitConflict, `"changed": 4`, "1 claims moved on")
-	if !strings.Contains(got.stderr, "5 claims of inventory match") {
-		t.Errorf("%q", got.stderr)
+	got.Want(t, exit.Conflict, `"changed": 4`, "1 claims moved on")
+	if !strings.Contains(got.Stderr, "5 claims of inventory match") {
+		t.Errorf("%q", got.Stderr)
 	}
 	if asked := f.methods(); asked != strings.Repeat("ResolveClaims(dry) ", 3)+"ResolveClaims ResolveClaims ResolveClaims" {
 		t.Error(asked)
@@ -221,12 +227,12 @@ func TestBulkIsNotSentTwice(t *testing.T) {
 	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
 	f.fail("ResolveClaims", nil, lost())
 	args := []string{"claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes"}
-	f.do(args...).want(t, exitUnavailable, "", "run it again")
+	f.do(args...).Want(t, exit.Unavailable, "", "run it again")
 	if asked := f.methods(); asked != "ResolveClaims(dry) ResolveClaims" {
 		t.Error(asked)
 	}
 	f.fail("ResolveClaims", nil, refusal(warifuv1.Reason_REASON_STORE_UNAVAILABLE))
-	f.do(args...).want(t, exitOK, "", "")
+	f.do(args...).Want(t, exit.OK, "", "")
 	if asked := f.methods(); asked != "ResolveClaims(dry) ResolveClaims ResolveClaims" {
 		t.Error(asked)
 	}

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"crypto/tls"
@@ -11,6 +11,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // askingServer has a certificate and asks callers for theirs.
@@ -22,10 +25,10 @@ type askingServer struct {
 	}
 }
 
-func newAskingServer(t *testing.T, ca *authority, handler http.Handler) *askingServer {
+func newAskingServer(t *testing.T, ca *clitest.Authority, handler http.Handler) *askingServer {
 	t.Helper()
 	s := &askingServer{}
-	pair, err := tls.X509KeyPair(ca.issue("server", 100*year))
+	pair, err := tls.X509KeyPair(ca.Issue("server", 100*clitest.Year))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,21 +63,21 @@ func (s *askingServer) got() []string {
 func TestContextStaysWithItsServer(t *testing.T) {
 	t.Parallel()
 	f, key := desk(t)
-	ca := newAuthority(t)
+	ca := clitest.NewAuthority(t)
 	own, other := newAskingServer(t, ca, f.mux), newAskingServer(t, ca, f.mux)
-	cert, private := ca.issue("ann", 100*year)
-	caFile, byFlag := f.keyFile(string(ca.pem)), f.keyFile(key)
+	cert, private := ca.Issue("ann", 100*clitest.Year)
+	caFile, byFlag := f.keyFile(string(ca.PEM)), f.keyFile(key)
 	f.pipe(key, "context", "add", "prod", "--url", own.url, "--api-key-stdin", "--ca-file", caFile,
-		"--client-cert-file", f.keyFile(string(cert)), "--client-key-file", f.keyFile(string(private))).want(t, exitOK, "", "")
+		"--client-cert-file", f.keyFile(string(cert)), "--client-key-file", f.keyFile(string(private))).Want(t, exit.OK, "", "")
 	elsewhere := []string{"usage", "--url", other.url, "--api-key-file", byFlag}
-	f.do("usage").want(t, exitOK, "retained_keys", "")
-	f.do("usage", "--url", own.url).want(t, exitOK, "retained_keys", "")
+	f.do("usage").Want(t, exit.OK, "retained_keys", "")
+	f.do("usage", "--url", own.url).Want(t, exit.OK, "retained_keys", "")
 	if got := own.got(); !slices.Equal(got, []string{"ann", "ann"}) {
 		t.Errorf("its own server was asked by %q", got)
 	}
-	f.do(elsewhere...).want(t, exitUnavailable, "", "certificate")
-	f.do(append(elsewhere, "--context", "prod")...).want(t, exitUnavailable, "", "certificate")
-	f.do(append(elsewhere, "--ca-file", caFile)...).want(t, exitOK, "retained_keys", "")
+	f.do(elsewhere...).Want(t, exit.Unavailable, "", "certificate")
+	f.do(append(elsewhere, "--context", "prod")...).Want(t, exit.Unavailable, "", "certificate")
+	f.do(append(elsewhere, "--ca-file", caFile)...).Want(t, exit.OK, "retained_keys", "")
 	if got := other.got(); !slices.Equal(got, []string{""}) {
 		t.Errorf("another server was asked by %q", got)
 	}
@@ -84,18 +87,18 @@ func TestContextStaysWithItsServer(t *testing.T) {
 func TestKeyOfVariable(t *testing.T) {
 	t.Parallel()
 	f, key := desk(t)
-	f.pipe(key, "context", "add", "prod", "--url", f.url, "--api-key-stdin").want(t, exitOK, "", "")
+	f.pipe(key, "context", "add", "prod", "--url", f.url, "--api-key-stdin").Want(t, exit.OK, "", "")
 	f.env = append(f.env, "WARIFU_API_KEY="+fakeKey)
 	refused := f.do("usage")
 	for _, says := range []string{f.url, "set WARIFU_URL or give --url", "unset WARIFU_API_KEY or give --context prod"} {
-		refused.want(t, exitDenied, "", says)
+		refused.Want(t, exit.Denied, "", says)
 	}
 	if asked := f.methods(); asked != "" {
 		t.Errorf("%s was asked", asked)
 	}
-	f.do("usage", "--context", "prod").want(t, exitOK, "retained_keys", "")
-	f.do("context", "remove", "prod").want(t, exitOK, "", "")
-	f.do("usage", "--url", f.url).want(t, exitOK, "retained_keys", "")
+	f.do("usage", "--context", "prod").Want(t, exit.OK, "retained_keys", "")
+	f.do("context", "remove", "prod").Want(t, exit.OK, "", "")
+	f.do("usage", "--url", f.url).Want(t, exit.OK, "retained_keys", "")
 	if all := f.got(); len(all) != 2 || all[0].key != key || all[1].key != fakeKey {
 		t.Errorf("asked with %v", all)
 	}
@@ -113,9 +116,9 @@ func TestKeyOfVariableAndKeylessContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.env = append(f.env, "WARIFU_API_KEY="+fakeKey, "WARIFU_URL=http://127.0.0.1:1")
-	f.do("usage", "--context", "prod").want(t, exitDenied, "", "give --url")
+	f.do("usage", "--context", "prod").Want(t, exit.Denied, "", "give --url")
 	if asked := f.methods(); asked != "" {
 		t.Errorf("%s was asked", asked)
 	}
-	f.do("usage", "--context", "prod", "--url", f.url).want(t, exitOK, "retained_keys", "")
+	f.do("usage", "--context", "prod", "--url", f.url).Want(t, exit.OK, "retained_keys", "")
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // fakeRetention has one job.
@@ -36,16 +37,16 @@ func TestApplyRetentionWait(t *testing.T) {
 		code   int
 		stderr string
 	}{
-		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_DONE}, exitOK, ""},
-		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_FAILED, Error: "the policy has changed"}, exitFailed, "FAILED: the policy has changed"},
-		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_CANCELLED}, exitFailed, "CANCELLED"},
-		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_PENDING, Paused: true}, exitFailed, "--resume"},
-		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_RUNNING, Paused: true}, exitFailed, "--resume"},
+		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_DONE}, exit.OK, ""},
+		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_FAILED, Error: "the policy has changed"}, exit.Failed, "FAILED: the policy has changed"},
+		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_CANCELLED}, exit.Failed, "CANCELLED"},
+		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_PENDING, Paused: true}, exit.Failed, "--resume"},
+		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_RUNNING, Paused: true}, exit.Failed, "--resume"},
 	} {
 		fake.job = row.job
-		f.do(append(wait, "--wait")...).want(t, row.code, "state", row.stderr)
-		f.do(wait...).want(t, exitOK, "state", "")
+		f.do(append(wait, "--wait")...).Want(t, row.code, "state", row.stderr)
+		f.do(wait...).Want(t, exit.OK, "state", "")
 	}
-	f.do("consumers", "apply-retention", "orders", "--wait", "--pause", "--reason", "r").want(t, exitUsage, "", "wait")
-	f.do("consumers", "apply-retention", "orders", "--wait", "--cancel", "--reason", "r").want(t, exitUsage, "", "wait")
+	f.do("consumers", "apply-retention", "orders", "--wait", "--pause", "--reason", "r").Want(t, exit.Usage, "", "wait")
+	f.do("consumers", "apply-retention", "orders", "--wait", "--cancel", "--reason", "r").Want(t, exit.Usage, "", "wait")
 }

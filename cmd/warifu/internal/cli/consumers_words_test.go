@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // TestPolicyWords: flags, files and lists have the same words for what slides,
@@ -14,14 +15,14 @@ func TestPolicyWords(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	const file = "consumers: [{name: stock, sliding: true, on_too_old: REFUSE, event_time_required: true}]"
-	f.apply(file).want(t, exitOK, "made 1 change", "")
+	f.apply(file).Want(t, exit.OK, "made 1 change", "")
 	got := f.mu.consumers["/stock"].GetPolicy()
 	if !got.GetSliding() || got.GetOnTooOld() != warifuv1.OnTooOld_ON_TOO_OLD_REFUSE || !got.GetEventTimeRequired() {
 		t.Errorf("%v", got)
 	}
-	f.apply(file).want(t, exitOK, "no change", "")
+	f.apply(file).Want(t, exit.OK, "no change", "")
 	for field, value := range map[string]string{"sliding": "true", "on_too_old": "REFUSE", "event_time_required": "true"} {
-		if shown := f.do("consumers", "get", "stock").stdout; !slices.Contains(strings.Fields(shown), field) || !strings.Contains(shown, value) {
+		if shown := f.do("consumers", "get", "stock").Stdout; !slices.Contains(strings.Fields(shown), field) || !strings.Contains(shown, value) {
 			t.Errorf("%q does not show %s", shown, field)
 		}
 	}
@@ -31,13 +32,13 @@ func TestPolicyWords(t *testing.T) {
 		"event_time_required: false": "no longer required",
 	} {
 		field, _, _ := strings.Cut(text, ":")
-		f.apply(strings.NewReplacer(field+": true", text, field+": REFUSE", text).Replace(file)).want(t, exitDeclined, "", says)
+		f.apply(strings.NewReplacer(field+": true", text, field+": REFUSE", text).Replace(file)).Want(t, exit.Declined, "", says)
 	}
-	f.do("consumers", "put", "stock", "--keep", "--on-too-old", "grant", "--reason", "r", "--yes").want(t, exitUsage, "", "REFUSE or GRANT")
-	f.do("consumers", "put", "stock", "--keep", "--sliding=false", "--reason", "r", "--yes").want(t, exitOK, "", "no longer extend")
+	f.do("consumers", "put", "stock", "--keep", "--on-too-old", "grant", "--reason", "r", "--yes").Want(t, exit.Usage, "", "REFUSE or GRANT")
+	f.do("consumers", "put", "stock", "--keep", "--sliding=false", "--reason", "r", "--yes").Want(t, exit.OK, "", "no longer extend")
 	got = f.mu.consumers["/stock"].GetPolicy()
 	if got.GetSliding() || !got.GetEventTimeRequired() {
 		t.Errorf("--keep leaves %v", got)
 	}
-	f.apply("consumers: [{name: stock, on_too_old: OLD}]").want(t, exitUsage, "", "REFUSE or GRANT")
+	f.apply("consumers: [{name: stock, on_too_old: OLD}]").Want(t, exit.Usage, "", "REFUSE or GRANT")
 }

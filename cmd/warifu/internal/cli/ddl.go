@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -7,6 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -20,7 +23,7 @@ type ownTables struct {
 	ddl                func(dialect, table string) (string, error)
 }
 
-func newInbox(sys *system) *cobra.Command {
+func newInbox(sys *system.System) *cobra.Command {
 	return newTables(sys, &ownTables{
 		name: "inbox", short: "The table of the SDK's inbox, for databases of your own",
 		about: `The inbox of the Go SDK notes events in the transaction that makes their effect,
@@ -29,7 +32,7 @@ in a table of your own database. It needs no server.`,
 	})
 }
 
-func newOutbox(sys *system) *cobra.Command {
+func newOutbox(sys *system.System) *cobra.Command {
 	return newTables(sys, &ownTables{
 		name: "outbox", short: "The tables of the SDK's outbox, for databases of your own",
 		about: `The outbox of the Go SDK writes events in the transaction that makes a change, in
@@ -38,13 +41,13 @@ tables of your own database, and publishes them afterwards. It needs no server.`
 	})
 }
 
-func newTables(sys *system, t *ownTables) *cobra.Command {
-	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.about, GroupID: groupTools, Args: cobra.NoArgs, RunE: needsCommand}
+func newTables(sys *system.System, t *ownTables) *cobra.Command {
+	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.about, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.AddCommand(newDDL(sys, t))
 	return cmd
 }
 
-func newDDL(sys *system, t *ownTables) *cobra.Command {
+func newDDL(sys *system.System, t *ownTables) *cobra.Command {
 	var dialect, table string
 	cmd := &cobra.Command{
 		Use: "ddl", Short: "Write the statements that create the tables", Args: cobra.NoArgs,
@@ -59,13 +62,13 @@ of the tables they make.`,
 	_ = cmd.RegisterFlagCompletionFunc("dialect", cobra.FixedCompletions(t.dialects, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !slices.Contains(t.dialects, dialect) {
-			return usageError("--dialect %q: it is one of %s", dialect, known)
+			return exit.Usagef("--dialect %q: it is one of %s", dialect, known)
 		}
 		text, err := t.ddl(dialect, table)
 		if err != nil {
-			return exit(exitUsage, err)
+			return exit.With(exit.Usage, err)
 		}
-		if _, err := fmt.Fprint(sys.stdout, text); err != nil {
+		if _, err := fmt.Fprint(sys.Stdout, text); err != nil {
 			return fmt.Errorf("print: %w", err)
 		}
 		return nil

@@ -1,9 +1,10 @@
-package main
+package cli
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -15,22 +16,22 @@ func TestDDL(t *testing.T) {
 		code         int
 		stdout, says string
 	}{
-		{"inbox", exitUsage, "", "needs a command"},
-		{"inbox ddl", exitUsage, "", "postgres, cockroach, sqlite"},
-		{"inbox ddl --dialect oracle", exitUsage, "", "postgres, cockroach, sqlite"},
-		{"inbox ddl --dialect postgres --table a;b", exitUsage, "", "a name is 1-56"},
-		{"inbox ddl --dialect sqlite --table app.seen", exitUsage, "", "has no schema"},
-		{"inbox ddl --dialect postgres now", exitUsage, "", "unknown command"},
-		{"inbox ddl --dialect postgres --table app.seen", exitOK, "CREATE TABLE IF NOT EXISTS app.seen (", ""},
-		{"inbox ddl --dialect cockroach", exitOK, "USING HASH;", ""},
-		{"inbox ddl --dialect sqlite", exitOK, "key_hash     BLOB", ""},
-		{"outbox ddl --dialect oracle", exitUsage, "", "postgres, cockroach, sqlite"},
-		{"outbox ddl --dialect sqlite --table a;b", exitUsage, "", ""},
-		{"outbox ddl --dialect cockroach --table events", exitOK, "events", ""},
+		{"inbox", exit.Usage, "", "needs a command"},
+		{"inbox ddl", exit.Usage, "", "postgres, cockroach, sqlite"},
+		{"inbox ddl --dialect oracle", exit.Usage, "", "postgres, cockroach, sqlite"},
+		{"inbox ddl --dialect postgres --table a;b", exit.Usage, "", "a name is 1-56"},
+		{"inbox ddl --dialect sqlite --table app.seen", exit.Usage, "", "has no schema"},
+		{"inbox ddl --dialect postgres now", exit.Usage, "", "unknown command"},
+		{"inbox ddl --dialect postgres --table app.seen", exit.OK, "CREATE TABLE IF NOT EXISTS app.seen (", ""},
+		{"inbox ddl --dialect cockroach", exit.OK, "USING HASH;", ""},
+		{"inbox ddl --dialect sqlite", exit.OK, "key_hash     BLOB", ""},
+		{"outbox ddl --dialect oracle", exit.Usage, "", "postgres, cockroach, sqlite"},
+		{"outbox ddl --dialect sqlite --table a;b", exit.Usage, "", ""},
+		{"outbox ddl --dialect cockroach --table events", exit.OK, "events", ""},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(strings.Fields(c.args)...).want(t, c.code, c.stdout, c.says)
+			inProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.says)
 		})
 	}
 }
@@ -44,7 +45,7 @@ func TestDDLIsThePackages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if ran := inProcess(name, "ddl", "--dialect", dialect); ran.code != exitOK || ran.stdout != want {
+			if ran := inProcess(name, "ddl", "--dialect", dialect); ran.Code != exit.OK || ran.Stdout != want {
 				t.Errorf("%s, %s: %+v", name, dialect, ran)
 			}
 		}

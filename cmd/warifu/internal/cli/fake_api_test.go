@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"bytes"
@@ -19,6 +19,8 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/fault"
 )
 
@@ -86,22 +88,22 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 // keyboard is a terminal at which answers have been typed.
 type keyboard struct{ io.Reader }
 
-func (keyboard) terminal() bool { return true }
+func (keyboard) IsTerminal() bool { return true }
 
 // do runs a command where nobody can be asked.
-func (f *fakeAPI) do(args ...string) outcome { return f.on(strings.NewReader(""), args...) }
+func (f *fakeAPI) do(args ...string) clitest.Outcome { return f.on(strings.NewReader(""), args...) }
 
 // typing runs a command at a terminal.
-func (f *fakeAPI) typing(answers string, args ...string) outcome {
+func (f *fakeAPI) typing(answers string, args ...string) clitest.Outcome {
 	return f.on(keyboard{strings.NewReader(answers)}, args...)
 }
 
-func (f *fakeAPI) on(stdin io.Reader, args ...string) outcome {
+func (f *fakeAPI) on(stdin io.Reader, args ...string) clitest.Outcome {
 	var stdout, stderr bytes.Buffer
-	code := run(f.t.Context(), system{
-		args: args, environ: f.env, stdin: stdin, stdout: &stdout, stderr: &stderr, now: func() time.Time { return fakeNow },
+	code := Run(f.t.Context(), system.System{
+		Args: args, Environ: f.env, Stdin: stdin, Stdout: &stdout, Stderr: &stderr, Now: func() time.Time { return fakeNow },
 	})
-	return outcome{stdout.String(), stderr.String(), code}
+	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }
 
 // got returns the requests since the last call, and forgets them.

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 const ofTwoTenants = `name: two
@@ -41,13 +43,13 @@ func TestLoadtestPrepare(t *testing.T) {
 	f.mu.consumers["noisy/loadtest"] = proto.CloneOf(kept)
 
 	first := f.do("loadtest", "prepare", file, "--keys", keys)
-	first.want(t, exitOK, "made: tenant, consumer loadtest, key key1", "")
+	first.Want(t, exit.OK, "made: tenant, consumer loadtest, key key1", "")
 	for _, want := range []string{
 		"made: consumer other, key key2", "nothing was made for them",
 		"warifu loadtest run " + file + " --url " + f.url + " --key 'quiet=" + keys + "/quiet.key' --key 'noisy=" + keys + "/noisy.key'",
 	} {
-		if !strings.Contains(first.stdout, want) {
-			t.Errorf("it does not say %q:\n%s", want, first.stdout)
+		if !strings.Contains(first.Stdout, want) {
+			t.Errorf("it does not say %q:\n%s", want, first.Stdout)
 		}
 	}
 	for _, r := range f.got() {
@@ -71,15 +73,15 @@ func TestLoadtestPrepare(t *testing.T) {
 		if err != nil || info.Mode().Perm() != 0o600 {
 			t.Fatalf("%v, %v", info, err)
 		}
-		if got, err := readSecretFile(path); err != nil || got != want {
+		if got, err := system.ReadSecretFile(path); err != nil || got != want {
 			t.Errorf("%s holds %q, %v", path, got, err)
 		}
 	}
 
 	again := f.do("loadtest", "prepare", file, "--keys", keys)
-	again.want(t, exitOK, "all was there", "")
-	if got := f.methods(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.stdout, "made:") {
-		t.Errorf("the second time: %s\n%s", got, again.stdout)
+	again.Want(t, exit.OK, "all was there", "")
+	if got := f.methods(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.Stdout, "made:") {
+		t.Errorf("the second time: %s\n%s", got, again.Stdout)
 	}
 }
 
@@ -96,17 +98,17 @@ func TestLoadtestPrepareRefuses(t *testing.T) {
 		"not for load tests": {set: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_ACTIVE}
 			f.mu.consumers["noisy/other"] = &warifuv1.Consumer{Name: "other", Labels: []string{"blue"}}
-		}, code: exitPrecondition, says: "consumer other of tenant noisy does not carry the label"},
+		}, code: exit.Precondition, says: "consumer other of tenant noisy does not carry the label"},
 		"suspended": {set: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_SUSPENDED}
-		}, code: exitPrecondition, says: "SUSPENDED"},
+		}, code: exit.Precondition, says: "SUSPENDED"},
 		"denied": {set: func(f *fakeAPI) {
 			f.fail("GetTenant", refusal(warifuv1.Reason_REASON_PERMISSION_DENIED))
-		}, code: exitDenied, says: "ask for tenant quiet"},
-		"a lab":           {text: killed, code: exitUsage, says: "nothing to prepare"},
-		"another machine": {args: []string{"--url=http://example.com"}, code: exitUsage, says: "--allow-host example.com"},
-		"no place":        {args: []string{"--keys=/proc/none"}, code: exitUsage, says: "--keys: "},
-		"no folder":       {args: []string{"--keys="}, code: exitUsage, says: "--keys is missing"},
+		}, code: exit.Denied, says: "ask for tenant quiet"},
+		"a lab":           {text: withLab, code: exit.Usage, says: "nothing to prepare"},
+		"another machine": {args: []string{"--url=http://example.com"}, code: exit.Usage, says: "--allow-host example.com"},
+		"no place":        {args: []string{"--keys=" + os.DevNull + "/none"}, code: exit.Usage, says: "--keys: "},
+		"no folder":       {args: []string{"--keys="}, code: exit.Usage, says: "--keys is missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -118,7 +120,7 @@ func TestLoadtestPrepareRefuses(t *testing.T) {
 				tt.set(f)
 			}
 			file, keys := scenarioFile(t, tt.text)
-			f.do(append([]string{"loadtest", "prepare", file, "--keys", keys}, tt.args...)...).want(t, tt.code, "", tt.says)
+			f.do(append([]string{"loadtest", "prepare", file, "--keys", keys}, tt.args...)...).Want(t, tt.code, "", tt.says)
 			for _, r := range f.got() {
 				if !strings.HasPrefix(r.method, "Get") {
 					t.Errorf("it made %s", r.method)

@@ -1,17 +1,16 @@
-package main
+package cli
 
 import (
 	"bytes"
-	"errors"
-	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // TestLoadtestRefuses: what is wrong is said before anybody is asked, and no report is
@@ -27,27 +26,27 @@ func TestLoadtestRefuses(t *testing.T) {
 		code int
 		says string
 	}{
-		"another scheme":      {[]string{"--url=ftp://127.0.0.1:1"}, exitUsage, "--url: it is http://"},
-		"no scheme":           {[]string{"--url=127.0.0.1:1"}, exitUsage, "--url: it is http://"},
-		"a password":          {[]string{"--url=http://me:s3cret@127.0.0.1:1"}, exitUsage, "without a user"},
-		"another machine":     {[]string{"--url=http://example.com"}, exitUsage, "Give --allow-host example.com"},
-		"metrics' password":   {[]string{"--metrics=http://me:s3cret@127.0.0.1:1/metrics"}, exitUsage, "--metrics: it is http://"},
-		"metrics' scheme":     {[]string{"--metrics=127.0.0.1:1"}, exitUsage, "--metrics: it is http://"},
-		"impatience":          {[]string{"--timeout=-1s"}, exitUsage, "timeout"},
-		"nobody's key":        {[]string{"--key=acme=" + file}, exitUsage, `no traffic of tenant "acme"`},
-		"a key of no name":    {[]string{"--key==" + file}, exitUsage, "no traffic of tenant"},
-		"no name":             {[]string{"--out="}, exitUsage, "--out"},
-		"a folder":            {[]string{"--out=" + dir + "/"}, exitUsage, "--out"},
-		"another's folder":    {[]string{"--out=" + filepath.Join(dir, "taken")}, exitUsage, "is a folder"},
-		"nowhere":             {[]string{"--out=" + filepath.Join(dir, "no", "report")}, exitUsage, "no such file"},
-		"nobody is there":     {[]string{"--timeout=100ms"}, exitUnavailable, "http://127.0.0.1:1: "},
-		"processes, and none": {[]string{"--timeout=100ms", "--processes=2"}, exitUnavailable, "http://127.0.0.1:1: "},
+		"another scheme":      {[]string{"--url=ftp://127.0.0.1:1"}, exit.Usage, "--url: it is http://"},
+		"no scheme":           {[]string{"--url=127.0.0.1:1"}, exit.Usage, "--url: it is http://"},
+		"a password":          {[]string{"--url=http://me:s3cret@127.0.0.1:1"}, exit.Usage, "without a user"},
+		"another machine":     {[]string{"--url=http://example.com"}, exit.Usage, "Give --allow-host example.com"},
+		"metrics' password":   {[]string{"--metrics=http://me:s3cret@127.0.0.1:1/metrics"}, exit.Usage, "--metrics: it is http://"},
+		"metrics' scheme":     {[]string{"--metrics=127.0.0.1:1"}, exit.Usage, "--metrics: it is http://"},
+		"impatience":          {[]string{"--timeout=-1s"}, exit.Usage, "timeout"},
+		"nobody's key":        {[]string{"--key=acme=" + file}, exit.Usage, `no traffic of tenant "acme"`},
+		"a key of no name":    {[]string{"--key==" + file}, exit.Usage, "no traffic of tenant"},
+		"no name":             {[]string{"--out="}, exit.Usage, "--out"},
+		"a folder":            {[]string{"--out=" + dir + "/"}, exit.Usage, "--out"},
+		"another's folder":    {[]string{"--out=" + filepath.Join(dir, "taken")}, exit.Usage, "is a folder"},
+		"nowhere":             {[]string{"--out=" + filepath.Join(dir, "no", "report")}, exit.Usage, "no such file"},
+		"nobody is there":     {[]string{"--timeout=100ms"}, exit.Unavailable, "http://127.0.0.1:1: "},
+		"processes, and none": {[]string{"--timeout=100ms", "--processes=2"}, exit.Unavailable, "http://127.0.0.1:1: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			args := append([]string{"loadtest", "run", file, "--url=http://127.0.0.1:1", "--out=" + filepath.Join(dir, "report")}, tt.args...)
 			var stdout, stderr bytes.Buffer
-			code := run(t.Context(), system{args: args, environ: []string{"WARIFU_API_KEY=" + fakeKey}, stdout: &stdout, stderr: &stderr, now: time.Now})
+			code := Run(t.Context(), system.System{Args: args, Environ: []string{"WARIFU_API_KEY=" + fakeKey}, Stdout: &stdout, Stderr: &stderr, Now: time.Now})
 			if code != tt.code || !strings.Contains(stderr.String(), tt.says) || strings.Contains(stderr.String(), "s3cret") || stdout.Len() > 0 {
 				t.Errorf("exit code %d, want %d, and %q:\n%s%s", code, tt.code, tt.says, &stdout, &stderr)
 			}
@@ -60,48 +59,68 @@ func TestLoadtestRefuses(t *testing.T) {
 	})
 }
 
-func TestLoadtestExitCodes(t *testing.T) {
+func TestLoadtestLabRefuses(t *testing.T) {
 	t.Parallel()
-	f := loadFlags{client: clientFlags{sys: &system{}, url: "http://127.0.0.1:1"}}
-	for err, want := range map[error]int{
-		warifu.ErrUnauthenticated: exitDenied, warifu.ErrPermissionDenied: exitDenied,
-		warifu.ErrUnavailable: exitUnavailable, warifu.ErrOverloaded: exitUnavailable, io.ErrUnexpectedEOF: exitFailed,
+	dir := t.TempDir()
+	warifu := func(args ...string) (o clitest.Outcome) {
+		var stdout, stderr bytes.Buffer
+		o.Code = Run(t.Context(), system.System{Args: append([]string{"loadtest"}, args...), Stdout: &stdout, Stderr: &stderr, Now: time.Now})
+		o.Stdout, o.Stderr = stdout.String(), stderr.String()
+		return o
+	}
+	write := func(name, text string) string {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return filepath.Join(dir, name)
+	}
+	file := write("lab.yaml", withLab)
+	for _, flag := range []string{"--url=http://127.0.0.1:1", "--api-key-file=x", "--metrics=http://127.0.0.1:1", "--context=x", "--key=a=b"} {
+		warifu("run", file, flag).Want(t, exit.Usage, "", "servers of its own")
+	}
+	tenant := write("tenant.yaml", strings.Replace(withLab, "name: orders", "name: orders, tenant: acme", 1))
+	warifu("run", tenant).Want(t, exit.Usage, "", "only one")
+	if got := warifu("--help"); strings.Contains(got.Stdout, "  server ") || !strings.Contains(got.Stdout, "  run ") {
+		t.Errorf("the lab's own command is shown:\n%s", got.Stdout)
+	}
+}
+
+func TestLoadtestShares(t *testing.T) {
+	t.Parallel()
+	plain, _ := scenarioFile(t, "name: x\nstreams: [{name: a}]\nstages: [{name: s, for: 1s, rate: 10}]\n")
+	lab, _ := scenarioFile(t, withLab)
+	byHand := []string{"--of=2", "--run-id=abcdefgh", "--seed=1", "--start-at=2020-01-01T00:00:00Z"}
+	for name, tt := range map[string]struct {
+		file string
+		args []string
+		says string
+	}{
+		"none":        {plain, []string{"--processes=0"}, "1-32"},
+		"too many":    {plain, []string{"--processes=33"}, "1-32"},
+		"no place":    {plain, append([]string{"--process=2"}, byHand...), "counted from 0"},
+		"no seed":     {plain, []string{"--of=2", "--run-id=abcdefgh", "--start-at=2020-01-01T00:00:00Z"}, "the same --start-at, --run-id and --seed"},
+		"no start":    {plain, []string{"--of=2", "--run-id=abcdefgh", "--seed=1"}, "the same --start-at, --run-id and --seed"},
+		"run ID":      {plain, []string{"--run-id=ABC"}, "8 of [0-9a-z]"},
+		"both ways":   {plain, append([]string{"--processes=2"}, byHand...), "started by hand"},
+		"a lab":       {lab, []string{"--processes=2"}, "one process makes its load"},
+		"no instant":  {plain, []string{"--start-at=noon"}, "--start-at \"noon\": it is an instant"},
+		"unreachable": {plain, []string{"--processes=2", "--url=http://127.0.0.1:1", "--timeout=100ms"}, "ask for consumer"},
 	} {
-		if got := exitCodeOf(f.failed(errors.Join(fmt.Errorf("stream: %w", err)))); got != want {
-			t.Errorf("%v: exit code %d, want %d", err, got, want)
+		var stdout, stderr bytes.Buffer
+		code := Run(t.Context(), system.System{
+			Args: append([]string{"loadtest", "run", tt.file}, tt.args...), Environ: []string{"WARIFU_API_KEY=" + fakeKey},
+			Stdout: &stdout, Stderr: &stderr, Now: time.Now,
+		})
+		if code == exit.OK || !strings.Contains(stderr.String(), tt.says) {
+			t.Errorf("%s: exit code %d, %s", name, code, &stderr)
 		}
 	}
 }
 
-// TestLoadtestKeepsTheReportBefore: of a full disk, half a report would be the only one.
-func TestLoadtestKeepsTheReportBefore(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	file := filepath.Join(dir, "report.json")
-	text := func(s string, err error) func(io.Writer) error {
-		return func(w io.Writer) error {
-			_, wrote := io.WriteString(w, s)
-			return errors.Join(wrote, err)
-		}
-	}
-	full := errors.New("the disk is full")
-	for _, step := range []struct {
-		write func(io.Writer) error
-		want  error
-	}{{text("first", nil), nil}, {text("sec", full), full}} {
-		if err := writeReport(file, step.write); !errors.Is(err, step.want) {
-			t.Fatalf("%v, want %v", err, step.want)
-		}
-		got, err := os.ReadFile(file)
-		if err != nil || string(got) != "first" {
-			t.Errorf("there is %q, %v", got, err)
-		}
-		info, err := os.Stat(file)
-		if err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%v, %v", info, err)
-		}
-		if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-			t.Errorf("left behind: %v, %v", left, err)
-		}
-	}
-}
+// withLab is a scenario that starts its own servers.
+const withLab = `
+name: lab
+lab: {store: embedded}
+streams: [{name: orders}]
+stages: [{name: load, for: 1s, rate: 10}]
+`

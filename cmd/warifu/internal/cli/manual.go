@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"bytes"
@@ -10,11 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // newManual writes what a package installs beside the program. It is for those who
 // make packages, and not listed.
-func newManual(sys *system) *cobra.Command {
+func newManual(sys *system.System) *cobra.Command {
 	var date string
 	cmd := &cobra.Command{
 		Use: "manual DIR", Short: "Write manual pages and completions for a package", Hidden: true, Args: cobra.ExactArgs(1),
@@ -25,26 +28,26 @@ fish and PowerShell to DIR/completions.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		day, err := time.Parse(time.DateOnly, date)
 		if err != nil {
-			return usageError("--date %q: such as 2006-01-02", date)
+			return exit.Usagef("--date %q: such as 2006-01-02", date)
 		}
-		if err := writePages(cmd.Root(), filepath.Join(args[0], "man"), day); err != nil {
+		if err := writePages(cmd.Root(), filepath.Join(args[0], "man"), sys.Build().Version, day); err != nil {
 			return fmt.Errorf("manual pages: %w", err)
 		}
 		if err := writeCompletions(cmd.Root(), filepath.Join(args[0], "completions")); err != nil {
 			return fmt.Errorf("completions: %w", err)
 		}
-		_, err = fmt.Fprintln(sys.stderr, "written to", args[0])
+		_, err = fmt.Fprintln(sys.Stderr, "written to", args[0])
 		return err
 	}
 	return cmd
 }
 
-func writePages(root *cobra.Command, dir string, day time.Time) error {
+func writePages(root *cobra.Command, dir, version string, day time.Time) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // for everybody to read, as what is in packages
 		return err
 	}
 	root.DisableAutoGenTag = true // or each page would have the day of the build
-	return doc.GenManTree(root, &doc.GenManHeader{Section: "1", Manual: "Warifu", Source: "warifu " + readVersion().Version, Date: &day}, dir)
+	return doc.GenManTree(root, &doc.GenManHeader{Section: "1", Manual: "Warifu", Source: "warifu " + version, Date: &day}, dir)
 }
 
 func writeCompletions(root *cobra.Command, dir string) error {

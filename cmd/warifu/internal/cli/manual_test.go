@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package cli
 
 import (
 	"os"
@@ -7,15 +9,16 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // TestManual: every command that is listed has a page, in which its flags are, and the
 // day is the one that was named; each shell has its completions.
 func TestManual(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.warifu("manual", "out", "--date", "2027-03-01").want(t, 0, "", "written to out")
-	begun := false
+	out := filepath.Join(t.TempDir(), "out")
+	inProcess("manual", out, "--date", "2027-03-01").Want(t, 0, "", "written to "+out)
 	pages := 0
 	var look func(c *cobra.Command)
 	look = func(c *cobra.Command) {
@@ -24,7 +27,7 @@ func TestManual(t *testing.T) {
 		}
 		pages++
 		name := strings.ReplaceAll(c.CommandPath(), " ", "-") + ".1"
-		text, err := os.ReadFile(filepath.Join(f.dir, "out", "man", name))
+		text, err := os.ReadFile(filepath.Join(out, "man", name))
 		if err != nil {
 			t.Error(err)
 			return
@@ -41,17 +44,17 @@ func TestManual(t *testing.T) {
 			look(sub)
 		}
 	}
-	look(newRoot(&system{}, &begun))
+	look(Root())
 	if pages < 40 {
 		t.Errorf("%d commands were looked at", pages)
 	}
 	for file, want := range map[string]string{
 		"warifu.bash": "complete -o default", "warifu.zsh": "#compdef warifu", "warifu.fish": "complete -c warifu", "warifu.ps1": "Register-ArgumentCompleter",
 	} {
-		text, err := os.ReadFile(filepath.Join(f.dir, "out", "completions", file))
+		text, err := os.ReadFile(filepath.Join(out, "completions", file))
 		if err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s does not have %q: %v", file, want, err)
 		}
 	}
-	f.warifu("manual", "out").want(t, exitUsage, "", "--date")
+	inProcess("manual", out).Want(t, exit.Usage, "", "--date")
 }

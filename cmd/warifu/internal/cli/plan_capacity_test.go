@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"encoding/json"
@@ -9,9 +9,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/warifu/warifu/loadtest/capacity"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/retention/capacity"
 )
 
 // reportToPlanFrom is a file with one stage: 10,000 claims a second of 20 µs.
@@ -49,27 +50,27 @@ func TestPlanCapacity(t *testing.T) {
 		code         int
 		stdout, says string
 	}{
-		{"", exitUsage, "", "--from is missing"},
-		{"--from nowhere.json --peak 1", exitUsage, "", "nowhere.json"},
-		{"--from " + broke + " --peak 100 --retention 1d", exitUsage, "", "no stage kept up"},
-		{"--from " + file, exitUsage, "", "--peak: 0 claims a second"},
-		{"--from " + file, exitUsage, "", "--retention: 0s"},
-		{"--from " + file + " --peak 100 --retention 1d --copies 99 --overhead 0.5", exitUsage, "", "--copies: 99 is not within 1-15"},
-		{"--from " + file + " --peak 100 --retention 1d --duplicates 1", exitUsage, "", "--duplicates: a share of 1"},
-		{"--from " + file + " --peak 100 --retention 1d --database-cpu 2e6", exitUsage, "", "--database-cpu: 2e+06 µs"},
-		{"--from " + file + " --peak 100 --retention 1d --spare 1", exitUsage, "", "--spare: the embedded store has one server"},
-		{"--from " + file + " --peak 100 --retention 1d --store tape", exitUsage, "", "--store: \"tape\""},
-		{"--from " + file + " --peak 100 --retention 1d -o xml", exitUsage, "", "table, json, yaml, markdown"},
-		{"--from " + file + " --peak 10000 --retention 23h", exitOK, "1 × 4 vCPU", ""},
+		{"", exit.Usage, "", "--from is missing"},
+		{"--from nowhere.json --peak 1", exit.Usage, "", "nowhere.json"},
+		{"--from " + broke + " --peak 100 --retention 1d", exit.Usage, "", "no stage kept up"},
+		{"--from " + file, exit.Usage, "", "--peak: 0 claims a second"},
+		{"--from " + file, exit.Usage, "", "--retention: 0s"},
+		{"--from " + file + " --peak 100 --retention 1d --copies 99 --overhead 0.5", exit.Usage, "", "--copies: 99 is not within 1-15"},
+		{"--from " + file + " --peak 100 --retention 1d --duplicates 1", exit.Usage, "", "--duplicates: a share of 1"},
+		{"--from " + file + " --peak 100 --retention 1d --database-cpu 2e6", exit.Usage, "", "--database-cpu: 2e+06 µs"},
+		{"--from " + file + " --peak 100 --retention 1d --spare 1", exit.Usage, "", "--spare: the embedded store has one server"},
+		{"--from " + file + " --peak 100 --retention 1d --store tape", exit.Usage, "", "--store: \"tape\""},
+		{"--from " + file + " --peak 100 --retention 1d -o xml", exit.Usage, "", "table, json, yaml, markdown"},
+		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "1 × 4 vCPU", ""},
 		// 3333 a second for a day, or for twice 11.5 h and the hour of grace.
-		{"--from " + file + " --peak 10000 --retention 23h", exitOK, "288000000 keys", ""},
-		{"--from " + file + " --peak 10000 --window 11h30m", exitOK, "288000000 keys", ""},
-		{"--from " + file + " --peak 10000 --retention 23h --store postgresql -o markdown", exitOK, "| servers | 2 × 4 vCPU", ""},
-		{"--from " + file + " --peak 10000 --retention 23h --store cockroachdb --database-cpu 60", exitOK, "nothing here was measured on CockroachDB", ""},
+		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "288000000 keys", ""},
+		{"--from " + file + " --peak 10000 --window 11h30m", exit.OK, "288000000 keys", ""},
+		{"--from " + file + " --peak 10000 --retention 23h --store postgresql -o markdown", exit.OK, "| servers | 2 × 4 vCPU", ""},
+		{"--from " + file + " --peak 10000 --retention 23h --store cockroachdb --database-cpu 60", exit.OK, "nothing here was measured on CockroachDB", ""},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(append([]string{"plan", "capacity"}, strings.Fields(c.args)...)...).want(t, c.code, c.stdout, c.says)
+			inProcess(append([]string{"plan", "capacity"}, strings.Fields(c.args)...)...).Want(t, c.code, c.stdout, c.says)
 		})
 	}
 }
@@ -79,7 +80,7 @@ func TestPlanCapacityFormats(t *testing.T) {
 	t.Parallel()
 	args := strings.Fields("plan capacity --peak 10000 --retention 23h --from " + reportToPlanFrom(t, true) + " -o")
 	var p capacity.Plan
-	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).stdout), &p); err != nil {
+	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).Stdout), &p); err != nil {
 		t.Fatal(err)
 	}
 	if p.Replicas != 1 || p.IOPS != 200 || p.Demand.Peak != 10_000 || len(p.Sections) < 4 {
@@ -90,7 +91,7 @@ func TestPlanCapacityFormats(t *testing.T) {
 		IOPS     float64 `yaml:"iops"`
 		Disk     float64 `yaml:"disk_bytes"`
 	}
-	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).stdout), &y); err != nil {
+	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).Stdout), &y); err != nil {
 		t.Fatal(err)
 	}
 	if y.Replicas != p.Replicas || y.IOPS != p.IOPS || y.Disk != p.Disk {

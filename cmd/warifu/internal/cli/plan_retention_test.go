@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // fakePlans answers with one plan, and keeps what it was asked last.
@@ -58,31 +59,31 @@ func TestPlanRetention(t *testing.T) {
 		"verdict LENGTHEN because", "redelivery window 4h 5h", "retention 8h 10h", "redeliveries 7 since 2026-11-30T12:00:00Z, by all servers",
 		"99.9 % within 1h", "oldest 5h", "after the window 1", "too old 2", "beyond the horizon 1h", "too old for the past 3", "under 2s 6", "more 1", "note: mind this",
 	} {
-		if !strings.Contains(strings.Join(strings.Fields(got.stdout), " "), line) {
-			t.Errorf("no %q in\n%s%s", line, got.stdout, got.stderr)
+		if !strings.Contains(strings.Join(strings.Fields(got.Stdout), " "), line) {
+			t.Errorf("no %q in\n%s%s", line, got.Stdout, got.Stderr)
 		}
 	}
 	if m := plans.asked.Load(); m.GetConsumer() != "orders" || m.GetTenant() != "shop" || m.GetUpstream().GetDuration().AsDuration() != 24*time.Hour {
 		t.Errorf("asked %v", m)
 	}
-	f.do("plan", "retention", "orders", "-o", "json").want(t, exitOK, `"afterWindow": "1"`, "")
+	f.do("plan", "retention", "orders", "-o", "json").Want(t, exit.OK, `"afterWindow": "1"`, "")
 	if m := plans.asked.Load(); m.GetUpstream() != nil {
 		t.Errorf("asked %v", m)
 	}
-	f.do("plan", "retention", "orders", "-o", "yaml").want(t, exitOK, "verdict: RETENTION_VERDICT_LENGTHEN", "")
+	f.do("plan", "retention", "orders", "-o", "yaml").Want(t, exit.OK, "verdict: RETENTION_VERDICT_LENGTHEN", "")
 }
 
 func TestPlanRetentionWords(t *testing.T) {
 	t.Parallel()
 	f, plans := planning(t)
 	plans.plan.Redeliveries.Shared, plans.plan.Declared = false, false
-	f.do("plan", "retention", "orders").want(t, exitOK, "by this server, since its start", "")
+	f.do("plan", "retention", "orders").Want(t, exit.OK, "by this server, since its start", "")
 	plans.plan.Redeliveries = nil
-	f.do("plan", "retention", "orders").want(t, exitOK, "nothing was seen under this policy", "")
-	f.do("plan", "retention", "orders").want(t, exitOK, "not declared", "")
+	f.do("plan", "retention", "orders").Want(t, exit.OK, "nothing was seen under this policy", "")
+	f.do("plan", "retention", "orders").Want(t, exit.OK, "not declared", "")
 	plans.fail = refusal(warifuv1.Reason_REASON_NOT_FOUND)
-	f.do("plan", "retention", "orders").want(t, exitNotFound, "", "refused")
-	f.do("plan", "retention").want(t, exitUsage, "", "accepts 1 arg")
-	f.do("plan", "retention", "orders", "--upstream-window", "soon").want(t, exitUsage, "", "7d or 1d12h")
-	f.do("plan", "retention", "orders", "-o", "xml").want(t, exitUsage, "", "table, json, yaml")
+	f.do("plan", "retention", "orders").Want(t, exit.NotFound, "", "refused")
+	f.do("plan", "retention").Want(t, exit.Usage, "", "accepts 1 arg")
+	f.do("plan", "retention", "orders", "--upstream-window", "soon").Want(t, exit.Usage, "", "7d or 1d12h")
+	f.do("plan", "retention", "orders", "-o", "xml").Want(t, exit.Usage, "", "table, json, yaml")
 }

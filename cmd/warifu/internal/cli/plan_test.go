@@ -1,21 +1,14 @@
-package main
+package cli
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-)
 
-// inProcess runs a command that needs no process of its own.
-func inProcess(args ...string) outcome {
-	var stdout, stderr bytes.Buffer
-	code := run(context.Background(), system{args: args, stdout: &stdout, stderr: &stderr, stdin: strings.NewReader("")})
-	return outcome{stdout.String(), stderr.String(), code}
-}
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
 
 func TestPlan(t *testing.T) {
 	t.Parallel()
@@ -24,37 +17,37 @@ func TestPlan(t *testing.T) {
 		code         int
 		stdout, says string
 	}{
-		{"plan", exitUsage, "", "needs a command"},
-		{"plan window", exitUsage, "", "needs a command"},
-		{"plan window duration 4h", exitOK, "retention          8h  2 × the window", ""},
-		{"plan window duration 1d12h", exitOK, "redelivery window  1d 12h", ""},
-		{"plan window duration soon", exitUsage, "", "7d or 1d12h"},
-		{"plan window duration", exitUsage, "", "accepts 1 arg"},
-		{"plan window duration 4h --retention 3h", exitUsage, "", "--retention: 3h is shorter than the redelivery window of 4h"},
-		{"plan window duration 401d", exitUsage, "", "duration: 401d is not within 1s-400d"},
-		{"plan window duration 4h -o xml", exitUsage, "", "table, json, yaml"},
-		{"plan window sqs", exitUsage, "", "--message-retention: missing"},
-		{"plan window sqs --message-retention 15d --max-receives 2000", exitUsage, "", "--message-retention: 15d is not within"},
-		{"plan window sqs --message-retention 15d --max-receives 2000", exitUsage, "", "--max-receives: 2000 is not within"},
-		{"plan window sqs --message-retention soon", exitUsage, "", "7d or 1d12h"},
-		{"plan window sqs --message-retention 4d --max-receives 5 --dlq-retention 14d --fifo", exitOK, "redelivery window  22d 30s", ""},
-		{"plan window sqs --message-retention 4d --max-receives 5 --visibility-timeout 1m", exitOK, "receives         (5m)", ""},
-		{"plan window rabbitmq --message-ttl 1h --consumer-timeout 30m --dead-letter-ttls 1m,10m --cycles 3", exitOK, "redelivery window  6h 33m", ""},
-		{"plan window rabbitmq --dead-letter-ttls 1m,x", exitUsage, "", "\"x\" is not a duration"},
-		{"plan window kafka --topic-retention 1d --offset-reset oldest", exitUsage, "", "earliest, latest, none"},
-		{"plan window kafka --topic-retention 1d", exitUsage, "", "--offset-reset: missing"},
-		{"plan window kafka --topic-retention 1d --offset-reset latest --lag-max 6h --max-poll-interval 5m", exitOK, "redelivery window  6h 5m", ""},
-		{"plan window nats --max-deliver 5 --backoff 1s,5s --longest-wait 1s", exitOK, "redelivery window  26s", ""},
-		{"plan window webhook --initial 1s --attempts 5 --attempt-timeout 1s --resend 30d", exitOK, "redelivery window  30d 20s", ""},
-		{"plan size", exitUsage, "", "--events-per-second: 0 is not within"},
-		{"plan size --events-per-second 1 --retention 1h --store tape", exitUsage, "", "embedded, postgresql, cockroachdb"},
-		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exitOK, "329 GB", ""}, // an hour of grace more than the textbook
-		{"plan size --in-per-second 1200 --out-per-second 1000 --duration 10m --message-bytes 1024", exitOK, "122880000 B", ""},
-		{"plan size --in-per-second -1", exitUsage, "", "--in-per-second: -1 is not within"},
+		{"plan", exit.Usage, "", "needs a command"},
+		{"plan window", exit.Usage, "", "needs a command"},
+		{"plan window duration 4h", exit.OK, "retention          8h  2 × the window", ""},
+		{"plan window duration 1d12h", exit.OK, "redelivery window  1d 12h", ""},
+		{"plan window duration soon", exit.Usage, "", "7d or 1d12h"},
+		{"plan window duration", exit.Usage, "", "accepts 1 arg"},
+		{"plan window duration 4h --retention 3h", exit.Usage, "", "--retention: 3h is shorter than the redelivery window of 4h"},
+		{"plan window duration 401d", exit.Usage, "", "duration: 401d is not within 1s-400d"},
+		{"plan window duration 4h -o xml", exit.Usage, "", "table, json, yaml"},
+		{"plan window sqs", exit.Usage, "", "--message-retention: missing"},
+		{"plan window sqs --message-retention 15d --max-receives 2000", exit.Usage, "", "--message-retention: 15d is not within"},
+		{"plan window sqs --message-retention 15d --max-receives 2000", exit.Usage, "", "--max-receives: 2000 is not within"},
+		{"plan window sqs --message-retention soon", exit.Usage, "", "7d or 1d12h"},
+		{"plan window sqs --message-retention 4d --max-receives 5 --dlq-retention 14d --fifo", exit.OK, "redelivery window  22d 30s", ""},
+		{"plan window sqs --message-retention 4d --max-receives 5 --visibility-timeout 1m", exit.OK, "receives         (5m)", ""},
+		{"plan window rabbitmq --message-ttl 1h --consumer-timeout 30m --dead-letter-ttls 1m,10m --cycles 3", exit.OK, "redelivery window  6h 33m", ""},
+		{"plan window rabbitmq --dead-letter-ttls 1m,x", exit.Usage, "", "\"x\" is not a duration"},
+		{"plan window kafka --topic-retention 1d --offset-reset oldest", exit.Usage, "", "earliest, latest, none"},
+		{"plan window kafka --topic-retention 1d", exit.Usage, "", "--offset-reset: missing"},
+		{"plan window kafka --topic-retention 1d --offset-reset latest --lag-max 6h --max-poll-interval 5m", exit.OK, "redelivery window  6h 5m", ""},
+		{"plan window nats --max-deliver 5 --backoff 1s,5s --longest-wait 1s", exit.OK, "redelivery window  26s", ""},
+		{"plan window webhook --initial 1s --attempts 5 --attempt-timeout 1s --resend 30d", exit.OK, "redelivery window  30d 20s", ""},
+		{"plan size", exit.Usage, "", "--events-per-second: 0 is not within"},
+		{"plan size --events-per-second 1 --retention 1h --store tape", exit.Usage, "", "embedded, postgresql, cockroachdb"},
+		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exit.OK, "329 GB", ""}, // an hour of grace more than the textbook
+		{"plan size --in-per-second 1200 --out-per-second 1000 --duration 10m --message-bytes 1024", exit.OK, "122880000 B", ""},
+		{"plan size --in-per-second -1", exit.Usage, "", "--in-per-second: -1 is not within"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(strings.Fields(c.args)...).want(t, c.code, c.stdout, c.says)
+			inProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.says)
 		})
 	}
 }
@@ -72,7 +65,7 @@ func TestPlanFormats(t *testing.T) {
 		Warnings []string
 	}
 	var fromJSON plan
-	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).stdout), &fromJSON); err != nil {
+	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).Stdout), &fromJSON); err != nil {
 		t.Fatal(err)
 	}
 	if fromJSON.Window != "1555230s" || fromJSON.Retention != "3110460s" || fromJSON.SkewAllowance != "300s" ||
@@ -80,7 +73,7 @@ func TestPlanFormats(t *testing.T) {
 		t.Fatalf("%+v", fromJSON)
 	}
 	var fromYAML map[string]any
-	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).stdout), &fromYAML); err != nil {
+	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).Stdout), &fromYAML); err != nil {
 		t.Fatal(err)
 	}
 	again, err := json.Marshal(fromYAML)

@@ -1,30 +1,66 @@
-package main
+// Package cli assembles the command tree and runs it. Its tests run whole
+// command lines in process, against a fake API where they need a server. They
+// cover admincmd, client and plancmd too, which saves linking a test binary for
+// each.
+package cli
 
 import (
 	"context"
 	"errors"
+	"os"
+	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/admincmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
+	"github.com/warifu/warifu/cmd/warifu/internal/doctor"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/loadcmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/once"
+	"github.com/warifu/warifu/cmd/warifu/internal/plancmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/storecmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// run is the process without the process: it returns the exit code.
-func run(ctx context.Context, sys system) int {
-	begun := false // whether a command got past its flags and arguments
-	root := newRoot(&sys, &begun)
-	root.SetArgs(sys.args)
-	root.SetIn(sys.stdin)
-	root.SetOut(sys.stdout)
-	root.SetErr(sys.stderr)
-	cmd, err := root.ExecuteContextC(ctx)
-	if err != nil && !begun {
-		if _, coded := errors.AsType[*exitError](err); !coded {
-			err = exit(exitUsage, err)
-		}
-	}
-	return report(sys.stderr, cmd.CommandPath(), err)
+// Main runs the program with this process's arguments, environment and standard
+// streams, and returns the exit code. An empty version selects the module
+// version. A test binary calls it from TestMain to act as the program.
+func Main(version string) int {
+	return Run(context.Background(), system.System{
+		Version: version,
+		Args:    os.Args[1:],
+		Environ: os.Environ(),
+		Stdin:   os.Stdin,
+		Stdout:  os.Stdout,
+		Stderr:  os.Stderr,
+		Now:     time.Now,
+	})
 }
 
-func newRoot(sys *system, begun *bool) *cobra.Command {
+// Run executes the command line in sys.Args and returns the exit code.
+func Run(ctx context.Context, sys system.System) int {
+	begun := false // whether a command got past its flags and arguments
+	root := newRoot(&sys, &begun)
+	root.SetArgs(sys.Args)
+	root.SetIn(sys.Stdin)
+	root.SetOut(sys.Stdout)
+	root.SetErr(sys.Stderr)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err != nil && !begun {
+		if _, coded := errors.AsType[*exit.Error](err); !coded {
+			err = exit.With(exit.Usage, err)
+		}
+	}
+	return exit.Report(sys.Stderr, cmd.CommandPath(), err)
+}
+
+// Root returns the command tree, for checks of its commands and flags.
+func Root() *cobra.Command { return newRoot(&system.System{}, new(bool)) }
+
+func newRoot(sys *system.System, begun *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "warifu",
 		Short: "Act on every event once: idempotency keys, leases and replayed results",
@@ -50,28 +86,36 @@ context' keeps both under a name.`,
 	}
 	root.CompletionOptions.HiddenDefaultCmd = false
 	root.AddGroup(
-		&cobra.Group{ID: groupServer, Title: "Server:"},
-		&cobra.Group{ID: groupClient, Title: "Client:"},
-		&cobra.Group{ID: groupAdmin, Title: "Administration:"},
-		&cobra.Group{ID: groupTools, Title: "Tools:"},
+		&cobra.Group{ID: cmdline.GroupServer, Title: "Server:"},
+		&cobra.Group{ID: cmdline.GroupClient, Title: "Client:"},
+		&cobra.Group{ID: cmdline.GroupAdmin, Title: "Administration:"},
+		&cobra.Group{ID: cmdline.GroupTools, Title: "Tools:"},
 	)
 	root.AddCommand(
-		newDev(sys), newServe(sys), newMigrate(sys),
-		newClaims(sys), newOnce(sys), newDoctor(sys),
-		newTenants(sys), newConsumers(sys), newKeys(sys), newApply(sys), newAudit(sys), newUsage(sys), newFindings(sys), newJournal(sys),
-		newJobs(sys), newSweep(sys), newBackup(sys), newBackups(sys), newRestore(sys), newResults(sys), newDataKeys(sys),
-		newContext(sys), newConformance(sys), newConfig(sys), newVersion(sys), newPlan(sys), newLoadtest(sys), newInbox(sys), newOutbox(sys), newManual(sys),
-		&cobra.Command{Use: "exit-codes", Short: "What the exit codes mean", Long: exitCodesText},
+		daemon.DevCommand(sys), daemon.ServeCommand(sys), config.Command(sys),
+		once.Command(sys), doctor.Command(sys), plancmd.Command(sys), loadcmd.Command(sys),
+
+		admincmd.ApplyCommand(sys), admincmd.AuditCommand(sys), admincmd.ClaimsCommand(sys), admincmd.ConsumersCommand(sys),
+		admincmd.ContextCommand(sys), admincmd.FindingsCommand(sys), admincmd.JobsCommand(sys), admincmd.ResultsCommand(sys),
+		admincmd.SweepCommand(sys), admincmd.TenantsCommand(sys), admincmd.UsageCommand(sys),
+
+		storecmd.BackupCommand(sys), storecmd.ConformanceCommand(sys), storecmd.JournalCommand(sys), storecmd.MigrateCommand(sys),
+
+		// These call a server, except for one subcommand that opens the store.
+		with(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
+		with(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
+		with(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),
+		with(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
+
+		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),
+		&cobra.Command{Use: "exit-codes", Short: "What the exit codes mean", Long: exit.Help},
 	)
-	root.SetCompletionCommandGroupID(groupTools)
-	root.SetHelpCommandGroupID(groupTools)
+	root.SetCompletionCommandGroupID(cmdline.GroupTools)
+	root.SetHelpCommandGroupID(cmdline.GroupTools)
 	return root
 }
 
-// The groups of the command list.
-const (
-	groupServer = "server"
-	groupClient = "client"
-	groupAdmin  = "admin"
-	groupTools  = "tools"
-)
+func with(parent, child *cobra.Command) *cobra.Command {
+	parent.AddCommand(child)
+	return parent
+}

@@ -1,16 +1,19 @@
-package main
+package client
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 const (
@@ -22,21 +25,20 @@ const (
 	callPauseMax = 2 * time.Second
 )
 
-// call makes one call of an administrator and sends it again where the server
-// could not answer: reads change nothing, and changes carry an ID that makes
-// them one. Its error has an exit code.
-func call[Q, A any](ctx context.Context, f *clientFlags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
+// Call sends a request and retries it while the server is unavailable. Use it for
+// reads and for changes that carry a change ID. Its error has an exit code.
+func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callAgain(ctx, f, do, request, func(error) bool { return true })
 }
 
-// callOnce is call for what has no such ID: it is sent again only when the
-// server says that nothing was applied.
-func callOnce[Q, A any](ctx context.Context, f *clientFlags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
+// CallOnce is Call for a change without an ID: it retries only if nothing was
+// applied.
+func CallOnce[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callAgain(ctx, f, do, request, notApplied)
 }
 
 func callAgain[Q, A any](
-	ctx context.Context, f *clientFlags, do func(context.Context, *Q) (*A, error), request *Q, harmless func(error) bool,
+	ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q, harmless func(error) bool,
 ) (*A, error) {
 	pause := callPause
 	for try := 1; ; try++ {
@@ -44,22 +46,10 @@ func callAgain[Q, A any](
 		if err == nil {
 			return answer, nil
 		}
-		if try == callTriesMax || !worthAnotherTry(err) || !harmless(err) || !wait(ctx, max(pause, asked(err))) {
-			return nil, f.failedCall(err)
+		if try == callTriesMax || !worthAnotherTry(err) || !harmless(err) || backoff.Sleep(ctx, max(pause, asked(err))) != nil {
+			return nil, f.WrapError(err)
 		}
 		pause *= 2
-	}
-}
-
-// wait reports false when the context ended first.
-func wait(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -106,30 +96,35 @@ func infoOf(err error) *warifuv1.ErrorInfo {
 	return info
 }
 
-// failedCall gives the error of a call its exit code and says which server it
-// was that did not answer.
-func (f *clientFlags) failedCall(err error) error {
+// WrapError adds an exit code to the error of a call, and the server's URL if the
+// server failed.
+func (f *Flags) WrapError(err error) error {
 	info := infoOf(err)
 	switch info.GetReason() { //nolint:exhaustive // the others have the code of their kind, below
 	case warifuv1.Reason_REASON_NOT_FOUND:
-		return exit(exitNotFound, err)
+		return exit.With(exit.NotFound, err)
 	case warifuv1.Reason_REASON_CONFLICT, warifuv1.Reason_REASON_ALREADY_EXISTS:
-		return exit(exitConflict, err)
+		return exit.With(exit.Conflict, err)
 	case warifuv1.Reason_REASON_QUOTA_EXCEEDED:
-		return exit(exitQuota, err)
+		return exit.With(exit.Quota, err)
 	case warifuv1.Reason_REASON_PRECONDITION, warifuv1.Reason_REASON_TENANT_SUSPENDED:
-		return exit(exitPrecondition, err)
+		return exit.With(exit.Precondition, err)
 	case warifuv1.Reason_REASON_INTERNAL:
-		return exit(exitFailed, fmt.Errorf("%s: %w (request %s)", f.server(), err, info.GetRequestId()))
+		return exit.With(exit.Failed, fmt.Errorf("%s: %w (request %s)", f.Server(), err, info.GetRequestId()))
 	}
 	switch connect.CodeOf(err) {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeResourceExhausted:
-		return exit(exitUnavailable, fmt.Errorf("%s: %w", f.server(), err))
+		return exit.With(exit.Unavailable, fmt.Errorf("%s: %w", f.Server(), err))
 	case connect.CodeUnauthenticated, connect.CodePermissionDenied:
-		return exit(exitDenied, err)
+		return exit.With(exit.Denied, err)
 	case connect.CodeInvalidArgument, connect.CodeNotFound:
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	default:
-		return exit(exitFailed, fmt.Errorf("%s: %w", f.server(), err))
+		return exit.With(exit.Failed, fmt.Errorf("%s: %w", f.Server(), err))
 	}
+}
+
+// IsAny reports whether err matches any of targets.
+func IsAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(t error) bool { return errors.Is(err, t) })
 }

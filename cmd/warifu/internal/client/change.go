@@ -1,4 +1,4 @@
-package main
+package client
 
 import (
 	"bufio"
@@ -7,187 +7,180 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// changeFlags are what every command has that changes something.
-type changeFlags struct {
-	sys      *system
-	reason   string
-	dryRun   bool
-	yes      bool
-	expected int64
-	id       string
-	asked    *bufio.Reader // what is typed
+// ChangeFlags are the flags of every command that changes something.
+type ChangeFlags struct {
+	sys             *system.System
+	Reason          string
+	DryRun          bool
+	yes             bool
+	ExpectedVersion int64
+	id              string
+	asked           *bufio.Reader // what is typed
 }
 
-func (f *changeFlags) bind(sys *system, cmd *cobra.Command) {
-	f.bindReason(sys, cmd)
+// Bind adds --reason, --dry-run, --yes and --change-id.
+func (f *ChangeFlags) Bind(sys *system.System, cmd *cobra.Command) {
+	f.BindReason(sys, cmd)
 	cmd.Flags().StringVar(&f.id, "change-id", "", "a UUID, to send the same change again after one whose outcome was unknown")
 }
 
-// bindVersion is for changes of what has a version.
-func (f *changeFlags) bindVersion(cmd *cobra.Command) {
-	cmd.Flags().Int64Var(&f.expected, "expected-version", 0, "change this version and no other; default: the one that is there now")
+// BindVersion adds --expected-version.
+func (f *ChangeFlags) BindVersion(cmd *cobra.Command) {
+	cmd.Flags().Int64Var(&f.ExpectedVersion, "expected-version", 0, "change this version and no other; default: the one that is there now")
 }
 
-// bindReason is for changes without an ID.
-func (f *changeFlags) bindReason(sys *system, cmd *cobra.Command) {
+// BindReason is Bind for changes that have no ID.
+func (f *ChangeFlags) BindReason(sys *system.System, cmd *cobra.Command) {
 	f.sys = sys
-	cmd.Flags().StringVar(&f.reason, "reason", "", "why, for the audit log: 1-1024 bytes (asked for at a terminal)")
-	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "show what would happen and change nothing")
+	cmd.Flags().StringVar(&f.Reason, "reason", "", "why, for the audit log: 1-1024 bytes (asked for at a terminal)")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show what would happen and change nothing")
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "ask for no confirmation")
 }
 
-// reasonBytesMax is the API's.
-const reasonBytesMax = 1024
+// ReasonBytesMax is the API's limit on the length of a reason.
+const ReasonBytesMax = 1024
 
-// prepare has everything ready that a change says about itself. The ID is made
-// once: whatever is sent again is the same change.
-func (f *changeFlags) prepare() error {
+// Prepare validates the flags and, at a terminal, prompts for a missing reason. It
+// generates the change ID once, so that retries are the same change.
+func (f *ChangeFlags) Prepare() error {
 	if f.id == "" {
 		f.id = uuid.NewString()
 	}
 	if id, err := uuid.Parse(f.id); err != nil || id == uuid.Nil {
-		return usageError("--change-id %q: it is a UUID", f.id)
+		return exit.Usagef("--change-id %q: it is a UUID", f.id)
 	}
-	if f.dryRun && f.reason == "" {
-		f.reason = "dry run" // it gets into no log
+	if f.DryRun && f.Reason == "" {
+		f.Reason = "dry run" // it gets into no log
 	}
-	if f.reason == "" && f.atTerminal() {
+	if f.Reason == "" && f.atTerminal() {
 		var err error
-		if f.reason, err = f.question("Why? This goes into the audit log: "); err != nil {
+		if f.Reason, err = f.question("Why? This goes into the audit log: "); err != nil {
 			return err
 		}
 	}
-	if n := len(f.reason); n == 0 || n > reasonBytesMax {
-		return usageError("--reason: it says why, in 1-%d bytes, for the audit log", reasonBytesMax)
+	if n := len(f.Reason); n == 0 || n > ReasonBytesMax {
+		return exit.Usagef("--reason: it says why, in 1-%d bytes, for the audit log", ReasonBytesMax)
 	}
 	return nil
 }
 
-// change is the message. version is that of what was looked at.
-func (f *changeFlags) change(version int64, dryRun bool) *warifuv1.Change {
-	return &warifuv1.Change{Reason: f.reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
+// Message returns the Change for a request that expects version.
+func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
+	return &warifuv1.Change{Reason: f.Reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
 }
 
-// version is the one that --expected-version names, else the one that look finds.
-func (f *changeFlags) version(look func() (int64, error)) (int64, error) {
-	if f.expected < 0 {
-		return 0, usageError("--expected-version %d: versions begin with 1", f.expected)
+// Version returns --expected-version, or else the version that look finds.
+func (f *ChangeFlags) Version(look func() (int64, error)) (int64, error) {
+	if f.ExpectedVersion < 0 {
+		return 0, exit.Usagef("--expected-version %d: versions begin with 1", f.ExpectedVersion)
 	}
-	if f.expected > 0 {
-		return f.expected, nil
+	if f.ExpectedVersion > 0 {
+		return f.ExpectedVersion, nil
 	}
 	return look()
 }
 
-// make makes a change, or only shows it: --dry-run. What is dangerous is tried
-// first, shown, and confirmed by typing name.
-func (f *changeFlags) make(
+// Apply sends a change, or only previews it under --dry-run. A dangerous change is
+// previewed first and confirmed by typing name.
+func (f *ChangeFlags) Apply(
 	ctx context.Context, name string, dangerous bool, send func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error),
 ) error {
-	if f.dryRun || dangerous {
+	if f.DryRun || dangerous {
 		what, err := send(ctx, true)
 		if err != nil {
 			return err
 		}
-		consequence(f.sys.stderr, what)
+		PrintConsequence(f.sys.Stderr, what)
 	}
-	if f.dryRun {
-		row(f.sys.stderr, "dry run: nothing was changed")
+	if f.DryRun {
+		output.Row(f.sys.Stderr, "dry run: nothing was changed")
 		return nil
 	}
 	if dangerous {
-		if err := f.confirm(name); err != nil {
+		if err := f.Confirm(name); err != nil {
 			return err
 		}
 	}
 	_, err := send(ctx, false)
-	if err != nil && !notApplied(err) && exitCodeOf(err) == exitUnavailable {
-		return exit(exitUnavailable, fmt.Errorf("%w\nit may have been made: send it again with --change-id %s", err, f.id))
+	if err != nil && !notApplied(err) && exit.CodeOf(err) == exit.Unavailable {
+		return exit.With(exit.Unavailable, fmt.Errorf("%w\nit may have been made: send it again with --change-id %s", err, f.id))
 	}
 	return err
 }
 
-// consequence shows what a change means for what is stored.
-func consequence(w io.Writer, c *warifuv1.Consequence) {
+// PrintConsequence prints how a change affects stored records.
+func PrintConsequence(w io.Writer, c *warifuv1.Consequence) {
 	if c == nil {
 		return
 	}
 	if c.GetCountedAt() != nil {
-		row(w, fmt.Sprintf("%d retained keys, %d live leases, %d in doubt, counted at %s",
-			c.GetRetainedKeys(), c.GetLiveLeases(), c.GetInDoubt(), instant(c.GetCountedAt())))
+		output.Row(w, fmt.Sprintf("%d retained keys, %d live leases, %d in doubt, counted at %s",
+			c.GetRetainedKeys(), c.GetLiveLeases(), c.GetInDoubt(), output.Time(c.GetCountedAt())))
 	}
 	for _, note := range c.GetNotes() {
-		row(w, "- "+plain(note))
+		output.Row(w, "- "+output.Plain(note))
 	}
 }
 
-// confirm has a person type the name of what is changed. Where nobody can be
-// asked, --yes is needed.
-func (f *changeFlags) confirm(name string) error {
+// Confirm prompts the user to type name. Without a terminal it requires --yes.
+func (f *ChangeFlags) Confirm(name string) error {
 	if f.yes {
 		return nil
 	}
 	if !f.atTerminal() {
-		return exit(exitDeclined, errors.New("this needs a confirmation and nobody can be asked: look at it with --dry-run, then give --yes; nothing was changed"))
+		return exit.With(exit.Declined, errors.New("this needs a confirmation and nobody can be asked: look at it with --dry-run, then give --yes; nothing was changed"))
 	}
 	name = cmp.Or(name, "yes")
-	typed, err := f.question(fmt.Sprintf("Type %s to go on: ", plain(name)))
+	typed, err := f.question(fmt.Sprintf("Type %s to go on: ", output.Plain(name)))
 	if err != nil {
 		return err
 	}
 	if typed != name {
-		return exit(exitDeclined, errors.New("not confirmed; nothing was changed"))
+		return exit.With(exit.Declined, errors.New("not confirmed; nothing was changed"))
 	}
 	return nil
 }
 
 // terminal is what a stream can say of itself that is no file.
-type terminal interface{ terminal() bool }
+type terminal interface{ IsTerminal() bool }
 
 // atTerminal reports whether somebody can be asked.
-func (f *changeFlags) atTerminal() bool {
-	if t, ok := f.sys.stdin.(terminal); ok {
-		return t.terminal()
+func (f *ChangeFlags) atTerminal() bool {
+	if t, ok := f.sys.Stdin.(terminal); ok {
+		return t.IsTerminal()
 	}
-	return isTerminal(f.sys.stdin) && isTerminal(f.sys.stderr)
+	return system.IsTerminal(f.sys.Stdin) && system.IsTerminal(f.sys.Stderr)
 }
 
 // question asks on stderr: stdout is for what the command prints.
-func (f *changeFlags) question(text string) (string, error) {
+func (f *ChangeFlags) question(text string) (string, error) {
 	if f.asked == nil {
-		f.asked = bufio.NewReader(f.sys.stdin)
+		f.asked = bufio.NewReader(f.sys.Stdin)
 	}
-	if _, err := io.WriteString(f.sys.stderr, text); err != nil {
+	if _, err := io.WriteString(f.sys.Stderr, text); err != nil {
 		return "", fmt.Errorf("ask: %w", err)
 	}
 	line, err := f.asked.ReadString('\n')
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
-		return "", exit(exitDeclined, errors.New("no answer; nothing was changed"))
+		return "", exit.With(exit.Declined, errors.New("no answer; nothing was changed"))
 	}
 	return strings.TrimSpace(line), nil
 }
 
-func yesNo(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
-}
-
-func number(n int64) string { return strconv.FormatInt(n, 10) }
-
-// done is what a table says of a change that leaves nothing to show.
-func (f *changeFlags) done(what, name string) string {
-	if f.dryRun {
+// Summary describes a change that has no other result to print.
+func (f *ChangeFlags) Summary(what, name string) string {
+	if f.DryRun {
 		return "would be " + what + ": " + name
 	}
 	return what + ": " + name

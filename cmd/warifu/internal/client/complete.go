@@ -1,4 +1,4 @@
-package main
+package client
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
 const (
@@ -18,7 +19,7 @@ const (
 
 // names asks the server for names within completionTime. A shell that gets none
 // completes nothing: completion reports no errors.
-func (f *clientFlags) names(cmd *cobra.Command, ask func(context.Context) ([]string, error)) ([]string, cobra.ShellCompDirective) {
+func (f *Flags) names(cmd *cobra.Command, ask func(context.Context) ([]string, error)) ([]string, cobra.ShellCompDirective) {
 	ctx := cmd.Context()
 	if ctx == nil {
 		ctx = context.Background()
@@ -32,8 +33,8 @@ func (f *clientFlags) names(cmd *cobra.Command, ask func(context.Context) ([]str
 	return found, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeFirst completes the first argument and no other.
-func (f *clientFlags) completeFirst(first cobra.CompletionFunc) cobra.CompletionFunc {
+// CompleteFirst limits a completion function to the first argument.
+func (f *Flags) CompleteFirst(first cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -42,9 +43,10 @@ func (f *clientFlags) completeFirst(first cobra.CompletionFunc) cobra.Completion
 	}
 }
 
-func (f *clientFlags) completeTenants(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+// CompleteTenants completes tenant names from the server.
+func (f *Flags) CompleteTenants(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
-		api, err := f.platform()
+		api, err := f.PlatformAdmin()
 		if err != nil {
 			return nil, err
 		}
@@ -56,13 +58,14 @@ func (f *clientFlags) completeTenants(cmd *cobra.Command, _ []string, _ string) 
 	})
 }
 
-func (f *clientFlags) completeConsumers(cmd *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
+// CompleteConsumers completes consumer names from the server.
+func (f *Flags) CompleteConsumers(cmd *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
 	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
-		api, err := f.team()
+		api, err := f.TenantAdmin()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := api.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: f.actsFor(), Prefix: begun, PageSize: completionMax})
+		answer, err := api.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: f.Tenant(), Prefix: begun, PageSize: completionMax})
 		for _, c := range answer.GetConsumers() {
 			found = append(found, c.GetName())
 		}
@@ -70,16 +73,17 @@ func (f *clientFlags) completeConsumers(cmd *cobra.Command, _ []string, begun st
 	})
 }
 
-func (f *clientFlags) completeKeys(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+// CompleteKeys completes the IDs of unrevoked keys from the server.
+func (f *Flags) CompleteKeys(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
-		api, err := f.team()
+		api, err := f.TenantAdmin()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := api.ListKeys(ctx, &warifuv1.ListKeysRequest{Tenant: f.actsFor(), PageSize: completionMax})
+		answer, err := api.ListKeys(ctx, &warifuv1.ListKeysRequest{Tenant: f.Tenant(), PageSize: completionMax})
 		for _, k := range answer.GetKeys() {
 			if k.GetRevokedAt() == nil {
-				found = append(found, k.GetId()+"\t"+plain(k.GetNote()))
+				found = append(found, k.GetId()+"\t"+output.Plain(k.GetNote()))
 			}
 		}
 		return found, err

@@ -1,4 +1,4 @@
-package main
+package client
 
 import (
 	"encoding/json"
@@ -8,21 +8,25 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // listPage is how many rows one request asks for at most.
 const listPage = 500
 
-// listFlags say how much of a list is wanted.
-type listFlags struct {
+// ListFlags select how much of a list is fetched.
+type ListFlags struct {
 	limit int
 	size  uint32
 	token string
 	cmd   *cobra.Command
 }
 
-// bind adds the flags; limit is the default of --limit.
-func (l *listFlags) bind(cmd *cobra.Command, limit int) {
+// Bind adds the flags, with limit as the default of --limit.
+func (l *ListFlags) Bind(cmd *cobra.Command, limit int) {
 	l.cmd = cmd
 	cmd.Flags().IntVar(&l.limit, "limit", limit, "how many at most; 0: all")
 	cmd.Flags().Uint32Var(&l.size, "page-size", 0, "one page of so many, 1-500, with the token that goes on behind it")
@@ -31,17 +35,18 @@ func (l *listFlags) bind(cmd *cobra.Command, limit int) {
 	cmd.MarkFlagsMutuallyExclusive("limit", "page-token")
 }
 
-func (l *listFlags) validate() error {
+// Validate returns a usage error for a limit or page size that is out of range.
+func (l *ListFlags) Validate() error {
 	if l.limit < 0 {
-		return usageError("--limit %d: it is 0 or more", l.limit)
+		return exit.Usagef("--limit %d: it is 0 or more", l.limit)
 	}
 	if l.size > listPage || l.cmd.Flags().Changed("page-size") && l.size == 0 {
-		return usageError("--page-size %d: it is 1-%d", l.size, listPage)
+		return exit.Usagef("--page-size %d: it is 1-%d", l.size, listPage)
 	}
 	return nil
 }
 
-func (l *listFlags) onePage() bool {
+func (l *ListFlags) onePage() bool {
 	return l.cmd.Flags().Changed("page-size") || l.cmd.Flags().Changed("page-token")
 }
 
@@ -51,11 +56,12 @@ type reply interface {
 	GetNextPageToken() string
 }
 
-var errSamePage = errors.New("the server gives the same page token again and again; what was read so far is not all of it")
+// ErrSamePage reports a server that returns the same page token twice.
+var ErrSamePage = errors.New("the server gives the same page token again and again; what was read so far is not all of it")
 
-// collect reads the pages of a list until there are limit rows; 0: all. more is
-// the token behind them, empty where nothing is left.
-func collect[R proto.Message, P reply](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, more string, err error) {
+// Collect fetches pages until it has limit rows, or all rows if limit is 0. more
+// is the next page's token, or "" at the end.
+func Collect[R proto.Message, P reply](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, more string, err error) {
 	for limit == 0 || len(found) < limit {
 		size := uint32(listPage)
 		if limit > 0 {
@@ -70,17 +76,17 @@ func collect[R proto.Message, P reply](limit int, fetch func(size uint32, token 
 			return found, "", nil
 		}
 		if p.GetNextPageToken() == more {
-			return nil, "", errSamePage
+			return nil, "", ErrSamePage
 		}
 		more = p.GetNextPageToken()
 	}
 	return found, more, nil
 }
 
-// printList reads a list and prints it: one array of all rows, or one page as
-// the API sends it. head are the columns of the table.
-func printList[R proto.Message, P reply](
-	sys *system, l *listFlags, out *output, fetch func(size uint32, token string) (P, error), rows func(P) []R,
+// PrintList fetches a list and prints all rows as one array, or a single page as
+// the API returns it. head holds the table's column titles.
+func PrintList[R proto.Message, P reply](
+	sys *system.System, l *ListFlags, out *output.Flag, fetch func(size uint32, token string) (P, error), rows func(P) []R,
 	head []string, cells func(R) []string,
 ) error {
 	if l.onePage() {
@@ -88,45 +94,45 @@ func printList[R proto.Message, P reply](
 		if err != nil {
 			return err
 		}
-		v, err := asJSON(p)
+		v, err := output.ProtoJSON(p)
 		if err != nil {
 			return err
 		}
-		if token := p.GetNextPageToken(); token != "" && out.format == outputTable {
-			row(sys.stderr, "the next page: --page-token "+token)
+		if token := p.GetNextPageToken(); token != "" && out.Format == output.Table {
+			output.Row(sys.Stderr, "the next page: --page-token "+token)
 		}
-		return out.write(sys.stdout, v, tableOf(rows(p), head, cells))
+		return out.Write(sys.Stdout, v, tableOf(rows(p), head, cells))
 	}
-	found, more, err := collect(l.limit, fetch, rows)
+	found, more, err := Collect(l.limit, fetch, rows)
 	if err != nil {
 		return err
 	}
-	if more != "" && isTerminal(sys.stderr) {
-		row(sys.stderr, fmt.Sprintf("the first %d are shown; --limit 0 shows all", l.limit))
+	if more != "" && system.IsTerminal(sys.Stderr) {
+		output.Row(sys.Stderr, fmt.Sprintf("the first %d are shown; --limit 0 shows all", l.limit))
 	}
 	values := make([]json.RawMessage, len(found))
 	for i, r := range found {
-		if values[i], err = asJSON(r); err != nil {
+		if values[i], err = output.ProtoJSON(r); err != nil {
 			return err
 		}
 	}
-	return out.write(sys.stdout, values, tableOf(found, head, cells))
+	return out.Write(sys.Stdout, values, tableOf(found, head, cells))
 }
 
 func tableOf[R any](rows []R, head []string, cells func(R) []string) func(io.Writer) {
 	return func(w io.Writer) {
-		row(w, head...)
+		output.Row(w, head...)
 		for _, r := range rows {
-			row(w, cells(r)...)
+			output.Row(w, cells(r)...)
 		}
 	}
 }
 
-// printMessage prints one message.
-func printMessage(sys *system, out *output, m proto.Message, table func(io.Writer)) error {
-	v, err := asJSON(m)
+// PrintMessage prints one message in the selected format.
+func PrintMessage(sys *system.System, out *output.Flag, m proto.Message, table func(io.Writer)) error {
+	v, err := output.ProtoJSON(m)
 	if err != nil {
 		return err
 	}
-	return out.write(sys.stdout, v, table)
+	return out.Write(sys.Stdout, v, table)
 }

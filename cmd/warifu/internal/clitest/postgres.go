@@ -1,4 +1,4 @@
-package main
+package clitest
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
@@ -25,8 +26,13 @@ var postgres struct {
 	err    error
 }
 
-func postgresServer(t *testing.T) *pgtest.Server {
+// Postgres returns the server that the tests of one binary share, and starts it
+// on first use.
+func Postgres(t *testing.T) *pgtest.Server {
 	t.Helper()
+	if testing.Short() {
+		t.Fatal("a test that needs PostgreSQL must skip the short tier")
+	}
 	postgres.Lock()
 	defer postgres.Unlock()
 	if postgres.server == nil && postgres.err == nil {
@@ -47,17 +53,18 @@ func closePostgres() error {
 	return postgres.server.Close()
 }
 
-// password of test URLs. The server asks nobody for one, so that a URL may have
-// any: no output may have this one.
+// Password is in the URLs of test databases, and must never appear in output. The
+// server does not check it.
 const (
-	password = "s3cret/halves"
-	escaped  = "s3cret%2Fhalves" // in a URL
+	Password        = "s3cret/halves"
+	EscapedPassword = "s3cret%2Fhalves" // in a URL
 )
 
-// database makes an empty database and returns its URL, with a password.
-func database(t *testing.T) string {
+// Database creates an empty database for the test and returns its URL, with
+// Password in it.
+func Database(t *testing.T) string {
 	t.Helper()
-	made, drop, err := postgresServer(t).Database(t.Context())
+	made, drop, err := Postgres(t).Database(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,27 +73,28 @@ func database(t *testing.T) string {
 			t.Error(err)
 		}
 	})
-	return withPassword(t, made)
+	return WithPassword(t, made)
 }
 
-func withPassword(t *testing.T, made string) string {
+// WithPassword puts Password into a database URL.
+func WithPassword(t *testing.T, made string) string {
 	t.Helper()
 	u, err := url.Parse(made)
 	if err != nil {
 		t.Fatal(err)
 	}
-	u.User = url.UserPassword(u.User.Username(), password)
+	u.User = url.UserPassword(u.User.Username(), Password)
 	return u.String()
 }
 
-// asScheme is the URL of the same server, called something else.
-func asScheme(scheme, made string) string {
+// WithScheme replaces the scheme of a URL.
+func WithScheme(scheme, made string) string {
 	_, rest, _ := strings.Cut(made, "://")
 	return scheme + "://" + rest
 }
 
-// execSQL executes a statement in a database.
-func execSQL(t *testing.T, database, statement string) {
+// ExecSQL executes a statement.
+func ExecSQL(t *testing.T, database, statement string) {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), database)
 	if err != nil {
@@ -98,7 +106,8 @@ func execSQL(t *testing.T, database, statement string) {
 	}
 }
 
-func queryInt(t *testing.T, database, query string) (n int) {
+// QueryInt returns the single integer that a query selects.
+func QueryInt(t *testing.T, database, query string) (n int) {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), database)
 	if err != nil {
@@ -111,12 +120,12 @@ func queryInt(t *testing.T, database, query string) (n int) {
 	return n
 }
 
-// grow stores what the planner takes for more than a few rows, and returns how
-// many.
-func grow(t *testing.T, url string) int {
+// FillClaims stores enough claims for the query planner to prefer indexes, and
+// returns their number.
+func FillClaims(t *testing.T, url string) int {
 	t.Helper()
 	const batches = 20
-	store, err := sqlstore.Open(t.Context(), sqlstore.Config{URL: url, Conns: 1, SweepConns: 1, CallTimeout: patience, ConnectTimeout: patience})
+	store, err := sqlstore.Open(t.Context(), sqlstore.Config{URL: url, Conns: 1, SweepConns: 1, CallTimeout: Timeout, ConnectTimeout: Timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,24 +144,26 @@ func grow(t *testing.T, url string) int {
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
-	execSQL(t, url, "ANALYZE claims")
+	ExecSQL(t, url, "ANALYZE claims")
 	return batches * claim.BatchItemsMax
 }
 
-// migratedDatabase has the schema of this program.
-func (f *folder) migratedDatabase() string {
-	f.t.Helper()
-	made := database(f.t)
-	f.warifu("migrate", "up", "--store", made).want(f.t, 0, "nothing is missing", "")
-	return made
-}
-
-// wantNoPassword demands that nobody said the password.
-func (o outcome) wantNoPassword(t *testing.T) {
+// CockroachProxy returns the URL of a proxy that announces PostgreSQL as
+// CockroachDB. It exercises the code for CockroachDB, not CockroachDB's behaviour.
+func CockroachProxy(t *testing.T, url, version string) string {
 	t.Helper()
-	for _, form := range []string{password, escaped, "s3cret", "halves"} {
-		if strings.Contains(o.stdout+o.stderr, form) {
-			t.Errorf("the password is said: stdout %q, stderr %q", o.stdout, o.stderr)
-		}
+	server := Postgres(t)
+	p, err := mitm.New(mitm.Config{Upstream: server.Addr(), Announce: map[string]string{"crdb_version": version}})
+	if err == nil {
+		err = p.Start(t.Context())
 	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := p.Close(); err != nil && !errors.Is(err, context.Canceled) {
+			t.Error(err)
+		}
+	})
+	return WithScheme("cockroach", strings.Replace(url, server.Addr(), p.Addr(), 1))
 }

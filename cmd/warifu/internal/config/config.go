@@ -1,13 +1,13 @@
-package main
+// Package config loads and validates the server's settings, and implements
+// `warifu config`.
+package config
 
 import (
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"math"
 	"net"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -21,33 +21,37 @@ import (
 	"github.com/knadh/koanf/v2"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// config is the server's configuration. Defaults are overridden by the YAML
-// file, that by WARIFU_* variables, those by flags. An unknown name is an
-// error at each of these places: a misspelt setting is never a default.
-type config struct {
-	Listen          string         `koanf:"listen"`
-	MetricsListen   string         `koanf:"metrics_listen"`
-	Data            string         `koanf:"data"`
-	Store           string         `koanf:"store"`
-	StoreFile       string         `koanf:"store_file"`
-	Conns           count          `koanf:"store_conns"`
-	SweepConns      count          `koanf:"store_sweep_conns"`
-	Isolation       string         `koanf:"store_isolation"`
-	StoreTimeout    time.Duration  `koanf:"store_timeout"`
-	ConnectTimeout  time.Duration  `koanf:"store_connect_timeout"`
-	AcquireTimeout  time.Duration  `koanf:"store_acquire_timeout"`
-	LockTimeout     time.Duration  `koanf:"store_lock_timeout"`
-	OnHistoryLoss   string         `koanf:"on_history_loss"`
-	Filter          string         `koanf:"filter"`
-	FilterMemory    byteSize       `koanf:"filter_memory"`
-	PageTokenFile   string         `koanf:"page_token_key_file"`
-	LogLevel        string         `koanf:"log_level"`
-	LogFormat       string         `koanf:"log_format"`
-	DrainDelay      time.Duration  `koanf:"drain_delay"`
-	ShutdownTimeout time.Duration  `koanf:"shutdown_timeout"`
-	Tenants         []tenantConfig `koanf:"tenants"`
+// Config is the server's configuration. The YAML file overrides the defaults,
+// WARIFU_* variables override the file, and flags override all three. Unknown
+// names are errors at every level.
+type Config struct {
+	Listen          string        `koanf:"listen"`
+	MetricsListen   string        `koanf:"metrics_listen"`
+	Data            string        `koanf:"data"`
+	Store           string        `koanf:"store"`
+	StoreFile       string        `koanf:"store_file"`
+	Conns           count         `koanf:"store_conns"`
+	SweepConns      count         `koanf:"store_sweep_conns"`
+	Isolation       string        `koanf:"store_isolation"`
+	StoreTimeout    time.Duration `koanf:"store_timeout"`
+	ConnectTimeout  time.Duration `koanf:"store_connect_timeout"`
+	AcquireTimeout  time.Duration `koanf:"store_acquire_timeout"`
+	LockTimeout     time.Duration `koanf:"store_lock_timeout"`
+	OnHistoryLoss   string        `koanf:"on_history_loss"`
+	Filter          string        `koanf:"filter"`
+	FilterMemory    byteSize      `koanf:"filter_memory"`
+	PageTokenFile   string        `koanf:"page_token_key_file"`
+	LogLevel        string        `koanf:"log_level"`
+	LogFormat       string        `koanf:"log_format"`
+	DrainDelay      time.Duration `koanf:"drain_delay"`
+	ShutdownTimeout time.Duration `koanf:"shutdown_timeout"`
+	Tenants         []Tenant      `koanf:"tenants"`
 	platformConfig  `koanf:",squash"`
 	webhookConfig   `koanf:",squash"`
 	sweepConfig     `koanf:",squash"`
@@ -56,24 +60,29 @@ type config struct {
 
 	written map[string]any // all layers together, as they were written
 	given   map[string]any // the same without the defaults
-	target  target         // what data, store and store_file come to
+	target  Target         // what data, store and store_file come to
 }
 
-// setting is a configuration value that is also a variable and a flag.
-type setting struct {
-	key, help string
-	dev       string // default of `warifu dev`
-	serve     string // default of `warifu serve`
+// Setting is a configuration value that is also an environment variable and a
+// flag.
+type Setting struct {
+	Key, Help string
+	Dev       string // default of `warifu dev`
+	Serve     string // default of `warifu serve`
 }
 
-func (s setting) variable() string { return envPrefix + strings.ToUpper(s.key) }
-func (s setting) flag() string     { return strings.ReplaceAll(s.key, "_", "-") }
+// Variable returns the name of the setting's environment variable.
+func (s Setting) Variable() string { return EnvPrefix + strings.ToUpper(s.Key) }
 
-const envPrefix = "WARIFU_"
+// Flag returns the name of the setting's flag.
+func (s Setting) Flag() string { return strings.ReplaceAll(s.Key, "_", "-") }
 
-// settings are all of them. dev asks for nothing but its port, so that it runs
-// beside anything else: its metrics are on that port, and it stops without a delay.
-var settings = append([]setting{
+// EnvPrefix starts the name of every variable that configures this program.
+const EnvPrefix = "WARIFU_"
+
+// Settings lists every setting. With its defaults `warifu dev` uses a single port,
+// for metrics too, and stops without a delay.
+var Settings = append([]Setting{
 	{"listen", "address of the API, health and reflection", "127.0.0.1:8080", "127.0.0.1:8080"},
 	{"metrics_listen", "address of /metrics, and of /debug/pprof where it is loopback; empty: off ('warifu dev': on the API's, where that is loopback)", "", "127.0.0.1:9090"},
 	{"data", "folder of the embedded store", "./warifu-data", "./warifu-data"},
@@ -86,12 +95,12 @@ var settings = append([]setting{
 	{"store_connect_timeout", "SQL stores: how long making a connection may take", "5s", "5s"},
 	{"store_acquire_timeout", "SQL stores: how long a call waits for a connection when all are in use", "250ms", "250ms"},
 	{"store_lock_timeout", "SQL stores: how long a call waits for a locked row before that key fails with OVERLOADED", "100ms", "100ms"},
-	{"on_history_loss", "PostgreSQL: after a failover that lost commits, alert (raise a finding) or mark (also set the restore mark)", historyLossAlert, historyLossAlert},
-	{"filter", "SQL stores: on or off: a Bloom filter that guesses which trip comes first", filterOn, filterOn},
+	{"on_history_loss", "PostgreSQL: after a failover that lost commits, alert (raise a finding) or mark (also set the restore mark)", HistoryLossAlert, HistoryLossAlert},
+	{"filter", "SQL stores: on or off: a Bloom filter that guesses which trip comes first", FilterOn, FilterOn},
 	{"filter_memory", "SQL stores: memory of the filter, such as 64MiB", "64MiB", "64MiB"},
 	{"page_token_key_file", "file with 16 bytes or more, the same for all servers of one store: they take each other's page tokens", "", ""},
 	{"log_level", "debug, info, warn or error", "warn", "info"},
-	{"log_format", "auto (text on a terminal, else JSON), text or json", logAuto, logAuto},
+	{"log_format", "auto (text on a terminal, else JSON), text or json", system.LogAuto, system.LogAuto},
 	{"drain_delay", "after SIGTERM: how long to serve on while /readyz already says no", "0s", "5s"},
 	{"shutdown_timeout", "after the drain delay: how long requests under way may take", "10s", "20s"},
 }, slices.Concat(platformSettings, webhookSettings, sweepSettings, backupSettings, consoleSettings)...)
@@ -103,23 +112,23 @@ var clientVariables = []string{"WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_F
 // with "warifu". They are nobody's mistake.
 var injected = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_.*)?$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 
-// configFlags adds --config and a flag for every setting.
-func configFlags(cmd *cobra.Command, defaultOf func(setting) string) {
+// BindFlags adds --config and a flag for every setting.
+func BindFlags(cmd *cobra.Command, defaultOf func(Setting) string) {
 	cmd.Flags().String("config", "", "YAML configuration file (WARIFU_CONFIG)")
-	for _, s := range settings {
+	for _, s := range Settings {
 		s.bind(cmd, defaultOf)
 	}
 }
 
-func (s setting) bind(cmd *cobra.Command, defaultOf func(setting) string) {
-	cmd.Flags().String(s.flag(), defaultOf(s), s.help+" ("+s.variable()+")")
+func (s Setting) bind(cmd *cobra.Command, defaultOf func(Setting) string) {
+	cmd.Flags().String(s.Flag(), defaultOf(s), s.Help+" ("+s.Variable()+")")
 	if d := defaultOf(s); d == "true" || d == "false" {
-		cmd.Flags().Lookup(s.flag()).NoOptDefVal = "true"
+		cmd.Flags().Lookup(s.Flag()).NoOptDefVal = "true"
 	}
 }
 
-// loadConfig reads and checks everything; all faults are reported together.
-func loadConfig(sys *system, flags *pflag.FlagSet, defaultOf func(setting) string) (*config, error) {
+// Load reads and validates the configuration, and reports all errors together.
+func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string) (*Config, error) {
 	layers, err := readLayers(sys, flags, defaultOf)
 	if err != nil {
 		return nil, err
@@ -127,13 +136,13 @@ func loadConfig(sys *system, flags *pflag.FlagSet, defaultOf func(setting) strin
 	k, given := koanf.New("."), map[string]any{}
 	for i, layer := range layers {
 		if err := k.Load(confmap.Provider(layer, "."), nil); err != nil {
-			return nil, exit(exitUsage, fmt.Errorf("configuration: %w", err))
+			return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 		}
 		if i > 0 {
 			maps.Copy(given, layer)
 		}
 	}
-	c := config{given: given}
+	c := Config{given: given}
 	err = k.UnmarshalWithConf("", &c, koanf.UnmarshalConf{DecoderConfig: &mapstructure.DecoderConfig{
 		TagName: "koanf", ErrorUnused: true,
 		DecodeHook: mapstructure.ComposeDecodeHookFunc(decodeDuration, decodeTime, decodeCount, decodeBytes, decodeLimit, decodeBool),
@@ -142,36 +151,36 @@ func loadConfig(sys *system, flags *pflag.FlagSet, defaultOf func(setting) strin
 		err = errors.Join(c.validate(), c.validateStore(), c.validatePlatform(), c.validateWebhook(), c.validateSweep(), c.validateBackups(), c.validateConsole())
 	}
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("configuration: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	c.written = k.Raw()
 	return &c, nil
 }
 
 // readLayers returns defaults, file, environment and flags, in this order.
-func readLayers(sys *system, flags *pflag.FlagSet, defaultOf func(setting) string) ([]map[string]any, error) {
+func readLayers(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string) ([]map[string]any, error) {
 	defaults, set := map[string]any{}, map[string]any{}
-	for _, s := range settings {
-		defaults[s.key] = defaultOf(s)
-		if f := flags.Lookup(s.flag()); f != nil && f.Changed {
-			set[s.key] = f.Value.String()
+	for _, s := range Settings {
+		defaults[s.Key] = defaultOf(s)
+		if f := flags.Lookup(s.Flag()); f != nil && f.Changed {
+			set[s.Key] = f.Value.String()
 		}
 	}
 	environment, err := readEnvironment(sys)
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
-	path := sys.env("WARIFU_CONFIG")
+	path := sys.Env("WARIFU_CONFIG")
 	if f := flags.Lookup("config"); f != nil && f.Changed {
 		path = f.Value.String()
 	}
 	fromFile, err := readConfigFile(path)
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
 	layers := []map[string]any{defaults, fromFile, environment, set}
 	if err := oneStore(layers); err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
 	return layers, nil
 }
@@ -187,16 +196,16 @@ func readConfigFile(path string) (map[string]any, error) {
 	return k.Raw(), nil
 }
 
-func readEnvironment(sys *system) (map[string]any, error) {
+func readEnvironment(sys *system.System) (map[string]any, error) {
 	known := map[string]string{}
-	for _, s := range settings {
-		known[s.variable()] = s.key
+	for _, s := range Settings {
+		known[s.Variable()] = s.Key
 	}
 	values := map[string]any{}
 	var faults []error
-	for _, entry := range sys.environ {
+	for _, entry := range sys.Environ {
 		name, value, _ := strings.Cut(entry, "=")
-		if !strings.HasPrefix(name, envPrefix) || slices.Contains(clientVariables, name) ||
+		if !strings.HasPrefix(name, EnvPrefix) || slices.Contains(clientVariables, name) ||
 			slices.Contains(onceVariables, name) || injected.MatchString(name) {
 			continue
 		}
@@ -213,7 +222,7 @@ func readEnvironment(sys *system) (map[string]any, error) {
 
 // validate reports all faults of the settings; tenants are checked where they
 // are built.
-func (c *config) validate() error {
+func (c *Config) validate() error {
 	var faults []error
 	fault := func(key, format string, args ...any) {
 		faults = append(faults, fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...)))
@@ -227,10 +236,10 @@ func (c *config) validate() error {
 	if c.Data == "" {
 		fault("data", "is empty")
 	}
-	if _, err := c.level(); err != nil {
+	if _, err := c.Level(); err != nil {
 		fault("log_level", "%q is not debug, info, warn or error", c.LogLevel)
 	}
-	if !slices.Contains([]string{logAuto, logText, logJSON}, c.LogFormat) {
+	if !slices.Contains([]string{system.LogAuto, system.LogText, system.LogJSON}, c.LogFormat) {
 		fault("log_format", "%q is not auto, text or json", c.LogFormat)
 	}
 	if c.DrainDelay < 0 || c.DrainDelay > drainDelayMax {
@@ -248,7 +257,8 @@ const (
 	shutdownTimeoutMax = 5 * time.Minute
 )
 
-func (c *config) level() (slog.Level, error) {
+// Level parses log_level.
+func (c *Config) Level() (slog.Level, error) {
 	var level slog.Level
 	err := level.UnmarshalText([]byte(c.LogLevel))
 	return level, err
@@ -262,40 +272,8 @@ func decodeDuration(from, to reflect.Type, value any) (any, error) {
 	if from.Kind() != reflect.String {
 		return nil, fmt.Errorf("%v is not a duration; write it with its unit, such as 30s", value)
 	}
-	return parseDuration(value.(string))
+	return cmdline.ParseDuration(value.(string))
 }
-
-func parseDuration(text string) (time.Duration, error) {
-	fault := fmt.Errorf("%q is not a duration such as 30s, 36h, 7d or 1d12h", text)
-	days, rest, ok := strings.Cut(text, "d")
-	if !ok {
-		d, err := time.ParseDuration(text)
-		if err != nil {
-			return 0, fault
-		}
-		return d, nil
-	}
-	// A number alone: what came with units before the days would be taken for days.
-	if strings.Trim(days, "0123456789.") != "" || strings.ContainsAny(rest, "+-") {
-		return 0, fault
-	}
-	total, err := time.ParseDuration(days + "h")
-	if err != nil || total > daysMax*time.Hour {
-		return 0, fault
-	}
-	total *= 24
-	if rest == "" {
-		return total, nil
-	}
-	d, err := time.ParseDuration(rest)
-	if err != nil || d > math.MaxInt64-total {
-		return 0, fault
-	}
-	return total + d, nil
-}
-
-// daysMax keeps a duration in days within an int64 of nanoseconds.
-const daysMax = 100_000
 
 // decodeTime reads RFC 3339 instants, which YAML may have parsed already.
 func decodeTime(_, to reflect.Type, value any) (any, error) {
@@ -310,11 +288,13 @@ func decodeTime(_, to reflect.Type, value any) (any, error) {
 	return t, nil
 }
 
-// readSecretFile reads a one-line secret.
-func readSecretFile(path string) (string, error) {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return "", fmt.Errorf("read secret: %w", err)
-	}
-	return strings.TrimSpace(string(b)), nil
+// ServeDefault selects the defaults of `warifu serve`.
+func ServeDefault(s Setting) string { return s.Serve }
+
+// DevDefault selects the defaults of `warifu dev`.
+func DevDefault(s Setting) string { return s.Dev }
+
+// onceVariables are what the command of `once` finds in its environment.
+var onceVariables = []string{
+	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"os"
@@ -9,13 +9,17 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
 // load reads a configuration as `warifu serve` does.
-func load(t *testing.T, yaml string, environ, args []string) (*config, error) {
+func load(t *testing.T, yaml string, environ, args []string) (*Config, error) {
 	t.Helper()
 	cmd := &cobra.Command{}
-	configFlags(cmd, serveDefault)
+	BindFlags(cmd, ServeDefault)
 	if yaml != "" {
 		path := filepath.Join(t.TempDir(), "warifu.yaml")
 		if err := os.WriteFile(path, []byte(yaml), 0o600); err != nil {
@@ -26,7 +30,7 @@ func load(t *testing.T, yaml string, environ, args []string) (*config, error) {
 	if err := cmd.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	return loadConfig(&system{environ: environ}, cmd.Flags(), serveDefault)
+	return Load(&system.System{Environ: environ}, cmd.Flags(), ServeDefault)
 }
 
 func TestConfigPrecedence(t *testing.T) {
@@ -37,7 +41,7 @@ func TestConfigPrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Data != "flag" || c.Listen != "environment:1" || c.LogLevel != "error" || c.LogFormat != logAuto {
+	if c.Data != "flag" || c.Listen != "environment:1" || c.LogLevel != "error" || c.LogFormat != system.LogAuto {
 		t.Fatalf("flags, environment, file, defaults in this order: %+v", c)
 	}
 }
@@ -79,8 +83,8 @@ func TestConfigFaults(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			_, err := load(t, c.yaml, c.environ, nil)
-			if exitCodeOf(err) != exitUsage {
-				t.Fatalf("got %v, want a fault with exit code %d", err, exitUsage)
+			if exit.CodeOf(err) != exit.Usage {
+				t.Fatalf("got %v, want a fault with exit code %d", err, exit.Usage)
 			}
 			for _, want := range c.says {
 				if !strings.Contains(err.Error(), want) {
@@ -105,61 +109,13 @@ func TestConfigInjectedVariables(t *testing.T) {
 	}
 }
 
-func TestParseDuration(t *testing.T) {
-	t.Parallel()
-	for text, want := range map[string]time.Duration{
-		"0s": 0, "1500ms": 1500 * time.Millisecond, "36h": 36 * time.Hour, "7d": 7 * 24 * time.Hour,
-		"1d12h": 36 * time.Hour, "0.5d": 12 * time.Hour, "400d": 400 * 24 * time.Hour, "1d2h30m": 26*time.Hour + 30*time.Minute, "-3s": -3 * time.Second,
-	} {
-		if got, err := parseDuration(text); err != nil || got != want {
-			t.Errorf("%q is %v, %v; want %v", text, got, err, want)
-		}
-	}
-	for _, text := range []string{"", "d", "5", "-1d", "1d2", "7days", "1d1d", "1000000d", "NaNd", "1 d",
-		"12h1d", "30m5d", "1h2d3h", "+1d", "1d-12h", "1d+12h", ".d", "100000d2562047h"} {
-		if got, err := parseDuration(text); err == nil {
-			t.Errorf("%q is taken for %v", text, got)
-		}
-	}
-}
-
-const tenantYAML = `
-tenants:
-  - id: 7
-    name: shop
-    strict: true
-    default: {redelivery_window: 1h}
-    keys:
-      - id: "k"
-        secret_sha256: "` + sum64 + `"
-        scopes: [claim]
-        expires_at: 2027-01-31T00:00:00Z
-    consumers:
-      - name: inventory
-        labels: [stock, loadtest]
-        on_lease_loss: HOLD
-        redelivery_window: 4h
-        retention: 1d
-        lease_default: 10s
-        lease_max: 1m
-        hold_max: 1h
-        attempts_max: 3
-        result_bytes_max: 1000
-        digest_required: true
-        sliding: true
-        on_too_old: GRANT
-        event_time_required: true
-`
-
-const sum64 = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
-
 func TestConfigTenants(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, tenantYAML, nil, nil)
+	c, err := load(t, clitest.TenantYAML, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	table, err := tenantTable(c.Tenants)
+	table, err := TenantTable(c.Tenants)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,13 +151,13 @@ tenants:
       - {name: z, on_too_old: FORGET}
   - id: 2
     name: b
-    keys: [{id: l, secret_sha256: "`+sum64+`", scopes: [write]}]
+    keys: [{id: l, secret_sha256: "`+clitest.SecretSHA256+`", scopes: [write]}]
 `, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = tenantTable(c.Tenants)
-	if exitCodeOf(err) != exitUsage {
+	_, err = TenantTable(c.Tenants)
+	if exit.CodeOf(err) != exit.Usage {
 		t.Fatalf("got %v", err)
 	}
 	for _, want := range []string{"64 hexadecimal digits", "REGRANT or HOLD", "FAIL_CLOSED or FAIL_OPEN", "REFUSE or GRANT", `scope "write"`} {
@@ -209,24 +165,6 @@ tenants:
 			t.Errorf("%q is not in %q", want, err)
 		}
 	}
-}
-
-func TestConfigPrint(t *testing.T) {
-	t.Parallel()
-	f := newFolder(t)
-	f.write("warifu.yaml", tenantYAML)
-	f.setenv("WARIFU_CONFIG=warifu.yaml", "WARIFU_LOG_LEVEL=debug")
-	got := f.warifu("config", "print", "--effective", "--data", "elsewhere")
-	got.want(t, 0, "data: elsewhere", "")
-	got.want(t, 0, "log_level: debug", "")
-	got.want(t, 0, "redelivery_window: 4h", "")
-	got.want(t, 0, `secret_sha256: '********'`, "")
-	if strings.Contains(got.stdout, sum64) {
-		t.Fatal("the hash of a secret is printed")
-	}
-	f.warifu("config", "print").want(t, 0, "WARIFU_METRICS_LISTEN", "")
-	f.write("warifu.yaml", "tenants: [{id: 0, name: x}]")
-	f.warifu("config", "print", "--effective").want(t, exitUsage, "", "x")
 }
 
 // TestConfigLabelFaults: what a label cannot be is told with the other rules, of all
@@ -244,9 +182,9 @@ tenants:
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = tenantTable(c.Tenants)
+	_, err = TenantTable(c.Tenants)
 	for _, want := range []string{`consumer "x": labels[1] is not`, `labels[2] is labels[0] again`, `consumer "x": retention`, `consumer "y": labels[0] is not`} {
-		if exitCodeOf(err) != exitUsage || !strings.Contains(err.Error(), want) {
+		if exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %v", want, err)
 		}
 	}

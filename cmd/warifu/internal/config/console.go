@@ -1,10 +1,11 @@
-package main
+package config
 
 import (
 	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/console"
 )
@@ -23,7 +24,7 @@ type consoleConfig struct {
 	OIDCGroupKeys string `koanf:"oidc_group_keys"`
 }
 
-var consoleSettings = []setting{
+var consoleSettings = []Setting{
 	{"console", "true: serve the admin console at /console/", "true", "false"},
 	{"docs", "true: serve the documents at /docs/, to everybody", "true", "true"},
 	{"public_path", "what comes before all paths in the addresses that clients see, where something in front puts it there, such as /warifu", "", ""},
@@ -37,7 +38,7 @@ var consoleSettings = []setting{
 }
 
 // validateConsole checks what can be checked without files.
-func (c *config) validateConsole() error {
+func (c *Config) validateConsole() error {
 	if err := server.CheckPublicPath(c.PublicPath); err != nil {
 		return fmt.Errorf("public_path: %w", err)
 	}
@@ -91,7 +92,7 @@ func splitCommas(text string) (parts []string) {
 }
 
 // signOn is the sign-on with that secret; nil where there is none.
-func (c *config) signOn(secret string) (*console.SignOn, error) {
+func (c *Config) signOn(secret string) (*console.SignOn, error) {
 	if c.OIDCIssuer == "" {
 		return nil, nil
 	}
@@ -106,12 +107,13 @@ func (c *config) signOn(secret string) (*console.SignOn, error) {
 	return s, nil
 }
 
-// readSignOn is signOn with the secret of its file.
-func (c *config) readSignOn() (*console.SignOn, error) {
+// ReadSignOn returns the console's OpenID Connect settings with the client secret,
+// or nil if there are none.
+func (c *Config) ReadSignOn() (*console.SignOn, error) {
 	if c.OIDCIssuer == "" {
 		return nil, nil
 	}
-	secret, err := readSecretFile(c.OIDCSecret)
+	secret, err := system.ReadSecretFile(c.OIDCSecret)
 	if err != nil {
 		return nil, fmt.Errorf("oidc_client_secret_file: %w", err)
 	}

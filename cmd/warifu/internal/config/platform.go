@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"errors"
@@ -13,6 +13,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
+	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
@@ -45,7 +50,7 @@ type platformConfig struct {
 }
 
 // platformSettings are the settings beside those of the server itself.
-var platformSettings = []setting{
+var platformSettings = []Setting{
 	{"tls_cert_file", "PEM file with the server's certificate: with tls_key_file the API is served over TLS, and changed files are followed", "", ""},
 	{"tls_key_file", "PEM file with the certificate's key", "", ""},
 	{"tls_client_ca_file", "PEM file with authorities: nobody connects without a certificate of theirs", "", ""},
@@ -90,7 +95,7 @@ func decodeBool(from, to reflect.Type, value any) (any, error) {
 	return b, nil
 }
 
-func (c *config) validatePlatform() error {
+func (c *Config) validatePlatform() error {
 	var faults []error
 	fault := func(key, format string, args ...any) {
 		faults = append(faults, fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...)))
@@ -127,46 +132,47 @@ func (c *config) validatePlatform() error {
 	return errors.Join(faults...)
 }
 
-// checkServing finds what a server cannot start with, before it has opened its
-// store. What only serving needs is not checked for the commands that look after
-// a store: they run with the same configuration, perhaps on another machine.
-func (c *config) checkServing(sys *system) error {
+// CheckServing finds what would keep a server from starting, without opening the
+// store. Store maintenance commands skip it: they share the configuration but may
+// run on another machine.
+func (c *Config) CheckServing(sys *system.System) error {
 	var faults []error
 	if c.TLSCert == "" {
-		if err := plainAllowed(c.Listen, c.Insecure); err != nil {
+		if err := tlsfiles.CheckPlaintext(c.Listen, c.Insecure); err != nil {
 			faults = append(faults, fmt.Errorf("listen: %w", err))
 		}
-	} else if _, err := newTLSReloader(c.tlsFiles(), sys.now, slog.New(slog.DiscardHandler)); err != nil {
+	} else if _, err := tlsfiles.NewReloader(c.tlsFiles(), sys.Now, slog.New(slog.DiscardHandler)); err != nil {
 		faults = append(faults, err)
 	}
-	_, kekFault := c.keks()
-	_, tokenFault := c.pageTokenKey()
-	_, hashFault := c.eventHashKey()
-	_, webhookFault := c.webhook(sys)
-	_, signOnFault := c.readSignOn()
+	_, kekFault := c.KEKs()
+	_, tokenFault := c.PageTokenKey()
+	_, hashFault := c.EventHashKey()
+	_, webhookFault := c.Webhook(sys)
+	_, signOnFault := c.ReadSignOn()
 	faults = append(faults, kekFault, tokenFault, hashFault, webhookFault, signOnFault)
 	if err := errors.Join(faults...); err != nil {
-		return exit(exitUsage, fmt.Errorf("configuration: %w", err))
+		return exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	return nil
 }
 
-func (c *config) tlsFiles() tlsFiles {
-	return tlsFiles{cert: c.TLSCert, key: c.TLSKey, clientCA: c.TLSClientCA}
+func (c *Config) tlsFiles() tlsfiles.Server {
+	return tlsfiles.Server{Cert: c.TLSCert, Key: c.TLSKey, ClientCA: c.TLSClientCA}
 }
 
-// quotas are those of tenants that have none of their own.
-func (c *config) quotas() quotas.Limits {
+// Quotas returns the limits for tenants that have none of their own.
+func (c *Config) Quotas() quotas.Limits {
 	return quotas.Limits{
 		Requests: int64(c.Requests), Items: int64(c.Items), LiveLeases: int64(c.LiveLeases),
 		Keys: int64(c.Keys), Bytes: int64(c.Bytes), InDoubt: int64(c.InDoubt),
 	}
 }
 
-// journalDir is where unprotected runs are listed; "" for nowhere.
-func (c *config) journalDir() string {
+// JournalDir returns the directory of the journal of unprotected runs, or "" if it
+// is off.
+func (c *Config) JournalDir() string {
 	switch {
-	case c.Journal == journalOff, c.Journal == "" && c.target.sql():
+	case c.Journal == journalOff, c.Journal == "" && c.target.IsSQL():
 		return ""
 	case c.Journal == "":
 		return filepath.Join(c.Data, "journal")
@@ -194,8 +200,8 @@ func sealFiles(text string) (files []sealFile, err error) {
 	return files, nil
 }
 
-// keks reads the key-encryption keys, the one for new results first.
-func (c *config) keks() ([]sealed.KEK, error) {
+// KEKs reads the key-encryption keys. The first one is used for new results.
+func (c *Config) KEKs() ([]sealed.KEK, error) {
 	files, err := sealFiles(c.SealKeys)
 	if err != nil {
 		return nil, err
@@ -232,18 +238,23 @@ func readPrivateFile(path string) ([]byte, error) {
 	}
 	if mode := info.Mode().Perm(); mode&0o037 != 0 {
 		return nil, fmt.Errorf("others can read or change %s (mode %04o); run: chmod 600 %s, and change the key if others were there",
-			path, mode, shellWord(absolute(path)))
+			path, mode, output.ShellWord(system.Absolute(path)))
 	}
 	return io.ReadAll(io.LimitReader(f, privateFileBytesMax))
 }
 
-// warnOfOpenData tells that others can look into a folder that was there before.
-// New ones are made for their owner alone.
-func warnOfOpenData(log *slog.Logger, dir string) {
-	info, err := os.Stat(dir)
-	if err != nil || info.Mode().Perm()&0o077 == 0 {
-		return // whoever opens it says what is wrong with it
+// EventHashKey reads the key that hashes event IDs in logs. It returns nil if none
+// is configured, and the server then generates one.
+func (c *Config) EventHashKey() ([]byte, error) {
+	if c.LogHashKey == "" {
+		return nil, nil
 	}
-	log.Warn("others can look into the data folder, where keys and results are; close it", "data", dir,
-		"mode", fmt.Sprintf("%04o", info.Mode().Perm()), "run", "chmod 700 "+shellWord(absolute(dir)))
+	key, err := system.ReadSecretFile(c.LogHashKey)
+	if err != nil {
+		return nil, fmt.Errorf("log_hash_key_file: %w", err)
+	}
+	if len(key) < interceptor.EventHashKeyBytesMin {
+		return nil, fmt.Errorf("log_hash_key_file: %s has %d bytes; a key has %d or more", c.LogHashKey, len(key), interceptor.EventHashKeyBytesMin)
+	}
+	return []byte(key), nil
 }

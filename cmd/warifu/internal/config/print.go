@@ -1,19 +1,24 @@
-package main
+package config
 
 import (
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func newConfig(sys *system) *cobra.Command {
-	cmd := &cobra.Command{Use: "config", Short: "Look at the server's configuration", GroupID: groupTools, Args: cobra.NoArgs, RunE: needsCommand}
+// Command returns `warifu config`.
+func Command(sys *system.System) *cobra.Command {
+	cmd := &cobra.Command{Use: "config", Short: "Look at the server's configuration", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.AddCommand(newConfigPrint(sys))
 	return cmd
 }
 
-func newConfigPrint(sys *system) *cobra.Command {
+func newConfigPrint(sys *system.System) *cobra.Command {
 	var effective bool
 	cmd := &cobra.Command{
 		Use: "print", Short: "List the settings of `warifu serve`, or check and print those in force", Args: cobra.NoArgs,
@@ -26,44 +31,37 @@ where others can listen in, and files with certificates and keys that are missin
 short, open to others, or not what they should be. It does not ask whether the
 address is free, and not for the store. Key hashes and passwords are masked.`,
 	}
-	configFlags(cmd, serveDefault)
+	BindFlags(cmd, ServeDefault)
 	cmd.Flags().BoolVar(&effective, "effective", false, "check and print the values that would be in force")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !effective {
 			return printSettings(sys)
 		}
-		c, err := loadConfig(sys, cmd.Flags(), serveDefault)
+		c, err := Load(sys, cmd.Flags(), ServeDefault)
 		if err != nil {
 			return err
 		}
-		if _, err := tenantTable(c.Tenants); err != nil {
+		if _, err := TenantTable(c.Tenants); err != nil {
 			return err
 		}
-		if err := c.checkServing(sys); err != nil {
+		if err := c.CheckServing(sys); err != nil {
 			return err
 		}
-		return writeYAML(sys.stdout, masked(c.written))
+		return output.WriteYAML(sys.Stdout, masked(c.written))
 	}
 	return cmd
 }
 
-func serveDefault(s setting) string { return s.serve }
-
-func devDefault(s setting) string { return s.dev }
-
-func printSettings(sys *system) error {
-	out := output{format: outputTable}
-	return out.write(sys.stdout, nil, func(w io.Writer) {
-		row(w, "KEY", "VARIABLE", "FLAG", "DEFAULT", "MEANING")
-		for _, s := range settings {
-			row(w, s.key, s.variable(), "--"+s.flag(), s.serve, s.help)
+func printSettings(sys *system.System) error {
+	out := output.Flag{Format: output.Table}
+	return out.Write(sys.Stdout, nil, func(w io.Writer) {
+		output.Row(w, "KEY", "VARIABLE", "FLAG", "DEFAULT", "MEANING")
+		for _, s := range Settings {
+			output.Row(w, s.Key, s.Variable(), "--"+s.Flag(), s.Serve, s.Help)
 		}
-		row(w, "tenants", "-", "-", "-", "tenants with their keys and consumers; file only")
+		output.Row(w, "tenants", "-", "-", "-", "tenants with their keys and consumers; file only")
 	})
 }
-
-// maskedSecret stands where something secret, or a hash of it, is configured.
-const maskedSecret = "********"
 
 // masked is a copy of the configuration as it was written, without secrets.
 func masked(value any) any {
@@ -72,7 +70,7 @@ func masked(value any) any {
 		out := make(map[string]any, len(v))
 		for name, inner := range v {
 			if out[name] = masked(inner); strings.Contains(name, "secret") {
-				out[name] = maskedSecret
+				out[name] = output.MaskedSecret
 			} else if text, ok := inner.(string); ok && name == "store" {
 				out[name] = maskURL(text)
 			} else if ok && name == "webhook_url" {

@@ -1,25 +1,29 @@
-package main
+package config
 
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/pagetoken"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
 // The values of filter.
 const (
-	filterOn  = "on"
-	filterOff = "off"
+	FilterOn  = "on"
+	FilterOff = "off"
 )
 
 // Bounds of what is configured of SQL stores.
@@ -31,13 +35,21 @@ const (
 	filterMemoryMax = 64 << 30
 )
 
-// storeFlags adds --config and what is configured of stores: for commands that
-// look after one.
-func storeFlags(cmd *cobra.Command) {
+// BindStoreFlags adds --config and the flags of the store settings.
+func BindStoreFlags(cmd *cobra.Command) {
 	cmd.Flags().String("config", "", "YAML configuration file (WARIFU_CONFIG)")
-	for _, s := range settings {
-		if strings.HasPrefix(s.key, "store") {
-			s.bind(cmd, serveDefault)
+	for _, s := range Settings {
+		if strings.HasPrefix(s.Key, "store") {
+			s.bind(cmd, ServeDefault)
+		}
+	}
+}
+
+// BindSettings adds the flags of the named settings.
+func BindSettings(cmd *cobra.Command, keys ...string) {
+	for _, s := range Settings {
+		if slices.Contains(keys, s.Key) {
+			s.bind(cmd, ServeDefault)
 		}
 	}
 }
@@ -63,7 +75,7 @@ func oneStore(layers []map[string]any) error {
 func isSet(value any) bool { return value != nil && value != "" }
 
 // validateStore finds out which store is meant, and reports all faults.
-func (c *config) validateStore() error {
+func (c *Config) validateStore() error {
 	var faults []error
 	fault := func(key, format string, args ...any) {
 		faults = append(faults, fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...)))
@@ -89,10 +101,10 @@ func (c *config) validateStore() error {
 	default:
 		fault("store_isolation", "%q is not %q or %q", c.Isolation, sqlstore.ReadCommitted, sqlstore.Serializable)
 	}
-	if c.OnHistoryLoss != historyLossAlert && c.OnHistoryLoss != historyLossMark {
-		fault("on_history_loss", "%q is not %s or %s", c.OnHistoryLoss, historyLossAlert, historyLossMark)
+	if c.OnHistoryLoss != HistoryLossAlert && c.OnHistoryLoss != HistoryLossMark {
+		fault("on_history_loss", "%q is not %s or %s", c.OnHistoryLoss, HistoryLossAlert, HistoryLossMark)
 	}
-	if c.Filter != filterOn && c.Filter != filterOff {
+	if c.Filter != FilterOn && c.Filter != FilterOff {
 		fault("filter", "%q is not on or off", c.Filter)
 	}
 	if c.FilterMemory < filterMemoryMin || c.FilterMemory > filterMemoryMax {
@@ -101,12 +113,15 @@ func (c *config) validateStore() error {
 	return errors.Join(faults...)
 }
 
+// Target returns the store that data, store and store_file select.
+func (c *Config) Target() Target { return c.target }
+
 // findTarget sets the target from store, store_file and data.
-func (c *config) findTarget() error {
+func (c *Config) findTarget() error {
 	name := c.Store
 	if c.StoreFile != "" {
 		var err error
-		if name, err = readSecretFile(c.StoreFile); err != nil {
+		if name, err = system.ReadSecretFile(c.StoreFile); err != nil {
 			return fmt.Errorf("store_file: %w", err)
 		}
 		if name == "" {
@@ -114,33 +129,34 @@ func (c *config) findTarget() error {
 		}
 	}
 	if name == "" {
-		c.target = target{dir: c.Data}
+		c.target = Target{Dir: c.Data}
 		return nil
 	}
 	var err error
-	if c.target, err = parseTarget(name); err != nil {
+	if c.target, err = ParseTarget(name); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	if isSet(c.given["data"]) && (c.target.sql() || filepath.Clean(c.target.dir) != filepath.Clean(c.Data)) {
+	if isSet(c.given["data"]) && (c.target.IsSQL() || filepath.Clean(c.target.Dir) != filepath.Clean(c.Data)) {
 		return fmt.Errorf("store: it is %s, and data is %s; give one of them", c.target, c.Data)
 	}
-	if !c.target.sql() {
-		c.Data = c.target.dir
+	if !c.target.IsSQL() {
+		c.Data = c.target.Dir
 	}
 	return nil
 }
 
-// pageTokenKey is nil where none is configured: the server draws one then.
-func (c *config) pageTokenKey() ([]byte, error) {
+// PageTokenKey reads the key that signs page tokens. It returns nil if none is
+// configured, and the server then generates one.
+func (c *Config) PageTokenKey() ([]byte, error) {
 	if c.PageTokenFile == "" {
 		return nil, nil
 	}
-	key, err := readSecretFile(c.PageTokenFile)
+	key, err := system.ReadSecretFile(c.PageTokenFile)
 	if err == nil && len(key) < pagetoken.KeyBytesMin {
 		err = fmt.Errorf("%s has %d bytes; a key has %d or more", c.PageTokenFile, len(key), pagetoken.KeyBytesMin)
 	}
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("page_token_key_file: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("page_token_key_file: %w", err))
 	}
 	return []byte(key), nil
 }
@@ -181,4 +197,19 @@ func decodeBytes(from, to reflect.Type, value any) (any, error) {
 		}
 	}
 	return nil, fmt.Errorf("%v is not a size such as 64MiB (KiB, MiB, GiB)", value)
+}
+
+// The values of on_history_loss.
+const (
+	HistoryLossAlert = "alert"
+	HistoryLossMark  = "mark"
+)
+
+// SQLConfig returns the settings of the SQL store.
+func (c *Config) SQLConfig(log *slog.Logger) sqlstore.Config {
+	return sqlstore.Config{
+		URL: c.target.URL, Isolation: sqlstore.Isolation(c.Isolation), Conns: int32(c.Conns), SweepConns: int32(c.SweepConns),
+		CallTimeout: c.StoreTimeout, ConnectTimeout: c.ConnectTimeout, AcquireTimeout: c.AcquireTimeout, LockTimeout: c.LockTimeout,
+		Logger: log, SweepGrace: c.SweepGrace,
+	}
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"os"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 func secretFile(t *testing.T, text string) string {
@@ -25,20 +27,20 @@ func TestConfigStore(t *testing.T) {
 		name, yaml string
 		environ    []string
 		args       []string
-		want       target
+		want       Target
 		data       string
 	}{
-		{"default", "", nil, nil, target{dir: "./warifu-data"}, "./warifu-data"},
-		{"data", "data: d\n", nil, nil, target{dir: "d"}, "d"},
-		{"file", "store: " + db + "\n", nil, nil, target{url: db}, "./warifu-data"},
-		{"variable", "", []string{"WARIFU_STORE=" + db}, nil, target{url: db}, "./warifu-data"},
-		{"flag", "", nil, []string{"--store", db}, target{url: db}, "./warifu-data"},
-		{"secret file", "", []string{"WARIFU_STORE_FILE=" + file}, nil, target{url: other}, "./warifu-data"},
-		{"later store wins over earlier secret file", "store_file: " + file + "\n", []string{"WARIFU_STORE=" + db}, nil, target{url: db}, "./warifu-data"},
-		{"later secret file wins over earlier store", "store: " + db + "\n", nil, []string{"--store-file", file}, target{url: other}, "./warifu-data"},
-		{"an empty variable is none", "store: " + db + "\n", []string{"WARIFU_STORE_FILE="}, nil, target{url: db}, "./warifu-data"},
-		{"pebble", "", nil, []string{"--store", "pebble:p"}, target{dir: "p"}, "p"},
-		{"pebble and the same data", "data: ./p\n", nil, []string{"--store", "pebble:p"}, target{dir: "p"}, "p"},
+		{"default", "", nil, nil, Target{Dir: "./warifu-data"}, "./warifu-data"},
+		{"data", "data: d\n", nil, nil, Target{Dir: "d"}, "d"},
+		{"file", "store: " + db + "\n", nil, nil, Target{URL: db}, "./warifu-data"},
+		{"variable", "", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
+		{"flag", "", nil, []string{"--store", db}, Target{URL: db}, "./warifu-data"},
+		{"secret file", "", []string{"WARIFU_STORE_FILE=" + file}, nil, Target{URL: other}, "./warifu-data"},
+		{"later store wins over earlier secret file", "store_file: " + file + "\n", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
+		{"later secret file wins over earlier store", "store: " + db + "\n", nil, []string{"--store-file", file}, Target{URL: other}, "./warifu-data"},
+		{"an empty variable is none", "store: " + db + "\n", []string{"WARIFU_STORE_FILE="}, nil, Target{URL: db}, "./warifu-data"},
+		{"pebble", "", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
+		{"pebble and the same data", "data: ./p\n", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -61,12 +63,12 @@ func TestConfigStoreSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := c.sqlConfig(nil)
+	got := c.SQLConfig(nil)
 	if got.URL != "postgres://h/x" || got.Conns != 7 || got.SweepConns != 3 || got.Isolation != "read committed" ||
 		got.CallTimeout != 2*time.Second || got.ConnectTimeout != 3*time.Second || got.AcquireTimeout != 40*time.Millisecond {
 		t.Errorf("%+v", got)
 	}
-	if c.FilterMemory != 2<<30 || c.Filter != filterOff {
+	if c.FilterMemory != 2<<30 || c.Filter != FilterOff {
 		t.Errorf("filter %s, %d bytes", c.Filter, c.FilterMemory)
 	}
 }
@@ -99,8 +101,8 @@ func TestConfigStoreFaults(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			_, err := load(t, c.yaml, c.environ, nil)
-			if exitCodeOf(err) != exitUsage {
-				t.Fatalf("got %v, want a fault with exit code %d", err, exitUsage)
+			if exit.CodeOf(err) != exit.Usage {
+				t.Fatalf("got %v, want a fault with exit code %d", err, exit.Usage)
 			}
 			for _, want := range c.says {
 				if !strings.Contains(err.Error(), want) {
@@ -140,34 +142,4 @@ func TestMaskURL(t *testing.T) {
 			t.Errorf("%s is %s, want %s", raw, got, want)
 		}
 	}
-}
-
-// TestPasswordsAreMasked: not even a driver's complaint about the URL says one.
-func TestPasswordsAreMasked(t *testing.T) {
-	t.Parallel()
-	f := newFolder(t)
-	f.configure()
-	for _, url := range []string{
-		"postgres://u:" + escaped + "@127.0.0.1:notaport/x",
-		"postgres://u:" + password + "@127.0.0.1:1/x", // not escaped: no URL any more
-		"postgres://u:s3cret@halves@127.0.0.1:1/x",
-		"postgres://127.0.0.1:1/x?user=u&password=" + escaped + "&pool_max_conns=many",
-		"postgres://u:" + escaped + "@127.0.0.1:1/x?sslmode=maybe",
-		"cockroach://u:" + escaped + "@127.0.0.1:1/x?default_query_exec_mode=exec",
-	} {
-		for _, command := range [][]string{
-			serveArgs("--store-timeout", "100ms"), {"dev", "--listen", "127.0.0.1:0", "--store-timeout", "100ms"}, {"doctor"},
-			{"migrate", "up"}, {"migrate", "status"}, {"migrate", "print"}, {"config", "print", "--effective"}, {"conformance"},
-		} {
-			got := f.warifu(append(command, "--store", url)...)
-			got.wantNoPassword(t)
-			if got.code == 0 && command[0] != "config" {
-				t.Errorf("%v %s: %+v", command, url, got)
-			}
-		}
-	}
-	f.write("print.yaml", "store: postgres://u:"+escaped+"@h/x\n")
-	printed := f.warifu("config", "print", "--effective", "--config", "print.yaml")
-	printed.want(t, 0, "store: postgres://u:xxxxx@h/x", "")
-	printed.wantNoPassword(t)
 }

@@ -1,9 +1,8 @@
-package main
+package config
 
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/warifu/warifu/retention/sweep"
@@ -16,7 +15,7 @@ type sweepConfig struct {
 	SweepPeriod time.Duration `koanf:"sweep_period"`
 }
 
-var sweepSettings = []setting{
+var sweepSettings = []Setting{
 	{"sweep_grace", "how long expired records are kept at least; 1h or more, but embedded stores take 1s or more, for demonstrations", "1h", "1h"},
 	{"sweep_period", "how long a part of the store is left alone once its expired records were deleted, 1s-1h", "30s", "30s"},
 }
@@ -29,10 +28,10 @@ const (
 )
 
 // validateSweep comes after validateStore, which finds the store.
-func (c *config) validateSweep() error {
+func (c *Config) validateSweep() error {
 	var faults []error
 	least := sweepGraceMin
-	if c.target.sql() {
+	if c.target.IsSQL() {
 		least = claim.SweepGrace // clocks of several servers, and statements that are late
 	}
 	if c.SweepGrace < least || c.SweepGrace > sweepGraceMax {
@@ -42,12 +41,4 @@ func (c *config) validateSweep() error {
 		faults = append(faults, fmt.Errorf("sweep_period: %v is not within %v-%v", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax))
 	}
 	return errors.Join(faults...)
-}
-
-// warnOfShortGrace: what is left of a key after its expiry is what answers packets
-// that are late.
-func warnOfShortGrace(log *slog.Logger, c *config) {
-	if c.SweepGrace < claim.SweepGrace {
-		log.Warn("expired records go sooner than packets may be late; this is for demonstrations", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)
-	}
 }

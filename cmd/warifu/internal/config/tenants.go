@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"crypto/sha256"
@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// tenantConfig is one entry of `tenants`.
-type tenantConfig struct {
+// Tenant is one entry of `tenants`.
+type Tenant struct {
 	ID        int64            `koanf:"id"`
 	Name      string           `koanf:"name"`
 	Strict    bool             `koanf:"strict"`
@@ -57,9 +58,10 @@ type policyConfig struct {
 	EventTimeRequired    bool          `koanf:"event_time_required"`
 }
 
-// tenantTable builds the table that requests read; all faults are reported
-// together, first those of the text, then those of the rules.
-func tenantTable(configured []tenantConfig) (*tenant.Table, error) {
+// TenantTable validates the tenants of the configuration file and builds their
+// lookup table. It reports all syntax errors together, or else all rule
+// violations.
+func TenantTable(configured []Tenant) (*tenant.Table, error) {
 	var built []tenant.Config
 	var faults []error
 	for i := range configured {
@@ -70,16 +72,16 @@ func tenantTable(configured []tenantConfig) (*tenant.Table, error) {
 		built = append(built, t)
 	}
 	if err := errors.Join(faults...); err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("configuration: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	table, err := tenant.NewTable(built)
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("configuration: %w", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	return table, nil
 }
 
-func (c *tenantConfig) build() (tenant.Config, error) {
+func (c *Tenant) build() (tenant.Config, error) {
 	out := tenant.Config{ID: claim.TenantID(c.ID), Name: c.Name, Strict: c.Strict}
 	var faults []error
 	var err error

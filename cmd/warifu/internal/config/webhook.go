@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/retention/webhook"
 )
 
@@ -17,7 +19,7 @@ type webhookConfig struct {
 	WebhookEventIDs bool   `koanf:"webhook_include_event_ids"`
 }
 
-var webhookSettings = []setting{
+var webhookSettings = []Setting{
 	{"webhook_url", "where claims that come to be in doubt are told of by POST: https, or http on this machine; empty: nowhere", "", ""},
 	{"webhook_secret_file", "file with the secrets that sign these messages, whsec_ and base64 of 24-64 bytes, one on each line; of two, while they are changed, both sign", "", ""},
 	{"webhook_allow_hosts", "names of hosts, separated by commas, that may lead to private networks; others are refused there", "", ""},
@@ -26,7 +28,7 @@ var webhookSettings = []setting{
 
 // validateWebhook checks what can be checked without files: commands that look after
 // a store run with the same configuration, perhaps on another machine.
-func (c *config) validateWebhook() error {
+func (c *Config) validateWebhook() error {
 	switch {
 	case c.WebhookURL == "" && (c.WebhookSecrets != "" || c.WebhookAllow != "" || c.WebhookEventIDs):
 		return errors.New("webhook_url: is missing, and other webhook settings are there")
@@ -36,8 +38,8 @@ func (c *config) validateWebhook() error {
 	return nil
 }
 
-// webhook returns who sends to the webhook; nil where none is configured.
-func (c *config) webhook(sys *system) (*webhook.Sender, error) {
+// Webhook returns the webhook sender, or nil if none is configured.
+func (c *Config) Webhook(sys *system.System) (*webhook.Sender, error) {
 	if c.WebhookURL == "" {
 		return nil, nil
 	}
@@ -55,7 +57,7 @@ func (c *config) webhook(sys *system) (*webhook.Sender, error) {
 			allow = append(allow, name)
 		}
 	}
-	return webhook.New(webhook.Config{URL: c.WebhookURL, Secrets: secrets, Allow: allow, Clock: sys.now})
+	return webhook.New(webhook.Config{URL: c.WebhookURL, Secrets: secrets, Allow: allow, Clock: sys.Now})
 }
 
 // maskWebhook is a webhook's URL without what may be a secret: its path.
@@ -65,9 +67,9 @@ func maskWebhook(raw string) string {
 	case raw == "":
 		return ""
 	case err != nil || u.Host == "":
-		return maskedSecret
+		return output.MaskedSecret
 	case u.Path == "" && u.RawQuery == "" && u.User == nil:
 		return raw
 	}
-	return u.Scheme + "://" + u.Host + "/" + maskedSecret
+	return u.Scheme + "://" + u.Host + "/" + output.MaskedSecret
 }

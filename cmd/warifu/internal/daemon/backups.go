@@ -1,13 +1,15 @@
-package main
+package daemon
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/storage/pebble"
 )
@@ -17,53 +19,22 @@ import (
 // (BenchmarkBackup).
 const backupRate = 64 << 20
 
-// backupConfig is what is configured of backups that a server makes of its own store.
-type backupConfig struct {
-	BackupDir   string        `koanf:"backup_dir"`
-	BackupEvery time.Duration `koanf:"backup_every"`
-	BackupKeep  count         `koanf:"backup_keep"`
-}
-
-var backupSettings = []setting{
-	{"backup_dir", "embedded store: folder where the server makes backups while it runs; empty: it makes none", "", ""},
-	{"backup_every", "embedded store: how often a backup is made without being asked for; 0: never", "0s", "0s"},
-	{"backup_keep", "embedded store: how many whole backups stay", "7", "7"},
-}
-
-// validateBackups checks what can be checked without the folder.
-func (c *config) validateBackups() error {
-	var faults []error
-	if c.BackupEvery != 0 && c.BackupEvery < backup.EveryMin {
-		faults = append(faults, fmt.Errorf("backup_every: %v is not 0 or at least %v", c.BackupEvery, backup.EveryMin))
-	}
-	if c.BackupKeep < 1 || c.BackupKeep > backup.KeepMax {
-		faults = append(faults, fmt.Errorf("backup_keep: %d is not within 1-%d", c.BackupKeep, backup.KeepMax))
-	}
-	switch {
-	case c.BackupDir == "" && c.BackupEvery != 0:
-		faults = append(faults, errors.New("backup_dir: is missing, and backup_every is there"))
-	case c.BackupDir != "" && c.target.sql():
-		faults = append(faults, errors.New("backup_dir: is for embedded stores; databases are backed up with their own tools"))
-	}
-	return errors.Join(faults...)
-}
-
 // openBackups prepares backups of an embedded store, where some are configured.
-func (d *daemon) openBackups(p *platform, store *opened) (err error) {
+func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
 	if d.config.BackupDir == "" {
 		return nil
 	}
-	fs := d.sys.disk
+	fs := d.sys.Disk
 	if fs == nil {
 		fs = vfs.Default
 	}
 	if p.backups, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
-		return exit(exitPrecondition, fmt.Errorf("backup_dir: %w", err))
+		return exit.With(exit.Precondition, fmt.Errorf("backup_dir: %w", err))
 	}
 	warnOfOpenData(d.log, d.config.BackupDir)
 	p.admin.Backups, err = backup.New(backup.Config{
-		Store: &backupFolder{store: store.embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
-		Clock: d.sys.now, Pause: pause, Logger: d.log,
+		Store: &backupFolder{store: store.Embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
+		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 	})
 	return err
 }

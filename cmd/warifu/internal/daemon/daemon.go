@@ -1,4 +1,6 @@
-package main
+// Package daemon implements `warifu serve` and `warifu dev`: it connects the
+// store, the server and the background loops, and shuts them down in order.
+package daemon
 
 import (
 	"context"
@@ -15,15 +17,24 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
+	"github.com/warifu/warifu/cmd/warifu/internal/workers"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
 // daemon is one server process from its first file to its last.
 type daemon struct {
-	sys    *system
-	config *config
+	sys    *system.System
+	config *config.Config
 	log    *slog.Logger
 	// table is asked for once the store is open: whoever keeps a key in the data
 	// folder is then, with an embedded store, the only process there.
@@ -37,13 +48,13 @@ type daemon struct {
 	metricsBeside bool
 }
 
-func newDaemon(sys *system, c *config) (*daemon, error) {
-	level, err := c.level()
+func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
+	level, err := c.Level()
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
 	return &daemon{
-		sys: sys, config: c, log: redacted(sys.logger(c.LogFormat, level)),
+		sys: sys, config: c, log: stores.Redacted(sys.Logger(c.LogFormat, level)),
 		prepare: func(context.Context, registry.Registry) error { return nil },
 	}, nil
 }
@@ -66,10 +77,10 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	defer closeQuietly(public)
-	if d.sys.env("GOGC") == "" {
+	if d.sys.Env("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	store, err := d.openStore(stop)
+	store, err := stores.Open(stop, d.sys, d.config, d.log)
 	if err != nil {
 		return err
 	}
@@ -81,25 +92,25 @@ func (d *daemon) run(ctx context.Context) error {
 }
 
 // serve runs everything above an open store and returns when all of it ended.
-func (d *daemon) serve(stop context.Context, public net.Listener, store *opened) error {
+func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.Store) error {
 	table, err := d.table()
 	if err != nil {
 		return err
 	}
-	pageTokens, err := d.config.pageTokenKey()
+	pageTokens, err := d.config.PageTokenKey()
 	if err != nil {
 		return err
 	}
-	if err := d.prepare(stop, store.registry); err != nil {
+	if err := d.prepare(stop, store.Registry); err != nil {
 		return err
 	}
-	hashKey, err := d.config.eventHashKey()
+	hashKey, err := d.config.EventHashKey()
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
-	signOn, err := d.config.readSignOn()
+	signOn, err := d.config.ReadSignOn()
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
 	t, err := d.openTelemetry(stop, store)
 	if err != nil {
@@ -121,9 +132,9 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *opened)
 		return errors.Join(err, p.close())
 	}
 	srv, err := server.New(server.Config{
-		Store: p.store, Arbiter: store.arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
-		Quotas: p.quotas, QuotaDefaults: d.config.quotas(), Journal: p.journal, Synced: p.syncer,
-		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.now, Version: readVersion().Version, PageTokenKey: pageTokens, EventHashKey: hashKey,
+		Store: p.store, Arbiter: store.Arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
+		Quotas: p.quotas, QuotaDefaults: d.config.Quotas(), Journal: p.journal, Synced: p.syncer,
+		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.Now, Version: d.sys.Build().Version, PageTokenKey: pageTokens, EventHashKey: hashKey,
 		Console: d.config.Console, Docs: d.config.Docs, PublicPath: d.config.PublicPath, SignOn: signOn,
 	})
 	if err != nil {
@@ -131,17 +142,17 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *opened)
 	}
 	// What is above ends first: listeners, then the server's loop, which answers
 	// what it has accepted, then the store's.
-	ended := make(chan error, endingsMax)
-	engine, loop, doors := newWorkers(ended), newWorkers(ended), newWorkers(ended)
-	engine.start("store", store.run)
-	loop.start("server", srv.Run)
+	ended := make(chan error, workers.EndedBuffer)
+	engine, loop, doors := workers.New(ended), workers.New(ended), workers.New(ended)
+	engine.Start("store", store.Run)
+	loop.Start("server", srv.Run)
 	p.start(loop)
 	public, err = d.secure(public, t)
 	if err != nil {
-		return errors.Join(err, loop.end(), engine.end(), p.close())
+		return errors.Join(err, loop.Stop(), engine.Stop(), p.close())
 	}
 	api := server.NewHTTPServer(d.handler(srv, public.Addr()))
-	doors.start("listener", func(context.Context) error { return api.Serve(public) })
+	doors.Start("listener", func(context.Context) error { return api.Serve(public) })
 	metrics, err := d.openMetrics(stop, srv, doors)
 	if err == nil {
 		d.awaitReady(stop, srv)
@@ -155,10 +166,10 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *opened)
 		d.keepServing(ended)
 	}
 	// Calls that wait for somebody else's attempt are answered as things stand.
-	longPolls := time.AfterFunc(longPollGrace, loop.cancel)
+	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
-	return errors.Join(err, doors.end(), loop.end(), p.close(), engine.end())
+	return errors.Join(err, doors.Stop(), loop.Stop(), p.close(), engine.Stop())
 }
 
 // secure puts TLS in front of a listener, where it is configured.
@@ -166,16 +177,16 @@ func (d *daemon) secure(l net.Listener, t *telemetry) (net.Listener, error) {
 	if d.config.TLSCert == "" {
 		return l, nil
 	}
-	r, err := newTLSReloader(tlsFiles{cert: d.config.TLSCert, key: d.config.TLSKey, clientCA: d.config.TLSClientCA}, d.sys.now, d.log)
+	r, err := tlsfiles.NewReloader(tlsfiles.Server{Cert: d.config.TLSCert, Key: d.config.TLSKey, ClientCA: d.config.TLSClientCA}, d.sys.Now, d.log)
 	if err != nil {
 		return nil, err
 	}
 	t.tls.Store(r)
-	return tls.NewListener(l, r.config()), nil
+	return tls.NewListener(l, r.Config()), nil
 }
 
-// longPollGrace is what calls under way have before the server's loop ends.
-const longPollGrace = time.Second
+// LongPollGrace is how long in-flight long polls may continue during shutdown.
+const LongPollGrace = time.Second
 
 // How long a start waits to be ready, and how often it looks.
 const (
@@ -190,7 +201,7 @@ func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
 	for srv.Ready(ctx) != nil {
-		if pause(ctx, readyPause) != nil {
+		if backoff.Sleep(ctx, readyPause) != nil {
 			d.log.Warn("not ready yet", "checks", srv.Ready(context.WithoutCancel(ctx)))
 			return
 		}
@@ -215,7 +226,7 @@ func (d *daemon) handler(srv *server.Server, public net.Addr) http.Handler {
 }
 
 // openMetrics serves /metrics on a listener of its own; nil when it is off.
-func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *workers) (*http.Server, error) {
+func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *workers.Group) (*http.Server, error) {
 	if d.config.MetricsListen == "" {
 		return nil, nil
 	}
@@ -233,7 +244,7 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *wor
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
 	h := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
-	doors.start("metrics listener", func(context.Context) error { return h.Serve(listener) })
+	doors.Start("metrics listener", func(context.Context) error { return h.Serve(listener) })
 	d.log.Info("metrics", "listen", listener.Addr().String())
 	return h, nil
 }
@@ -300,7 +311,7 @@ func stopSignals(ctx context.Context, log *slog.Logger) (context.Context, func()
 		}
 		if sig, ok := <-signals; ok {
 			log.Warn("stopping at once", "signal", sig.String())
-			os.Exit(exitSignalled + int(sig.(syscall.Signal)))
+			os.Exit(exit.Signalled + int(sig.(syscall.Signal)))
 		}
 	}()
 	return stop, func() {
@@ -331,3 +342,22 @@ func isLoopback(a net.Addr) bool {
 
 // closeQuietly closes a listener that Serve has usually closed before.
 func closeQuietly(l net.Listener) { _ = l.Close() }
+
+// warnOfOpenData tells that others can look into a folder that was there before.
+// New ones are made for their owner alone.
+func warnOfOpenData(log *slog.Logger, dir string) {
+	info, err := os.Stat(dir)
+	if err != nil || info.Mode().Perm()&0o077 == 0 {
+		return // whoever opens it says what is wrong with it
+	}
+	log.Warn("others can look into the data folder, where keys and results are; close it", "data", dir,
+		"mode", fmt.Sprintf("%04o", info.Mode().Perm()), "run", "chmod 700 "+output.ShellWord(system.Absolute(dir)))
+}
+
+// warnOfShortGrace: what is left of a key after its expiry is what answers packets
+// that are late.
+func warnOfShortGrace(log *slog.Logger, c *config.Config) {
+	if c.SweepGrace < claim.SweepGrace {
+		log.Warn("expired records go sooner than packets may be late; this is for demonstrations", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)
+	}
+}

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -8,14 +8,17 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
-	"strings"
 	"text/template"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/console"
 	"github.com/warifu/warifu/server/docs"
 	"github.com/warifu/warifu/server/tenant"
@@ -28,9 +31,10 @@ const (
 	devOperatorFile = "dev-platform.key"
 )
 
-func newDev(sys *system) *cobra.Command {
+// DevCommand returns `warifu dev`.
+func DevCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Start a server to develop against: one tenant, one key, no configuration", GroupID: groupServer, Args: cobra.NoArgs,
+		Use: "dev", Short: "Start a server to develop against: one tenant, one key, no configuration", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
 		Long: `Starts a server with the tenant "dev" and the embedded store in --data. Its API
 key is made once, printed, and kept in <data>/dev.key; a second one, of the
 platform, is kept in <data>/dev-platform.key for 'warifu tenants'. Claims are as durable as
@@ -48,22 +52,23 @@ The consumers "loadtest", "loadtest-hold" (HOLD) and "loadtest-other" (sliding)
 are declared with the label "loadtest", unless they were declared or deleted
 before; all other names may be used undeclared.`,
 	}
-	configFlags(cmd, devDefault)
+	config.BindFlags(cmd, config.DevDefault)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		c, err := loadConfig(sys, cmd.Flags(), devDefault)
+		c, err := config.Load(sys, cmd.Flags(), config.DevDefault)
 		if err != nil {
 			return err
 		}
 		if len(c.Tenants) > 0 {
-			return usageError("'warifu dev' has one tenant of its own; start configured tenants with 'warifu serve'")
+			return exit.Usagef("'warifu dev' has one tenant of its own; start configured tenants with 'warifu serve'")
 		}
-		return runDev(cmd, sys, c)
+		return RunDev(cmd, sys, c)
 	}
 	return cmd
 }
 
-func runDev(cmd *cobra.Command, sys *system, c *config) error {
-	if err := c.checkServing(sys); err != nil {
+// RunDev runs the server of `warifu dev` until it is stopped.
+func RunDev(cmd *cobra.Command, sys *system.System, c *config.Config) error {
+	if err := c.CheckServing(sys); err != nil {
 		return err
 	}
 	d, err := newDaemon(sys, c)
@@ -104,9 +109,9 @@ func runDev(cmd *cobra.Command, sys *system, c *config) error {
 		if c.Docs {
 			documents = url + c.PublicPath + docs.Path
 		}
-		return greet(sys.stdout, welcome{
-			URL: url, Console: page, Docs: documents, Key: key, Data: where(c.target), KeyFile: absolute(filepath.Join(c.Data, devKeyFile)),
-			Program: program(), EventID: "order-" + uuid.NewString()[:8], AttemptID: uuid.NewString(),
+		return greet(sys.Stdout, welcome{
+			URL: url, Console: page, Docs: documents, Key: key, Data: where(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
+			Program: system.Program(), EventID: "order-" + uuid.NewString()[:8], AttemptID: uuid.NewString(),
 		})
 	}
 	return d.run(cmd.Context())
@@ -114,40 +119,40 @@ func runDev(cmd *cobra.Command, sys *system, c *config) error {
 
 // devTenantStays refuses a store whose development tenant is being deleted: the
 // key that would be printed could do nothing.
-func devTenantStays(ctx context.Context, reg registry.Registry, c *config) error {
+func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config) error {
 	known, err := reg.Load(ctx, 0)
 	if err != nil {
 		return fmt.Errorf("look for the tenant %q: %w", devTenantName, err)
 	}
 	for i := range known.Tenants {
 		if t := &known.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State == registry.TenantDeleting {
-			return exit(exitPrecondition, fmt.Errorf(
+			return exit.With(exit.Precondition, fmt.Errorf(
 				"the tenant %q of %s is being deleted, and its name is free when its records are gone: let 'warifu serve --store %s' finish that in a minute or more, or take another place with --data or --store",
-				devTenantName, c.target, shellWord(c.target.String())))
+				devTenantName, c.Target(), output.ShellWord(c.Target().String())))
 		}
 	}
 	return nil
 }
 
 // where is how people call a store's place.
-func where(t target) string {
-	if t.sql() {
+func where(t config.Target) string {
+	if t.IsSQL() {
 		return t.String()
 	}
-	return t.dir
+	return t.Dir
 }
 
 // devKey returns the key kept in a file of dir, or makes it. With a database for a store,
 // several processes may do so at once: they come to the same key.
 func devKey(dir, file string) (string, tenant.Key, error) {
 	path := filepath.Join(dir, file)
-	text, err := readSecretFile(path)
+	text, err := system.ReadSecretFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		made, key := tenant.NewKey(devTenantName)
-		if err = writeSecretFile(path, made); !errors.Is(err, fs.ErrExist) {
+		if err = system.WriteSecretFile(path, made); !errors.Is(err, fs.ErrExist) {
 			return made, key, err
 		}
-		text, err = readSecretFile(path) // another process was faster
+		text, err = system.ReadSecretFile(path) // another process was faster
 	}
 	if err != nil {
 		return "", tenant.Key{}, err
@@ -157,39 +162,6 @@ func devKey(dir, file string) (string, tenant.Key, error) {
 		return "", tenant.Key{}, fmt.Errorf("%s holds no API key; delete it to have a new one made", path)
 	}
 	return text, tenant.Key{ID: id, SecretSHA256: sha256.Sum256([]byte(secret))}, nil
-}
-
-// writeSecretFile leaves either the whole file or none. One that is there stays
-// as it is: the error is fs.ErrExist then.
-func writeSecretFile(path, text string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // 0600
-	if err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
-	}
-	_, err = f.WriteString(text + "\n")
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = place(f.Name(), path)
-	} else {
-		err = errors.Join(err, os.Remove(f.Name()))
-	}
-	if err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
-	}
-	return nil
-}
-
-// place gives a file its name, unless another has it. Where the file system has
-// no hard links, which is how to find that out, the other is replaced.
-func place(from, to string) error {
-	err := os.Link(from, to)
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return os.Rename(from, to)
-	}
-	return errors.Join(err, os.Remove(from))
 }
 
 // welcome is what `warifu dev` says first.
@@ -205,7 +177,7 @@ func greet(w io.Writer, about welcome) error {
 	return nil
 }
 
-var welcomeText = template.Must(template.New("welcome").Funcs(template.FuncMap{"sh": shellWord}).Parse(
+var welcomeText = template.Must(template.New("welcome").Funcs(template.FuncMap{"sh": output.ShellWord}).Parse(
 	`warifu dev listens on {{.URL}}
 
   API key  {{.Key}}
@@ -240,14 +212,6 @@ Then, in another terminal (the second 'once' replays the first):
 Stop with Ctrl-C; what was acknowledged is kept.
 `))
 
-// shellWord quotes text for sh where that is needed.
-func shellWord(s string) string {
-	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@%+=,[]") == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
 // urlOf is where a client on this machine finds the listener.
 func urlOf(address net.Addr, secure bool) string {
 	scheme := "http://"
@@ -259,22 +223,4 @@ func urlOf(address net.Addr, secure bool) string {
 		return fmt.Sprintf("%s127.0.0.1:%d", scheme, tcp.Port)
 	}
 	return scheme + address.String()
-}
-
-// program is how to call this program again, from any folder.
-func program() string {
-	if len(os.Args) == 0 || os.Args[0] == "" {
-		return "warifu"
-	}
-	if strings.ContainsRune(os.Args[0], filepath.Separator) {
-		return absolute(os.Args[0])
-	}
-	return os.Args[0] // found in PATH, and will be again
-}
-
-func absolute(path string) string {
-	if abs, err := filepath.Abs(path); err == nil {
-		return abs
-	}
-	return path
 }

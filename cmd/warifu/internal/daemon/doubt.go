@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"crypto/rand"
@@ -6,24 +6,27 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server/interceptor"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 // openDoubt prepares the lease monitor, and the webhook where there is one.
-func (d *daemon) openDoubt(p *platform, store *opened, owner string) error {
-	hashKey, err := d.config.eventHashKey()
+func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error {
+	hashKey, err := d.config.EventHashKey()
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
 	if len(hashKey) == 0 {
 		hashKey = []byte(rand.Text())
 	}
 	c := doubt.Config{
-		Store: p.store, Registry: store.registry, Owner: owner, Clock: d.sys.now, Pause: pause, Logger: d.log,
+		Store: p.store, Registry: store.Registry, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 		Hash:     func(eventID string) string { return interceptor.EventHash(hashKey, eventID) },
 		EventIDs: d.config.WebhookEventIDs,
 		TenantName: func(id claim.TenantID) string {
@@ -36,12 +39,12 @@ func (d *daemon) openDoubt(p *platform, store *opened, owner string) error {
 		},
 		OnPut: func(id claim.TenantID, n int64) { p.quotas.Note(id, quotas.Delta{InDoubt: n}) },
 	}
-	sender, err := d.config.webhook(d.sys)
+	sender, err := d.config.Webhook(d.sys)
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
 	if sender != nil {
-		if p.courier, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: pause, Logger: d.log}); err != nil {
+		if p.courier, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: backoff.Sleep, Logger: d.log}); err != nil {
 			return err
 		}
 		c.Courier = p.courier

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"cmp"
@@ -10,19 +10,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// The values of on_history_loss.
 const (
-	historyLossAlert = "alert"
-	historyLossMark  = "mark"
-)
-
-const (
-	historyLostKind = "history_lost"
 	// historyLossPoll is the delay between checks of the store's memory, and
 	// between tries to record a loss.
 	historyLossPoll = 500 * time.Millisecond
@@ -44,7 +39,7 @@ type lossReporter struct {
 }
 
 func (r *lossReporter) run(ctx context.Context) error {
-	for pause(ctx, historyLossPoll) == nil {
+	for backoff.Sleep(ctx, historyLossPoll) == nil {
 		losses := r.store.HistoryLosses()
 		if len(losses) == 0 {
 			continue
@@ -70,7 +65,7 @@ func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) er
 		return err
 	}
 	_, err = reg.Apply(ctx, registry.Change{ID: lossID(loss, "change"), Findings: []registry.Write[registry.Finding]{
-		registry.Put(registry.Finding{ID: lossID(loss, "finding"), Kind: historyLostKind, State: registry.FindingOpen, Details: details}),
+		registry.Put(registry.Finding{ID: lossID(loss, "finding"), Kind: stores.HistoryLostKind, State: registry.FindingOpen, Details: details}),
 	}})
 	if err != nil && !errors.Is(err, registry.ErrConflict) {
 		return err
@@ -84,7 +79,7 @@ func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) er
 	if err := r.refresh(ctx); err != nil {
 		return err
 	}
-	return pause(ctx, r.drain)
+	return backoff.Sleep(ctx, r.drain)
 }
 
 func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss) error {

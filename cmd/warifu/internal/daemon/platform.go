@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -9,8 +9,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/workers"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/journal"
@@ -43,7 +49,7 @@ type platform struct {
 
 // openPlatform prepares all of it and starts nothing. The directory is empty but
 // for the configuration until the syncer has loaded.
-func (d *daemon) openPlatform(store *opened, configured *tenant.Table) (*platform, error) {
+func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*platform, error) {
 	p := &platform{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
 	err := errors.Join(d.openSealed(p, store), d.openSyncer(p, store, configured), d.openQuotas(p, store, owner))
@@ -54,11 +60,11 @@ func (d *daemon) openPlatform(store *opened, configured *tenant.Table) (*platfor
 		return nil, err
 	}
 	p.losses = &lossReporter{
-		store: store.database, mark: d.config.OnHistoryLoss == historyLossMark, refresh: p.syncer.Refresh,
+		store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, refresh: p.syncer.Refresh,
 		drain: d.config.StoreTimeout + arbiter.PollMax, log: d.log,
 	}
 	p.admin = &server.Platform{
-		Registry: tenant.NewReader(store.registry, d.sys.now), Refresh: p.syncer.Refresh, Owner: owner, Name: hostName(), Pause: pause, Reserved: largest(configured),
+		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: p.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: largest(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod,
 	}
@@ -80,14 +86,14 @@ func (d *daemon) openPlatform(store *opened, configured *tenant.Table) (*platfor
 
 // openSealed puts the seal in front of the store. It is there without keys too:
 // what was sealed once must not be given out as it lies there.
-func (d *daemon) openSealed(p *platform, store *opened) error {
-	keks, err := d.config.keks()
+func (d *daemon) openSealed(p *platform, store *stores.Store) error {
+	keks, err := d.config.KEKs()
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
-	c := sealed.Config{Store: store.Store, WritePlain: len(keks) == 0, Logger: d.log, Clock: d.sys.now}
+	c := sealed.Config{Store: store.Store, WritePlain: len(keks) == 0, Logger: d.log, Clock: d.sys.Now}
 	if len(keks) > 0 {
-		p.ring, err = sealed.NewRing(sealed.RingConfig{Registry: store.registry, KEKs: keks, Clock: d.sys.now, Logger: d.log})
+		p.ring, err = sealed.NewRing(sealed.RingConfig{Registry: store.Registry, KEKs: keks, Clock: d.sys.Now, Logger: d.log})
 		if err != nil {
 			return err
 		}
@@ -97,9 +103,9 @@ func (d *daemon) openSealed(p *platform, store *opened) error {
 	return err
 }
 
-func (d *daemon) openSyncer(p *platform, store *opened, configured *tenant.Table) (err error) {
+func (d *daemon) openSyncer(p *platform, store *stores.Store, configured *tenant.Table) (err error) {
 	p.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
-		Registry: store.registry, Directory: p.directory, Configured: configured, Clock: d.sys.now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
+		Registry: store.Registry, Directory: p.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
 		OnChange: func(c *registry.Changes) {
 			if p.ring != nil {
 				p.ring.Update(*c)
@@ -109,15 +115,15 @@ func (d *daemon) openSyncer(p *platform, store *opened, configured *tenant.Table
 	return err
 }
 
-func (d *daemon) openQuotas(p *platform, store *opened, owner string) (err error) {
-	began := d.sys.now()
-	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.now().Sub(began) }})
+func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err error) {
+	began := d.sys.Now()
+	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(began) }})
 	if err != nil {
 		return err
 	}
-	defaults := d.config.quotas()
+	defaults := d.config.Quotas()
 	p.census, err = quotas.NewCensus(quotas.CensusConfig{
-		Quotas: p.quotas, Registry: store.registry, Store: store.Store, Owner: owner, Logger: d.log,
+		Quotas: p.quotas, Registry: store.Registry, Store: store.Store, Owner: owner, Logger: d.log,
 		Tenants: func() (all []quotas.Tenant) {
 			for t := range p.directory.Table().Tenants() {
 				if t.State != registry.TenantDeleting && t.State != registry.TenantDeleted {
@@ -131,12 +137,12 @@ func (d *daemon) openQuotas(p *platform, store *opened, owner string) (err error
 }
 
 func (d *daemon) openJournal(p *platform) (err error) {
-	dir := d.config.journalDir()
+	dir := d.config.JournalDir()
 	if dir == "" {
 		d.log.Info("no journal is configured: consumers that are FAIL_OPEN fail closed on this server")
 		return nil
 	}
-	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: int64(d.config.JournalSize), Clock: d.sys.now, Logger: d.log})
+	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: int64(d.config.JournalSize), Clock: d.sys.Now, Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("open the journal of unprotected runs in %s: %w", dir, err)
 	}
@@ -160,18 +166,18 @@ func (p *platform) close() error {
 }
 
 // start has the loops run. Nothing is counted before the tenants are known.
-func (p *platform) start(loop *workers) {
-	loop.start("directory", p.syncer.Run)
-	loop.start("lease monitor", p.doubt.Run)
+func (p *platform) start(loop *workers.Group) {
+	loop.Start("directory", p.syncer.Run)
+	loop.Start("lease monitor", p.doubt.Run)
 	if p.losses.store != nil {
-		loop.start("failover monitor", p.losses.run)
+		loop.Start("failover monitor", p.losses.run)
 	}
 	if p.courier != nil {
-		loop.start("webhook", p.courier.Run)
+		loop.Start("webhook", p.courier.Run)
 	}
-	loop.start("census", func(ctx context.Context) error {
+	loop.Start("census", func(ctx context.Context) error {
 		for p.syncer.Ready() != nil {
-			if err := pause(ctx, directoryPause); err != nil {
+			if err := backoff.Sleep(ctx, directoryPause); err != nil {
 				return err
 			}
 		}
@@ -182,18 +188,6 @@ func (p *platform) start(loop *workers) {
 
 // directoryPause is between looks at whether the tenants are known.
 const directoryPause = 100 * time.Millisecond
-
-// pause waits, or returns why not.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
 
 // largest is the largest ID of the configured tenants.
 func largest(t *tenant.Table) (id claim.TenantID) {

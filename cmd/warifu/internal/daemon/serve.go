@@ -1,16 +1,20 @@
-package main
+package daemon
 
 import (
 	"net"
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 )
 
-func newServe(sys *system) *cobra.Command {
+// ServeCommand returns `warifu serve`.
+func ServeCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "serve", Short: "Serve the tenants of a store", GroupID: groupServer, Args: cobra.NoArgs,
+		Use: "serve", Short: "Serve the tenants of a store", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
 		Long: `Serves the tenants that the store knows. 'warifu keys bootstrap' makes the first
 key of a new store, and with that 'warifu tenants create' and 'warifu keys create'
 make the others; they are in force within 5 s on every server of the store.
@@ -47,30 +51,30 @@ SIGTERM makes /readyz say no, waits drain_delay, lets requests finish and
 closes the store. A second signal ends the process at once; nothing that was
 acknowledged is lost.`,
 	}
-	configFlags(cmd, serveDefault)
+	config.BindFlags(cmd, config.ServeDefault)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		c, err := loadConfig(sys, cmd.Flags(), serveDefault)
+		c, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
 		if err != nil {
 			return err
 		}
-		table, err := tenantTable(c.Tenants)
+		table, err := config.TenantTable(c.Tenants)
 		if err != nil {
 			return err
 		}
-		if err := c.checkServing(sys); err != nil {
+		if err := c.CheckServing(sys); err != nil {
 			return err
 		}
 		d, err := newDaemon(sys, c)
 		if err != nil {
 			return err
 		}
-		if !c.target.sql() {
+		if !c.Target().IsSQL() {
 			warnOfOpenData(d.log, c.Data)
 		}
 		warnOfShortGrace(d.log, c)
 		d.table = func() (*tenant.Table, error) { return table, nil }
 		d.ready = func(address net.Addr) error {
-			d.log.Info("ready", "listen", address.String(), "store", c.target.String(), "tenants", len(c.Tenants), "version", readVersion().Version)
+			d.log.Info("ready", "listen", address.String(), "store", c.Target().String(), "tenants", len(c.Tenants), "version", d.sys.Build().Version)
 			return nil
 		}
 		return d.run(cmd.Context())

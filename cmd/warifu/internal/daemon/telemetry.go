@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -17,7 +17,10 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 	"github.com/warifu/warifu/storage/observe"
 )
 
@@ -28,7 +31,7 @@ type telemetry struct {
 	tracer   trace.TracerProvider // nil: nothing is traced
 	flush    func(context.Context) error
 	log      *slog.Logger
-	tls      atomic.Pointer[tlsReloader] // nil: there is no TLS, or not yet
+	tls      atomic.Pointer[tlsfiles.Reloader] // nil: there is no TLS, or not yet
 }
 
 // flushTimeout bounds how long an ending process waits for its last spans to be
@@ -36,19 +39,19 @@ type telemetry struct {
 const flushTimeout = 5 * time.Second
 
 // openTelemetry prepares metrics and traces, and has the store measured.
-func (d *daemon) openTelemetry(ctx context.Context, store *opened) (*telemetry, error) {
+func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telemetry, error) {
 	t := &telemetry{registry: prometheus.NewRegistry(), log: d.log, flush: func(context.Context) error { return nil }}
 	on, err := tracing(d.sys)
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
-	cfg := observe.Config{Store: store.Store, Registry: t.registry, Clock: d.sys.now}
+	cfg := observe.Config{Store: store.Store, Registry: t.registry, Clock: d.sys.Now}
 	if on {
-		provider, err := newTracer(ctx, readVersion().Version)
+		provider, err := newTracer(ctx, d.sys.Build().Version)
 		if err != nil {
 			return nil, fmt.Errorf("trace: %w", err)
 		}
-		otel.SetErrorHandler(&exportFaults{log: d.log, now: d.sys.now})
+		otel.SetErrorHandler(&exportFaults{log: d.log, now: d.sys.Now})
 		t.tracer, t.flush, cfg.Tracer = provider, provider.Shutdown, provider
 		d.log.Info("tracing is on")
 	}
@@ -72,18 +75,18 @@ func (t *telemetry) close() {
 // tracing reports whether the variables of OpenTelemetry ask for traces. What
 // they say of endpoint, headers, sampling and service name, its library reads by
 // itself.
-func tracing(sys *system) (bool, error) {
-	exporter := sys.env("OTEL_TRACES_EXPORTER")
-	endpoint := sys.env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") + sys.env("OTEL_EXPORTER_OTLP_ENDPOINT")
+func tracing(sys *system.System) (bool, error) {
+	exporter := sys.Env("OTEL_TRACES_EXPORTER")
+	endpoint := sys.Env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") + sys.Env("OTEL_EXPORTER_OTLP_ENDPOINT")
 	switch {
-	case strings.EqualFold(sys.env("OTEL_SDK_DISABLED"), "true"), exporter == "none", exporter == "" && endpoint == "":
+	case strings.EqualFold(sys.Env("OTEL_SDK_DISABLED"), "true"), exporter == "none", exporter == "" && endpoint == "":
 		return false, nil
 	case exporter != "" && exporter != "otlp":
 		return false, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not otlp or none", exporter)
 	}
-	protocol := sys.env("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL")
+	protocol := sys.Env("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL")
 	if protocol == "" {
-		protocol = sys.env("OTEL_EXPORTER_OTLP_PROTOCOL")
+		protocol = sys.Env("OTEL_EXPORTER_OTLP_PROTOCOL")
 	}
 	if protocol != "" && protocol != "http/protobuf" {
 		return false, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL: %q is not http/protobuf, the only one there is here", protocol)
@@ -120,22 +123,4 @@ func (e *exportFaults) Handle(err error) {
 	if e.last.Swap(minute) != minute {
 		e.log.Warn("spans are lost", "error", err)
 	}
-}
-
-// redacted is a logger whose lines show no event IDs that a database quotes.
-func redacted(l *slog.Logger) *slog.Logger { return slog.New(interceptor.Redacted(l.Handler())) }
-
-// eventHashKey is what logs hash event IDs with; nil: a random one.
-func (c *config) eventHashKey() ([]byte, error) {
-	if c.LogHashKey == "" {
-		return nil, nil
-	}
-	key, err := readSecretFile(c.LogHashKey)
-	if err != nil {
-		return nil, fmt.Errorf("log_hash_key_file: %w", err)
-	}
-	if len(key) < interceptor.EventHashKeyBytesMin {
-		return nil, fmt.Errorf("log_hash_key_file: %s has %d bytes; a key has %d or more", c.LogHashKey, len(key), interceptor.EventHashKeyBytesMin)
-	}
-	return []byte(key), nil
 }

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/storage/sealed"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
@@ -13,8 +14,8 @@ import (
 // watch registers the metrics of what only this program knows: the process, pools
 // of connections, the census, sealed results, and the certificate. The server has
 // those of everything else.
-func (t *telemetry) watch(store *opened, p *platform) error {
-	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.watchLosses(p.losses), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.pools})}
+func (t *telemetry) watch(store *stores.Store, p *platform) error {
+	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.watchLosses(p.losses), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.Pools})}
 	if s, ok := p.store.(*sealed.Store); ok {
 		faults = append(faults, t.watchSealed(s))
 	}
@@ -67,7 +68,7 @@ func (certificate) Describe(out chan<- *prometheus.Desc) { out <- certificateDes
 // Collect implements prometheus.Collector.
 func (c certificate) Collect(out chan<- prometheus.Metric) {
 	if r := c.t.tls.Load(); r != nil {
-		out <- prometheus.MustNewConstMetric(certificateDesc, prometheus.GaugeValue, float64(r.expires().Unix()))
+		out <- prometheus.MustNewConstMetric(certificateDesc, prometheus.GaugeValue, float64(r.Expires().Unix()))
 	}
 }
 

@@ -1,4 +1,6 @@
-package main
+// Package doctor implements `warifu doctor`, which checks a server, a data
+// directory or a database.
+package doctor
 
 import (
 	"context"
@@ -16,6 +18,12 @@ import (
 	"github.com/spf13/pflag"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -32,12 +40,13 @@ const (
 	statusFail = "fail"
 )
 
-func newDoctor(sys *system) *cobra.Command {
+// Command returns `warifu doctor`.
+func Command(sys *system.System) *cobra.Command {
 	d := doctor{sys: sys}
-	var out output
+	var out output.Flag
 	var live bool
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Check that a server can be used from here, or what its store is like", GroupID: groupClient, Args: cobra.NoArgs,
+		Use: "doctor", Short: "Check that a server can be used from here, or what its store is like", GroupID: cmdline.GroupClient, Args: cobra.NoArgs,
 		Long: `Checks that the server answers and is ready, that the API key is accepted, that
 both clocks agree, and how long a request takes. With --write it also claims and
 completes an event of consumer warifu-doctor, which stays until it expires. With
@@ -53,15 +62,15 @@ does so after it has looked at the server.
 --live asks nothing but /livez and prints nothing: for health checks of
 containers.`,
 	}
-	d.client.bind(sys, cmd)
-	out.bind(cmd)
+	d.client.Bind(sys, cmd)
+	out.Bind(cmd)
 	cmd.Flags().BoolVar(&live, "live", false, "only ask whether the process is alive")
 	cmd.Flags().BoolVar(&d.write, "write", false, "also claim and complete an event")
 	cmd.Flags().StringVar(&d.data, "data", "", "look at the store in this folder instead of a server")
-	storeFlags(cmd)
+	config.BindStoreFlags(cmd)
 	d.flags = cmd.Flags()
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := out.validate(); err != nil {
+		if err := out.Validate(); err != nil {
 			return err
 		}
 		if live {
@@ -71,16 +80,16 @@ containers.`,
 		if err != nil {
 			return err
 		}
-		err = out.write(sys.stdout, findings, func(w io.Writer) {
+		err = out.Write(sys.Stdout, findings, func(w io.Writer) {
 			for _, f := range findings {
-				row(w, f.Status, f.Check, f.Detail)
+				output.Row(w, f.Status, f.Check, f.Detail)
 			}
 		})
 		if err != nil {
 			return err
 		}
 		if slices.ContainsFunc(findings, func(f finding) bool { return f.Status == statusFail }) {
-			return exit(exitFailed, nil)
+			return exit.With(exit.Failed, nil)
 		}
 		return nil
 	}
@@ -88,8 +97,8 @@ containers.`,
 }
 
 type doctor struct {
-	sys    *system
-	client clientFlags
+	sys    *system.System
+	client client.Flags
 	flags  *pflag.FlagSet
 	data   string
 	write  bool
@@ -98,10 +107,10 @@ type doctor struct {
 func (d *doctor) live(ctx context.Context) error {
 	answer, err := d.get(ctx, "/livez")
 	if err != nil {
-		return exit(exitUnavailable, err)
+		return exit.With(exit.Unavailable, err)
 	}
 	if answer.status != http.StatusOK {
-		return exit(exitUnavailable, fmt.Errorf("/livez: HTTP status %d", answer.status))
+		return exit.With(exit.Unavailable, fmt.Errorf("/livez: HTTP status %d", answer.status))
 	}
 	return nil
 }
@@ -117,7 +126,7 @@ func (d *doctor) examine(ctx context.Context) ([]finding, error) {
 	if reachable {
 		findings = append(findings, d.ask(ctx)...)
 	}
-	if d.sys.env("WARIFU_STORE") == "" && d.sys.env("WARIFU_STORE_FILE") == "" {
+	if d.sys.Env("WARIFU_STORE") == "" && d.sys.Env("WARIFU_STORE_FILE") == "" {
 		return findings, nil
 	}
 	more, err := d.examineStore(ctx)
@@ -131,16 +140,16 @@ const clockSkewMax = 5 * time.Second
 
 // reach checks what needs no API key.
 func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
-	before := d.sys.now()
+	before := d.sys.Now()
 	alive, err := d.get(ctx, "/livez")
-	after := d.sys.now()
+	after := d.sys.Now()
 	if err != nil {
 		return []finding{{"server", statusFail, err.Error()}}, false
 	}
 	if alive.status != http.StatusOK {
-		return []finding{{"server", statusFail, fmt.Sprintf("%s/livez: HTTP status %d; is this a warifu server?", d.client.server(), alive.status)}}, false
+		return []finding{{"server", statusFail, fmt.Sprintf("%s/livez: HTTP status %d; is this a warifu server?", d.client.Server(), alive.status)}}, false
 	}
-	findings := []finding{{"server", statusOK, d.client.server()}, skew(alive.date, before, after)}
+	findings := []finding{{"server", statusOK, d.client.Server()}, skew(alive.date, before, after)}
 	ready, err := d.get(ctx, "/readyz?verbose")
 	switch {
 	case err != nil:
@@ -154,9 +163,9 @@ func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
 }
 
 func (d *doctor) get(ctx context.Context, path string) (page, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.client.timeout)
+	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
 	defer cancel()
-	return get(ctx, strings.TrimSuffix(d.client.server(), "/")+path)
+	return get(ctx, strings.TrimSuffix(d.client.Server(), "/")+path)
 }
 
 func skew(date time.Time, before, after time.Time) finding {
@@ -173,27 +182,27 @@ func skew(date time.Time, before, after time.Time) finding {
 
 // ask checks what needs the API key.
 func (d *doctor) ask(ctx context.Context) []finding {
-	api, err := d.client.claims()
+	api, err := d.client.Claims()
 	if err != nil {
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
-	begin := d.sys.now()
+	begin := d.sys.Now()
 	policy, err := api.GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: doctorConsumer})
 	accepted := "accepted"
 	switch {
 	case connect.CodeOf(err) == connect.CodePermissionDenied: // known, and for other things
 		accepted = "accepted; it may not claim"
-	case err != nil && exitCodeOf(d.client.failedCall(err)) != exitUsage: // strict tenants do not know the doctor
+	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // strict tenants do not know the doctor
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
 	findings := []finding{
 		{"api key", statusOK, accepted},
-		{"round trip", statusOK, d.sys.now().Sub(begin).Round(10 * time.Microsecond).String()},
+		{"round trip", statusOK, d.sys.Now().Sub(begin).Round(10 * time.Microsecond).String()},
 	}
-	if v := policy.GetProtocolVersion(); policy != nil && v != protocolVersion {
-		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server speaks version %d, this program %d", v, protocolVersion)})
+	if v := policy.GetProtocolVersion(); policy != nil && v != system.ProtocolVersion {
+		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server speaks version %d, this program %d", v, system.ProtocolVersion)})
 	} else {
-		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d, this program is %s", protocolVersion, readVersion().Version)})
+		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d, this program is %s", system.ProtocolVersion, d.sys.Build().Version)})
 	}
 	if d.write {
 		findings = append(findings, d.writeOnce(ctx))
@@ -205,13 +214,13 @@ const doctorConsumer = "warifu-doctor"
 
 // writeOnce takes one event through its whole life in one durable write.
 func (d *doctor) writeOnce(ctx context.Context) finding {
-	client, err := d.client.client()
+	client, err := d.client.SDK()
 	if err != nil {
 		return finding{"write", statusFail, err.Error()}
 	}
-	begin := d.sys.now()
+	begin := d.sys.Now()
 	answer, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.NewString()}, warifu.Completion{})
-	took := d.sys.now().Sub(begin)
+	took := d.sys.Now().Sub(begin)
 	if err = errors.Join(err, client.Close()); err != nil {
 		return finding{"write", statusFail, err.Error()}
 	}
@@ -219,11 +228,4 @@ func (d *doctor) writeOnce(ctx context.Context) finding {
 		return finding{"write", statusFail, "a new event was answered " + answer.Decision.String()}
 	}
 	return finding{"write", statusOK, "claimed and completed in " + took.Round(10*time.Microsecond).String()}
-}
-
-func exitCodeOf(err error) int {
-	if coded, ok := errors.AsType[*exitError](err); ok {
-		return coded.code
-	}
-	return exitFailed
 }

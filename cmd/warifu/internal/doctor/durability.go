@@ -1,10 +1,13 @@
-package main
+package doctor
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
@@ -21,7 +24,7 @@ func durabilityOf(d sqlstore.Durability) []finding {
 	case synchronous && d.Standbys == 0:
 		replication = finding{"replication", statusFail, "synchronous_standby_names is set and no standby is connected: claims fail until one is back"}
 	case synchronous:
-		replication.Detail = "commits wait for " + plain(d.StandbyNames)
+		replication.Detail = "commits wait for " + output.Plain(d.StandbyNames)
 	case d.Standbys > 0:
 		replication = finding{"replication", statusWarn,
 			"commits do not wait for a standby, so a failover can lose claims: set synchronous_standby_names, and do not use synchronous_commit=local"}
@@ -32,43 +35,43 @@ func durabilityOf(d sqlstore.Durability) []finding {
 func poolerOf(d sqlstore.Durability) finding {
 	const detail = "detected; servers apply their settings in each transaction"
 	if d.MigrationSettings != "" {
-		return finding{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + plain(d.MigrationSettings)}
+		return finding{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + output.Plain(d.MigrationSettings)}
 	}
 	return finding{"pooler", statusOK, detail}
 }
 
 func privilegesOf(seen sqlstore.Inspection) finding {
 	if seen.MissingGrants != "" {
-		return finding{"privileges", statusFail, "the role lacks table privileges: run " + plain(seen.MissingGrants)}
+		return finding{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(seen.MissingGrants)}
 	}
 	return finding{"privileges", statusOK, "the role has the table privileges that a server needs"}
 }
 
-func licenceOf(ctx context.Context, c *config) finding {
+func licenceOf(ctx context.Context, c *config.Config) finding {
 	const remedy = "; install a key with SET CLUSTER SETTING enterprise.license"
-	throttling, err := sqlstore.InspectThrottling(ctx, c.sqlConfig(nil))
+	throttling, err := sqlstore.InspectThrottling(ctx, c.SQLConfig(nil))
 	switch {
 	case err != nil:
-		return finding{"licence", statusWarn, c.target.failed("check the licence of", err).Error()}
+		return finding{"licence", statusWarn, c.Target().WrapError("check the licence of", err).Error()}
 	case throttling.Active:
-		return finding{"licence", statusFail, "the cluster is throttled: " + plain(throttling.Message) + remedy}
+		return finding{"licence", statusFail, "the cluster is throttled: " + output.Plain(throttling.Message) + remedy}
 	case throttling.Message != "":
-		return finding{"licence", statusWarn, plain(throttling.Message) + remedy}
+		return finding{"licence", statusWarn, output.Plain(throttling.Message) + remedy}
 	}
 	return finding{"licence", statusOK, "no throttling was reported; each node counts for itself, so check one directly if there is a load balancer"}
 }
 
 // historyOf fails while a history_lost finding is unresolved.
-func historyOf(ctx context.Context, c *config, d sqlstore.Durability) finding {
+func historyOf(ctx context.Context, c *config.Config, d sqlstore.Durability) finding {
 	if d.WALError != "" {
-		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + plain(d.WALError)}
+		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + output.Plain(d.WALError)}
 	}
-	lost, err := unresolvedLoss(ctx, c.sqlConfig(nil))
+	lost, err := unresolvedLoss(ctx, c.SQLConfig(nil))
 	switch {
 	case err != nil:
-		return finding{"history", statusWarn, c.target.failed("read the findings of", err).Error()}
+		return finding{"history", statusWarn, c.Target().WrapError("read the findings of", err).Error()}
 	case lost != nil:
-		return finding{"history", statusFail, fmt.Sprintf("the database lost acknowledged commits: follow the failover runbook, then resolve finding %s: %s", lost.ID, plain(string(lost.Details)))}
+		return finding{"history", statusFail, fmt.Sprintf("the database lost acknowledged commits: follow the failover runbook, then resolve finding %s: %s", lost.ID, output.Plain(string(lost.Details)))}
 	}
 	return finding{"history", statusOK, "no server has an unresolved report of lost commits"}
 }
@@ -90,7 +93,7 @@ func unresolvedLoss(ctx context.Context, c sqlstore.Config) (lost *registry.Find
 			return nil, err
 		}
 		for i := range page.Findings {
-			if page.Findings[i].Kind == historyLostKind {
+			if page.Findings[i].Kind == stores.HistoryLostKind {
 				return &page.Findings[i], nil
 			}
 		}

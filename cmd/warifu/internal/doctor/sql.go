@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"context"
@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 )
@@ -18,20 +21,20 @@ const databaseSkewMax = time.Second
 
 // examineStore looks at the configured store.
 func (d *doctor) examineStore(ctx context.Context) ([]finding, error) {
-	c, err := loadConfig(d.sys, d.flags, serveDefault)
+	c, err := config.Load(d.sys, d.flags, config.ServeDefault)
 	if err != nil {
 		return nil, err
 	}
-	if !c.target.sql() {
-		return examineData(c.target.dir), nil
+	if !c.Target().IsSQL() {
+		return examineData(c.Target().Dir), nil
 	}
 	return d.examineDatabase(ctx, c), nil
 }
 
-func (d *doctor) examineDatabase(ctx context.Context, c *config) []finding {
-	seen, err := sqlstore.Inspect(ctx, c.sqlConfig(nil), d.sys.now)
+func (d *doctor) examineDatabase(ctx context.Context, c *config.Config) []finding {
+	seen, err := sqlstore.Inspect(ctx, c.SQLConfig(nil), d.sys.Now)
 	if err != nil {
-		return []finding{{"connect", statusFail, c.target.failed("connect to", err).Error()}}
+		return []finding{{"connect", statusFail, c.Target().WrapError("connect to", err).Error()}}
 	}
 	findings := append([]finding{connection(seen)}, kind(seen)...)
 	if seen.Dialect != seen.Named {
@@ -78,7 +81,7 @@ func kind(seen sqlstore.Inspection) []finding {
 	if seen.Dialect != seen.Named {
 		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL begins with %s:// and the server is %s; write %s://…", seen.Named, seen.Dialect, seen.Dialect)}
 	}
-	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is needed", plain(seen.Version), seen.VersionMin)}
+	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is needed", output.Plain(seen.Version), seen.VersionMin)}
 	if seen.TooOld {
 		version.Status = statusFail
 		version.Detail += ": upgrade the database"
@@ -131,16 +134,16 @@ func room(c sqlstore.Connections) []finding {
 }
 
 // schema says where the schema is, and whether there are tables to plan for.
-func (d *doctor) schema(ctx context.Context, c *config) (f finding, there bool) {
+func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there bool) {
 	fail := func(err error) (finding, bool) {
-		return finding{"schema", statusFail, c.target.failed("look at", err).Error()}, false
+		return finding{"schema", statusFail, c.Target().WrapError("look at", err).Error()}, false
 	}
-	s, err := schemaOf(ctx, d.sys, c)
+	s, err := stores.OpenSchema(ctx, d.sys, c)
 	if err != nil {
 		return fail(err)
 	}
-	defer s.close()
-	now, err := s.migrator.Status(ctx)
+	defer s.Close()
+	now, err := s.Migrator.Status(ctx)
 	if err != nil && !errors.Is(err, migrate.ErrChanged) {
 		return fail(err)
 	}
@@ -150,7 +153,7 @@ func (d *doctor) schema(ctx context.Context, c *config) (f finding, there bool) 
 	case err != nil:
 		return finding{"schema", statusFail, version + ": " + err.Error()}, there
 	case len(now.Pending) > 0 && now.Holder != "":
-		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, plain(now.Holder))}, there
+		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(now.Holder))}, there
 	case len(now.Pending) > 0:
 		return finding{"schema", statusFail, fmt.Sprintf("%s, %d steps are missing: run 'warifu migrate up'", version, len(now.Pending))}, there
 	case now.Newer:
@@ -160,10 +163,10 @@ func (d *doctor) schema(ctx context.Context, c *config) (f finding, there bool) 
 }
 
 // plans says which statements would read a table whole.
-func plans(ctx context.Context, c *config) []finding {
-	all, err := sqlstore.Plans(ctx, c.sqlConfig(nil))
+func plans(ctx context.Context, c *config.Config) []finding {
+	all, err := sqlstore.Plans(ctx, c.SQLConfig(nil))
 	if err != nil {
-		return []finding{{"plans", statusFail, c.target.failed("ask for plans", err).Error()}}
+		return []finding{{"plans", statusFail, c.Target().WrapError("ask for plans", err).Error()}}
 	}
 	return judgePlans(all)
 }
@@ -181,7 +184,7 @@ func judgePlans(all sqlstore.Planned) []finding {
 		name := "plan of " + p.Statement
 		switch {
 		case p.Err != nil:
-			bad = append(bad, finding{name, statusFail, plain(p.Err.Error())})
+			bad = append(bad, finding{name, statusFail, output.Plain(p.Err.Error())})
 		case len(p.FullScans) > 0:
 			bad = append(bad, finding{name, statusFail, "reads all of " + strings.Join(p.FullScans, ", ") + remedy})
 		case len(p.WideScans) > 0 && all.ClaimsBytes >= 0 && all.ClaimsBytes < nearlyEmpty:

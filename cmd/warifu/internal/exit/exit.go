@@ -1,37 +1,41 @@
-package main
+// Package exit defines the program's exit codes and the errors that carry them.
+package exit
 
 import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"syscall"
 )
 
 // Exit codes. They are part of the interface: `warifu help exit-codes`.
 const (
-	exitOK           = 0
-	exitFailed       = 1  // the work was tried and failed
-	exitUsage        = 2  // a flag, an argument, a variable or the configuration is wrong
-	exitUnavailable  = 3  // the server, or its database, cannot be reached or cannot answer; try again
-	exitDenied       = 4  // the API key is missing, wrong, or not allowed to do this
-	exitNotFound     = 5  // nothing is stored of this key, or there is no such tenant, consumer, key, finding or context
-	exitSchema       = 6  // the database's schema is older than this program needs; `warifu migrate up`
-	exitConflict     = 7  // it has changed since it was looked at, or exists already; look again
-	exitQuota        = 8  // a quota is used up
-	exitPrecondition = 9  // the installation, or what it keeps, does not allow this now; the text says what would
-	exitDeclined     = 10 // a confirmation was needed and not given; nothing was changed
-	exitStore        = 70 // EX_SOFTWARE: a server ended at once because its disk failed
+	OK           = 0
+	Failed       = 1  // the work was tried and failed
+	Usage        = 2  // a flag, an argument, a variable or the configuration is wrong
+	Unavailable  = 3  // the server, or its database, cannot be reached or cannot answer; try again
+	Denied       = 4  // the API key is missing, wrong, or not allowed to do this
+	NotFound     = 5  // nothing is stored of this key, or there is no such tenant, consumer, key, finding or context
+	Schema       = 6  // the database's schema is older than this program needs; `warifu migrate up`
+	Conflict     = 7  // it has changed since it was looked at, or exists already; look again
+	Quota        = 8  // a quota is used up
+	Precondition = 9  // the installation, or what it keeps, does not allow this now; the text says what would
+	Declined     = 10 // a confirmation was needed and not given; nothing was changed
+	Store        = 70 // EX_SOFTWARE: a server ended at once because its disk failed
 
 	// Only `once`, where every other code is the command's own.
-	exitOnceRefused       = 65  // EX_DATAERR: MISMATCH, IN_DOUBT, TOO_OLD: not run, look at it
-	exitOnceUnrecorded    = 74  // EX_IOERR: run, and the outcome is not recorded; deliver again, never take it for not run
-	exitOnceLater         = 75  // EX_TEMPFAIL: not run, or the command said so; deliver again later
-	exitOnceBroken        = 125 // once itself failed, as env(1) and timeout(1) say it, and has not run the command
-	exitOnceNotExecutable = 126 // the command cannot be executed
-	exitOnceNotFound      = 127 // there is no such command
-	exitSignalled         = 128 // + the signal's number
+	OnceRefused       = 65  // EX_DATAERR: MISMATCH, IN_DOUBT, TOO_OLD: not run, look at it
+	OnceUnrecorded    = 74  // EX_IOERR: run, and the outcome is not recorded; deliver again, never take it for not run
+	OnceLater         = 75  // EX_TEMPFAIL: not run, or the command said so; deliver again later
+	OnceBroken        = 125 // once itself failed, as env(1) and timeout(1) say it, and has not run the command
+	OnceNotExecutable = 126 // the command cannot be executed
+	OnceNotFound      = 127 // there is no such command
+	Signalled         = 128 // + the signal's number
 )
 
-const exitCodesText = `  0    done
+// Help is the text of `warifu help exit-codes`.
+const Help = `  0    done
   1    the work was tried and failed
   2    a flag, an argument, a variable or the configuration is wrong
   3    the server, or its database, cannot be reached or cannot answer; try again
@@ -62,34 +66,36 @@ warifu once ends with the command's own code, run now or replayed, and with:
        what it ran; no answer is stored, except with --answer-exit
 `
 
-// exitError is an error that knows its exit code.
-type exitError struct {
+// Error is an error that carries an exit code.
+type Error struct {
 	code int
 	err  error // nil: everything has been said already
 }
 
-func (e *exitError) Error() string {
+func (e *Error) Error() string {
 	if e.err == nil {
 		return fmt.Sprintf("exit code %d", e.code)
 	}
 	return e.err.Error()
 }
 
-func (e *exitError) Unwrap() error { return e.err }
+func (e *Error) Unwrap() error { return e.err }
 
-func exit(code int, err error) error { return &exitError{code: code, err: err} }
+// With attaches an exit code to err. If err is nil, Report prints nothing.
+func With(code int, err error) error { return &Error{code: code, err: err} }
 
-func usageError(format string, args ...any) error {
-	return exit(exitUsage, fmt.Errorf(format, args...))
+// Usagef formats an error with the exit code Usage.
+func Usagef(format string, args ...any) error {
+	return With(Usage, fmt.Errorf(format, args...))
 }
 
-// report prints an error the way this program does and returns its exit code.
-func report(stderr io.Writer, command string, err error) int {
+// Report prints err, prefixed with the command's name, and returns its exit code.
+func Report(stderr io.Writer, command string, err error) int {
 	if err == nil {
-		return exitOK
+		return OK
 	}
-	code := exitFailed
-	if coded, ok := errors.AsType[*exitError](err); ok {
+	code := Failed
+	if coded, ok := errors.AsType[*Error](err); ok {
 		code = coded.code
 		if coded.err == nil {
 			return code
@@ -97,8 +103,24 @@ func report(stderr io.Writer, command string, err error) int {
 	}
 	// Nothing is left to be done when stderr itself cannot be written to.
 	_, _ = fmt.Fprintf(stderr, "%s: %v\n", command, err)
-	if code == exitUsage {
+	if code == Usage {
 		_, _ = fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", command)
 	}
 	return code
+}
+
+// CodeOf returns the exit code that err carries, or Failed if it has none.
+func CodeOf(err error) int {
+	if coded, ok := errors.AsType[*Error](err); ok {
+		return coded.code
+	}
+	return Failed
+}
+
+// CodeOfProcess returns the code that a shell would report: 128+n for signal n.
+func CodeOfProcess(state *os.ProcessState) int {
+	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return Signalled + int(status.Signal())
+	}
+	return state.ExitCode()
 }

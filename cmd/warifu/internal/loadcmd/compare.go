@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"fmt"
@@ -9,17 +9,20 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 )
 
 // compareFlags are those of 'warifu loadtest compare'.
 type compareFlags struct {
-	out       output
+	out       output.Flag
 	tolerance string
 	failAbove string
 }
 
-func newLoadtestCompare(sys *system) *cobra.Command {
+func newLoadtestCompare(sys *system.System) *cobra.Command {
 	var f compareFlags
 	cmd := &cobra.Command{
 		Use: "compare A.json B.json", Short: "What changed from one load test to another", Args: cobra.ExactArgs(2),
@@ -34,15 +37,15 @@ other rates are not held against each other.`,
 		Example: `  warifu loadtest compare before.json after.json
   warifu loadtest compare main.json branch.json --fail-above 20%`,
 	}
-	f.out.bind(cmd)
+	f.out.Bind(cmd)
 	cmd.Flags().StringVar(&f.tolerance, "tolerance", "10%", "the change that is taken for the same")
 	cmd.Flags().StringVar(&f.failAbove, "fail-above", "", "the change for the worse that is exit code 1; default: none")
 	cmd.RunE = func(_ *cobra.Command, args []string) error { return f.run(sys, args[0], args[1]) }
 	return cmd
 }
 
-func (f *compareFlags) run(sys *system, fileA, fileB string) error {
-	if err := f.out.validate(); err != nil {
+func (f *compareFlags) run(sys *system.System, fileA, fileB string) error {
+	if err := f.out.Validate(); err != nil {
 		return err
 	}
 	tolerance, err := percent("--tolerance", f.tolerance)
@@ -55,16 +58,16 @@ func (f *compareFlags) run(sys *system, fileA, fileB string) error {
 			return err
 		}
 	}
-	a, err := wholeReport(fileA)
+	a, err := ReadWholeReport(fileA)
 	if err != nil {
 		return err
 	}
-	b, err := wholeReport(fileB)
+	b, err := ReadWholeReport(fileB)
 	if err != nil {
 		return err
 	}
 	c := loadreport.Compare(a, b, tolerance)
-	if err := f.out.write(sys.stdout, c, func(w io.Writer) { tableOfComparison(w, c) }); err != nil {
+	if err := f.out.Write(sys.Stdout, c, func(w io.Writer) { tableOfComparison(w, c) }); err != nil {
 		return err
 	}
 	if worse := c.Regressions(limit); f.failAbove != "" && len(worse) > 0 {
@@ -81,7 +84,7 @@ func percent(flag, text string) (float64, error) {
 		v /= 100
 	}
 	if err != nil || !(v >= 0 && v <= 10) {
-		return 0, usageError("%s %q: it is a share, like 20%% or 0.2", flag, text)
+		return 0, exit.Usagef("%s %q: it is a share, like 20%% or 0.2", flag, text)
 	}
 	return v, nil
 }
@@ -89,20 +92,20 @@ func percent(flag, text string) (float64, error) {
 func plainLines(lines []string) string {
 	safe := make([]string, len(lines))
 	for i := range lines {
-		safe[i] = plain(lines[i])
+		safe[i] = output.Plain(lines[i])
 	}
 	return strings.Join(safe, "\n  ")
 }
 
 func tableOfComparison(w io.Writer, c *loadreport.Comparison) {
 	if len(c.Differences) > 0 {
-		row(w, "THE RUNS DIFFER")
+		output.Row(w, "THE RUNS DIFFER")
 		for _, text := range c.Differences {
-			row(w, plain(text))
+			output.Row(w, output.Plain(text))
 		}
-		row(w, "")
+		output.Row(w, "")
 	}
-	row(w, "STAGE", "", "A", "B", "CHANGE", "", "")
+	output.Row(w, "STAGE", "", "A", "B", "CHANGE", "", "")
 	for i := range c.Stages {
 		s := &c.Stages[i]
 		name := s.Title()
@@ -118,27 +121,27 @@ func tableOfComparison(w io.Writer, c *loadreport.Comparison) {
 		changeRow(w, "knee", c.Knee)
 	}
 	thresholdRows(w, c)
-	row(w, "")
-	row(w, fmt.Sprintf("broken promises: %d and %d", c.Violations[0], c.Violations[1]))
+	output.Row(w, "")
+	output.Row(w, fmt.Sprintf("broken promises: %d and %d", c.Violations[0], c.Violations[1]))
 	for side, names := range [][]string{c.OnlyA, c.OnlyB} {
 		if len(names) > 0 {
-			row(w, fmt.Sprintf("only in %c: %s", 'A'+side, plain(strings.Join(names, ", "))))
+			output.Row(w, fmt.Sprintf("only in %c: %s", 'A'+side, output.Plain(strings.Join(names, ", "))))
 		}
 	}
 	for _, text := range c.Notes {
-		row(w, text)
+		output.Row(w, text)
 	}
 }
 
 func changeRow(w io.Writer, name string, c *loadreport.Change) {
 	a, b := c.Amounts()
-	row(w, plain(name), string(c.Quantity), a, b, c.Percent(), string(c.Trend), plain(c.Noise))
+	output.Row(w, output.Plain(name), string(c.Quantity), a, b, c.Percent(), string(c.Trend), output.Plain(c.Noise))
 }
 
 func thresholdRows(w io.Writer, c *loadreport.Comparison) {
 	if len(c.Thresholds) > 0 {
-		row(w, "")
-		row(w, "THRESHOLD", "", "A", "B")
+		output.Row(w, "")
+		output.Row(w, "THRESHOLD", "", "A", "B")
 	}
 	held := func(v *bool) string {
 		switch {
@@ -151,6 +154,6 @@ func thresholdRows(w io.Writer, c *loadreport.Comparison) {
 	}
 	for i := range c.Thresholds {
 		t := &c.Thresholds[i]
-		row(w, plain(t.Text), "", held(t.A), held(t.B))
+		output.Row(w, output.Plain(t.Text), "", held(t.A), held(t.B))
 	}
 }

@@ -1,26 +1,35 @@
-package main
+package loadcmd
 
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/report/reporttest"
 )
 
-// compared runs the command within this process.
+// execute runs a subcommand in process and returns its exit code.
+func execute(command func(*system.System) *cobra.Command, stdout, stderr io.Writer, args []string) int {
+	cmd := command(&system.System{Stdout: stdout, Stderr: stderr, Now: time.Now})
+	cmd.SetArgs(args)
+	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	return exit.Report(stderr, cmd.Name(), cmd.Execute())
+}
+
 func compared(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	sys := &system{stdout: &out, stderr: &errs}
-	cmd := newLoadtestCompare(sys)
-	cmd.SetArgs(args)
-	cmd.SilenceUsage, cmd.SilenceErrors = true, true
-	code = report(&errs, "compare", cmd.Execute())
+	code = execute(newLoadtestCompare, &out, &errs, args)
 	return code, out.String(), errs.String()
 }
 

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"context"
@@ -11,33 +11,37 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/loadtest/lab"
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
 // withLab does something while the servers run that a scenario wants for itself,
 // with the flags set to them; without a lab it just does it.
-func (f *loadFlags) withLab(ctx context.Context, sys *system, s *scenario.Scenario, do func() error) error {
+func (f *loadFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
 	if s.Lab == nil {
 		return do()
 	}
 	for _, name := range []string{"context", "url", "api-key-file", "ca-file", "client-cert-file", "client-key-file", "key", "metrics", "allow-host"} {
-		if f.client.cmd.Flags().Changed(name) {
-			return usageError("the scenario has servers of its own (lab): --%s is about another", name)
+		if f.client.Cmd.Flags().Changed(name) {
+			return exit.Usagef("the scenario has servers of its own (lab): --%s is about another", name)
 		}
 	}
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	l, err := lab.New(lab.Config{Scenario: s, Program: self, Env: outsideEnv(sys.environ), Clock: sys.now})
+	l, err := lab.New(lab.Config{Scenario: s, Program: self, Env: outsideEnv(sys.Environ), Clock: sys.Now})
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
 	if err := l.Start(ctx); err != nil {
-		return exit(exitUnavailable, err)
+		return exit.With(exit.Unavailable, err)
 	}
-	f.lab, f.client.url, f.client.apiKeyFile = l, l.URL(), l.KeyFile()
+	f.lab, f.client.URL, f.client.APIKeyFile = l, l.URL(), l.KeyFile()
 	return errors.Join(do(), l.Close())
 }
 
@@ -46,7 +50,7 @@ func (f *loadFlags) withLab(ctx context.Context, sys *system, s *scenario.Scenar
 func outsideEnv(environ []string) []string {
 	kept := make([]string, 0, len(environ))
 	for _, entry := range environ {
-		if !strings.HasPrefix(entry, envPrefix) {
+		if !strings.HasPrefix(entry, config.EnvPrefix) {
 			kept = append(kept, entry)
 		}
 	}
@@ -62,21 +66,21 @@ func (f *loadFlags) through() func(http.RoundTripper) http.RoundTripper {
 }
 
 // newLoadtestServer is what labs start: 'warifu dev' with a disk that can be slowed.
-func newLoadtestServer(sys *system) *cobra.Command {
+func newLoadtestServer(sys *system.System) *cobra.Command {
 	var delays string
 	cmd := &cobra.Command{Use: "server", Short: "A server of a load test's own", Hidden: true, Args: cobra.NoArgs}
-	configFlags(cmd, devDefault)
+	config.BindFlags(cmd, config.DevDefault)
 	cmd.Flags().StringVar(&delays, "sync-delay-file", "", "a file that says how much longer each sync of the embedded store takes; empty: none")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		c, err := loadConfig(sys, cmd.Flags(), devDefault)
+		c, err := config.Load(sys, cmd.Flags(), config.DevDefault)
 		if err != nil {
 			return err
 		}
 		slowed := *sys
 		if delays != "" {
-			slowed.disk = lab.SlowDisk(vfs.Default, delays)
+			slowed.Disk = lab.SlowDisk(vfs.Default, delays)
 		}
-		return runDev(cmd, &slowed, c)
+		return daemon.RunDev(cmd, &slowed, c)
 	}
 	return cmd
 }

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 	"github.com/warifu/warifu/loadtest/scenario"
@@ -25,10 +27,10 @@ type live struct {
 }
 
 // newLive writes to stderr: stdout belongs to the summary.
-func newLive(sys *system, s *scenario.Scenario) *live {
+func newLive(sys *system.System, s *scenario.Scenario) *live {
 	return &live{
-		to: sys.stderr, scenario: s, colour: sys.colour(sys.stderr),
-		inPlace: isTerminal(sys.stderr) && sys.env("TERM") != "dumb",
+		to: sys.Stderr, scenario: s, colour: sys.Colour(sys.Stderr),
+		inPlace: system.IsTerminal(sys.Stderr) && sys.Env("TERM") != "dumb",
 	}
 }
 
@@ -90,7 +92,7 @@ func (l *live) lines(p *loadrun.Progress, took float64, cores string) []string {
 		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(l.done(p)), p.Left.Round(time.Second)),
 		fmt.Sprintf("offered %s/s  arrived %s/s  answered %s/s  waiting %s", loadreport.Number(i.Offered), rate(i.Arrivals), rate(i.Answered), loadreport.Number(float64(i.Waiting))),
 		fmt.Sprintf("intended p50 %s  p99 %s    service p50 %s  p99 %s", loadreport.Took(i.IntendedP50), loadreport.Took(i.IntendedP99), loadreport.Took(i.ServiceP50), loadreport.Took(i.ServiceP99)),
-		plain(decided),
+		output.Plain(decided),
 		l.alarm(i.Failed, "failed") + "  " + l.alarm(i.Unstarted, "not started") + "  " + l.alarm(p.Violations, "broken promises"),
 		server,
 	}

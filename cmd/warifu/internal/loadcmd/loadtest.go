@@ -1,4 +1,5 @@
-package main
+// Package loadcmd implements `warifu loadtest`.
+package loadcmd
 
 import (
 	"context"
@@ -17,6 +18,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/loadtest/drive"
 	"github.com/warifu/warifu/loadtest/lab"
 	loadrun "github.com/warifu/warifu/loadtest/run"
@@ -25,9 +30,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-func newLoadtest(sys *system) *cobra.Command {
+// Command returns `warifu loadtest`.
+func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "loadtest", Short: "Make load, and say what a server does with it", GroupID: groupTools, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "loadtest", Short: "Make load, and say what a server does with it", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newLoadtestPrepare(sys), newLoadtestRun(sys), newLoadtestMerge(sys), newLoadtestCompare(sys), newLoadtestServer(sys))
 	return cmd
@@ -35,7 +41,7 @@ func newLoadtest(sys *system) *cobra.Command {
 
 // loadFlags are those of 'warifu loadtest run'.
 type loadFlags struct {
-	client    clientFlags
+	client    client.Flags
 	keys      []string // tenant=file
 	metrics   string
 	out       string
@@ -47,7 +53,7 @@ type loadFlags struct {
 	lab       *lab.Lab // nil: the server is somebody else's
 }
 
-func newLoadtestRun(sys *system) *cobra.Command {
+func newLoadtestRun(sys *system.System) *cobra.Command {
 	var f loadFlags
 	cmd := &cobra.Command{
 		Use: "run SCENARIO", Short: "Carry out a scenario", Args: cobra.ExactArgs(1),
@@ -70,7 +76,7 @@ machine, each with its part of the rates, and merges their reports. On several
 machines start them by hand with the same --start-at, --run-id, --seed and --of,
 each with another --process, and give the reports to 'warifu loadtest merge'.`,
 	}
-	f.client.bind(sys, cmd)
+	f.client.Bind(sys, cmd)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.keys, "key", nil, "TENANT=FILE: the API key of a tenant that the scenario names; again for each")
 	flags.StringVar(&f.metrics, "metrics", "", "where the server's metrics are; default: /metrics of the server, if it has them there")
@@ -84,7 +90,7 @@ each with another --process, and give the reports to 'warifu loadtest merge'.`,
 	return cmd
 }
 
-func (f *loadFlags) run(ctx context.Context, sys *system, file string) error {
+func (f *loadFlags) run(ctx context.Context, sys *system.System, file string) error {
 	s, err := readScenario(file)
 	if err != nil {
 		return err
@@ -104,8 +110,8 @@ func (f *loadFlags) run(ctx context.Context, sys *system, file string) error {
 	return f.withLab(ctx, sys, s, func() error { return f.carryOut(ctx, sys, s) })
 }
 
-func (f *loadFlags) carryOut(ctx context.Context, sys *system, s *scenario.Scenario) error {
-	if err := f.mayLoad(f.client.server()); err != nil {
+func (f *loadFlags) carryOut(ctx context.Context, sys *system.System, s *scenario.Scenario) error {
+	if err := f.mayLoad(f.client.Server()); err != nil {
 		return err
 	}
 	config, closeAll, err := f.config(ctx, sys, s)
@@ -115,7 +121,7 @@ func (f *loadFlags) carryOut(ctx context.Context, sys *system, s *scenario.Scena
 	defer closeAll()
 	r, err := loadrun.New(*config)
 	if err != nil {
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	}
 	rep, err := r.Do(ctx)
 	if rep == nil {
@@ -130,47 +136,47 @@ func (f *loadFlags) failed(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, loadrun.ErrLate):
-		return exit(exitUsage, err)
+		return exit.With(exit.Usage, err)
 	case errors.Is(err, loadrun.ErrNotForLoadTests):
-		return exit(exitDenied, fmt.Errorf("%w; declare it with `warifu consumers put … --label %s`, or give --force", err, loadrun.Label))
-	case isAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
-		return exit(exitDenied, err)
-	case isAny(err, warifu.ErrUnavailable, warifu.ErrOverloaded):
-		return exit(exitUnavailable, fmt.Errorf("%s: %w", f.client.server(), err))
+		return exit.With(exit.Denied, fmt.Errorf("%w; declare it with `warifu consumers put … --label %s`, or give --force", err, loadrun.Label))
+	case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
+		return exit.With(exit.Denied, err)
+	case client.IsAny(err, warifu.ErrUnavailable, warifu.ErrOverloaded):
+		return exit.With(exit.Unavailable, fmt.Errorf("%s: %w", f.client.Server(), err))
 	}
-	return f.client.failedCall(err)
+	return f.client.WrapError(err)
 }
 
 func readScenario(file string) (*scenario.Scenario, error) {
 	in, err := os.Open(file)
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
 	defer in.Close() //nolint:errcheck // it is only read
 	s, err := scenario.Read(in)
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("%s: %w", file, err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("%s: %w", file, err))
 	}
 	return s, nil
 }
 
 // mayLoad refuses servers elsewhere that nobody has named twice.
 func (f *loadFlags) mayLoad(server string) error {
-	if err := checkServerURL(server); err != nil {
+	if err := client.CheckServerURL(server); err != nil {
 		return err
 	}
 	u, err := url.Parse(server)
 	if err != nil {
-		return usageError("--url: %w", err)
+		return exit.Usagef("--url: %w", err)
 	}
 	host := u.Hostname()
 	if ip := net.ParseIP(host); host == "localhost" || ip.IsLoopback() || host == f.allowHost {
 		return nil
 	}
-	return usageError("%s is not this machine: a load test takes what a server has. Give --allow-host %s if it may be loaded", host, host)
+	return exit.Usagef("%s is not this machine: a load test takes what a server has. Give --allow-host %s if it may be loaded", host, host)
 }
 
-func (f *loadFlags) config(ctx context.Context, sys *system, s *scenario.Scenario) (*loadrun.Config, func(), error) {
+func (f *loadFlags) config(ctx context.Context, sys *system.System, s *scenario.Scenario) (*loadrun.Config, func(), error) {
 	targets, closeAll, err := f.targets(s)
 	if err != nil {
 		return nil, nil, err
@@ -181,12 +187,12 @@ func (f *loadFlags) config(ctx context.Context, sys *system, s *scenario.Scenari
 		seed = seed<<8 | uint64(id[i])
 	}
 	c := &loadrun.Config{
-		Scenario: s, Targets: targets, URL: f.client.server(), Seed: seed, RunID: id.String()[:8], Processes: 1,
-		Force: f.force, Rest: 2 * time.Second, Clock: sys.now, CPU: ownCPU, Generator: f.generator(),
+		Scenario: s, Targets: targets, URL: f.client.Server(), Seed: seed, RunID: id.String()[:8], Processes: 1,
+		Force: f.force, Rest: 2 * time.Second, Clock: sys.Now, CPU: ownCPU, Generator: f.generator(sys.Build()),
 	}
 	if err := f.share.over(sys, c); err != nil {
 		closeAll()
-		return nil, nil, exit(exitUsage, err)
+		return nil, nil, exit.With(exit.Usage, err)
 	}
 	if f.share.process == 0 { // the others would see the same server
 		if c.Scrape, c.Metrics, err = f.scraper(ctx); err != nil {
@@ -217,14 +223,14 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 	for _, given := range f.keys {
 		name, file, ok := strings.Cut(given, "=")
 		if !ok {
-			return nil, nil, usageError("--key %q: it is TENANT=FILE", given)
+			return nil, nil, exit.Usagef("--key %q: it is TENANT=FILE", given)
 		}
 		if name == "" || !slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == name }) {
-			return nil, nil, usageError("--key %q: the scenario has no traffic of tenant %q", given, name)
+			return nil, nil, exit.Usagef("--key %q: the scenario has no traffic of tenant %q", given, name)
 		}
 		files[name] = file
 	}
-	over, err := f.client.roundTripper()
+	over, err := f.client.RoundTripper()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -240,11 +246,11 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 			return nil, nil, err
 		}
 		target, err := drive.NewTarget(drive.TargetConfig{
-			URL: f.client.server(), Key: key, Transport: transport, Through: f.through(), Timeout: f.client.timeout,
+			URL: f.client.Server(), Key: key, Transport: transport, Through: f.through(), Timeout: f.client.Timeout,
 		})
 		if err != nil { // before anybody is asked: a flag is wrong
 			closeAll()
-			return nil, nil, exit(exitUsage, err)
+			return nil, nil, exit.With(exit.Usage, err)
 		}
 		targets[name] = target
 	}
@@ -253,12 +259,12 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 
 func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error) {
 	if tenant == "" {
-		return f.client.key()
+		return f.client.Key()
 	}
 	if files[tenant] == "" {
-		return "", usageError("the scenario has traffic of tenant %q: give its key with --key %s=FILE", tenant, tenant)
+		return "", exit.Usagef("the scenario has traffic of tenant %q: give its key with --key %s=FILE", tenant, tenant)
 	}
-	return keyIn(files[tenant])
+	return client.ReadKey(files[tenant])
 }
 
 // scraper finds the server's metrics: those that were named, or else those at the
@@ -266,20 +272,20 @@ func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error
 func (f *loadFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.Sample, error), string, error) {
 	at := f.metrics
 	if u, err := url.Parse(at); at != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil) {
-		return nil, "", usageError("--metrics: it is http://HOST:PORT/PATH or https://HOST:PORT/PATH, without a user: the report names it")
+		return nil, "", exit.Usagef("--metrics: it is http://HOST:PORT/PATH or https://HOST:PORT/PATH, without a user: the report names it")
 	}
 	if at == "" {
-		at = strings.TrimSuffix(f.client.server(), "/") + "/metrics"
+		at = strings.TrimSuffix(f.client.Server(), "/") + "/metrics"
 	}
-	over, err := f.client.roundTripper()
+	over, err := f.client.RoundTripper()
 	if err != nil {
 		return nil, "", err
 	}
-	client := &http.Client{Transport: over, CheckRedirect: noRedirect}
-	get := func(ctx context.Context) (*scrape.Sample, error) { return scrape.Get(ctx, client, at) }
+	remote := &http.Client{Transport: over, CheckRedirect: client.NoRedirect}
+	get := func(ctx context.Context) (*scrape.Sample, error) { return scrape.Get(ctx, remote, at) }
 	if _, err := get(ctx); err != nil {
 		if f.metrics != "" {
-			return nil, "", exit(exitUnavailable, err)
+			return nil, "", exit.With(exit.Unavailable, err)
 		}
 		return nil, "", nil // the report says that there are none
 	}

@@ -1,15 +1,17 @@
-package main
+package loadcmd
 
 import (
 	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 )
 
-func newLoadtestMerge(sys *system) *cobra.Command {
+func newLoadtestMerge(sys *system.System) *cobra.Command {
 	var f loadFlags
 	cmd := &cobra.Command{
 		Use: "merge A.json B.json …", Short: "Make one report of those of several processes", Args: cobra.RangeArgs(2, loadreport.ProcessesMax),
@@ -44,7 +46,7 @@ func mergeFiles(files []string) (*loadreport.Report, error) {
 	}
 	m, err := loadreport.Merge(parts)
 	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("%w; nothing was written", err))
+		return nil, exit.With(exit.Usage, fmt.Errorf("%w; nothing was written", err))
 	}
 	loadrun.Judge(m)
 	return m, nil

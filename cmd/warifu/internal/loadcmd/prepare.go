@@ -1,11 +1,10 @@
-package main
+package loadcmd
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,14 +15,18 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
 // prepareFlags are those of 'warifu loadtest prepare'.
 type prepareFlags struct {
-	sys       *system
-	client    clientFlags
+	sys       *system.System
+	client    client.Flags
 	dir       string
 	reason    string
 	allowHost string
@@ -32,7 +35,7 @@ type prepareFlags struct {
 	team    warifuv1connect.TenantAdminServiceClient
 }
 
-func newLoadtestPrepare(sys *system) *cobra.Command {
+func newLoadtestPrepare(sys *system.System) *cobra.Command {
 	f := prepareFlags{sys: sys}
 	cmd := &cobra.Command{
 		Use: "prepare SCENARIO", Short: "Make the tenants, consumers and keys that a scenario names", Args: cobra.ExactArgs(1),
@@ -46,7 +49,7 @@ is made then. Streams without a tenant are made with the key of 'warifu loadtest
 run', and nothing is made for them.`,
 		Example: `  warifu loadtest prepare noisy-tenant.yaml --keys keys --api-key-file warifu-data/dev-platform.key`,
 	}
-	f.client.bind(sys, cmd)
+	f.client.Bind(sys, cmd)
 	cmd.Flags().StringVar(&f.dir, "keys", "", "folder for the files of API keys (required)")
 	cmd.Flags().StringVar(&f.reason, "reason", "load test", "why, for the audit log: 1-1024 bytes")
 	cmd.Flags().StringVar(&f.allowHost, "allow-host", "", "a host that is not this machine and may be loaded")
@@ -56,22 +59,22 @@ run', and nothing is made for them.`,
 
 func (f *prepareFlags) run(ctx context.Context, file string) error {
 	if f.dir == "" {
-		return usageError("--keys is missing: the folder for the files of API keys")
+		return exit.Usagef("--keys is missing: the folder for the files of API keys")
 	}
 	s, err := readScenario(file)
 	if err != nil {
 		return err
 	}
 	if s.Lab != nil {
-		return usageError("the scenario has servers of its own (lab): there is nothing to prepare")
+		return exit.Usagef("the scenario has servers of its own (lab): there is nothing to prepare")
 	}
-	if err := (&loadFlags{allowHost: f.allowHost}).mayLoad(f.client.server()); err != nil {
+	if err := (&loadFlags{allowHost: f.allowHost}).mayLoad(f.client.Server()); err != nil {
 		return err
 	}
-	if f.tenants, err = f.client.platform(); err != nil {
+	if f.tenants, err = f.client.PlatformAdmin(); err != nil {
 		return err
 	}
-	if f.team, err = f.client.team(); err != nil {
+	if f.team, err = f.client.TenantAdmin(); err != nil {
 		return err
 	}
 	wanted := wantedBy(s)
@@ -80,7 +83,7 @@ func (f *prepareFlags) run(ctx context.Context, file string) error {
 	}
 	for i := range wanted {
 		if err := f.makeMissing(ctx, &wanted[i]); err != nil {
-			return fmt.Errorf("tenant %s: %w", plain(wanted[i].name), err)
+			return fmt.Errorf("tenant %s: %w", output.Plain(wanted[i].name), err)
 		}
 	}
 	return f.tell(s, file, wanted)
@@ -120,51 +123,51 @@ func (f *prepareFlags) look(ctx context.Context, all []wantedTenant) error {
 	var faults []error
 	for i := range all {
 		t := &all[i]
-		found, err := call(ctx, &f.client, f.tenants.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
+		found, err := client.Call(ctx, &f.client, f.tenants.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
 		switch {
-		case exitCodeOf(err) == exitNotFound:
+		case exit.CodeOf(err) == exit.NotFound:
 			t.absent, t.missing = true, t.consumers
 			continue
 		case err != nil:
-			return fmt.Errorf("ask for tenant %s: %w", plain(t.name), err)
+			return fmt.Errorf("ask for tenant %s: %w", output.Plain(t.name), err)
 		case found.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_ACTIVE:
-			faults = append(faults, fmt.Errorf("tenant %s is %s: it takes no claims", plain(t.name), word(found.GetTenant().GetState(), "TENANT_STATE_")))
+			faults = append(faults, fmt.Errorf("tenant %s is %s: it takes no claims", output.Plain(t.name), output.Enum(found.GetTenant().GetState(), "TENANT_STATE_")))
 			continue
 		}
 		for _, name := range t.consumers {
-			got, err := call(ctx, &f.client, f.team.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
+			got, err := client.Call(ctx, &f.client, f.team.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
 			switch {
-			case exitCodeOf(err) == exitNotFound:
+			case exit.CodeOf(err) == exit.NotFound:
 				t.missing = append(t.missing, name)
 			case err != nil:
-				return fmt.Errorf("ask for consumer %s of tenant %s: %w", plain(name), plain(t.name), err)
+				return fmt.Errorf("ask for consumer %s of tenant %s: %w", output.Plain(name), output.Plain(t.name), err)
 			case !slices.Contains(got.GetConsumer().GetLabels(), loadrun.Label):
 				faults = append(faults, fmt.Errorf("consumer %s of tenant %s does not carry the label %q: it is not for load tests, and stays as it is; name another in the scenario",
-					plain(name), plain(t.name), loadrun.Label))
+					output.Plain(name), output.Plain(t.name), loadrun.Label))
 			}
 		}
 	}
 	if err := errors.Join(faults...); err != nil {
-		return exit(exitPrecondition, fmt.Errorf("nothing was made: %w", err))
+		return exit.With(exit.Precondition, fmt.Errorf("nothing was made: %w", err))
 	}
-	return takesKeys(f.dir)
+	return system.PrepareKeyDir(f.dir)
 }
 
 // makeMissing makes a tenant, its consumers and its key, as far as they are not there.
 func (f *prepareFlags) makeMissing(ctx context.Context, t *wantedTenant) error {
 	if t.absent {
-		_, err := call(ctx, &f.client, f.tenants.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
+		_, err := client.Call(ctx, &f.client, f.tenants.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
 		if err != nil {
 			return fmt.Errorf("make it: %w", err)
 		}
 		t.made = append(t.made, "tenant")
 	}
 	for _, name := range t.missing {
-		_, err := call(ctx, &f.client, f.team.PutConsumer, &warifuv1.PutConsumerRequest{
+		_, err := client.Call(ctx, &f.client, f.team.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: t.name, Name: name, Policy: &warifuv1.ConsumerPolicy{}, Labels: []string{loadrun.Label}, Change: f.change(),
 		})
 		if err != nil {
-			return fmt.Errorf("declare consumer %s: %w", plain(name), err)
+			return fmt.Errorf("declare consumer %s: %w", output.Plain(name), err)
 		}
 		t.made = append(t.made, "consumer "+name)
 	}
@@ -175,33 +178,20 @@ func (f *prepareFlags) makeMissing(ctx context.Context, t *wantedTenant) error {
 // the load test itself asks before any load.
 func (f *prepareFlags) makeKey(ctx context.Context, t *wantedTenant) error {
 	path := f.keyFile(t.name)
-	if _, err := readSecretFile(path); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := system.ReadSecretFile(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	made, err := call(ctx, &f.client, f.team.CreateKey, &warifuv1.CreateKeyRequest{
+	made, err := client.Call(ctx, &f.client, f.team.CreateKey, &warifuv1.CreateKeyRequest{
 		Tenant: t.name, Scopes: []string{"claim"}, Note: "load tests", Environment: "load", Change: f.change(),
 	})
 	if err != nil {
 		return fmt.Errorf("make an API key: %w", err)
 	}
-	if err := writeSecretFile(path, made.GetSecret()); err != nil {
-		return fmt.Errorf("key %s was made and is lost, revoke it: %w", plain(made.GetKey().GetId()), err)
+	if err := system.WriteSecretFile(path, made.GetSecret()); err != nil {
+		return fmt.Errorf("key %s was made and is lost, revoke it: %w", output.Plain(made.GetKey().GetId()), err)
 	}
 	t.made = append(t.made, "key "+made.GetKey().GetId())
 	return nil
-}
-
-// takesKeys refuses a folder that keys cannot be written to: one that was made would
-// be lost.
-func takesKeys(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return exit(exitUsage, fmt.Errorf("--keys: %w", err))
-	}
-	probe, err := os.CreateTemp(dir, ".probe-*")
-	if err != nil {
-		return exit(exitUsage, fmt.Errorf("--keys: %w", err))
-	}
-	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
 func (f *prepareFlags) keyFile(tenant string) string { return filepath.Join(f.dir, tenant+".key") }
@@ -212,25 +202,25 @@ func (f *prepareFlags) change() *warifuv1.Change {
 
 // tell says what was made, and how to go on.
 func (f *prepareFlags) tell(s *scenario.Scenario, file string, all []wantedTenant) error {
-	tw := tabwriter.NewWriter(f.sys.stdout, 0, 0, 2, ' ', 0)
+	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {
 		made := "all was there"
 		if len(all[i].made) > 0 {
 			made = "made: " + strings.Join(all[i].made, ", ")
 		}
-		row(tw, plain(all[i].name), plain(made))
+		output.Row(tw, output.Plain(all[i].name), output.Plain(made))
 	}
 	own := slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == "" })
 	if own {
-		row(tw, "streams without a tenant use the key of 'warifu loadtest run'; nothing was made for them")
+		output.Row(tw, "streams without a tenant use the key of 'warifu loadtest run'; nothing was made for them")
 	}
-	line := "warifu loadtest run " + shellWord(file) + " --url " + shellWord(f.client.server())
+	line := "warifu loadtest run " + output.ShellWord(file) + " --url " + output.ShellWord(f.client.Server())
 	if f.allowHost != "" {
-		line += " --allow-host " + shellWord(f.allowHost)
+		line += " --allow-host " + output.ShellWord(f.allowHost)
 	}
 	for i := range all {
-		line += " --key " + shellWord(all[i].name+"="+f.keyFile(all[i].name))
+		line += " --key " + output.ShellWord(all[i].name+"="+f.keyFile(all[i].name))
 	}
-	row(tw, plain(line))
+	output.Row(tw, output.Plain(line))
 	return tw.Flush()
 }

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"bytes"
@@ -18,6 +18,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/loadtest/drive"
 	loadprocess "github.com/warifu/warifu/loadtest/process"
 	loadreport "github.com/warifu/warifu/loadtest/report"
@@ -38,7 +41,7 @@ const (
 
 // runProcesses has several processes make the load, and reports of them as of one.
 // What would stop all of them is found before any is started.
-func (f *loadFlags) runProcesses(ctx context.Context, sys *system, s *scenario.Scenario, file string) error {
+func (f *loadFlags) runProcesses(ctx context.Context, sys *system.System, s *scenario.Scenario, file string) error {
 	common, err := f.agreeOn(ctx, sys, s)
 	if err != nil {
 		return err
@@ -60,8 +63,8 @@ func (f *loadFlags) runProcesses(ctx context.Context, sys *system, s *scenario.S
 
 // agreeOn returns the flags that all processes have in common, when a server would
 // have them.
-func (f *loadFlags) agreeOn(ctx context.Context, sys *system, s *scenario.Scenario) ([]string, error) {
-	if err := f.mayLoad(f.client.server()); err != nil {
+func (f *loadFlags) agreeOn(ctx context.Context, sys *system.System, s *scenario.Scenario) ([]string, error) {
+	if err := f.mayLoad(f.client.Server()); err != nil {
 		return nil, err
 	}
 	quiet := *f
@@ -74,7 +77,7 @@ func (f *loadFlags) agreeOn(ctx context.Context, sys *system, s *scenario.Scenar
 	c.Processes = f.share.processes
 	r, err := loadrun.New(*c)
 	if err != nil {
-		return nil, exit(exitUsage, err)
+		return nil, exit.With(exit.Usage, err)
 	}
 	if err := r.Preflight(ctx); err != nil {
 		return nil, f.failed(err)
@@ -88,7 +91,7 @@ func (f *loadFlags) agreeOn(ctx context.Context, sys *system, s *scenario.Scenar
 // given are the flags of this command that its processes are to have too.
 func (f *loadFlags) given() []string {
 	var args []string
-	f.client.cmd.Flags().Visit(func(flag *pflag.Flag) {
+	f.client.Cmd.Flags().Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
 		case "processes", "process", "of", "out", "seed", "quiet": // theirs are others
 			return
@@ -115,7 +118,7 @@ func partFiles(dir string, n int) []string {
 
 // makeParts runs the processes to their ends. When one fails the others are ended:
 // their load would not be the scenario's.
-func (f *loadFlags) makeParts(ctx context.Context, sys *system, file, dir string, common []string) error {
+func (f *loadFlags) makeParts(ctx context.Context, sys *system.System, file, dir string, common []string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
@@ -125,12 +128,12 @@ func (f *loadFlags) makeParts(ctx context.Context, sys *system, file, dir string
 	faults := make([]error, f.share.processes)
 	start := agreement{ready: make(chan struct{}, len(faults)), named: make(chan struct{})}
 	var running sync.WaitGroup
-	running.Go(func() { start.name(ctx, sys.now) })
+	running.Go(func() { start.name(ctx, sys.Now) })
 	for i := range faults {
 		args := append([]string{"loadtest", "run", file, "--process=" + strconv.Itoa(i), "--out=" + filepath.Join(dir, strconv.Itoa(i))}, common...)
 		stderr := io.Discard
 		if i == 0 && !f.quiet {
-			stderr = sys.stderr
+			stderr = sys.Stderr
 		} else {
 			args = append(args, "--quiet")
 		}
@@ -149,10 +152,10 @@ func (f *loadFlags) makeParts(ctx context.Context, sys *system, file, dir string
 
 // part runs one process. That a promise was broken, or that it was interrupted, is
 // told by its report.
-func (f *loadFlags) part(ctx context.Context, sys *system, start *agreement, stderr io.Writer, self string, args []string) error {
+func (f *loadFlags) part(ctx context.Context, sys *system.System, start *agreement, stderr io.Writer, self string, args []string) error {
 	said := &saidLast{to: stderr}
 	cmd := exec.CommandContext(ctx, self, args...)
-	cmd.Env = append(slices.Clone(sys.environ), coresEach(f.share.processes))
+	cmd.Env = append(slices.Clone(sys.Environ), coresEach(f.share.processes))
 	cmd.Stdout, cmd.Stderr = &onFirst{do: func() { start.ready <- struct{}{} }}, said
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = partWait
@@ -170,10 +173,10 @@ func (f *loadFlags) part(ctx context.Context, sys *system, start *agreement, std
 	err = cmd.Wait()
 	stop()
 	telling.Wait()
-	if code := cmd.ProcessState.ExitCode(); code == exitOK || code == exitFailed && bytes.Contains(said.kept, []byte(errNotPassed.Error())) {
+	if code := cmd.ProcessState.ExitCode(); code == exit.OK || code == exit.Failed && bytes.Contains(said.kept, []byte(errNotPassed.Error())) {
 		return nil
 	} else if code > 0 {
-		return exit(code, fmt.Errorf("exit code %d: %s", code, plain(string(bytes.TrimSpace(said.kept)))))
+		return exit.With(code, fmt.Errorf("exit code %d: %s", code, output.Plain(string(bytes.TrimSpace(said.kept)))))
 	}
 	return errors.Join(err, ctx.Err())
 }

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"errors"
@@ -12,6 +12,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/loadtest/machine"
 	loadprocess "github.com/warifu/warifu/loadtest/process"
 	loadreport "github.com/warifu/warifu/loadtest/report"
@@ -27,16 +30,16 @@ var errNotPassed = errors.New("the load test was not passed")
 
 // publish writes a report down and says what it comes to. Its files are there
 // whatever it says.
-func (f *loadFlags) publish(sys *system, r *loadreport.Report) error {
+func (f *loadFlags) publish(sys *system.System, r *loadreport.Report) error {
 	err := errors.Join(
 		writeReport(f.out+".json", r.Write),
 		writeReport(f.out+".html", func(w io.Writer) error { return loadhtml.Write(w, r) }),
 	)
-	tw := tabwriter.NewWriter(sys.stdout, 0, 0, 2, ' ', 0)
+	tw := tabwriter.NewWriter(sys.Stdout, 0, 0, 2, ' ', 0)
 	summary(tw, r)
 	if err == nil {
-		row(tw, "")
-		row(tw, "report: "+plain(f.out)+".html, "+plain(f.out)+".json")
+		output.Row(tw, "")
+		output.Row(tw, "report: "+output.Plain(f.out)+".html, "+output.Plain(f.out)+".json")
 	}
 	err = errors.Join(err, tw.Flush())
 	if err == nil && !r.Passed() {
@@ -49,11 +52,11 @@ func (f *loadFlags) publish(sys *system, r *loadreport.Report) error {
 // it would be lost at their end.
 func mayWriteReport(name string) error {
 	if base := filepath.Base(name); name == "" || base == "." || base == ".." || os.IsPathSeparator(name[len(name)-1]) {
-		return usageError("--out %q: it is the report's files, without .html and .json", name)
+		return exit.Usagef("--out %q: it is the report's files, without .html and .json", name)
 	}
 	for _, file := range []string{name + ".json", name + ".html"} {
 		if info, err := os.Stat(file); err == nil && info.IsDir() {
-			return usageError("--out %q: %s is a folder", name, plain(file))
+			return exit.Usagef("--out %q: %s is a folder", name, output.Plain(file))
 		}
 	}
 	probe, err := newReportFile(name)
@@ -61,7 +64,7 @@ func mayWriteReport(name string) error {
 		err = errors.Join(probe.Close(), os.Remove(probe.Name()))
 	}
 	if err != nil {
-		return usageError("--out %q: %w", name, err)
+		return exit.Usagef("--out %q: %w", name, err)
 	}
 	return nil
 }
@@ -81,7 +84,7 @@ func writeReport(name string, write func(io.Writer) error) error {
 		err = os.Rename(out.Name(), name)
 	}
 	if err != nil {
-		return fmt.Errorf("write the report %s: %w", plain(name), errors.Join(err, os.Remove(out.Name())))
+		return fmt.Errorf("write the report %s: %w", output.Plain(name), errors.Join(err, os.Remove(out.Name())))
 	}
 	return nil
 }
@@ -94,18 +97,18 @@ const reasonsShown = 5
 
 // summary is the report for a terminal.
 func summary(w io.Writer, r *loadreport.Report) {
-	row(w, "STAGE", "OFFERED/S", "ACHIEVED/S", "INTENDED P50", "P99", "P99.9", "SERVICE P99", "FAILED", "UNSTARTED", "CPU/CLAIM SERVER", "GENERATOR", "KEPT UP", "HEADROOM")
+	output.Row(w, "STAGE", "OFFERED/S", "ACHIEVED/S", "INTENDED P50", "P99", "P99.9", "SERVICE P99", "FAILED", "UNSTARTED", "CPU/CLAIM SERVER", "GENERATOR", "KEPT UP", "HEADROOM")
 	for i := range r.Stages {
 		summaryOf(w, r, &r.Stages[i])
 	}
-	row(w, "")
+	output.Row(w, "")
 	decided, failed := totals(r)
-	row(w, "decisions: "+plain(loadreport.Counts(decided)))
+	output.Row(w, "decisions: "+output.Plain(loadreport.Counts(decided)))
 	if len(failed) > 0 {
-		row(w, "errors: "+plain(loadreport.Counts(failed)))
+		output.Row(w, "errors: "+output.Plain(loadreport.Counts(failed)))
 	}
 	if text := r.Bend(); text != "" {
-		row(w, plain(text))
+		output.Row(w, output.Plain(text))
 	}
 	for i := range r.Faults {
 		fault := &r.Faults[i]
@@ -113,14 +116,14 @@ func summary(w io.Writer, r *loadreport.Report) {
 		if fault.Recovered != nil {
 			recovered = "claims kept up again " + fault.Recovered.Round(moment).String() + " after its end"
 		}
-		row(w, fmt.Sprintf("fault %s at %v: %s", plain(string(fault.Kind)), fault.Began.Round(moment), recovered))
+		output.Row(w, fmt.Sprintf("fault %s at %v: %s", output.Plain(string(fault.Kind)), fault.Began.Round(moment), recovered))
 	}
 	reasons := r.Headroom().Reasons
 	for _, why := range reasons[:min(len(reasons), reasonsShown)] {
-		row(w, "headroom: "+plain(why))
+		output.Row(w, "headroom: "+output.Plain(why))
 	}
 	if more := len(reasons) - reasonsShown; more > 0 {
-		row(w, fmt.Sprintf("headroom: and %d more, in the report", more))
+		output.Row(w, fmt.Sprintf("headroom: and %d more, in the report", more))
 	}
 	judgement(w, r)
 }
@@ -141,7 +144,7 @@ func summaryOf(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
 		kept = "no"
 	}
 	in := &all.Intended
-	row(w, plain(name), loadreport.Number(s.Offered()), loadreport.Number(s.Achieved()), loadreport.Took(in.Quantile(0.5)), loadreport.Took(in.Quantile(0.99)),
+	output.Row(w, output.Plain(name), loadreport.Number(s.Offered()), loadreport.Number(s.Achieved()), loadreport.Took(in.Quantile(0.5)), loadreport.Took(in.Quantile(0.99)),
 		loadreport.Took(in.Quantile(0.999)), loadreport.Took(all.Service.Quantile(0.99)), loadreport.Number(float64(all.Failed)), loadreport.Number(float64(all.Unstarted)),
 		price(s.Costs.ServerCPU), price(s.Costs.GeneratorCPU), kept, string(r.StageHeadroom(s).Verdict))
 }
@@ -169,8 +172,8 @@ const violationsShown = 10
 
 func judgement(w io.Writer, r *loadreport.Report) {
 	if len(r.Thresholds) > 0 {
-		row(w, "")
-		row(w, "THRESHOLD", "FOUND", "")
+		output.Row(w, "")
+		output.Row(w, "THRESHOLD", "FOUND", "")
 	}
 	for i := range r.Thresholds {
 		t := &r.Thresholds[i]
@@ -178,32 +181,54 @@ func judgement(w io.Writer, r *loadreport.Report) {
 		if t.Held {
 			held = "pass"
 		}
-		row(w, plain(t.Text), plain(t.Found()), held)
+		output.Row(w, output.Plain(t.Text), output.Plain(t.Found()), held)
 	}
 	if len(r.ViolationsFirst) > 0 {
-		row(w, "")
-		row(w, "BROKEN PROMISE", "EVENT", "WHAT")
+		output.Row(w, "")
+		output.Row(w, "BROKEN PROMISE", "EVENT", "WHAT")
 	}
 	for _, v := range r.ViolationsFirst[:min(len(r.ViolationsFirst), violationsShown)] {
-		row(w, plain(v.Rule), plain(v.EventID), plain(v.What))
+		output.Row(w, output.Plain(v.Rule), output.Plain(v.EventID), output.Plain(v.What))
 	}
 	if more := r.Violations - violationsShown; more > 0 {
-		row(w, fmt.Sprintf("and %d more", more))
+		output.Row(w, fmt.Sprintf("and %d more", more))
 	}
-	row(w, "")
-	row(w, r.Verdict())
+	output.Row(w, "")
+	output.Row(w, r.Verdict())
 }
 
-func (f *loadFlags) generator() loadreport.Generator {
-	v := readVersion()
+func (f *loadFlags) generator(v system.Build) loadreport.Generator {
 	g := loadreport.Generator{
 		Version: v.Version, Commit: v.Commit, Go: v.Go, OS: v.Platform,
 		CPU: machine.CPU(), Cores: runtime.NumCPU(), Memory: machine.Memory(), Kernel: machine.Kernel(),
 		GOMAXPROCS: runtime.GOMAXPROCS(0), Processes: 1,
 	}
-	if u, err := url.Parse(f.client.server()); err == nil {
+	if u, err := url.Parse(f.client.Server()); err == nil {
 		ip := net.ParseIP(u.Hostname())
 		g.Loopback = u.Hostname() == "localhost" || ip.IsLoopback()
 	}
 	return g
+}
+
+// ReadWholeReport reads a load test's report, and rejects one that covers only one
+// of several processes.
+func ReadWholeReport(file string) (*loadreport.Report, error) {
+	r, err := readReport(file)
+	if err == nil && r.Processes > 1 {
+		return nil, exit.Usagef("%s: it is one part of a load that %d processes made: `warifu loadtest merge` puts them together", file, r.Processes)
+	}
+	return r, err
+}
+
+func readReport(file string) (*loadreport.Report, error) {
+	in, err := os.Open(file)
+	if err != nil {
+		return nil, exit.With(exit.Usage, err)
+	}
+	defer in.Close() //nolint:errcheck // it is only read
+	r, err := loadreport.Read(in)
+	if err != nil {
+		return nil, exit.With(exit.Usage, fmt.Errorf("%s: %w", file, err))
+	}
+	return r, nil
 }

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/report/reporttest"
 	loadrun "github.com/warifu/warifu/loadtest/run"
@@ -47,7 +48,7 @@ func TestLoadtestPublishes(t *testing.T) {
 			f := &loadFlags{out: filepath.Join(t.TempDir(), "report")}
 			r := reporttest.Sample()
 			c.change(r)
-			if err := f.publish(&system{stdout: &out}, r); !errors.Is(err, c.want) {
+			if err := f.publish(&system.System{Stdout: &out}, r); !errors.Is(err, c.want) {
 				t.Errorf("publish = %v, want %v", err, c.want)
 			}
 			for _, want := range c.says {
@@ -72,7 +73,7 @@ func TestLoadtestSaysWhereItCannotWrite(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	f := &loadFlags{out: filepath.Join(t.TempDir(), "no", "report")}
-	err := f.publish(&system{stdout: &out}, reporttest.Sample())
+	err := f.publish(&system.System{Stdout: &out}, reporttest.Sample())
 	if !errors.Is(err, os.ErrNotExist) || strings.Contains(out.String(), "report: ") || !strings.Contains(out.String(), "STAGE") {
 		t.Errorf("publish = %v:\n%s", err, out.String())
 	}
@@ -128,7 +129,7 @@ func TestLoadtestIsLiveInPlace(t *testing.T) {
 func TestLoadtestIsLiveInLines(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	l := newLive(&system{stderr: &out}, sampleScenario())
+	l := newLive(&system.System{Stderr: &out}, sampleScenario())
 	for i := 1; i <= 3; i++ {
 		p := secondOf(i)
 		if i == 3 { // it was started again

@@ -1,4 +1,4 @@
-package main
+package loadcmd
 
 import (
 	"bufio"
@@ -11,6 +11,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 	"github.com/warifu/warifu/loadtest/scenario"
@@ -43,23 +46,23 @@ func (f *shareFlags) validate(seed uint64, s *scenario.Scenario) error {
 	const most = loadreport.ProcessesMax
 	switch {
 	case f.processes < 1 || f.processes > most || f.of < 1 || f.of > most:
-		return usageError("--processes %d, --of %d: a load is made by 1-%d processes", f.processes, f.of, most)
+		return exit.Usagef("--processes %d, --of %d: a load is made by 1-%d processes", f.processes, f.of, most)
 	case f.process < 0 || f.process >= f.of:
-		return usageError("--process %d: processes are counted from 0, and there are --of %d", f.process, f.of)
+		return exit.Usagef("--process %d: processes are counted from 0, and there are --of %d", f.process, f.of)
 	case f.runID != "" && !runIDForm.MatchString(f.runID):
-		return usageError("--run-id %q: it is 8 of [0-9a-z]", f.runID)
+		return exit.Usagef("--run-id %q: it is 8 of [0-9a-z]", f.runID)
 	case f.processes > 1 && (f.of > 1 || f.startAt != "" || f.runID != ""):
-		return usageError("--processes starts all of them and agrees on the rest: --of, --start-at and --run-id are for those that are started by hand")
+		return exit.Usagef("--processes starts all of them and agrees on the rest: --of, --start-at and --run-id are for those that are started by hand")
 	case f.of > 1 && (f.startAt == "" || f.runID == "" || seed == 0):
-		return usageError("--of %d: all of them need the same --start-at, --run-id and --seed", f.of)
+		return exit.Usagef("--of %d: all of them need the same --start-at, --run-id and --seed", f.of)
 	case s.Lab != nil && (f.processes > 1 || f.of > 1):
-		return usageError("the scenario has servers of its own (lab): one process makes its load")
+		return exit.Usagef("the scenario has servers of its own (lab): one process makes its load")
 	}
 	return nil
 }
 
 // over sets what the flags say.
-func (f *shareFlags) over(sys *system, c *loadrun.Config) error {
+func (f *shareFlags) over(sys *system.System, c *loadrun.Config) error {
 	c.Process, c.Processes, c.Generator.IdleRate = f.process, f.of, f.idleRate
 	if f.runID != "" {
 		c.RunID = f.runID
@@ -82,11 +85,11 @@ func (f *shareFlags) over(sys *system, c *loadrun.Config) error {
 // begin: how long getting ready takes nobody can know before.
 const startAsk = "-"
 
-func askStart(sys *system) (time.Time, error) {
-	if _, err := io.WriteString(sys.stdout, "ready\n"); err != nil {
+func askStart(sys *system.System) (time.Time, error) {
+	if _, err := io.WriteString(sys.Stdout, "ready\n"); err != nil {
 		return time.Time{}, err
 	}
-	line, err := bufio.NewReader(sys.stdin).ReadString('\n') // ends with whoever started it
+	line, err := bufio.NewReader(sys.Stdin).ReadString('\n') // ends with whoever started it
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -102,8 +105,8 @@ func parseStart(text string) (time.Time, error) {
 }
 
 // announce says that what is shown is not all.
-func (f *shareFlags) announce(sys *system) {
+func (f *shareFlags) announce(sys *system.System) {
 	if f.of > 1 {
-		row(sys.stderr, fmt.Sprintf("process 0 of %d: what follows is its part of the load", f.of))
+		output.Row(sys.Stderr, fmt.Sprintf("process 0 of %d: what follows is its part of the load", f.of))
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package once
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -28,7 +30,7 @@ const (
 
 // child is the command that `once` runs, at most one time.
 type child struct {
-	sys  *system
+	sys  *system.System
 	path string
 	argv []string
 
@@ -52,10 +54,10 @@ type ran struct {
 // run runs the command to its end. ctx ends when the lease is lost. Whether the
 // command began is what hasBegun says, also after an error.
 func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
-	r := &ran{stdout: capture{to: c.sys.stdout}, stderr: capture{to: c.sys.stderr}}
+	r := &ran{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
 	cmd.Args[0] = c.argv[0]
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.sys.stdin, &r.stdout, &r.stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.sys.Stdin, &r.stdout, &r.stderr
 	cmd.Env = append(cmd.Environ(),
 		"WARIFU_CONSUMER="+g.Consumer, "WARIFU_EVENT_ID="+g.EventID,
 		fmt.Sprintf("WARIFU_ATTEMPT=%d", g.Attempt), "WARIFU_ATTEMPT_ID="+g.AttemptID,
@@ -82,7 +84,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
 func (c *child) start(cmd *exec.Cmd) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.tree.prepare(cmd, isTerminal(c.sys.stdin))
+	c.mu.tree.prepare(cmd, system.IsTerminal(c.sys.Stdin))
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -117,7 +119,7 @@ func (c *child) stop(sig syscall.Signal) {
 	if c.mu.toldAt.IsZero() {
 		c.mu.toldAt = time.Now()
 	}
-	if isTerminal(c.sys.stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
+	if system.IsTerminal(c.sys.Stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
 		sig = 0 // the terminal has sent it to all of them already
 	}
 	_, err := c.mu.tree.signal(c.mu.process, sig, false)
@@ -140,7 +142,7 @@ func (c *child) endTree() {
 	for empty := 0; empty < 2; <-ticker.C {
 		others, late, err := c.chase()
 		if late > killWait {
-			row(c.sys.stderr, fmt.Sprintf("warifu once: %d processes that the command started do not end: %v", others, err))
+			output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: %d processes that the command started do not end: %v", others, err))
 			return
 		}
 		if empty++; others > 0 {
@@ -165,7 +167,7 @@ func (c *child) chase() (others int, late time.Duration, err error) {
 
 func (c *child) complain(sig syscall.Signal, err error) {
 	if err != nil {
-		row(c.sys.stderr, fmt.Sprintf("warifu once: signal the command (%s): %v", sig, err))
+		output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: signal the command (%s): %v", sig, err))
 	}
 }
 

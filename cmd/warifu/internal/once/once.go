@@ -1,4 +1,7 @@
-package main
+// Package once implements `warifu once`, which runs a command once per event
+// and replays its output. Its tests need real processes and are in
+// cmd/warifu/e2e.
+package once
 
 import (
 	"context"
@@ -13,21 +16,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
-
-// onceVariables are what the command of `once` finds in its environment.
-var onceVariables = []string{
-	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",
-}
 
 // exitAny stands for every exit code that a flag could name.
 const exitAny = "any"
 
-func newOnce(sys *system) *cobra.Command {
+// Command returns `warifu once`.
+func Command(sys *system.System) *cobra.Command {
 	var o once
 	cmd := &cobra.Command{
-		Use: "once --consumer C --event-id E [flags] -- COMMAND [ARGS...]", GroupID: groupClient,
+		Use: "once --consumer C --event-id E [flags] -- COMMAND [ARGS...]", GroupID: cmdline.GroupClient,
 		Short: "Run a command once per event and replay its output to every duplicate",
 		Long: `Claims the event, runs the command, and stores its output and exit code. Every
 later call for the same event prints and returns what is stored and runs
@@ -78,14 +82,14 @@ Output is shown as it comes; up to 90 KiB of each stream are stored. Exit codes
 are listed by 'warifu exit-codes'.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return exit(exitOnceBroken, errors.New("no command to run; it stands after --"))
+				return exit.With(exit.OnceBroken, errors.New("no command to run; it stands after --"))
 			}
 			return nil
 		},
 	}
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return exit(exitOnceBroken, err) })
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return exit.With(exit.OnceBroken, err) })
 	o.sys = sys
-	o.client.bind(sys, cmd)
+	o.client.Bind(sys, cmd)
 	cmd.Flags().SetInterspersed(false) // the command's flags are the command's
 	cmd.Flags().StringVar(&o.event.Consumer, "consumer", "", "the logical handler of the event (required)")
 	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "the event's own ID, the same on every redelivery (required)")
@@ -105,8 +109,8 @@ are listed by 'warifu exit-codes'.`,
 
 // once is one call of `warifu once`.
 type once struct {
-	sys       *system
-	client    clientFlags
+	sys       *system.System
+	client    client.Flags
 	event     warifu.Event
 	lease     time.Duration
 	wait      time.Duration
@@ -125,15 +129,15 @@ type once struct {
 
 func (o *once) run(ctx context.Context) error {
 	if err := o.prepare(); err != nil {
-		return exit(exitOnceBroken, err)
+		return exit.With(exit.OnceBroken, err)
 	}
 	path, err := lookPath(o.argv[0])
 	if err != nil {
 		return err
 	}
-	client, err := o.client.client()
+	client, err := o.client.SDK()
 	if err != nil {
-		return exit(exitOnceBroken, err)
+		return exit.With(exit.OnceBroken, err)
 	}
 	o.child.sys, o.child.path, o.child.argv = o.sys, path, o.argv
 	ctx, forget := o.child.forwardSignals(ctx)
@@ -143,35 +147,35 @@ func (o *once) run(ctx context.Context) error {
 		err = o.completeLate(ctx, client, &result.Stored, err)
 	}
 	if sig, ok := errors.AsType[signalledError](context.Cause(ctx)); ok {
-		err = exit(exitSignalled+int(sig.signal), fmt.Errorf("not run: %w", sig))
+		err = exit.With(exit.Signalled+int(sig.signal), fmt.Errorf("not run: %w", sig))
 	} else {
 		err = o.conclude(result, err)
 	}
 	if closeErr := client.Close(); closeErr != nil { // what was concluded stands
-		row(o.sys.stderr, fmt.Sprintf("warifu once: %v", closeErr))
+		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: %v", closeErr))
 	}
 	return err
 }
 
 // completeLate resends an outcome that Do could not record within the lease. The
 // client's own resends would end with this process, and do not report their result.
-func (o *once) completeLate(ctx context.Context, client *warifu.Client, s *warifu.Stored, err error) error {
+func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warifu.Stored, err error) error {
 	transient := []error{warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrInternal, warifu.ErrReply}
-	if o.completeTimeout == 0 || !isAny(err, transient...) {
+	if o.completeTimeout == 0 || !client.IsAny(err, transient...) {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, o.completeTimeout)
 	defer cancel()
-	row(o.sys.stderr, fmt.Sprintf("warifu once: resending the outcome for up to %s (--complete-timeout): %v", o.completeTimeout, err))
+	output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: resending the outcome for up to %s (--complete-timeout): %v", o.completeTimeout, err))
 	done := warifu.Completion{Outcome: s.Outcome, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}
-	for isAny(err, transient...) {
+	for client.IsAny(err, transient...) {
 		select {
 		case <-ctx.Done():
 			return err
 		case <-time.After(time.Second):
-			err = client.Complete(ctx, o.grant, done)
+			err = remote.Complete(ctx, o.grant, done)
 		}
 	}
 	return err
@@ -211,7 +215,7 @@ func (o *once) prepare() error {
 		}
 	}
 	for _, code := range o.answerExit {
-		if !validExit(code, exitSignalled+1, exitSignalled+signalMax) {
+		if !validExit(code, exit.Signalled+1, exit.Signalled+signalMax) {
 			faults = append(faults, fmt.Errorf("--answer-exit %q: it is 129-192 or %q", code, exitAny))
 		}
 	}
@@ -232,19 +236,19 @@ func lookPath(name string) (string, error) {
 	case err == nil:
 		return path, nil
 	case errors.Is(err, exec.ErrNotFound):
-		return "", exit(exitOnceNotFound, err)
+		return "", exit.With(exit.OnceNotFound, err)
 	default:
-		return "", exit(exitOnceNotExecutable, err)
+		return "", exit.With(exit.OnceNotExecutable, err)
 	}
 }
 
 // brokenUnlessCoded is for what went wrong in once itself: the command's own
 // codes begin at 0 and 1, so those of other commands would be mistaken for them.
 func (o *once) brokenUnlessCoded(err error) error {
-	if _, coded := errors.AsType[*exitError](err); err == nil || coded {
+	if _, coded := errors.AsType[*exit.Error](err); err == nil || coded {
 		return err
 	}
-	return exit(exitOnceBroken, err)
+	return exit.With(exit.OnceBroken, err)
 }
 
 func (o *once) options() []warifu.ClaimOption {

@@ -1,15 +1,17 @@
-package main
+package once
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"syscall"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -48,6 +50,7 @@ func (e laterError) Error() string {
 type notStartedError struct{ cause error }
 
 func (e notStartedError) Error() string { return e.cause.Error() }
+
 func (e notStartedError) Unwrap() error { return e.cause }
 
 // handle runs the command under its grant, and ends what it left where that would
@@ -70,14 +73,14 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 
 // judge says what the end of the command means.
 func (o *once) judge(r *ran) (warifu.Completion, error) {
-	code := exitCodeOfProcess(r.state)
+	code := exit.CodeOfProcess(r.state)
 	switch {
 	case !r.state.Exited():
 		return warifu.Completion{}, noAnswerError{"was ended by a signal", code}
 	case code != 0 && o.isLater(code):
 		return warifu.Completion{}, warifu.Retryable(laterError{code})
 	case code != 0 && r.told != 0: // it failed because it was stopped: not its answer
-		return warifu.Completion{}, noAnswerError{fmt.Sprintf("was told to stop and ended with exit code %d", code), exitSignalled + int(r.told)}
+		return warifu.Completion{}, noAnswerError{fmt.Sprintf("was told to stop and ended with exit code %d", code), exit.Signalled + int(r.told)}
 	case o.isSignal(code):
 		return warifu.Completion{}, noAnswerError{fmt.Sprintf("says by exit code %d that %s ended what it ran", code, signalName(code)), code}
 	}
@@ -91,14 +94,6 @@ func (o *once) judge(r *ran) (warifu.Completion, error) {
 	return done, nil
 }
 
-// exitCodeOfProcess is the code a shell would show.
-func exitCodeOfProcess(state *os.ProcessState) int {
-	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return exitSignalled + int(status.Signal())
-	}
-	return state.ExitCode()
-}
-
 func (o *once) isLater(code int) bool {
 	return slices.Contains(o.retryExit, exitAny) || slices.Contains(o.retryExit, strconv.Itoa(code))
 }
@@ -109,12 +104,12 @@ const signalMax = 64
 // isSignal reports what shells and many wrappers say about a step that a signal
 // ended. Stored, an end for want of memory would be replayed for ever.
 func (o *once) isSignal(code int) bool {
-	return code > exitSignalled && code <= exitSignalled+signalMax &&
+	return code > exit.Signalled && code <= exit.Signalled+signalMax &&
 		!slices.Contains(o.answerExit, exitAny) && !slices.Contains(o.answerExit, strconv.Itoa(code))
 }
 
 func signalName(code int) string {
-	n := code - exitSignalled
+	n := code - exit.Signalled
 	return fmt.Sprintf("signal %d (%s)", n, syscall.Signal(n))
 }
 
@@ -144,38 +139,34 @@ func (o *once) conclude(result warifu.Result, err error) error {
 	if err == nil {
 		return o.answer(result.Stored, !result.Replayed)
 	}
-	if e, ok := errors.AsType[noAnswerError](err); ok && !isAny(err, warifu.ErrLeaseLost, warifu.ErrStale) {
-		return exit(e.code, fmt.Errorf("%w; no answer is stored, and the lease is left to the consumer's policy", e))
+	if e, ok := errors.AsType[noAnswerError](err); ok && !client.IsAny(err, warifu.ErrLeaseLost, warifu.ErrStale) {
+		return exit.With(e.code, fmt.Errorf("%w; no answer is stored, and the lease is left to the consumer's policy", e))
 	}
 	if e, ok := errors.AsType[laterError](err); ok {
 		return e.conclude(err)
 	}
 	if e, ok := errors.AsType[notStartedError](err); ok {
-		return exit(exitOnceNotExecutable, e.cause)
+		return exit.With(exit.OnceNotExecutable, e.cause)
 	}
 	switch {
 	case result.Applied || o.child.hasBegun(): // whatever else is wrong, this must not pass for "not run"
-		return exit(exitOnceUnrecorded, fmt.Errorf("the command ran, but its outcome is not recorded: %w", err))
-	case isAny(err, warifu.ErrMismatch, warifu.ErrInDoubt, warifu.ErrTooOld):
-		return exit(exitOnceRefused, fmt.Errorf("not run: %w", err))
-	case isAny(err, warifu.ErrInProgress, warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrQuotaExceeded, warifu.ErrOutcomeUnknown,
+		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the command ran, but its outcome is not recorded: %w", err))
+	case client.IsAny(err, warifu.ErrMismatch, warifu.ErrInDoubt, warifu.ErrTooOld):
+		return exit.With(exit.OnceRefused, fmt.Errorf("not run: %w", err))
+	case client.IsAny(err, warifu.ErrInProgress, warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrQuotaExceeded, warifu.ErrOutcomeUnknown,
 		warifu.ErrUnprotected, warifu.ErrStale, warifu.ErrLeaseLost):
-		return exit(exitOnceLater, err)
+		return exit.With(exit.OnceLater, err)
 	}
-	return exit(exitOnceBroken, err)
+	return exit.With(exit.OnceBroken, err)
 }
 
 // conclude leaves it to the command to say why, unless the event was not given
 // back.
 func (e laterError) conclude(err error) error {
 	if failed, ok := errors.AsType[*warifu.Error](err); ok {
-		return exit(exitOnceLater, fmt.Errorf("%w; giving the event back failed, so the lease is left to the consumer's policy: %w", e, failed))
+		return exit.With(exit.OnceLater, fmt.Errorf("%w; giving the event back failed, so the lease is left to the consumer's policy: %w", e, failed))
 	}
-	return exit(exitOnceLater, nil)
-}
-
-func isAny(err error, targets ...error) bool {
-	return slices.ContainsFunc(targets, func(t error) bool { return errors.Is(err, t) })
+	return exit.With(exit.OnceLater, nil)
 }
 
 // answer ends with the exit code of the command, whose output is printed when
@@ -183,8 +174,8 @@ func isAny(err error, targets ...error) bool {
 func (o *once) answer(stored warifu.Stored, ranNow bool) error {
 	code, err := strconv.Atoi(stored.Metadata[exitCodeName])
 	if err != nil || code < 0 || code > 255 || stored.ContentType != onceContentType {
-		return exit(exitOnceRefused, fmt.Errorf("not run: the event was completed by something else than 'warifu once' (%s, content type %s)",
-			stored.Outcome, orDash(plain(stored.ContentType))))
+		return exit.With(exit.OnceRefused, fmt.Errorf("not run: the event was completed by something else than 'warifu once' (%s, content type %s)",
+			stored.Outcome, output.OrDash(output.Plain(stored.ContentType))))
 	}
 	if !ranNow {
 		if err := o.replay(stored); err != nil {
@@ -194,25 +185,25 @@ func (o *once) answer(stored warifu.Stored, ranNow bool) error {
 	if code == 0 {
 		return nil
 	}
-	return exit(code, nil)
+	return exit.With(code, nil)
 }
 
 func (o *once) replay(stored warifu.Stored) error {
 	if stored.Omitted != warifu.NotOmitted {
-		row(o.sys.stderr, fmt.Sprintf("warifu once: the event is done; its output was not kept (%s)", stored.Omitted))
+		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is done; its output was not kept (%s)", stored.Omitted))
 		return nil
 	}
 	var r onceResult
 	if err := json.Unmarshal(stored.Body, &r); err != nil {
-		return exit(exitOnceBroken, fmt.Errorf("read the stored output: %w", err))
+		return exit.With(exit.OnceBroken, fmt.Errorf("read the stored output: %w", err))
 	}
-	_, errOut := o.sys.stdout.Write(r.Stdout)
-	_, errErr := o.sys.stderr.Write(r.Stderr)
+	_, errOut := o.sys.Stdout.Write(r.Stdout)
+	_, errErr := o.sys.Stderr.Write(r.Stderr)
 	if cut := r.StdoutCut + r.StderrCut; cut > 0 {
-		row(o.sys.stderr, fmt.Sprintf("warifu once: the event is done; %d bytes of its output were not kept", cut))
+		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is done; %d bytes of its output were not kept", cut))
 	}
 	if err := errors.Join(errOut, errErr); err != nil {
-		return exit(exitOnceBroken, fmt.Errorf("print the stored output: %w", err))
+		return exit.With(exit.OnceBroken, fmt.Errorf("print the stored output: %w", err))
 	}
 	return nil
 }

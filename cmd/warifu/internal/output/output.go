@@ -1,4 +1,5 @@
-package main
+// Package output prints the results of commands as tables, JSON or YAML.
+package output
 
 import (
 	"bytes"
@@ -16,56 +17,59 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
 // The values of --output.
 const (
-	outputTable = "table"
-	outputJSON  = "json"
-	outputYAML  = "yaml"
+	Table = "table"
+	JSON  = "json"
+	YAML  = "yaml"
 )
 
-// output is the -o flag and what it does.
-type output struct{ format string }
+// Flag is the --output flag, which selects the format of a command's result.
+type Flag struct{ Format string }
 
-func (o *output) bind(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&o.format, "output", "o", outputTable, "table, json or yaml")
-	formats := []string{outputTable, outputJSON, outputYAML}
+// Bind adds the flag to cmd.
+func (o *Flag) Bind(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&o.Format, "output", "o", Table, "table, json or yaml")
+	formats := []string{Table, JSON, YAML}
 	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
-func (o *output) validate() error {
-	switch o.format {
-	case outputTable, outputJSON, outputYAML:
+// Validate returns a usage error for an unknown format.
+func (o *Flag) Validate() error {
+	switch o.Format {
+	case Table, JSON, YAML:
 		return nil
 	}
-	return usageError("--output %q: it is one of table, json, yaml", o.format)
+	return exit.Usagef("--output %q: it is one of table, json, yaml", o.Format)
 }
 
-// write prints v as JSON or YAML, or what table draws. Columns of the table
-// are separated by tabs.
-func (o *output) write(w io.Writer, v any, table func(io.Writer)) error {
-	switch o.format {
-	case outputJSON:
+// Write prints v as JSON or YAML, or calls table, which separates columns with
+// tabs.
+func (o *Flag) Write(w io.Writer, v any, table func(io.Writer)) error {
+	switch o.Format {
+	case JSON:
 		b, err := json.MarshalIndent(v, "", "  ")
 		if err != nil {
 			return fmt.Errorf("print as JSON: %w", err)
 		}
 		_, err = fmt.Fprintf(w, "%s\n", b)
 		return err
-	case outputYAML:
-		return writeYAML(w, v)
+	case YAML:
+		return WriteYAML(w, v)
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	table(tw)
 	return tw.Flush()
 }
 
-// writeYAML goes through JSON so that both formats have the same names. JSON is
-// not quite YAML, which forbids some characters that JSON allows as they are:
-// each format is read and written by its own package.
-func writeYAML(w io.Writer, v any) error {
+// WriteYAML prints v with its JSON field names. It decodes and encodes again
+// because YAML forbids some characters that JSON leaves unescaped.
+func WriteYAML(w io.Writer, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("print as YAML: %w", err)
@@ -101,8 +105,8 @@ func withNumbers(v any) any {
 	return v
 }
 
-// asJSON is a message the way the API says it in JSON.
-func asJSON(m proto.Message) (json.RawMessage, error) {
+// ProtoJSON encodes m as the API does.
+func ProtoJSON(m proto.Message) (json.RawMessage, error) {
 	b, err := protojson.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("print as JSON: %w", err)
@@ -110,15 +114,15 @@ func asJSON(m proto.Message) (json.RawMessage, error) {
 	return b, nil
 }
 
-// row prints one line of a table; a failing stream is found by the flush.
-func row(w io.Writer, cells ...string) {
+// Row prints one line of a table. A write error surfaces when the table is
+// flushed.
+func Row(w io.Writer, cells ...string) {
 	_, _ = fmt.Fprintln(w, strings.Join(cells, "\t"))
 }
 
-// plain makes text of unknown origin safe for a terminal and for a table:
-// what is not printable is escaped, so an event ID can neither move the cursor
-// nor forge a column.
-func plain(s string) string {
+// Plain quotes s if it has unprintable characters, so that untrusted text can
+// neither move the cursor nor forge a column.
+func Plain(s string) string {
 	for _, r := range s {
 		if !unicode.IsPrint(r) {
 			return strconv.Quote(s)
@@ -127,14 +131,46 @@ func plain(s string) string {
 	return s
 }
 
-// word is an enum value without its prefix: STATE_COMPLETED is COMPLETED.
-func word(value fmt.Stringer, prefix string) string {
+// Enum returns an enum value without its prefix: STATE_COMPLETED becomes
+// COMPLETED.
+func Enum(value fmt.Stringer, prefix string) string {
 	return strings.TrimPrefix(value.String(), prefix)
 }
 
-func instant(t *timestamppb.Timestamp) string {
+// Time formats t as RFC 3339 in UTC, or "-" if it is nil.
+func Time(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
 	return t.AsTime().UTC().Format(time.RFC3339)
+}
+
+// YesNo formats b as "yes" or "no".
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
+// Number formats n in decimal.
+func Number(n int64) string { return strconv.FormatInt(n, 10) }
+
+// OrDash returns s, or "-" if it is empty.
+func OrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// MaskedSecret is printed in place of a secret or its hash.
+const MaskedSecret = "********"
+
+// ShellWord quotes s for sh if it needs quoting.
+func ShellWord(s string) string {
+	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@%+=,[]") == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

@@ -1,18 +1,21 @@
-package main
+package plancmd
 
 import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/loadtest/capacity"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/loadcmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/loadtest/measured"
-	loadreport "github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/retention/capacity"
 	"github.com/warifu/warifu/retention/size"
 )
 
@@ -31,7 +34,7 @@ type capacityFlags struct {
 // outputMarkdown is for meetings.
 const outputMarkdown = "markdown"
 
-func newPlanCapacity(sys *system) *cobra.Command {
+func newPlanCapacity(sys *system.System) *cobra.Command {
 	var f capacityFlags
 	cmd := &cobra.Command{
 		Use: "capacity", Short: "What to buy for a load, from what a load test measured", Args: cobra.NoArgs,
@@ -47,7 +50,7 @@ A peak is claims a second, duplicates included. Completions come with them.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.from, "from", "", "the report of a load test (JSON)")
-	flags.StringVarP(&f.out, "output", "o", outputTable, "table, json, yaml or markdown")
+	flags.StringVarP(&f.out, "output", "o", output.Table, "table, json, yaml or markdown")
 	flags.Float64Var(&f.demand.Peak, "peak", 0, "claims a second at the busiest moment")
 	flags.Float64Var(&f.demand.PeakFactor, "peak-factor", 0, "peak ÷ average; 0: 3")
 	flags.Float64Var(&f.duplicates, "duplicates", 0, "share of claims that are redeliveries, 0-1; default: as measured")
@@ -67,7 +70,7 @@ A peak is claims a second, duplicates included. Completions come with them.`,
 	flags.Var(daysFlag{&f.demand.TripTime}, "trip-time", "how long a call of the database takes where it will run; 0: as measured")
 	flags.IntVar(&f.demand.VCPUsPerNode, "vcpus-per-node", 0, "the size of a node of the database; 0: 8")
 	_ = cmd.RegisterFlagCompletionFunc("store", cobra.FixedCompletions([]string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity.StoreCockroachDB}, cobra.ShellCompDirectiveNoFileComp))
-	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{outputTable, outputJSON, outputYAML, outputMarkdown}, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{output.Table, output.JSON, output.YAML, outputMarkdown}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return f.run(sys, cmd) }
 	return cmd
 }
@@ -75,33 +78,33 @@ A peak is claims a second, duplicates included. Completions come with them.`,
 // windowFactor is how many windows are remembered where no retention is given.
 const windowFactor = 2
 
-func (f *capacityFlags) run(sys *system, cmd *cobra.Command) error {
-	out := output{format: f.out}
+func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
+	out := output.Flag{Format: f.out}
 	if f.out != outputMarkdown {
-		if err := out.validate(); err != nil {
-			return usageError("--output %q: it is one of table, json, yaml, markdown", f.out)
+		if err := out.Validate(); err != nil {
+			return exit.Usagef("--output %q: it is one of table, json, yaml, markdown", f.out)
 		}
 	}
 	if f.from == "" {
-		return usageError("--from is missing: the report of `warifu loadtest run`, JSON")
+		return exit.Usagef("--from is missing: the report of `warifu loadtest run`, JSON")
 	}
 	f.take(cmd)
-	r, err := wholeReport(f.from)
+	r, err := loadcmd.ReadWholeReport(f.from)
 	if err != nil {
 		return err
 	}
 	m, err := measured.Of(r)
 	if err != nil {
-		return exit(exitUsage, fmt.Errorf("%s: %w", f.from, err))
+		return exit.With(exit.Usage, fmt.Errorf("%s: %w", f.from, err))
 	}
 	plan, err := capacity.Of(f.demand, m)
 	if err != nil {
 		return refusedPlan(cmd, err)
 	}
 	if f.out == outputMarkdown {
-		return plan.Markdown(sys.stdout)
+		return plan.Markdown(sys.Stdout)
 	}
-	return out.write(sys.stdout, plan, func(w io.Writer) { tableOfCapacity(w, plan) })
+	return out.Write(sys.Stdout, plan, func(w io.Writer) { tableOfCapacity(w, plan) })
 }
 
 // take has what was given, and not what was left out.
@@ -132,7 +135,7 @@ func refusedPlan(cmd *cobra.Command, err error) error {
 			lines = append(lines, one.Error())
 		}
 	}
-	return usageError("%s", strings.Join(lines, "\n  "))
+	return exit.Usagef("%s", strings.Join(lines, "\n  "))
 }
 
 // unjoined takes errors.Join apart.
@@ -144,55 +147,33 @@ func unjoined(err error) []error {
 }
 
 func tableOfCapacity(w io.Writer, p *capacity.Plan) {
-	row(w, "BUY", "")
+	output.Row(w, "BUY", "")
 	for _, line := range p.Summary() {
-		row(w, line[0], line[1])
+		output.Row(w, line[0], line[1])
 	}
 	for _, s := range p.Sections {
-		row(w, "")
-		row(w, strings.ToUpper(s.Name), "VALUE", "BASIS", "HOW")
+		output.Row(w, "")
+		output.Row(w, strings.ToUpper(s.Name), "VALUE", "BASIS", "HOW")
 		for _, f := range s.Figures {
-			row(w, f.Name, capacity.Amount(f.Value, string(f.Unit)), string(f.Basis), plain(f.Why))
+			output.Row(w, f.Name, capacity.Amount(f.Value, string(f.Unit)), string(f.Basis), output.Plain(f.Why))
 		}
 	}
 	if len(p.Warnings) > 0 {
-		row(w, "")
-		row(w, "MIND")
+		output.Row(w, "")
+		output.Row(w, "MIND")
 		for _, text := range p.Warnings {
-			row(w, plain(text))
+			output.Row(w, output.Plain(text))
 		}
 	}
-	row(w, "")
-	row(w, "measured: "+plain(p.From.About))
-}
-
-// wholeReport is readReport for who takes no part of a load for the whole.
-func wholeReport(file string) (*loadreport.Report, error) {
-	r, err := readReport(file)
-	if err == nil && r.Processes > 1 {
-		return nil, usageError("%s: it is one part of a load that %d processes made: `warifu loadtest merge` puts them together", file, r.Processes)
-	}
-	return r, err
-}
-
-func readReport(file string) (*loadreport.Report, error) {
-	in, err := os.Open(file)
-	if err != nil {
-		return nil, exit(exitUsage, err)
-	}
-	defer in.Close() //nolint:errcheck // it is only read
-	r, err := loadreport.Read(in)
-	if err != nil {
-		return nil, exit(exitUsage, fmt.Errorf("%s: %w", file, err))
-	}
-	return r, nil
+	output.Row(w, "")
+	output.Row(w, "measured: "+output.Plain(p.From.About))
 }
 
 // daysFlag is a duration with days: 14d, 36h.
 type daysFlag struct{ to *time.Duration }
 
 func (f daysFlag) Set(text string) error {
-	d, err := parseDuration(text)
+	d, err := cmdline.ParseDuration(text)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,6 @@
-package main
+// Package plancmd implements `warifu plan`, which computes redelivery windows,
+// store sizes and capacity. Its tests are in package cli.
+package plancmd
 
 import (
 	"errors"
@@ -10,13 +12,19 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server"
 )
 
-func newPlan(sys *system) *cobra.Command {
+// Command returns `warifu plan`.
+func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "plan", Short: "Work out windows, retention and sizes", GroupID: groupTools, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "plan", Short: "Work out windows, retention and sizes", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 	}
 	cmd.AddCommand(newPlanWindow(sys), newPlanSize(sys), newPlanRetention(sys), newPlanCapacity(sys))
 	return cmd
@@ -24,8 +32,8 @@ func newPlan(sys *system) *cobra.Command {
 
 // planned prints what a plan comes to. Flags have the names of the API's fields,
 // so that a refusal names the flag.
-func planned[R proto.Message](sys *system, cmd *cobra.Command, out *output, plan func() (R, error), table func(io.Writer, R)) error {
-	if err := out.validate(); err != nil {
+func planned[R proto.Message](sys *system.System, cmd *cobra.Command, out *output.Flag, plan func() (R, error), table func(io.Writer, R)) error {
+	if err := out.Validate(); err != nil {
 		return err
 	}
 	res, err := plan()
@@ -34,12 +42,12 @@ func planned[R proto.Message](sys *system, cmd *cobra.Command, out *output, plan
 		for i, s := range refused.Settings {
 			lines[i] = flagOf(cmd, s.Field) + ": " + s.Why
 		}
-		return usageError("%s", strings.Join(lines, "\n  "))
+		return exit.Usagef("%s", strings.Join(lines, "\n  "))
 	}
 	if err != nil {
 		return err
 	}
-	return printMessage(sys, out, res, func(w io.Writer) { table(w, res) })
+	return client.PrintMessage(sys, out, res, func(w io.Writer) { table(w, res) })
 }
 
 // flagOf is the flag of a field, "sqs.message_retention"; where there is none,
@@ -56,7 +64,7 @@ func flagOf(cmd *cobra.Command, field string) string {
 type spanFlag struct{ to **durationpb.Duration }
 
 func (f spanFlag) Set(text string) error {
-	d, err := parseDuration(text)
+	d, err := cmdline.ParseDuration(text)
 	if err != nil {
 		return err
 	}
@@ -78,7 +86,7 @@ type spansFlag struct{ to *[]*durationpb.Duration }
 
 func (f spansFlag) Set(text string) error {
 	for part := range strings.SplitSeq(text, ",") {
-		d, err := parseDuration(strings.TrimSpace(part))
+		d, err := cmdline.ParseDuration(strings.TrimSpace(part))
 		if err != nil {
 			return err
 		}

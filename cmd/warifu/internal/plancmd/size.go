@@ -1,4 +1,4 @@
-package main
+package plancmd
 
 import (
 	"io"
@@ -8,12 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server"
 )
 
-func newPlanSize(sys *system) *cobra.Command {
+func newPlanSize(sys *system.System) *cobra.Command {
 	m, backlog := &warifuv1.PlanSizeRequest{}, &warifuv1.PlanBacklog{}
-	var out output
+	var out output.Flag
 	var store string
 	cmd := &cobra.Command{
 		Use: "size", Short: "How many keys are remembered, and what they take", Args: cobra.NoArgs,
@@ -23,7 +26,7 @@ queue that takes in more than it gives out. What a record takes is measured for
 the embedded store and for PostgreSQL; -o json says how. The formulas are in
 docs/retention.md.`,
 	}
-	out.bind(cmd)
+	out.Bind(cmd)
 	f := cmd.Flags()
 	f.Float64Var(&m.EventsPerSecond, "events-per-second", 0, "distinct events")
 	f.Var(spanFlag{&m.Retention}, "retention", "how long keys are remembered")
@@ -42,7 +45,7 @@ docs/retention.md.`,
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		value, known := warifuv1.PlanStore_value["PLAN_STORE_"+strings.ToUpper(store)]
 		if m.Store = warifuv1.PlanStore(value); !known || value == 0 {
-			return usageError("--store %q: it is one of embedded, postgresql, cockroachdb", store)
+			return exit.Usagef("--store %q: it is one of embedded, postgresql, cockroachdb", store)
 		}
 		if f.Changed("in-per-second") || f.Changed("out-per-second") || f.Changed("duration") || f.Changed("message-bytes") {
 			m.Backlog = backlog
@@ -53,14 +56,14 @@ docs/retention.md.`,
 }
 
 func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
-	row(w, "FIGURE", "VALUE", "", "WHY")
+	output.Row(w, "FIGURE", "VALUE", "", "WHY")
 	for _, f := range res.GetFigures() {
-		row(w, f.GetName(), strings.TrimSpace(figure(f.GetValue())+" "+f.GetUnit()), scaled(f), f.GetWhy())
+		output.Row(w, f.GetName(), strings.TrimSpace(figure(f.GetValue())+" "+f.GetUnit()), scaled(f), f.GetWhy())
 	}
-	row(w, "")
+	output.Row(w, "")
 	for _, f := range res.GetFigures() {
 		if f.GetName() == "record_bytes" {
-			row(w, "record_bytes: "+f.GetSource())
+			output.Row(w, "record_bytes: "+f.GetSource())
 		}
 	}
 }

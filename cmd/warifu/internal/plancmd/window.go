@@ -1,4 +1,4 @@
-package main
+package plancmd
 
 import (
 	"io"
@@ -8,12 +8,16 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server"
 )
 
-func newPlanWindow(sys *system) *cobra.Command {
+func newPlanWindow(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "window", Short: "From the settings of an upstream to a redelivery window", Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "window", Short: "From the settings of an upstream to a redelivery window", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `Works out for how long after its first delivery an upstream can deliver an event
 again, term by term, and how long to remember it: twice as long by default, and
 never shorter. Where the settings give no bound, it says which one is missing.
@@ -26,9 +30,9 @@ docs/retention.md.`,
 }
 
 // planWindow makes one command; bind adds the flags of the upstream.
-func planWindow(sys *system, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) *cobra.Command {
-	var out output
-	out.bind(cmd)
+func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) *cobra.Command {
+	var out output.Flag
+	out.Bind(cmd)
 	cmd.Flags().Var(spanFlag{&m.Retention}, "retention", "a retention to check; default: twice the window")
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
@@ -46,35 +50,35 @@ func planWindow(sys *system, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) 
 }
 
 func tableOfWindow(w io.Writer, res *warifuv1.PlanWindowResponse) {
-	row(w, res.GetUpstream())
-	row(w, "")
-	row(w, "TERM", "TIME", "WHY")
+	output.Row(w, res.GetUpstream())
+	output.Row(w, "")
+	output.Row(w, "TERM", "TIME", "WHY")
 	for _, t := range res.GetTerms() {
 		time := spanText(t.GetValue())
 		if !t.GetCounted() {
 			time = "(" + time + ")"
 		}
-		row(w, t.GetName(), time, t.GetWhy())
+		output.Row(w, t.GetName(), time, t.GetWhy())
 	}
-	row(w, "")
-	row(w, "redelivery window", spanText(res.GetWindow()), "the sum of the terms that count")
-	row(w, "retention", spanText(res.GetRetention()), res.GetRetentionWhy())
-	row(w, "skew allowance", spanText(res.GetSkewAllowance()), "how far ahead of the store's clock event times may be")
+	output.Row(w, "")
+	output.Row(w, "redelivery window", spanText(res.GetWindow()), "the sum of the terms that count")
+	output.Row(w, "retention", spanText(res.GetRetention()), res.GetRetentionWhy())
+	output.Row(w, "skew allowance", spanText(res.GetSkewAllowance()), "how far ahead of the store's clock event times may be")
 	for i, warning := range res.GetWarnings() {
 		if i == 0 {
-			row(w, "")
+			output.Row(w, "")
 		}
-		row(w, "note: "+warning)
+		output.Row(w, "note: "+warning)
 	}
-	row(w, "")
+	output.Row(w, "")
 	for _, t := range res.GetTerms() {
 		if t.GetSource() != "" {
-			row(w, "source of "+t.GetName()+": "+t.GetSource())
+			output.Row(w, "source of "+t.GetName()+": "+t.GetSource())
 		}
 	}
 }
 
-func newPlanSQS(sys *system) *cobra.Command {
+func newPlanSQS(sys *system.System) *cobra.Command {
 	m := &warifuv1.SqsUpstream{}
 	cmd := &cobra.Command{Use: "sqs", Short: "Amazon SQS"}
 	f := cmd.Flags()
@@ -88,7 +92,7 @@ func newPlanSQS(sys *system) *cobra.Command {
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Sqs{Sqs: m}})
 }
 
-func newPlanRabbitMQ(sys *system) *cobra.Command {
+func newPlanRabbitMQ(sys *system.System) *cobra.Command {
 	m := &warifuv1.RabbitmqUpstream{}
 	cmd := &cobra.Command{Use: "rabbitmq", Short: "RabbitMQ"}
 	f := cmd.Flags()
@@ -104,7 +108,7 @@ func newPlanRabbitMQ(sys *system) *cobra.Command {
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Rabbitmq{Rabbitmq: m}})
 }
 
-func newPlanKafka(sys *system) *cobra.Command {
+func newPlanKafka(sys *system.System) *cobra.Command {
 	m := &warifuv1.KafkaUpstream{}
 	var reset string
 	cmd := &cobra.Command{Use: "kafka", Short: "Apache Kafka"}
@@ -123,14 +127,14 @@ func newPlanKafka(sys *system) *cobra.Command {
 		}
 		value, known := warifuv1.KafkaOffsetReset_value["KAFKA_OFFSET_RESET_"+strings.ToUpper(reset)]
 		if m.OffsetReset = warifuv1.KafkaOffsetReset(value); !known || value == 0 {
-			return usageError("--offset-reset %q: it is one of earliest, latest, none", reset)
+			return exit.Usagef("--offset-reset %q: it is one of earliest, latest, none", reset)
 		}
 		return nil
 	}
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Kafka{Kafka: m}})
 }
 
-func newPlanNATS(sys *system) *cobra.Command {
+func newPlanNATS(sys *system.System) *cobra.Command {
 	m := &warifuv1.NatsUpstream{}
 	cmd := &cobra.Command{Use: "nats", Short: "NATS JetStream"}
 	f := cmd.Flags()
@@ -144,7 +148,7 @@ func newPlanNATS(sys *system) *cobra.Command {
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Nats{Nats: m}})
 }
 
-func newPlanWebhook(sys *system) *cobra.Command {
+func newPlanWebhook(sys *system.System) *cobra.Command {
 	m := &warifuv1.WebhookUpstream{}
 	cmd := &cobra.Command{Use: "webhook", Short: "Whoever posts events over HTTP"}
 	f := cmd.Flags()
@@ -158,13 +162,13 @@ func newPlanWebhook(sys *system) *cobra.Command {
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Webhook{Webhook: m}})
 }
 
-func newPlanDuration(sys *system) *cobra.Command {
+func newPlanDuration(sys *system.System) *cobra.Command {
 	m := &warifuv1.PlanWindowRequest{}
 	cmd := &cobra.Command{Use: "duration WINDOW", Short: "A window that is known already", Args: cobra.ExactArgs(1)}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		d, err := parseDuration(args[0])
+		d, err := cmdline.ParseDuration(args[0])
 		if err != nil {
-			return usageError("%w", err)
+			return exit.Usagef("%w", err)
 		}
 		m.Upstream = &warifuv1.PlanWindowRequest_Duration{Duration: durationpb.New(d)}
 		return nil

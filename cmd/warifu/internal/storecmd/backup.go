@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"context"
@@ -10,8 +10,14 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
@@ -30,40 +36,41 @@ type backupFacts struct {
 }
 
 func factsOf(dir string, m *pebble.Manifest) backupFacts {
-	return backupFacts{Dir: absolute(dir), Of: m.Of.Std().UTC(), Files: len(m.Files), Bytes: m.Bytes()}
+	return backupFacts{Dir: system.Absolute(dir), Of: m.Of.Std().UTC(), Files: len(m.Files), Bytes: m.Bytes()}
 }
 
 func (b *backupFacts) print(w io.Writer) {
-	row(w, "backup", b.Dir)
-	row(w, "of", b.Of.Format(time.RFC3339Nano))
-	row(w, "files", strconv.Itoa(b.Files))
-	row(w, "bytes", strconv.FormatInt(b.Bytes, 10))
+	output.Row(w, "backup", b.Dir)
+	output.Row(w, "of", b.Of.Format(time.RFC3339Nano))
+	output.Row(w, "files", strconv.Itoa(b.Files))
+	output.Row(w, "bytes", strconv.FormatInt(b.Bytes, 10))
 }
 
 // dataCommand is a command on the folder of an embedded store that no server uses.
 type dataCommand struct {
-	sys  *system
+	sys  *system.System
 	data string
-	out  output
+	out  output.Flag
 }
 
-func (c *dataCommand) bind(sys *system, cmd *cobra.Command) {
+func (c *dataCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
 	cmd.Flags().StringVar(&c.data, "data", "", "the folder of the embedded store (required)")
-	c.out.bind(cmd)
+	c.out.Bind(cmd)
 }
 
 func (c *dataCommand) validate() error {
 	if c.data == "" {
-		return usageError("--data is missing: the folder of the embedded store")
+		return exit.Usagef("--data is missing: the folder of the embedded store")
 	}
-	return c.out.validate()
+	return c.out.Validate()
 }
 
-func newBackup(sys *system) *cobra.Command {
+// BackupCommand returns `warifu backup`.
+func BackupCommand(sys *system.System) *cobra.Command {
 	var c dataCommand
 	cmd := &cobra.Command{
-		Use: "backup DIR --data DATA", Short: "Back up an embedded store whose server is stopped", GroupID: groupAdmin, Args: cobra.ExactArgs(1),
+		Use: "backup DIR --data DATA", Short: "Back up an embedded store whose server is stopped", GroupID: cmdline.GroupAdmin, Args: cobra.ExactArgs(1),
 		Long: `Writes a backup of an embedded store into a new folder, with a checksum of each
 file. It has everything that was acknowledged. Tables are hard links where DIR is on the
 store's disk: copy the folder to another machine. Databases are backed up with their own
@@ -84,14 +91,14 @@ store that it makes, and events that may have been lost are not granted as new.`
 
 func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if _, err := os.Stat(c.data); err != nil { // Open would make a store
-		return exit(exitNotFound, fmt.Errorf("--data: %w", err))
+		return exit.With(exit.NotFound, fmt.Errorf("--data: %w", err))
 	}
 	if _, err := os.Stat(dir); err == nil {
-		return exit(exitConflict, fmt.Errorf("%s is there already: a backup is written into a new folder", dir))
+		return exit.With(exit.Conflict, fmt.Errorf("%s is there already: a backup is written into a new folder", dir))
 	}
-	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.disk, Clock: c.sys.now})
+	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now})
 	if err != nil {
-		return exit(exitPrecondition, err)
+		return exit.With(exit.Precondition, err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 	m, err := store.Backup(ctx, dir, 0)
@@ -99,10 +106,11 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	made := factsOf(dir, m)
-	return c.out.write(c.sys.stdout, made, made.print)
+	return c.out.Write(c.sys.Stdout, made, made.print)
 }
 
-func newRestoreFrom(sys *system) *cobra.Command {
+// RestoreFromCommand returns `warifu restore from`.
+func RestoreFromCommand(sys *system.System) *cobra.Command {
 	var c dataCommand
 	var reason string
 	cmd := &cobra.Command{
@@ -119,8 +127,8 @@ Until all of that is done no server opens the folder.`,
 		if err := c.validate(); err != nil {
 			return err
 		}
-		if n := len(reason); n == 0 || n > reasonBytesMax {
-			return usageError("--reason: it has 1-%d bytes", reasonBytesMax)
+		if n := len(reason); n == 0 || n > client.ReasonBytesMax {
+			return exit.Usagef("--reason: it has 1-%d bytes", client.ReasonBytesMax)
 		}
 		return c.restore(cmd.Context(), args[0], reason)
 	}
@@ -130,28 +138,28 @@ Until all of that is done no server opens the folder.`,
 func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 	var behind bool
 	m, err := pebble.Restore(ctx, pebble.RestoreConfig{
-		From: from, Dir: c.data, Clock: c.sys.now, FS: c.sys.disk,
+		From: from, Dir: c.data, Clock: c.sys.Now, FS: c.sys.Disk,
 		Finish: func(ctx context.Context, s *pebble.Store, m *pebble.Manifest) error {
-			behind = tenant.ClockBehind(claim.FromTime(c.sys.now()), m.Of)
+			behind = tenant.ClockBehind(claim.FromTime(c.sys.Now()), m.Of)
 			return markRestored(ctx, s.Registry(), m, reason, behind)
 		},
 	})
 	if errors.Is(err, pebble.ErrBackup) {
-		return exit(exitPrecondition, err)
+		return exit.With(exit.Precondition, err)
 	}
 	if err != nil {
 		return err
 	}
 	if behind {
-		row(c.sys.stderr, "this machine's clock is behind the backup: nothing new is granted until you correct it and run `warifu restore mark` or `warifu restore accept`")
+		output.Row(c.sys.Stderr, "this machine's clock is behind the backup: nothing new is granted until you correct it and run `warifu restore mark` or `warifu restore accept`")
 	}
 	made := factsOf(from, m)
-	return c.out.write(c.sys.stdout, made, func(w io.Writer) {
+	return c.out.Write(c.sys.Stdout, made, func(w io.Writer) {
 		made.print(w)
-		row(w, "restored into", absolute(c.data))
-		row(w, "")
-		row(w, "It is marked: events that are not stored, or unfinished in the backup, are granted only with an event_time of after this restore.")
-		row(w, "Start the server; then compare effects with their senders, and `warifu restore accept`.")
+		output.Row(w, "restored into", system.Absolute(c.data))
+		output.Row(w, "")
+		output.Row(w, "It is marked: events that are not stored, or unfinished in the backup, are granted only with an event_time of after this restore.")
+		output.Row(w, "Start the server; then compare effects with their senders, and `warifu restore accept`.")
 	})
 }
 
@@ -183,4 +191,42 @@ func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifes
 		Actor: restoreActor, Action: "restore.mark", Target: "restore", Reason: reason, After: after,
 	}}}
 	return applyChange(ctx, rows, change)
+}
+
+// verifiedFacts is what is known of a backup that was read whole.
+type verifiedFacts struct {
+	backupFacts
+	Records int64 `json:"records"`
+}
+
+// BackupsVerifyCommand returns `warifu backups verify`.
+func BackupsVerifyCommand(sys *system.System) *cobra.Command {
+	var out output.Flag
+	cmd := &cobra.Command{
+		Use: "verify DIR", Short: "Look whether a backup, or a copy of one, can be restored; asks no server", Args: cobra.ExactArgs(1),
+		Long: `Compares every file of a backup with the manifest, which is written last: a copy that
+is not complete, or has changed, is found. Then it reads every record: a store that was
+damaged before its backup was made is found as well. It changes nothing. Exit code 9: it
+cannot be restored.`,
+	}
+	out.Bind(cmd)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := out.Validate(); err != nil {
+			return err
+		}
+		disk := sys.Disk
+		if disk == nil {
+			disk = vfs.Default
+		}
+		m, records, err := pebble.VerifyBackup(cmd.Context(), disk, args[0])
+		if err != nil {
+			return exit.With(exit.Precondition, err)
+		}
+		looked := verifiedFacts{factsOf(args[0], m), records}
+		return out.Write(sys.Stdout, looked, func(w io.Writer) {
+			looked.print(w)
+			output.Row(w, "records", output.Number(records))
+		})
+	}
+	return cmd
 }

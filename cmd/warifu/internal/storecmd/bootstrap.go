@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"context"
@@ -13,6 +13,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -39,7 +45,8 @@ type bootstrapKey struct {
 	Store  string   `json:"store"`
 }
 
-func newKeysBootstrap(sys *system) *cobra.Command {
+// KeysBootstrapCommand returns `warifu keys bootstrap`.
+func KeysBootstrapCommand(sys *system.System) *cobra.Command {
 	b := &bootstrapping{sys: sys}
 	cmd := &cobra.Command{
 		Use: "bootstrap", Short: "Make the first key of the platform, in the store itself", Args: cobra.NoArgs,
@@ -51,13 +58,9 @@ says so, for when that one was lost.
 The embedded store belongs to one process: stop the server first. With a database
 nothing has to be stopped; servers know the key within 5 s.`,
 	}
-	storeFlags(cmd)
-	for _, s := range settings {
-		if s.key == "data" {
-			s.bind(cmd, serveDefault)
-		}
-	}
-	b.out.bind(cmd)
+	config.BindStoreFlags(cmd)
+	config.BindSettings(cmd, "data")
+	b.out.Bind(cmd)
 	cmd.Flags().StringVar(&b.reason, "reason", "the first key of the platform", "why, for the audit log")
 	cmd.Flags().StringSliceVar(&b.more, "scope", nil, "beside admin:platform and admin:tenant: read, resolve")
 	cmd.Flags().StringVar(&b.env, "env", "live", "a word in the key that tells people where it belongs: 1-16 of [a-z0-9]")
@@ -67,7 +70,7 @@ nothing has to be stopped; servers know the key within 5 s.`,
 		if err := b.validate(); err != nil {
 			return err
 		}
-		c, err := loadConfig(sys, cmd.Flags(), serveDefault)
+		c, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
 		if err != nil {
 			return err
 		}
@@ -78,8 +81,8 @@ nothing has to be stopped; servers know the key within 5 s.`,
 
 // bootstrapping makes the first key.
 type bootstrapping struct {
-	sys    *system
-	out    output
+	sys    *system.System
+	out    output.Flag
 	reason string
 	more   []string
 	env    string
@@ -89,41 +92,41 @@ type bootstrapping struct {
 func (b *bootstrapping) validate() error {
 	for _, name := range b.more {
 		if !slices.Contains([]string{"read", "resolve"}, name) {
-			return usageError("--scope %q: it is read or resolve; admin:platform and admin:tenant are always there", name)
+			return exit.Usagef("--scope %q: it is read or resolve; admin:platform and admin:tenant are always there", name)
 		}
 	}
 	if !tenant.ValidEnv(b.env) {
-		return usageError("--env %q: it is 1-16 characters of [a-z0-9]", b.env)
+		return exit.Usagef("--env %q: it is 1-16 characters of [a-z0-9]", b.env)
 	}
-	if n := len(b.reason); n == 0 || n > reasonBytesMax {
-		return usageError("--reason: it has 1-%d bytes", reasonBytesMax)
+	if n := len(b.reason); n == 0 || n > client.ReasonBytesMax {
+		return exit.Usagef("--reason: it has 1-%d bytes", client.ReasonBytesMax)
 	}
-	return b.out.validate()
+	return b.out.Validate()
 }
 
-func (b *bootstrapping) run(ctx context.Context, c *config) (err error) {
-	rows, closeStore, err := openRegistry(ctx, b.sys, c)
+func (b *bootstrapping) run(ctx context.Context, c *config.Config) (err error) {
+	rows, closeStore, err := stores.OpenRegistry(ctx, b.sys, c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
 	text, row, err := b.make(ctx, rows)
 	if err != nil {
-		return c.target.failed("make a key in", err)
+		return c.Target().WrapError("make a key in", err)
 	}
-	if err := b.print(bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.target.String()}); err != nil {
+	if err := b.print(bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.Target().String()}); err != nil {
 		return fmt.Errorf("the key %s was made and could not be printed, so it is lost: run it again with --force, and revoke this one: %w", row.ID, err)
 	}
 	return nil
 }
 
 func (b *bootstrapping) print(made bootstrapKey) error {
-	return b.out.write(b.sys.stdout, made, func(w io.Writer) {
-		row(w, "# shown once and stored nowhere; it rules over all tenants in "+made.Store)
-		row(w, "WARIFU_API_KEY="+made.Key)
-		row(w, "")
-		row(w, "id", made.ID)
-		row(w, "scopes", strings.Join(made.Scopes, ", "))
+	return b.out.Write(b.sys.Stdout, made, func(w io.Writer) {
+		output.Row(w, "# shown once and stored nowhere; it rules over all tenants in "+made.Store)
+		output.Row(w, "WARIFU_API_KEY="+made.Key)
+		output.Row(w, "")
+		output.Row(w, "id", made.ID)
+		output.Row(w, "scopes", strings.Join(made.Scopes, ", "))
 	})
 }
 
@@ -134,15 +137,15 @@ func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text 
 		return "", made, err
 	}
 	if !held {
-		return "", made, exit(exitConflict, errors.New("another bootstrap is under way, or was broken off less than a minute ago; try again then"))
+		return "", made, exit.With(exit.Conflict, errors.New("another bootstrap is under way, or was broken off less than a minute ago; try again then"))
 	}
 	defer b.unlease(ctx, rows, lease)
 	all, err := rows.Load(ctx, 0)
 	if err != nil {
 		return "", made, err
 	}
-	if k := platformKey(all.Keys, claim.FromTime(b.sys.now())); k != nil && !b.force {
-		return "", made, exit(exitConflict, fmt.Errorf("the key %s of the platform works already: make others with it, or give --force if it is lost", k.ID))
+	if k := platformKey(all.Keys, claim.FromTime(b.sys.Now())); k != nil && !b.force {
+		return "", made, exit.With(exit.Conflict, fmt.Errorf("the key %s of the platform works already: make others with it, or give --force if it is lost", k.ID))
 	}
 	text, key := tenant.NewKey(b.env)
 	scopes := []string{"admin:platform", "admin:tenant"}
@@ -159,7 +162,7 @@ func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text 
 // the key that was made must be told all the same.
 func (b *bootstrapping) unlease(ctx context.Context, rows registry.Registry, lease registry.Lease) {
 	if err := rows.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
-		row(b.sys.stderr, fmt.Sprintf("warning: another bootstrap has to wait for up to %v: %v", bootstrapTime, err))
+		output.Row(b.sys.Stderr, fmt.Sprintf("warning: another bootstrap has to wait for up to %v: %v", bootstrapTime, err))
 	}
 }
 

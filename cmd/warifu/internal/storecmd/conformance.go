@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"errors"
@@ -10,17 +10,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func newConformance(sys *system) *cobra.Command {
+// ConformanceCommand returns `warifu conformance`.
+func ConformanceCommand(sys *system.System) *cobra.Command {
 	var store, storeFile, isolation string
 	var mayMigrate bool
 	cmd := &cobra.Command{
-		Use: "conformance --store STORE", Short: "Run the storage suite on a store", GroupID: groupTools, Args: cobra.NoArgs,
+		Use: "conformance --store STORE", Short: "Run the storage suite on a store", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
 		Long: `Runs the suite that every store has to pass, each case on a store of its own,
 with a clock of its own. Stores are:
 
@@ -50,9 +55,9 @@ with code 1 when one failed.`,
 			return err
 		}
 		if sqlstore.Supported(name) {
-			database, err := parseTarget(name)
+			database, err := config.ParseTarget(name)
 			if err != nil {
-				return usageError("--store: %w", err)
+				return exit.Usagef("--store: %w", err)
 			}
 			return conformanceOnDatabase(cmd.Context(), sys, database, isolation, mayMigrate)
 		}
@@ -60,9 +65,9 @@ with code 1 when one failed.`,
 		if err != nil {
 			return err
 		}
-		err = storagetest.RunCases(cmd.Context(), sys.stdout, open)
+		err = storagetest.RunCases(cmd.Context(), sys.Stdout, open)
 		if errors.Is(err, storagetest.ErrFailed) {
-			return exit(exitFailed, err)
+			return exit.With(exit.Failed, err)
 		}
 		return err
 	}
@@ -81,9 +86,9 @@ func conformanceStore(name string) (storagetest.Opener, error) {
 			return openScratch(t, dir, clock, grace)
 		}, nil
 	case name == "":
-		return nil, usageError("--store is missing: mem, %s", targetForms)
+		return nil, exit.Usagef("--store is missing: mem, %s", config.TargetForms)
 	}
-	return nil, usageError("--store: it is mem, %s", targetForms)
+	return nil, exit.Usagef("--store: it is mem, %s", config.TargetForms)
 }
 
 // conformanceName is the store's name. It never comes from the configuration:
@@ -93,11 +98,11 @@ func conformanceName(store, file string) (string, error) {
 		return store, nil
 	}
 	if store != "" {
-		return "", usageError("--store and --store-file are both given; give one of them")
+		return "", exit.Usagef("--store and --store-file are both given; give one of them")
 	}
-	name, err := readSecretFile(file)
+	name, err := system.ReadSecretFile(file)
 	if err != nil {
-		return "", exit(exitUsage, fmt.Errorf("--store-file: %w", err))
+		return "", exit.With(exit.Usage, fmt.Errorf("--store-file: %w", err))
 	}
 	return name, nil
 }

@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ import (
 // suites, which are shared by all stores, cannot reach.
 var liveCases = []struct {
 	name string
-	run  func(*scratch, context.Context, *sqlstore.Store) error
+	Run  func(*scratch, context.Context, *sqlstore.Store) error
 }{
 	{"sweep deletes only expired records", (*scratch).checkSweep},
 	{"a locked row is busy", (*scratch).checkLock},
@@ -37,10 +37,10 @@ func (s *scratch) runLiveCases(ctx context.Context, w io.Writer) (failed error) 
 		if err := cmp.Or(ctx.Err(), s.refuseUsed(ctx)); err != nil {
 			return err
 		}
-		err := withSQLStore(ctx, cfg, func(store *sqlstore.Store) error { return c.run(s, ctx, store) })
+		err := withSQLStore(ctx, cfg, func(store *sqlstore.Store) error { return c.Run(s, ctx, store) })
 		line := "PASS sql/" + c.name
 		if err := errors.Join(err, s.empty(ctx)); err != nil {
-			line = fmt.Sprintf("FAIL sql/%s\n    %v", c.name, s.target.failed("check", err))
+			line = fmt.Sprintf("FAIL sql/%s\n    %v", c.name, s.target.WrapError("check", err))
 			failed = fmt.Errorf("%w: an SQL case failed", storagetest.ErrFailed)
 		}
 		if _, err := fmt.Fprintln(w, line); err != nil {

@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"context"
@@ -13,6 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
@@ -22,7 +27,7 @@ import (
 
 // scratch is a database that the suite may fill and empty.
 type scratch struct {
-	target target
+	target config.Target
 	cfg    sqlstore.Config
 	pool   *pgxpool.Pool
 	// keepRegistry: the registry has data, so only the claim tables may be used.
@@ -39,36 +44,36 @@ const (
 
 // conformanceOnDatabase runs the suite on a database that has no claims, and
 // removes what it wrote, also when it is interrupted.
-func conformanceOnDatabase(ctx context.Context, sys *system, t target, isolation string, mayMigrate bool) error {
+func conformanceOnDatabase(ctx context.Context, sys *system.System, t config.Target, isolation string, mayMigrate bool) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	cfg := scratchConfig(t, isolation)
-	seen, err := sqlstore.Inspect(ctx, cfg, sys.now)
+	seen, err := sqlstore.Inspect(ctx, cfg, sys.Now)
 	if err != nil {
-		return t.failed("connect to", err)
+		return t.WrapError("connect to", err)
 	}
 	pool, err := sqlstore.NewMaintenancePool(ctx, cfg)
 	if err != nil {
-		return t.failed("connect to", err)
+		return t.WrapError("connect to", err)
 	}
 	defer pool.Close()
 	s := &scratch{target: t, cfg: cfg, pool: pool}
-	if err := s.prepare(ctx, sys.stdout, mayMigrate); err != nil {
+	if err := s.prepare(ctx, sys.Stdout, mayMigrate); err != nil {
 		return err
 	}
-	err = s.run(ctx, sys.stdout, seen.Dialect)
-	if _, printed := fmt.Fprintf(sys.stdout, "run against %s, %s %s, %s\n", t, seen.Dialect, plain(seen.Version), seen.Wanted); printed != nil {
+	err = s.run(ctx, sys.Stdout, seen.Dialect)
+	if _, printed := fmt.Fprintf(sys.Stdout, "run against %s, %s %s, %s\n", t, seen.Dialect, output.Plain(seen.Version), seen.Wanted); printed != nil {
 		return errors.Join(err, printed)
 	}
 	if errors.Is(err, storagetest.ErrFailed) {
-		return exit(exitFailed, err)
+		return exit.With(exit.Failed, err)
 	}
 	return err
 }
 
-func scratchConfig(t target, isolation string) sqlstore.Config {
+func scratchConfig(t config.Target, isolation string) sqlstore.Config {
 	return sqlstore.Config{
-		URL: t.url, Isolation: sqlstore.Isolation(isolation), Conns: scratchConns, SweepConns: 1,
+		URL: t.URL, Isolation: sqlstore.Isolation(isolation), Conns: scratchConns, SweepConns: 1,
 		AcquireTimeout: scratchTimeout, CallTimeout: scratchTimeout, SweepTimeout: scratchTimeout, LockTimeout: scratchTimeout,
 		Coverage: &sqlstore.Coverage{},
 	}
@@ -108,31 +113,31 @@ func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) err
 	if err := s.refuseUsed(ctx); err != nil {
 		return err
 	}
-	err = checkSchema(ctx, s.cfg)
+	err = stores.CheckSchema(ctx, s.cfg)
 	if errors.Is(err, migrate.ErrOld) && mayMigrate {
 		return s.migrate(ctx, w)
 	}
 	if errors.Is(err, migrate.ErrOld) {
-		return exit(exitSchema, fmt.Errorf("%s lacks tables; make them with --migrate", s.target))
+		return exit.With(exit.Schema, fmt.Errorf("%s lacks tables; make them with --migrate", s.target))
 	}
 	if err != nil {
-		return s.target.failed("look at", err)
+		return s.target.WrapError("look at", err)
 	}
 	return nil
 }
 
 func (s *scratch) migrate(ctx context.Context, w io.Writer) error {
-	steps, err := schemaSteps(s.cfg.URL)
+	steps, err := stores.SchemaSteps(s.cfg.URL)
 	if err != nil {
 		return err
 	}
-	m, err := migrate.New(migrate.Config{DB: s.pool, Steps: steps, Owner: owner()})
+	m, err := migrate.New(migrate.Config{DB: s.pool, Steps: steps, Owner: stores.MigrationOwner()})
 	if err != nil {
 		return err
 	}
 	applied, err := m.Up(ctx)
 	if err != nil {
-		return s.target.failed("migrate", err)
+		return s.target.WrapError("migrate", err)
 	}
 	_, err = fmt.Fprintf(w, "migrated: %d steps\n", len(applied))
 	return err
@@ -170,7 +175,7 @@ func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, 
 			continue
 		}
 		if err != nil {
-			return "", s.target.failed("look at", err)
+			return "", s.target.WrapError("look at", err)
 		}
 		return table.name, nil
 	}
@@ -181,7 +186,7 @@ func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, 
 func (s *scratch) refuseUsed(ctx context.Context) error {
 	used, err := s.firstUsed(ctx, s.writable())
 	if used != "" {
-		return usageError("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, used)
+		return exit.Usagef("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, used)
 	}
 	return err
 }
@@ -192,7 +197,7 @@ func (s *scratch) open(t storagetest.T, clock *storagetest.Clock, grace time.Dur
 	return s.connect(t, clock, grace)
 }
 
-// openRegistry is open for a case of the registry suite.
+// OpenRegistry is open for a case of the registry suite.
 func (s *scratch) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 	s.reserve(t)
 	store := s.connect(t, clock, 0)
@@ -212,7 +217,7 @@ func (s *scratch) reserve(t storagetest.T) {
 	}
 	t.Cleanup(func() {
 		if err := s.empty(t.Context()); err != nil {
-			t.Errorf("clean up: %v", s.target.failed("empty", err))
+			t.Errorf("clean up: %v", s.target.WrapError("empty", err))
 		}
 	})
 }
@@ -222,7 +227,7 @@ func (s *scratch) connect(t storagetest.T, clock *storagetest.Clock, grace time.
 	cfg.Clock, cfg.SweepGrace = clock.Now, grace
 	store, err := sqlstore.Open(t.Context(), cfg)
 	if err != nil {
-		t.Fatalf("open: %v", s.target.failed("open", err))
+		t.Fatalf("open: %v", s.target.WrapError("open", err))
 	}
 	t.Cleanup(func() {
 		if err := store.Close(); err != nil {

@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"errors"
@@ -9,13 +9,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func newJournal(sys *system) *cobra.Command {
+// JournalCommand returns `warifu journal`.
+func JournalCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "journal", Short: "Look after the list of unprotected runs of a server that is gone", GroupID: groupServer, Args: cobra.NoArgs, RunE: needsCommand,
+		Use: "journal", Short: "Look after the list of unprotected runs of a server that is gone", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A server settles its journal itself; metrics show what waits there. These commands
 are for the journal of a server that will not come back, and work on its folder.`,
 	}
@@ -25,39 +31,35 @@ are for the journal of a server that will not come back, and work on its folder.
 
 // journalWork is a command on a journal's folder.
 type journalWork struct {
-	sys *system
-	out output
+	sys *system.System
+	out output.Flag
 }
 
 func (w *journalWork) bind(cmd *cobra.Command) {
-	storeFlags(cmd)
-	for _, s := range settings {
-		if s.key == "data" || s.key == "journal" || s.key == "journal_size" {
-			s.bind(cmd, serveDefault)
-		}
-	}
-	w.out.bind(cmd)
+	config.BindStoreFlags(cmd)
+	config.BindSettings(cmd, "data", "journal", "journal_size")
+	w.out.Bind(cmd)
 }
 
-func (w *journalWork) load(cmd *cobra.Command) (*config, error) {
-	if err := w.out.validate(); err != nil {
+func (w *journalWork) load(cmd *cobra.Command) (*config.Config, error) {
+	if err := w.out.Validate(); err != nil {
 		return nil, err
 	}
-	return loadConfig(w.sys, cmd.Flags(), serveDefault)
+	return config.Load(w.sys, cmd.Flags(), config.ServeDefault)
 }
 
 // open opens the journal if there is one. What a crash tore is cut off.
-func (w *journalWork) open(c *config) (*journal.Journal, error) {
-	dir := c.journalDir()
+func (w *journalWork) open(c *config.Config) (*journal.Journal, error) {
+	dir := c.JournalDir()
 	if dir == "" {
-		return nil, usageError("--journal is missing: the folder of the journal")
+		return nil, exit.Usagef("--journal is missing: the folder of the journal")
 	}
 	if _, err := os.Stat(dir); err != nil {
-		return nil, exit(exitPrecondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
+		return nil, exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
 	}
-	j, err := journal.New(journal.Config{Dir: dir, BytesMax: int64(c.JournalSize), Clock: w.sys.now})
+	j, err := journal.New(journal.Config{Dir: dir, BytesMax: int64(c.JournalSize), Clock: w.sys.Now})
 	if errors.Is(err, journal.ErrLocked) {
-		return nil, exit(exitPrecondition, err)
+		return nil, exit.With(exit.Precondition, err)
 	}
 	return j, err
 }
@@ -84,7 +86,7 @@ type journalStatus struct {
 	Oldest   string `json:"oldest,omitempty"`
 }
 
-func newJournalStatus(sys *system) *cobra.Command {
+func newJournalStatus(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
 	cmd := &cobra.Command{Use: "status", Short: "Show how much waits in a journal", Args: cobra.NoArgs}
 	w.bind(cmd)
@@ -95,11 +97,11 @@ func newJournalStatus(sys *system) *cobra.Command {
 			if n.Oldest != claim.Never {
 				s.Oldest = n.Oldest.Std().Format(time.RFC3339)
 			}
-			return w.out.write(sys.stdout, s, func(out io.Writer) {
-				row(out, "entries", fmt.Sprint(s.Entries))
-				row(out, "oldest", orDash(s.Oldest))
-				row(out, "files", fmt.Sprint(s.Files))
-				row(out, "bytes", fmt.Sprintf("%d of %d", s.Bytes, s.BytesMax))
+			return w.out.Write(sys.Stdout, s, func(out io.Writer) {
+				output.Row(out, "entries", fmt.Sprint(s.Entries))
+				output.Row(out, "oldest", output.OrDash(s.Oldest))
+				output.Row(out, "files", fmt.Sprint(s.Files))
+				output.Row(out, "bytes", fmt.Sprintf("%d of %d", s.Bytes, s.BytesMax))
 			})
 		})
 	}
@@ -117,7 +119,7 @@ type journalEntry struct {
 	RequestID string         `json:"request_id,omitempty"`
 }
 
-func newJournalList(sys *system) *cobra.Command {
+func newJournalList(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
 	var limit int
 	cmd := &cobra.Command{Use: "list", Short: "List what waits in a journal, oldest first, event IDs included", Args: cobra.NoArgs}
@@ -125,7 +127,7 @@ func newJournalList(sys *system) *cobra.Command {
 	cmd.Flags().IntVar(&limit, "limit", 100, "at most so many; 0: all")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if limit < 0 {
-			return usageError("--limit %d is negative", limit)
+			return exit.Usagef("--limit %d is negative", limit)
 		}
 		return w.with(cmd, func(j *journal.Journal) error {
 			entries := []journalEntry{}
@@ -137,10 +139,10 @@ func newJournalList(sys *system) *cobra.Command {
 					break
 				}
 			}
-			return w.out.write(sys.stdout, entries, func(out io.Writer) {
-				row(out, "TIME", "TENANT", "CONSUMER", "EVENT ID", "ATTEMPT", "KEY", "REQUEST")
+			return w.out.Write(sys.Stdout, entries, func(out io.Writer) {
+				output.Row(out, "TIME", "TENANT", "CONSUMER", "EVENT ID", "ATTEMPT", "KEY", "REQUEST")
 				for _, e := range entries {
-					row(out, e.Time, fmt.Sprint(e.Tenant), plain(e.Consumer), plain(e.EventID), e.Attempt, orDash(plain(e.KeyID)), orDash(plain(e.RequestID)))
+					output.Row(out, e.Time, fmt.Sprint(e.Tenant), output.Plain(e.Consumer), output.Plain(e.EventID), e.Attempt, output.OrDash(output.Plain(e.KeyID)), output.OrDash(output.Plain(e.RequestID)))
 				}
 			})
 		})

@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"context"
@@ -6,78 +6,24 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/workers"
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// openSettle prepares what settles the server's own journal, where it has one.
-func (d *daemon) openSettle(p *platform, store *opened) (err error) {
-	if p.journal == nil {
-		return nil
-	}
-	p.settler, err = settle.New(settle.Config{
-		Journal: p.journal, Store: store, Registry: store.registry, Lenient: lenient(p.directory.Table),
-		Clock: d.sys.now, Pause: pause, Logger: d.log, Grace: d.config.JournalGrace,
-	})
-	return err
-}
-
-// lenient tells what digests without a common scheme mean for a consumer.
-func lenient(table func() *tenant.Table) func(claim.TenantID, string) bool {
-	return func(id claim.TenantID, consumer string) bool {
-		t, ok := table().TenantByID(id)
-		if !ok {
-			return false
-		}
-		c, _, err := t.Consumer(consumer)
-		return err == nil && c.AcceptNoCommonScheme
-	}
-}
-
-// startSettle settles once the tenants are known, and with them their policies.
-func (p *platform) startSettle(loop *workers) {
-	if p.settler == nil {
-		return
-	}
-	loop.start("journal", func(ctx context.Context) error {
-		for p.syncer.Ready() != nil {
-			if err := pause(ctx, directoryPause); err != nil {
-				return err
-			}
-		}
-		return p.settler.Run(ctx)
-	})
-}
-
-// watchSettle registers what became of journaled runs; the server has the metrics
-// of what waits.
-func (t *telemetry) watchSettle(s *settle.Settler) error {
-	if s == nil {
-		return nil
-	}
-	faults := []error{
-		t.counter("warifu_journal_settled_files_total", "Files of the journal that were settled and removed.", func() int64 { return s.Stats().Files }),
-		t.counter("warifu_journal_findings_total", "Findings about journaled runs.", func() int64 { return s.Stats().Findings }),
-		t.counter("warifu_journal_settle_failures_total", "Looks at the journal that failed: the store or the registry did not answer.", func() int64 { return s.Stats().Failures }),
-	}
-	for _, k := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
-		faults = append(faults, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "warifu_journal_settled_runs_total", Help: "Journaled runs that were settled, by what became of them.",
-			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(k.String())},
-		}, func() float64 { return float64(s.Stats().Settled[k]) })))
-	}
-	return errors.Join(faults...)
-}
-
-func newJournalSettle(sys *system) *cobra.Command {
+func newJournalSettle(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
 	cmd := &cobra.Command{
 		Use: "settle", Short: "Settle what a server that is gone has left, in the store itself", Args: cobra.NoArgs,
@@ -107,43 +53,43 @@ type settled struct {
 	Runs     map[string]int64 `json:"runs"` // by settlement
 }
 
-func (w *journalWork) settle(ctx context.Context, c *config) (err error) {
-	configured, err := tenantTable(c.Tenants)
+func (w *journalWork) settle(ctx context.Context, c *config.Config) (err error) {
+	configured, err := config.TenantTable(c.Tenants)
 	if err != nil {
 		return err
 	}
-	if !c.target.sql() && !holdsStore(c.target.dir) { // opening it would make one
-		return exit(exitPrecondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.target.dir))
+	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
+		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.Target().Dir))
 	}
-	if !c.target.sql() && strings.HasPrefix(examineLock(c.target.dir).Detail, "held") {
-		return exit(exitPrecondition, fmt.Errorf("a server is running on %s, and settles its journal itself", c.target.dir))
+	if !c.Target().IsSQL() && stores.Locked(c.Target().Dir) {
+		return exit.With(exit.Precondition, fmt.Errorf("a server is running on %s, and settles its journal itself", c.Target().Dir))
 	}
-	d, err := newDaemon(w.sys, c)
+	level, err := c.Level()
+	if err != nil {
+		return exit.With(exit.Usage, err)
+	}
+	store, err := stores.Open(ctx, w.sys, c, stores.Redacted(w.sys.Logger(c.LogFormat, level)))
 	if err != nil {
 		return err
 	}
-	store, err := d.openStore(ctx)
-	if err != nil {
-		return err
-	}
-	engine := newWorkers(make(chan error, endingsMax))
-	engine.start("store", store.run)
-	defer func() { err = errors.Join(err, engine.end(), store.Close()) }()
+	engine := workers.New(make(chan error, workers.EndedBuffer))
+	engine.Start("store", store.Run)
+	defer func() { err = errors.Join(err, engine.Stop(), store.Close()) }()
 	j, err := w.open(c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
 	done, err := w.once(ctx, j, store, configured)
-	return errors.Join(err, w.out.write(w.sys.stdout, done, done.table)) // what was done is done, also where the rest failed
+	return errors.Join(err, w.out.Write(w.sys.Stdout, done, done.table)) // what was done is done, also where the rest failed
 }
 
 // endOfTime is after every entry, those included of a server whose clock was ahead.
 var endOfTime = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // once settles everything, with the policies that the store has.
-func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *opened, configured *tenant.Table) (settled, error) {
-	known, err := store.registry.Load(ctx, 0)
+func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settled, error) {
+	known, err := store.Registry.Load(ctx, 0)
 	if err != nil {
 		return settled{}, fmt.Errorf("load the policies: %w", err)
 	}
@@ -154,8 +100,8 @@ func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *opene
 	rows.Merge(&known) // a row that cannot be followed is one without leniency
 	table := rows.Table()
 	s, err := settle.New(settle.Config{
-		Journal: j, Store: store, Registry: store.registry, Lenient: lenient(func() *tenant.Table { return table }),
-		Clock: func() time.Time { return endOfTime }, Pause: pause, // its clients have had their time, whatever its clock said
+		Journal: j, Store: store, Registry: store.Registry, Lenient: stores.Lenient(func() *tenant.Table { return table }),
+		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // its clients have had their time, whatever its clock said
 	})
 	if err != nil {
 		return settled{}, err
@@ -172,11 +118,11 @@ func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *opene
 }
 
 func (s settled) table(out io.Writer) {
-	row(out, "files", strconv.FormatInt(s.Files, 10))
+	output.Row(out, "files", strconv.FormatInt(s.Files, 10))
 	for k := range claim.Settlement(claim.Settlements) {
 		if n := s.Runs[k.String()]; n > 0 {
-			row(out, k.String(), strconv.FormatInt(n, 10))
+			output.Row(out, k.String(), strconv.FormatInt(n, 10))
 		}
 	}
-	row(out, "findings", strconv.FormatInt(s.Findings, 10))
+	output.Row(out, "findings", strconv.FormatInt(s.Findings, 10))
 }

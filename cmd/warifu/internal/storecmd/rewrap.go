@@ -1,4 +1,4 @@
-package main
+package storecmd
 
 import (
 	"context"
@@ -12,6 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sealed"
 )
@@ -27,7 +33,8 @@ type rewrapped struct {
 	Store string `json:"store"`
 }
 
-func newDataKeysRewrap(sys *system) *cobra.Command {
+// DataKeysRewrapCommand returns `warifu data-keys rewrap`.
+func DataKeysRewrapCommand(sys *system.System) *cobra.Command {
 	r := &rewrapping{sys: sys}
 	cmd := &cobra.Command{
 		Use: "rewrap", Short: "Wrap all data keys with the first key of seal_key_files, in the store itself", Args: cobra.NoArgs,
@@ -50,19 +57,15 @@ A key-encryption key is changed so:
 The embedded store belongs to one process: stop the server first. With a database
 nothing has to be stopped; servers know the change within 5 s.`,
 	}
-	storeFlags(cmd)
-	for _, s := range settings {
-		if s.key == "data" || s.key == "seal_key_files" {
-			s.bind(cmd, serveDefault)
-		}
-	}
-	r.out.bind(cmd)
+	config.BindStoreFlags(cmd)
+	config.BindSettings(cmd, "data", "seal_key_files")
+	r.out.Bind(cmd)
 	cmd.Flags().StringVar(&r.reason, "reason", "", "why, for the audit log: 1-1024 bytes (required)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := r.validate(); err != nil {
 			return err
 		}
-		c, err := loadConfig(sys, cmd.Flags(), serveDefault)
+		c, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
 		if err != nil {
 			return err
 		}
@@ -75,44 +78,44 @@ nothing has to be stopped; servers know the change within 5 s.`,
 
 // rewrapping wraps data keys anew.
 type rewrapping struct {
-	sys    *system
-	out    output
+	sys    *system.System
+	out    output.Flag
 	reason string
 }
 
 func (r *rewrapping) validate() error {
-	if n := len(r.reason); n == 0 || n > reasonBytesMax {
-		return usageError("--reason: it says why, in 1-%d bytes, for the audit log", reasonBytesMax)
+	if n := len(r.reason); n == 0 || n > client.ReasonBytesMax {
+		return exit.Usagef("--reason: it says why, in 1-%d bytes, for the audit log", client.ReasonBytesMax)
 	}
-	return r.out.validate()
+	return r.out.Validate()
 }
 
-func (r *rewrapping) run(ctx context.Context, c *config) (err error) {
-	keks, err := c.keks()
+func (r *rewrapping) run(ctx context.Context, c *config.Config) (err error) {
+	keks, err := c.KEKs()
 	if err != nil {
-		return exit(exitUsage, fmt.Errorf("configuration: %w", err))
+		return exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	if len(keks) == 0 {
-		return usageError("seal_key_files is empty: name the key to wrap with first, and those that were used until now behind it")
+		return exit.Usagef("seal_key_files is empty: name the key to wrap with first, and those that were used until now behind it")
 	}
-	if !c.target.sql() && !holdsStore(c.target.dir) { // opening it would make one
-		return exit(exitPrecondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.target.dir))
+	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
+		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.Target().Dir))
 	}
-	rows, closeStore, err := openRegistry(ctx, r.sys, c)
+	rows, closeStore, err := stores.OpenRegistry(ctx, r.sys, c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
 	done, err := r.wrap(ctx, rows, keks)
 	if err != nil {
-		err = r.explained(ctx, rows, keks, c.target.failed("wrap all data keys in", err))
+		err = r.explained(ctx, rows, keks, c.Target().WrapError("wrap all data keys in", err))
 	}
 	// What was done is done, also where the rest failed.
-	return errors.Join(err, r.print(rewrapped{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.target.String()}))
+	return errors.Join(err, r.print(rewrapped{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.Target().String()}))
 }
 
 func (r *rewrapping) wrap(ctx context.Context, rows registry.Registry, keks []sealed.KEK) (sealed.Rewrapped, error) {
-	ring, err := sealed.NewRing(sealed.RingConfig{Registry: rows, KEKs: keks, Clock: r.sys.now})
+	ring, err := sealed.NewRing(sealed.RingConfig{Registry: rows, KEKs: keks, Clock: r.sys.Now})
 	if err != nil {
 		return sealed.Rewrapped{}, err
 	}
@@ -126,19 +129,19 @@ func (r *rewrapping) explained(ctx context.Context, rows registry.Registry, keks
 	if fault != nil {
 		return err
 	}
-	for id := range liveKeys(&all) {
+	for id := range stores.LiveKeys(&all) {
 		if !slices.ContainsFunc(keks, func(k sealed.KEK) bool { return k.ID() == id }) {
-			return exit(exitUsage, fmt.Errorf("%w\nseal_key_files has to name %q, too", err, id))
+			return exit.With(exit.Usage, fmt.Errorf("%w\nseal_key_files has to name %q, too", err, id))
 		}
 	}
 	return err
 }
 
 func (r *rewrapping) print(done rewrapped) error {
-	return r.out.write(r.sys.stdout, done, func(w io.Writer) {
-		row(w, "wrapped with", plain(done.KEK))
-		row(w, "data keys", strconv.Itoa(done.Keys))
-		row(w, "of tenants and consumers", strconv.Itoa(done.Rows))
-		row(w, "store", done.Store)
+	return r.out.Write(r.sys.Stdout, done, func(w io.Writer) {
+		output.Row(w, "wrapped with", output.Plain(done.KEK))
+		output.Row(w, "data keys", strconv.Itoa(done.Keys))
+		output.Row(w, "of tenants and consumers", strconv.Itoa(done.Rows))
+		output.Row(w, "store", done.Store)
 	})
 }

@@ -1,75 +1,141 @@
-package main
+package stores
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"time"
 
+	engine "github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// openRegistry opens the registry of the configured store for a command that
-// works without a server. The caller closes it. An embedded store that a server
-// holds is refused with exitPrecondition, a database with an older schema with
-// exitSchema.
-func openRegistry(ctx context.Context, sys *system, c *config) (registry.Registry, func() error, error) {
-	if c.target.sql() {
+// OpenRegistry opens the registry of the configured store without a server, and
+// returns a function that closes it. It fails with exit.Precondition if a server
+// holds the embedded store, and with exit.Schema if the database needs a
+// migration.
+func OpenRegistry(ctx context.Context, sys *system.System, c *config.Config) (registry.Registry, func() error, error) {
+	if c.Target().IsSQL() {
 		return openSQLRegistry(ctx, sys, c)
 	}
-	level, err := c.level()
+	level, err := c.Level()
 	if err != nil {
-		return nil, nil, exit(exitUsage, err)
+		return nil, nil, exit.With(exit.Usage, err)
 	}
-	if held := examineLock(c.target.dir); strings.HasPrefix(held.Detail, "held") && holdsStore(c.target.dir) {
-		return nil, nil, exit(exitPrecondition, fmt.Errorf(
-			"a server is running on %s, and the embedded store belongs to one process: stop it, run this again, and start it", c.target.dir))
+	if Locked(c.Target().Dir) && Exists(c.Target().Dir) {
+		return nil, nil, exit.With(exit.Precondition, fmt.Errorf(
+			"a server is running on %s, and the embedded store belongs to one process: stop it, run this again, and start it", c.Target().Dir))
 	}
 	var fatal string // a disk error, after which the store takes nothing more
 	store, err := pebble.Open(pebble.Config{
-		Dir: c.target.dir, Clock: sys.now, Logger: sys.logger(c.LogFormat, level), Monotonic: monotonicOf(sys),
+		Dir: c.Target().Dir, Clock: sys.Now, Logger: sys.Logger(c.LogFormat, level), Monotonic: monotonicOf(sys),
 		Fatal: func(cause string) { fatal = cause },
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("open the store in %s: %w", c.target.dir, err)
+		return nil, nil, fmt.Errorf("open the store in %s: %w", c.Target().Dir, err)
 	}
 	return store.Registry(), func() error {
 		err := store.Close()
 		if fatal != "" {
-			err = errors.Join(err, exit(exitStore, errors.New(fatal)))
+			err = errors.Join(err, exit.With(exit.Store, errors.New(fatal)))
 		}
 		return err
 	}, nil
 }
 
-func openSQLRegistry(ctx context.Context, sys *system, c *config) (registry.Registry, func() error, error) {
-	level, err := c.level()
+func openSQLRegistry(ctx context.Context, sys *system.System, c *config.Config) (registry.Registry, func() error, error) {
+	level, err := c.Level()
 	if err != nil {
-		return nil, nil, exit(exitUsage, err)
+		return nil, nil, exit.With(exit.Usage, err)
 	}
-	cfg := c.sqlConfig(sys.logger(c.LogFormat, level))
-	cfg.Monotonic, cfg.WallClock = monotonicOf(sys), sys.now
+	cfg := c.SQLConfig(sys.Logger(c.LogFormat, level))
+	cfg.Monotonic, cfg.WallClock = monotonicOf(sys), sys.Now
 	store, err := sqlstore.Open(ctx, cfg)
 	if err != nil {
-		return nil, nil, c.target.failed("open", err)
+		return nil, nil, c.Target().WrapError("open", err)
 	}
-	if err := checkSchema(ctx, cfg); err != nil {
-		return nil, nil, errors.Join(c.target.failed("open", err), store.Close())
+	if err := CheckSchema(ctx, cfg); err != nil {
+		return nil, nil, errors.Join(c.Target().WrapError("open", err), store.Close())
 	}
 	return store.Registry(), store.Close, nil
 }
 
-func monotonicOf(sys *system) func() time.Duration {
-	started := sys.now()
-	return func() time.Duration { return sys.now().Sub(started) }
+func monotonicOf(sys *system.System) func() time.Duration {
+	started := sys.Now()
+	return func() time.Duration { return sys.Now().Sub(started) }
 }
 
-// holdsStore reports whether a folder has an embedded store.
-func holdsStore(dir string) bool {
+// Locked reports whether the lock on an embedded store's directory cannot be
+// taken, which normally means that a server holds it.
+func Locked(dir string) bool {
+	lock, err := engine.LockDirectory(dir, vfs.Default)
+	if err != nil {
+		return true
+	}
+	_ = lock.Close() // if the lock stays, opening the store reports it
+	return false
+}
+
+// Exists reports whether dir contains an embedded store.
+func Exists(dir string) bool {
 	found, err := filepath.Glob(filepath.Join(dir, "STORE"))
 	return err == nil && len(found) > 0
 }
+
+// Lenient returns a function that reports whether a consumer accepts digests
+// without a common scheme.
+func Lenient(table func() *tenant.Table) func(claim.TenantID, string) bool {
+	return func(id claim.TenantID, consumer string) bool {
+		t, ok := table().TenantByID(id)
+		if !ok {
+			return false
+		}
+		c, _, err := t.Consumer(consumer)
+		return err == nil && c.AcceptNoCommonScheme
+	}
+}
+
+// DataKey identifies a data key.
+type DataKey struct {
+	Tenant   claim.TenantID
+	Consumer string
+	ID       uint32
+}
+
+// LiveKeys maps each key-encryption key in use to one unshredded data key that it
+// wraps.
+func LiveKeys(c *registry.Changes) map[string]DataKey {
+	found := map[string]DataKey{}
+	note := func(t claim.TenantID, consumer string, keys []registry.DataKey) {
+		for _, k := range keys {
+			if k.Shredded == 0 {
+				found[k.KEK] = DataKey{t, consumer, k.ID}
+			}
+		}
+	}
+	for i := range c.Tenants {
+		if t := &c.Tenants[i]; !t.Deleted {
+			note(t.ID, "", t.DataKeys)
+		}
+	}
+	for i := range c.Consumers {
+		if row := &c.Consumers[i]; !row.Deleted {
+			note(row.Tenant, row.Name, row.DataKeys)
+		}
+	}
+	return found
+}
+
+// HistoryLostKind is the kind of the finding that reports commits lost in a
+// database failover.
+const HistoryLostKind = "history_lost"

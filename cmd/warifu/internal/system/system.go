@@ -1,9 +1,12 @@
-package main
+// Package system gives commands their environment: arguments, variables,
+// standard streams, the clock, the build version and secret files.
+package system
 
 import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -13,20 +16,21 @@ import (
 	"github.com/mattn/go-isatty"
 )
 
-// system is what the process takes from the world around it. Commands read it
-// from here and nowhere else.
-type system struct {
-	args           []string
-	environ        []string // NAME=value
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	now            func() time.Time
-	disk           vfs.FS // of embedded stores; nil: the machine's
+// System holds the inputs and outputs of one run of the program. Tests supply
+// their own to run commands in process.
+type System struct {
+	Version        string // set at link time; empty: the module version
+	Args           []string
+	Environ        []string // NAME=value
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Now            func() time.Time
+	Disk           vfs.FS // of embedded stores; nil: the machine's
 }
 
-// env returns an environment variable's value; empty and unset are the same.
-func (s *system) env(name string) string {
-	for _, entry := range slices.Backward(s.environ) { // as in exec: the last one counts
+// Env returns an environment variable's value, or "" if it is unset.
+func (s *System) Env(name string) string {
+	for _, entry := range slices.Backward(s.Environ) { // as in exec: the last one counts
 		if n, v, ok := strings.Cut(entry, "="); ok && n == name {
 			return v
 		}
@@ -34,30 +38,50 @@ func (s *system) env(name string) string {
 	return ""
 }
 
-// isTerminal reports whether a stream is somebody's terminal.
-func isTerminal(stream any) bool {
+// IsTerminal reports whether stream is a terminal.
+func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && (isatty.IsTerminal(f.Fd()) || isatty.IsCygwinTerminal(f.Fd()))
 }
 
-// colour reports whether a stream may be given colours (https://no-color.org).
-func (s *system) colour(stream any) bool {
-	return isTerminal(stream) && s.env("NO_COLOR") == "" && s.env("TERM") != "dumb"
+// Colour reports whether output to stream may use colour (https://no-color.org).
+func (s *System) Colour(stream any) bool {
+	return IsTerminal(stream) && s.Env("NO_COLOR") == "" && s.Env("TERM") != "dumb"
 }
 
 // The values of log_format.
 const (
-	logAuto = "auto" // text on a terminal, JSON elsewhere
-	logText = "text"
-	logJSON = "json"
+	LogAuto = "auto" // text on a terminal, JSON elsewhere
+	LogText = "text"
+	LogJSON = "json"
 )
 
-// logger writes to stderr: stdout belongs to what a command prints.
-func (s *system) logger(format string, level slog.Level) *slog.Logger {
-	if format == logText || (format == logAuto && isTerminal(s.stderr)) {
-		return slog.New(tint.NewTextHandler(s.stderr, &tint.Options{
-			Level: level, TimeFormat: "15:04:05.000", NoColor: !s.colour(s.stderr),
+// Logger returns a logger that writes to stderr, which leaves stdout for results.
+func (s *System) Logger(format string, level slog.Level) *slog.Logger {
+	if format == LogText || (format == LogAuto && IsTerminal(s.Stderr)) {
+		return slog.New(tint.NewTextHandler(s.Stderr, &tint.Options{
+			Level: level, TimeFormat: "15:04:05.000", NoColor: !s.Colour(s.Stderr),
 		}))
 	}
-	return slog.New(slog.NewJSONHandler(s.stderr, &slog.HandlerOptions{Level: level}))
+	return slog.New(slog.NewJSONHandler(s.Stderr, &slog.HandlerOptions{Level: level}))
+}
+
+// Program returns a name that runs this program from any directory.
+func Program() string {
+	if len(os.Args) == 0 || os.Args[0] == "" {
+		return "warifu"
+	}
+	if strings.ContainsRune(os.Args[0], filepath.Separator) {
+		return Absolute(os.Args[0])
+	}
+	return os.Args[0] // found in PATH, and will be again
+}
+
+// HostName returns the machine's name, or "unknown host".
+func HostName() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return "unknown host"
+	}
+	return host
 }

@@ -1,4 +1,6 @@
-package main
+// Package tlsfiles builds TLS configurations for servers and clients from PEM
+// files.
+package tlsfiles
 
 import (
 	"bytes"
@@ -16,12 +18,12 @@ import (
 	"time"
 )
 
-// tlsFiles name what a TLS listener needs. clientCA is optional: with it,
-// nobody gets in without a certificate that it signed.
-type tlsFiles struct {
-	cert     string // PEM, the server's certificate first
-	key      string // PEM
-	clientCA string // PEM, one or more
+// Server names the files of a TLS listener. If ClientCA is set, clients must
+// present a certificate that it signed.
+type Server struct {
+	Cert     string // PEM, the server's certificate first
+	Key      string // PEM
+	ClientCA string // PEM, one or more
 }
 
 // tlsPoll is how long changed files may go unnoticed. They are looked at when
@@ -31,15 +33,11 @@ const tlsPoll = 10 * time.Second
 // tlsExpirySoon is how long before its end a certificate is warned about.
 const tlsExpirySoon = 7 * 24 * time.Hour
 
-// tlsReloader serves TLS with the files as they are now. A pair that cannot be
-// used leaves the old one in force, and is logged once. Connections that stand
-// keep what they began with, client certificates included. It is safe for
-// concurrent use.
-//
-// To wire it: wrap the listener in tls.NewListener(l, r.config()) and give it to
-// http.Server.Serve, which then speaks HTTP/2 as well.
-type tlsReloader struct {
-	files   tlsFiles
+// Reloader serves TLS and reloads the files when they change. If new files are
+// invalid, it logs that once and keeps the old ones. Open connections keep the
+// certificates they started with. It is safe for concurrent use.
+type Reloader struct {
+	files   Server
 	now     func() time.Time
 	log     *slog.Logger
 	current atomic.Pointer[tlsLoaded]
@@ -59,13 +57,13 @@ type tlsLoaded struct {
 	end    time.Time
 }
 
-// newTLSReloader reads the files; at a start, what cannot be used is an error.
-// Time is that of now, for the poll and for whether certificates are valid.
-func newTLSReloader(files tlsFiles, now func() time.Time, log *slog.Logger) (*tlsReloader, error) {
-	if files.cert == "" || files.key == "" {
+// NewReloader reads the files and fails if they are invalid. It uses now for the
+// reload interval and for certificate validity.
+func NewReloader(files Server, now func() time.Time, log *slog.Logger) (*Reloader, error) {
+	if files.Cert == "" || files.Key == "" {
 		return nil, errors.New("TLS needs both a certificate file and a key file")
 	}
-	r := &tlsReloader{files: files, now: now, log: log}
+	r := &Reloader{files: files, now: now, log: log}
 	loaded, _, err := r.load()
 	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
@@ -76,8 +74,9 @@ func newTLSReloader(files tlsFiles, now func() time.Time, log *slog.Logger) (*tl
 	return r, nil
 }
 
-// config is for a listener; every handshake asks for the files' state.
-func (r *tlsReloader) config() *tls.Config {
+// Config returns the configuration for tls.NewListener. Each handshake uses the
+// current files.
+func (r *Reloader) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: tlsProtocols(), Time: r.now,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -87,11 +86,11 @@ func (r *tlsReloader) config() *tls.Config {
 	}
 }
 
-// expires is when the certificate in force ends, for a metric.
-func (r *tlsReloader) expires() time.Time { return r.current.Load().end }
+// Expires returns when the current certificate expires.
+func (r *Reloader) Expires() time.Time { return r.current.Load().end }
 
 // check looks at the files unless somebody does or did within tlsPoll.
-func (r *tlsReloader) check() {
+func (r *Reloader) check() {
 	if !r.mu.TryLock() {
 		return
 	}
@@ -120,27 +119,27 @@ func (r *tlsReloader) check() {
 }
 
 // warnExpiry logs once for each certificate; mu is held, or nobody else is there.
-func (r *tlsReloader) warnExpiry(l *tlsLoaded) {
+func (r *Reloader) warnExpiry(l *tlsLoaded) {
 	if r.now().Before(l.end.Add(-tlsExpirySoon)) || r.mu.warned == l.sum {
 		return
 	}
 	r.mu.warned = l.sum
-	r.log.Warn("the TLS certificate ends soon", "file", r.files.cert, "expires", l.end)
+	r.log.Warn("the TLS certificate ends soon", "file", r.files.Cert, "expires", l.end)
 }
 
 // load reads all files and checks that they belong together and are valid now.
 // Their content is compared, not their times: those can be kept by whoever
 // replaces a file, and links be switched. What is in force already is not
 // refused for having expired meanwhile: there is nothing to go back to.
-func (r *tlsReloader) load() (*tlsLoaded, [sha256.Size]byte, error) {
-	contents, sum, err := readFiles(r.files.cert, r.files.key, r.files.clientCA)
+func (r *Reloader) load() (*tlsLoaded, [sha256.Size]byte, error) {
+	contents, sum, err := readFiles(r.files.Cert, r.files.Key, r.files.ClientCA)
 	if err != nil {
 		return nil, sum, err
 	}
 	if old := r.current.Load(); old != nil && old.sum == sum {
 		return old, sum, nil
 	}
-	pair, err := keyPair(r.files.cert, r.files.key, contents[0], contents[1], r.now())
+	pair, err := keyPair(r.files.Cert, r.files.Key, contents[0], contents[1], r.now())
 	if err != nil {
 		return nil, sum, err
 	}
@@ -148,8 +147,8 @@ func (r *tlsReloader) load() (*tlsLoaded, [sha256.Size]byte, error) {
 		MinVersion: tls.VersionTLS12, NextProtos: tlsProtocols(), Time: r.now,
 		Certificates: []tls.Certificate{pair},
 	}
-	if r.files.clientCA != "" {
-		if config.ClientCAs, err = certPool(r.files.clientCA, contents[2]); err != nil {
+	if r.files.ClientCA != "" {
+		if config.ClientCAs, err = certPool(r.files.ClientCA, contents[2]); err != nil {
 			return nil, sum, err
 		}
 		// Also for a session that is resumed: the library asks the CAs of now.
@@ -203,26 +202,27 @@ func certPool(path string, pem []byte) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// clientTLSFiles are what a client may need. All are optional.
-type clientTLSFiles struct {
-	ca         string // PEM: who signs servers, in place of the system's list
-	cert, key  string // PEM: who we are, for servers that ask
+// Client names the files of a TLS client. All fields are optional.
+type Client struct {
+	CA         string // PEM: who signs servers, in place of the system's list
+	Cert, Key  string // PEM: who we are, for servers that ask
 	serverName string // what the server's certificate says, where the URL says otherwise
 }
 
-// clientTLS reads the files once: a command is short.
-func clientTLS(files clientTLSFiles, now func() time.Time) (*tls.Config, error) {
+// ClientConfig reads a client's files. It does not reload them, because commands
+// are short-lived.
+func ClientConfig(files Client, now func() time.Time) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: files.serverName, Time: now}
-	if (files.cert == "") != (files.key == "") {
+	if (files.Cert == "") != (files.Key == "") {
 		return nil, errors.New("TLS: a client certificate needs both its file and its key's")
 	}
-	contents, _, err := readFiles(files.ca, files.cert, files.key)
-	if err == nil && files.ca != "" {
-		config.RootCAs, err = certPool(files.ca, contents[0])
+	contents, _, err := readFiles(files.CA, files.Cert, files.Key)
+	if err == nil && files.CA != "" {
+		config.RootCAs, err = certPool(files.CA, contents[0])
 	}
-	if err == nil && files.cert != "" {
+	if err == nil && files.Cert != "" {
 		var pair tls.Certificate
-		pair, err = keyPair(files.cert, files.key, contents[1], contents[2], now())
+		pair, err = keyPair(files.Cert, files.Key, contents[1], contents[2], now())
 		config.Certificates = []tls.Certificate{pair}
 	}
 	if err != nil {
@@ -231,9 +231,9 @@ func clientTLS(files clientTLSFiles, now func() time.Time) (*tls.Config, error) 
 	return config, nil
 }
 
-// plainAllowed refuses to listen without TLS where others could listen in,
-// unless it was asked for by name.
-func plainAllowed(address string, insecure bool) error {
+// CheckPlaintext rejects listening without TLS on an address other than loopback,
+// unless insecure is set.
+func CheckPlaintext(address string, insecure bool) error {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return fmt.Errorf("%q is not host:port", address)

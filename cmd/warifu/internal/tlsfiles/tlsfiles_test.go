@@ -1,20 +1,14 @@
-package main
+package tlsfiles
 
 import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
@@ -24,82 +18,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/server"
 )
 
-// authority signs certificates.
-type authority struct {
-	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	pem  []byte
-}
-
-var tlsStart = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-
-func newAuthority(t *testing.T) *authority {
-	t.Helper()
-	a := &authority{t: t, key: newECKey(t)}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: rand.Text()}, IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign, NotBefore: tlsStart.Add(-time.Hour), NotAfter: tlsStart.AddDate(10, 0, 0),
-	}
-	a.cert, a.pem = a.make(template, template, &a.key.PublicKey)
-	return a
-}
-
-func newECKey(t *testing.T) *ecdsa.PrivateKey {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return key
-}
-
-func (a *authority) make(template, parent *x509.Certificate, public *ecdsa.PublicKey) (*x509.Certificate, []byte) {
-	a.t.Helper()
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, a.key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	return cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-}
-
-// issue returns a certificate for 127.0.0.1, valid from an hour ago, for d.
-func (a *authority) issue(name string, d time.Duration) (cert, key []byte) {
-	a.t.Helper()
-	private := newECKey(a.t)
-	_, cert = a.make(&x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: tlsStart.Add(-time.Hour), NotAfter: tlsStart.Add(d),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, a.cert, &private.PublicKey)
-	der, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	return cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
-}
-
 // tlsRig is a real listener with the files of a folder and a clock to set.
 type tlsRig struct {
-	*tlsReloader
+	*Reloader
 	t       *testing.T
-	ca      *authority
-	files   tlsFiles
+	ca      *clitest.Authority
+	files   Server
 	address string
 	mu      sync.Mutex
 	time    time.Time
 	said    bytes.Buffer
 	served  int
 }
-
-const year = 365 * 24 * time.Hour
 
 func (r *tlsRig) now() time.Time {
 	r.mu.Lock()
@@ -128,16 +62,16 @@ func (r *tlsRig) lines(text string) int {
 func (r *tlsRig) logger() *slog.Logger { return slog.New(slog.NewTextHandler(r, nil)) }
 
 // newTLSRig has the files of a server named "first".
-func newTLSRig(t *testing.T, clientCA *authority) *tlsRig {
+func newTLSRig(t *testing.T, clientCA *clitest.Authority) *tlsRig {
 	t.Helper()
-	r := &tlsRig{t: t, ca: newAuthority(t), time: tlsStart}
+	r := &tlsRig{t: t, ca: clitest.NewAuthority(t), time: clitest.CertStart}
 	folder := t.TempDir()
-	r.files = tlsFiles{cert: filepath.Join(folder, "cert.pem"), key: filepath.Join(folder, "key.pem")}
+	r.files = Server{Cert: filepath.Join(folder, "cert.pem"), Key: filepath.Join(folder, "key.pem")}
 	if clientCA != nil {
-		r.files.clientCA = filepath.Join(folder, "ca.pem")
-		r.write(r.files.clientCA, clientCA.pem)
+		r.files.ClientCA = filepath.Join(folder, "ca.pem")
+		r.write(r.files.ClientCA, clientCA.PEM)
 	}
-	r.writePair(r.ca.issue("first", year))
+	r.writePair(r.ca.Issue("first", clitest.Year))
 	return r
 }
 
@@ -150,17 +84,17 @@ func (r *tlsRig) write(path string, b []byte) {
 
 func (r *tlsRig) writePair(cert, key []byte) {
 	r.t.Helper()
-	r.write(r.files.cert, cert)
-	r.write(r.files.key, key)
+	r.write(r.files.Cert, cert)
+	r.write(r.files.Key, key)
 }
 
 func (r *tlsRig) start() {
 	r.t.Helper()
 	var err error
-	if r.tlsReloader, err = newTLSReloader(r.files, r.now, r.logger()); err != nil {
+	if r.Reloader, err = NewReloader(r.files, r.now, r.logger()); err != nil {
 		r.t.Fatal(err)
 	}
-	plain, err := listen(r.t.Context(), "127.0.0.1:0")
+	plain, err := new(net.ListenConfig).Listen(r.t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -173,7 +107,7 @@ func (r *tlsRig) start() {
 	}))
 	srv.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
 	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve(tls.NewListener(plain, r.config())) }()
+	go func() { ended <- srv.Serve(tls.NewListener(plain, r.Config())) }()
 	r.t.Cleanup(func() {
 		if err := srv.Close(); err != nil {
 			r.t.Error(err)
@@ -185,14 +119,14 @@ func (r *tlsRig) start() {
 }
 
 // client trusts the rig's authority and shows files' certificate, if any.
-func (r *tlsRig) client(edit func(*clientTLSFiles)) *http.Client {
+func (r *tlsRig) client(edit func(*Client)) *http.Client {
 	r.t.Helper()
-	files := clientTLSFiles{ca: filepath.Join(r.t.TempDir(), "server-ca.pem")}
-	r.write(files.ca, r.ca.pem)
+	files := Client{CA: filepath.Join(r.t.TempDir(), "server-ca.pem")}
+	r.write(files.CA, r.ca.PEM)
 	if edit != nil {
 		edit(&files)
 	}
-	config, err := clientTLS(files, r.now)
+	config, err := ClientConfig(files, r.now)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -240,17 +174,17 @@ func TestTLSReload(t *testing.T) {
 	r.start()
 	standing := r.client(nil)
 	r.wantName(standing, "first")
-	r.writePair(r.ca.issue("second", 2*year))
+	r.writePair(r.ca.Issue("second", 2*clitest.Year))
 	r.advance(tlsPoll - time.Nanosecond)
 	r.wantName(r.client(nil), "first")
 	r.advance(time.Nanosecond)
 	r.wantName(r.client(nil), "second")
 	r.wantName(standing, "first")
-	if want := tlsStart.Add(2 * year); !r.expires().Equal(want) {
-		t.Errorf("expires %v, want %v", r.expires(), want)
+	if want := clitest.CertStart.Add(2 * clitest.Year); !r.Expires().Equal(want) {
+		t.Errorf("expires %v, want %v", r.Expires(), want)
 	}
-	third, thirdKey := r.ca.issue("third", year)
-	expired, expiredKey := r.ca.issue("expired", -time.Minute)
+	third, thirdKey := r.ca.Issue("third", clitest.Year)
+	expired, expiredKey := r.ca.Issue("expired", -time.Minute)
 	broken := []struct{ cert, key []byte }{
 		{third, expiredKey}, // half replaced
 		{third[:len(third)/2], thirdKey},
@@ -267,7 +201,7 @@ func TestTLSReload(t *testing.T) {
 			t.Errorf("broken pair %d: %d lines, want %d", i, n, i+1)
 		}
 	}
-	if err := os.Remove(r.files.key); err != nil {
+	if err := os.Remove(r.files.Key); err != nil {
 		t.Fatal(err)
 	}
 	r.advance(tlsPoll)
@@ -283,21 +217,24 @@ func TestTLSReload(t *testing.T) {
 func TestTLSStart(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(r *tlsRig) (want string){
-		"no cert":    func(r *tlsRig) string { r.files.cert = ""; return "both" },
-		"no key":     func(r *tlsRig) string { r.files.key = ""; return "both" },
-		"no file":    func(r *tlsRig) string { r.files.key += ".gone"; return r.files.key },
-		"not a pair": func(r *tlsRig) string { r.write(r.files.key, second(r.ca.issue("x", year))); return r.files.key },
+		"no cert": func(r *tlsRig) string { r.files.Cert = ""; return "both" },
+		"no key":  func(r *tlsRig) string { r.files.Key = ""; return "both" },
+		"no file": func(r *tlsRig) string { r.files.Key += ".gone"; return r.files.Key },
+		"not a pair": func(r *tlsRig) string {
+			r.write(r.files.Key, second(r.ca.Issue("x", clitest.Year)))
+			return r.files.Key
+		},
 		"expired": func(r *tlsRig) string {
-			r.writePair(r.ca.issue("x", -time.Second))
+			r.writePair(r.ca.Issue("x", -time.Second))
 			return "expired at 2026-01-02T03:04:04Z"
 		},
 		"too early":      func(r *tlsRig) string { r.advance(-2 * time.Hour); return "not valid before" },
-		"no CA file":     func(r *tlsRig) string { r.files.clientCA = r.files.key + ".gone"; return r.files.clientCA },
-		"key in CA file": func(r *tlsRig) string { r.files.clientCA = r.files.key; return "no certificate" },
+		"no CA file":     func(r *tlsRig) string { r.files.ClientCA = r.files.Key + ".gone"; return r.files.ClientCA },
+		"key in CA file": func(r *tlsRig) string { r.files.ClientCA = r.files.Key; return "no certificate" },
 	} {
 		r := newTLSRig(t, nil)
 		want := edit(r)
-		if _, err := newTLSReloader(r.files, r.now, r.logger()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewReloader(r.files, r.now, r.logger()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", name, err, want)
 		}
 	}
@@ -310,7 +247,7 @@ func second(_, b []byte) []byte { return b }
 func TestTLSExpiry(t *testing.T) {
 	t.Parallel()
 	r := newTLSRig(t, nil)
-	r.writePair(r.ca.issue("short", 8*24*time.Hour))
+	r.writePair(r.ca.Issue("short", 8*24*time.Hour))
 	r.start()
 	for _, step := range []struct {
 		advance time.Duration
@@ -322,7 +259,7 @@ func TestTLSExpiry(t *testing.T) {
 			t.Errorf("after %v: %d lines, want %d", step.advance, n, step.lines)
 		}
 	}
-	r.advance(year)
+	r.advance(clitest.Year)
 	if _, _, err := r.ask(r.client(nil)); !errors.As(err, new(*tls.CertificateVerificationError)) {
 		t.Errorf("a client takes an expired certificate: %v", err)
 	}
@@ -335,24 +272,24 @@ func TestTLSExpiry(t *testing.T) {
 // CA that is taken away counts from the next connection, resumed or not.
 func TestMutualTLS(t *testing.T) {
 	t.Parallel()
-	clients, others := newAuthority(t), newAuthority(t)
+	clients, others := clitest.NewAuthority(t), clitest.NewAuthority(t)
 	r := newTLSRig(t, clients)
 	r.start()
-	as := func(a *authority, d time.Duration) *http.Client {
-		return r.client(func(f *clientTLSFiles) {
-			f.cert, f.key = f.ca+".cert", f.ca+".key"
-			cert, key := a.issue("caller", d)
-			r.write(f.cert, cert)
-			r.write(f.key, key)
+	as := func(a *clitest.Authority, d time.Duration) *http.Client {
+		return r.client(func(f *Client) {
+			f.Cert, f.Key = f.CA+".cert", f.CA+".key"
+			cert, key := a.Issue("caller", d)
+			r.write(f.Cert, cert)
+			r.write(f.Key, key)
 		})
 	}
-	for name, c := range map[string]*http.Client{"none": r.client(nil), "another CA's": as(others, year), "the server CA's": as(r.ca, year)} {
+	for name, c := range map[string]*http.Client{"none": r.client(nil), "another CA's": as(others, clitest.Year), "the server CA's": as(r.ca, clitest.Year)} {
 		if _, _, err := r.ask(c); err == nil {
 			t.Errorf("let in with %s certificate", name)
 		}
 	}
 	soon := as(clients, time.Hour)
-	known := as(clients, year)
+	known := as(clients, clitest.Year)
 	if r.served != 0 {
 		t.Errorf("%d requests reached the handler", r.served)
 	}
@@ -366,12 +303,12 @@ func TestMutualTLS(t *testing.T) {
 		t.Error("let in with an expired certificate")
 	}
 	known.CloseIdleConnections()
-	r.write(r.files.clientCA, others.pem)
+	r.write(r.files.ClientCA, others.PEM)
 	r.advance(tlsPoll)
 	if _, _, err := r.ask(known); err == nil {
 		t.Error("let in by a CA that was taken away")
 	}
-	r.wantName(as(others, year), "first")
+	r.wantName(as(others, clitest.Year), "first")
 }
 
 // TestTLSClient: a server of another authority or name is refused, and so are
@@ -380,25 +317,25 @@ func TestTLSClient(t *testing.T) {
 	t.Parallel()
 	r := newTLSRig(t, nil)
 	r.start()
-	stranger := r.client(func(f *clientTLSFiles) { r.write(f.ca, newAuthority(t).pem) })
-	system := r.client(func(f *clientTLSFiles) { f.ca = "" })
-	misnamed := r.client(func(f *clientTLSFiles) { f.serverName = "warifu.example" })
+	stranger := r.client(func(f *Client) { r.write(f.CA, clitest.NewAuthority(t).PEM) })
+	system := r.client(func(f *Client) { f.CA = "" })
+	misnamed := r.client(func(f *Client) { f.serverName = "warifu.example" })
 	for name, c := range map[string]*http.Client{"another CA": stranger, "the system's list": system, "another name": misnamed} {
 		if _, _, err := r.ask(c); !errors.As(err, new(*tls.CertificateVerificationError)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	cert, key := r.ca.issue("x", -time.Second)
-	old := tlsFiles{cert: r.files.cert + ".old", key: r.files.key + ".old"}
-	r.write(old.cert, cert)
-	r.write(old.key, key)
-	for want, files := range map[string]clientTLSFiles{
-		"both":           {cert: r.files.cert},
-		"no certificate": {ca: r.files.key},
-		"no such file":   {ca: r.files.cert + ".gone"},
-		"expired":        {cert: old.cert, key: old.key},
+	cert, key := r.ca.Issue("x", -time.Second)
+	old := Server{Cert: r.files.Cert + ".old", Key: r.files.Key + ".old"}
+	r.write(old.Cert, cert)
+	r.write(old.Key, key)
+	for want, files := range map[string]Client{
+		"both":           {Cert: r.files.Cert},
+		"no certificate": {CA: r.files.Key},
+		"no such file":   {CA: r.files.Cert + ".gone"},
+		"expired":        {Cert: old.Cert, Key: old.Key},
 	} {
-		if _, err := clientTLS(files, r.now); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ClientConfig(files, r.now); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -431,7 +368,7 @@ func TestTLSOnly(t *testing.T) {
 	}
 	for version, ok := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		pool := x509.NewCertPool()
-		pool.AddCert(r.ca.cert)
+		pool.AddCert(r.ca.Cert)
 		dialer := tls.Dialer{Config: &tls.Config{RootCAs: pool, MinVersion: version, MaxVersion: version, Time: r.now}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		conn, err := dialer.DialContext(ctx, "tcp", r.address)
@@ -455,18 +392,18 @@ func TestPlainAllowed(t *testing.T) {
 		":8080":                 false, "0.0.0.0:8080": false, "[::]:8080": false, "10.0.0.1:80": false, "192.168.1.2:80": false,
 		"localhost.example:80": false, "127.0.0.1.example:80": false, "warifu:80": false, "[fe80::1%eth0]:80": false,
 	} {
-		err := plainAllowed(address, false)
+		err := CheckPlaintext(address, false)
 		if (err == nil) != ok {
 			t.Errorf("%s: %v", address, err)
 		}
 		if err != nil && (!strings.Contains(err.Error(), "--insecure-listen") || !strings.Contains(err.Error(), "tls_cert_file")) {
 			t.Errorf("%s does not say what to do: %v", address, err)
 		}
-		if err := plainAllowed(address, true); err != nil {
+		if err := CheckPlaintext(address, true); err != nil {
 			t.Errorf("%s, asked for by name: %v", address, err)
 		}
 	}
-	if plainAllowed("127.0.0.1", true) == nil {
+	if CheckPlaintext("127.0.0.1", true) == nil {
 		t.Error("no port, and allowed")
 	}
 }

@@ -1,4 +1,5 @@
-package main
+// Package workers runs long-lived goroutines and reports those that exit early.
+package workers
 
 import (
 	"context"
@@ -8,10 +9,10 @@ import (
 	"sync"
 )
 
-// workers are goroutines that are meant to run until they are told to end.
-type workers struct {
+// Group is a set of goroutines that should run until they are stopped.
+type Group struct {
 	ctx    context.Context //nolint:containedctx // it is what end cancels
-	cancel context.CancelFunc
+	Cancel context.CancelFunc
 	group  sync.WaitGroup
 	ended  chan<- error // told about one that ended by itself
 	mu     struct {
@@ -20,19 +21,21 @@ type workers struct {
 	}
 }
 
-// endingsMax bounds how many endings wait to be heard of; one is enough to end
-// the process.
-const endingsMax = 1
+// EndedBuffer is the capacity to give the channel of New: one early exit is enough
+// to stop the process.
+const EndedBuffer = 1
 
-func newWorkers(ended chan<- error) *workers {
-	w := &workers{ended: ended}
-	w.ctx, w.cancel = context.WithCancel(context.Background())
+// New returns an empty group. It sends to ended, without blocking, when a
+// goroutine exits early.
+func New(ended chan<- error) *Group {
+	w := &Group{ended: ended}
+	w.ctx, w.Cancel = context.WithCancel(context.Background())
 	return w
 }
 
-// start runs f. That f returns before end is called is a fault, whatever it
-// returns.
-func (w *workers) start(name string, f func(context.Context) error) {
+// Start runs f in a goroutine. If f returns before the group is stopped, that is
+// reported as an error.
+func (w *Group) Start(name string, f func(context.Context) error) {
 	w.group.Go(func() {
 		err := f(w.ctx)
 		switch {
@@ -57,9 +60,9 @@ func (w *workers) start(name string, f func(context.Context) error) {
 	})
 }
 
-// end tells all of them to end, waits, and returns what went wrong.
-func (w *workers) end() error {
-	w.cancel()
+// Stop cancels the goroutines, waits for them and returns their errors.
+func (w *Group) Stop() error {
+	w.Cancel()
 	w.group.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()

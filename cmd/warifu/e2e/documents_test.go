@@ -1,0 +1,87 @@
+package e2e
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// guides are documents whose blocks of Go take more as given than the world.
+var guides = map[string]string{
+	"docs/migrating.md": "var msg jetstream.Msg",
+	"sdk/go/README.md": `var msg message
+		type message struct{ Body []byte }
+		func (message) Ack() {}
+		func (message) Nack(time.Duration) {}
+		func (message) DeadLetter(error) {}`,
+}
+
+// documents are all that people read: README.md, those of docs, and the SDKs'. What is
+// made of the program (docs/reference) has no snippets. It is no variable: this binary
+// also runs as the program, elsewhere.
+func documents(t *testing.T) map[string]string {
+	t.Helper()
+	all := maps.Clone(guides)
+	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md", "sdk/*/README.md", "deploy/README.md", "deploy/*/README.md"} {
+		pages, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("there is no %s: %v", pattern, err)
+		}
+		for _, page := range pages {
+			file, err := filepath.Rel(root, page)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if file = filepath.ToSlash(file); !strings.HasPrefix(file, reference) {
+				all[file] = guides[file]
+			}
+		}
+	}
+	return all
+}
+
+// block is a fenced block of a document.
+type block struct {
+	file, language, text string
+	line                 int    // of its first line
+	mark                 string // what a comment on the line before it says
+}
+
+func readBlocks(t *testing.T, file string) (all []block) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var open *block
+	before := ""
+	for n, line := range strings.SplitAfter(string(text), "\n") {
+		language, fence := strings.CutPrefix(line, "```")
+		switch {
+		case fence && open == nil:
+			open = &block{file: file, language: strings.TrimSpace(language), line: n + 2, mark: before}
+		case fence:
+			all = append(all, *open)
+			open = nil
+		case open != nil:
+			open.text += line
+		}
+		before = ""
+		if m := comment.FindStringSubmatch(line); m != nil {
+			before = m[1]
+		}
+	}
+	if open != nil {
+		t.Errorf("%s:%d: the block does not end", file, open.line)
+	}
+	return all
+}
+
+// comment is a line that is one.
+var comment = regexp.MustCompile(`^<!-- *(.*?) *-->\s*$`)
+
+// reference is where pages are that are made of the program.
+const reference = "docs/reference/"

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+)
+
+func TestUsage(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		args         []string
+		code         int
+		stdout, says string
+	}{
+		{nil, exit.OK, "Start with 'warifu dev'", ""},
+		{[]string{"--help"}, exit.OK, "Run a command once per event", ""},
+		{[]string{"exit-codes", "--help"}, exit.OK, "somebody has to look at it", ""},
+		{[]string{"devv"}, exit.Usage, "", "unknown command"},
+		{[]string{"dev", "--lisen", "x"}, exit.Usage, "", "unknown flag: --lisen"},
+		{[]string{"dev", "extra"}, exit.Usage, "", "unknown command"},
+		{[]string{"claims"}, exit.Usage, "", "needs a command"},
+		{[]string{"claims", "get", "one"}, exit.Usage, "", "accepts 2 arg"},
+		{[]string{"loadtest", "merge", "one"}, exit.Usage, "", "between 2 and 32"},
+		{[]string{"version", "-o", "xml"}, exit.Usage, "", "table, json, yaml"},
+		{[]string{"conformance"}, exit.Usage, "", "--store is missing"},
+		{[]string{"conformance", "--store", "tape"}, exit.Usage, "", "mem, pebble:DIR"},
+		{[]string{"claims", "list"}, exit.Denied, "", "no API key"},
+		{[]string{"claims", "list", "--api-key-file", "none"}, exit.Usage, "", "none"},
+	} {
+		t.Run(strings.Join(append([]string{"warifu"}, c.args...), "_"), func(t *testing.T) {
+			t.Parallel()
+			inProcess(c.args...).Want(t, c.code, c.stdout, c.says)
+		})
+	}
+}
+
+func TestVersion(t *testing.T) {
+	t.Parallel()
+	var v system.Build
+	if err := json.Unmarshal([]byte(inProcess("version", "-o", "json").Stdout), &v); err != nil {
+		t.Fatal(err)
+	}
+	if v.Version == "" || v.Go == "" || v.ProtocolVersion != system.ProtocolVersion {
+		t.Fatalf("%+v", v)
+	}
+	inProcess("version").Want(t, 0, "warifu", "")
+}
+
+// inProcess runs a command that needs no process of its own.
+func inProcess(args ...string) clitest.Outcome {
+	var stdout, stderr bytes.Buffer
+	code := Run(context.Background(), system.System{Args: args, Stdout: &stdout, Stderr: &stderr, Stdin: strings.NewReader("")})
+	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
+}
+
+func TestVersionOfTheLinker(t *testing.T) {
+	t.Parallel()
+	var stdout bytes.Buffer
+	code := Run(t.Context(), system.System{Version: "v1.2.3", Args: []string{"version"}, Stdout: &stdout, Stderr: io.Discard})
+	if code != exit.OK || !strings.Contains(stdout.String(), "v1.2.3") {
+		t.Errorf("exit code %d: %s", code, &stdout)
+	}
+}
+
+func TestCompletion(t *testing.T) {
+	t.Parallel()
+	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
+		inProcess("completion", shell).Want(t, 0, "warifu", "")
+	}
+	inProcess("__complete", "version", "-o", "").Want(t, 0, "yaml", "")
+}

@@ -1,0 +1,22 @@
+// Package cmdline holds the conventions that all commands follow: help groups,
+// commands that only group others, and the syntax of durations.
+package cmdline
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+// NeedsCommand is the RunE of a command that only groups subcommands.
+func NeedsCommand(cmd *cobra.Command, _ []string) error {
+	return exit.Usagef("'%s' needs a command; see --help", cmd.CommandPath())
+}
+
+// The groups of the command list.
+const (
+	GroupServer = "server"
+	GroupClient = "client"
+	GroupAdmin  = "admin"
+	GroupTools  = "tools"
+)

@@ -1,0 +1,154 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/migrate"
+)
+
+// Target is the location of a store. It prints without its password.
+type Target struct {
+	Dir string // of the embedded store; empty: a database
+	URL string
+}
+
+// IsSQL reports whether the store is a database.
+func (t Target) IsSQL() bool { return t.URL != "" }
+
+func (t Target) String() string {
+	if t.IsSQL() {
+		return maskURL(t.URL)
+	}
+	return "pebble:" + t.Dir
+}
+
+// TargetForms lists the forms that ParseTarget accepts, for messages.
+const TargetForms = "pebble:DIR, cockroach://… or postgres://…"
+
+// ParseTarget parses a store's name. Its errors do not repeat the name, which may
+// be a mistyped URL with a password.
+func ParseTarget(name string) (Target, error) {
+	if dir, ok := strings.CutPrefix(name, "pebble:"); ok {
+		if dir == "" {
+			return Target{}, errors.New("pebble: names no folder; it is pebble:DIR")
+		}
+		return Target{Dir: dir}, nil
+	}
+	if !sqlstore.Supported(name) {
+		return Target{}, fmt.Errorf("it is %s", TargetForms)
+	}
+	for _, s := range passwordsIn(name) {
+		if strings.ContainsAny(name[s.from:s.to], "@/?#") {
+			return Target{}, errors.New("the password in the URL has characters that mean something else there: write @ as %40, / as %2F, ? as %3F, # as %23")
+		}
+	}
+	return Target{URL: name}, nil
+}
+
+// WrapError adds the action, the store and an exit code to a database error, and
+// masks passwords in it.
+func (t Target) WrapError(action string, err error) error {
+	err = hidden{err, secretsOf(t.URL)}
+	switch {
+	case errors.Is(err, migrate.ErrOld):
+		return exit.With(exit.Schema, fmt.Errorf("%s %s: %w; here that is: %s migrate up --store %s", action, t, err, output.ShellWord(system.Program()), output.ShellWord(t.String())))
+	case errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, sqlstore.ErrMismatch):
+		return exit.With(exit.Unavailable, fmt.Errorf("%s %s: %w", action, t, err))
+	}
+	return fmt.Errorf("%s %s: %w", action, t, err)
+}
+
+// hidden is an error in whose text secrets are masked.
+type hidden struct {
+	cause   error
+	secrets []string
+}
+
+func (h hidden) Error() string {
+	text := h.cause.Error()
+	for _, s := range h.secrets {
+		text = strings.ReplaceAll(text, s, maskedPassword)
+	}
+	return text
+}
+
+func (h hidden) Unwrap() error { return h.cause }
+
+// maskedPassword stands in a URL, where asterisks would be taken for a pattern
+// by a shell.
+const maskedPassword = "xxxxx"
+
+// secretMin is the shortest password that is looked for in other texts: masking
+// "a" everywhere would leave nothing to read.
+const secretMin = 4
+
+// maskURL is a database's URL without its passwords.
+func maskURL(raw string) string {
+	for _, s := range passwordsIn(raw) {
+		raw = raw[:s.from] + maskedPassword + raw[s.to:]
+	}
+	return raw
+}
+
+// secretsOf are the passwords of a URL, as they are written in it and as they
+// are.
+func secretsOf(raw string) []string {
+	var out []string
+	for _, s := range passwordsIn(raw) {
+		text := raw[s.from:s.to]
+		plain, err := url.PathUnescape(text)
+		if err != nil {
+			plain = text
+		}
+		for _, secret := range []string{text, plain} {
+			if len(secret) >= secretMin {
+				out = append(out, secret)
+			}
+		}
+	}
+	return out
+}
+
+type span struct{ from, to int }
+
+// passwordsIn finds passwords, from the last to the first. It reads more
+// generously than drivers do: what a typo or an unescaped character has turned
+// into a host or a path is still taken for a part of the password.
+func passwordsIn(raw string) []span {
+	var found []span
+	begin := strings.Index(raw, "://") + len("://")
+	if begin < len("://") {
+		return nil
+	}
+	query := len(raw)
+	if i := strings.IndexByte(raw[begin:], '?'); i >= 0 && !strings.Contains(raw[begin+i:], "@") || i >= 0 && strings.Contains(raw[begin:begin+i], "/") {
+		query = begin + i
+	}
+	for from := query; from < len(raw); {
+		to := len(raw)
+		if i := strings.IndexByte(raw[from+1:], '&'); i >= 0 {
+			to = from + 1 + i
+		}
+		name, _, ok := strings.Cut(raw[from+1:to], "=")
+		if plain, err := url.QueryUnescape(name); ok && err == nil && (plain == "password" || plain == "sslpassword") {
+			found = append([]span{{from + len("?") + len(name) + len("="), to}}, found...)
+		}
+		from = to
+	}
+	at := strings.LastIndexByte(raw[begin:query], '@')
+	if at < 0 {
+		return found
+	}
+	if colon := strings.IndexByte(raw[begin:begin+at], ':'); colon >= 0 {
+		found = append(found, span{begin + colon + 1, begin + at})
+	}
+	return found
+}

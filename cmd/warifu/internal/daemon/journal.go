@@ -1,0 +1,62 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/workers"
+	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/server/settle"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// openSettle prepares what settles the server's own journal, where it has one.
+func (d *daemon) openSettle(p *platform, store *stores.Store) (err error) {
+	if p.journal == nil {
+		return nil
+	}
+	p.settler, err = settle.New(settle.Config{
+		Journal: p.journal, Store: store, Registry: store.Registry, Lenient: stores.Lenient(p.directory.Table),
+		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log, Grace: d.config.JournalGrace,
+	})
+	return err
+}
+
+// startSettle settles once the tenants are known, and with them their policies.
+func (p *platform) startSettle(loop *workers.Group) {
+	if p.settler == nil {
+		return
+	}
+	loop.Start("journal", func(ctx context.Context) error {
+		for p.syncer.Ready() != nil {
+			if err := backoff.Sleep(ctx, directoryPause); err != nil {
+				return err
+			}
+		}
+		return p.settler.Run(ctx)
+	})
+}
+
+// watchSettle registers what became of journaled runs; the server has the metrics
+// of what waits.
+func (t *telemetry) watchSettle(s *settle.Settler) error {
+	if s == nil {
+		return nil
+	}
+	faults := []error{
+		t.counter("warifu_journal_settled_files_total", "Files of the journal that were settled and removed.", func() int64 { return s.Stats().Files }),
+		t.counter("warifu_journal_findings_total", "Findings about journaled runs.", func() int64 { return s.Stats().Findings }),
+		t.counter("warifu_journal_settle_failures_total", "Looks at the journal that failed: the store or the registry did not answer.", func() int64 { return s.Stats().Failures }),
+	}
+	for _, k := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
+		faults = append(faults, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "warifu_journal_settled_runs_total", Help: "Journaled runs that were settled, by what became of them.",
+			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(k.String())},
+		}, func() float64 { return float64(s.Stats().Settled[k]) })))
+	}
+	return errors.Join(faults...)
+}

@@ -1,0 +1,99 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+func TestDoctorJudgesReplication(t *testing.T) {
+	t.Parallel()
+	for want, cases := range map[string][]sqlstore.Durability{
+		statusOK:   {{}, {StandbyNames: "*", Standbys: 1}},
+		statusWarn: {{Standbys: 1}, {StandbyNames: "*", Standbys: 1, SynchronousCommit: "local"}},
+		statusFail: {{StandbyNames: "*"}},
+	} {
+		for _, d := range cases {
+			if got := durabilityOf(d)[1]; got.Status != want {
+				t.Errorf("%+v: %+v, want %s", d, got, want)
+			}
+		}
+	}
+}
+
+// TestDoctorJudgesPlans: what is read too much of while the table is nearly
+// empty is worth a warning, a whole table never is only that.
+func TestDoctorJudgesPlans(t *testing.T) {
+	t.Parallel()
+	good, wide := sqlstore.Plan{Statement: "get"}, sqlstore.Plan{Statement: "renew", WideScans: []string{"claims_expiry_idx"}}
+	full := sqlstore.Plan{Statement: "list", FullScans: []string{"claims"}}
+	for _, c := range []struct {
+		name  string
+		bytes int64
+		plans []sqlstore.Plan
+		want  []string // status and check of each
+	}{
+		{"good", 1 << 30, []sqlstore.Plan{good}, []string{"ok plans"}},
+		{"wide and small", nearlyEmpty - 1, []sqlstore.Plan{good, wide}, []string{"warn plans"}},
+		{"wide and large", nearlyEmpty, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
+		{"wide and nobody knows", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
+		{"full and small", 0, []sqlstore.Plan{full, wide, good}, []string{"fail plan of list"}},
+		{"new CockroachDB", -1, []sqlstore.Plan{{Statement: "get", SmallScans: []string{"claims"}}}, []string{"warn plans"}},
+		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
+	} {
+		var got []string
+		for _, f := range judgePlans(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
+			got = append(got, f.Status+" "+f.Check)
+		}
+		if strings.Join(got, ", ") != strings.Join(c.want, ", ") {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestDoctorClockAndRoom(t *testing.T) {
+	t.Parallel()
+	for off, status := range map[time.Duration]string{
+		0: statusOK, time.Second: statusOK, -time.Second: statusOK, 1100 * time.Millisecond: statusWarn, -time.Hour: statusWarn,
+	} {
+		if got := clockOf(sqlstore.Inspection{Offset: off}); got.Status != status || !strings.Contains(got.Detail, fmt.Sprintf("%+.3f s", off.Seconds())) {
+			t.Errorf("%v apart: %+v, want %s", off, got, status)
+		}
+	}
+	for _, c := range []struct {
+		c            sqlstore.Connections
+		status, says string
+	}{
+		{sqlstore.Connections{Max: 97, InUse: 1, Server: 18}, statusOK, "room for 5 more"},
+		{sqlstore.Connections{Max: 97, InUse: 80, Server: 18}, statusOK, "room for 1 more"},
+		{sqlstore.Connections{Max: 97, InUse: 81, Server: 18}, statusWarn, "room for 0 more"},
+		{sqlstore.Connections{Max: 17, InUse: 1, Server: 18}, statusFail, "lower store_conns"},
+		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "room for 1 more"},
+		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "room for 0 more"},
+	} {
+		if got := room(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
+			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.says)
+		}
+	}
+	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432"}); got.Status != statusWarn {
+		t.Errorf("no TLS on a network: %+v", got)
+	}
+	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432", TLS: "TLS 1.3"}); got.Status != statusOK {
+		t.Errorf("TLS: %+v", got)
+	}
+}
+
+// TestDoctorSeesOtherClocks: what a server's Date says about its clock.
+func TestDoctorSeesOtherClocks(t *testing.T) {
+	t.Parallel()
+	for off, status := range map[time.Duration]string{0: statusOK, 3 * time.Second: statusOK, -time.Minute: statusWarn, time.Hour: statusWarn} {
+		now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+		if got := skew(now.Add(off), now, now.Add(10*time.Millisecond)); got.Status != status {
+			t.Errorf("%v apart: %+v, want %s", off, got, status)
+		}
+	}
+}

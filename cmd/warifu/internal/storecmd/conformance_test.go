@@ -1,0 +1,103 @@
+package storecmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+// TestConformanceEmptiesWhenEnded: a context that has ended does not keep it
+// from clearing up.
+func TestConformanceEmptiesWhenEnded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+	t.Parallel()
+	url := migratedDatabase(t)
+	clitest.FillClaims(t, url)
+	pool, err := sqlstore.NewMaintenancePool(t.Context(), sqlstore.Config{URL: url})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pool.Close()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	s := &scratch{pool: pool}
+	if err := s.empty(ended); err != nil {
+		t.Fatal(err)
+	}
+	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM claims"); n != 0 {
+		t.Errorf("%d claims are left", n)
+	}
+}
+
+// TestConformanceOnTheCockroachPath shows that the cases reach every CockroachDB
+// statement. PostgreSQL runs them, behind a proxy.
+func TestConformanceOnTheCockroachPath(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+	t.Parallel()
+	url := clitest.CockroachProxy(t, migratedDatabase(t), "CockroachDB CCL v25.2.17")
+	var out strings.Builder
+	if err := testScratch(t, url).run(t.Context(), &out, sqlstore.Cockroach); err != nil {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+func TestConformanceNamesStatementsThatDidNotRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+	t.Parallel()
+	url := migratedDatabase(t)
+	clitest.ExecSQL(t, url, "ALTER TABLE claims ADD CHECK (event_id <> 'kept')") // fails the sweep case
+	s := testScratch(t, url)
+	if err := s.runLiveCases(t.Context(), io.Discard); !errors.Is(err, storagetest.ErrFailed) {
+		t.Errorf("cases: %v", err)
+	}
+	var out strings.Builder
+	if err := reportCoverage(&out, s.cfg.Coverage, sqlstore.Postgres); !errors.Is(err, storagetest.ErrFailed) {
+		t.Errorf("coverage: %v", err)
+	}
+	// release was sent, but it timed out on the lock.
+	for name, want := range map[string]bool{"sweep_scan": true, "registry_load": true, "release": true, "clock": false, "locked": false} {
+		if strings.Contains(out.String(), " "+name+",") != want {
+			t.Errorf("%s: want named = %v in %s", name, want, &out)
+		}
+	}
+}
+
+func testScratch(t *testing.T, url string) *scratch {
+	t.Helper()
+	at, err := config.ParseTarget(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &scratch{target: at, cfg: scratchConfig(at, "")}
+	if s.pool, err = sqlstore.NewMaintenancePool(t.Context(), s.cfg); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.pool.Close)
+	return s
+}
+
+func migratedDatabase(t *testing.T) string {
+	t.Helper()
+	url := clitest.Database(t)
+	cmd := newMigrateUp(&system.System{Stdout: io.Discard, Stderr: io.Discard, Now: time.Now})
+	cmd.SetArgs([]string{"--store", url})
+	if err := cmd.ExecuteContext(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return url
+}

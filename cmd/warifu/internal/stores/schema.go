@@ -1,0 +1,82 @@
+package stores
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/migrate"
+)
+
+// Schema is a database's schema with the migration steps that this program knows.
+type Schema struct {
+	Target   config.Target
+	Dialect  migrate.Dialect
+	Steps    []migrate.Step
+	Migrator *migrate.Migrator
+	Close    func()
+}
+
+// OpenSchema prepares to inspect or migrate the configured database. It connects
+// on first use. The caller closes it.
+func OpenSchema(ctx context.Context, sys *system.System, c *config.Config) (*Schema, error) {
+	level, err := c.Level()
+	if err != nil {
+		return nil, exit.With(exit.Usage, err)
+	}
+	dialect, err := sqlstore.DialectOf(c.Target().URL)
+	if err != nil {
+		return nil, exit.With(exit.Usage, err)
+	}
+	s := &Schema{Target: c.Target(), Dialect: migrate.Dialect(dialect)}
+	if s.Steps, err = SchemaSteps(c.Target().URL); err != nil {
+		return nil, err
+	}
+	log := sys.Logger(c.LogFormat, level)
+	pool, err := sqlstore.NewMaintenancePool(ctx, c.SQLConfig(log))
+	if err != nil {
+		return nil, c.Target().WrapError("connect to", err)
+	}
+	s.Close = pool.Close
+	s.Migrator, err = migrate.New(migrate.Config{DB: pool, Steps: s.Steps, Owner: MigrationOwner(), Logger: log})
+	if err != nil {
+		pool.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// MigrationOwner identifies this process to others that wait for its migration.
+func MigrationOwner() string { return fmt.Sprintf("%s, process %d", system.HostName(), os.Getpid()) }
+
+// CheckSchema fails if the database's schema is older than this program needs.
+func CheckSchema(ctx context.Context, c sqlstore.Config) error {
+	steps, err := SchemaSteps(c.URL)
+	if err != nil {
+		return err
+	}
+	pool, err := sqlstore.NewMaintenancePool(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	return migrate.Check(ctx, pool, steps[len(steps)-1].Version)
+}
+
+// SchemaSteps returns the migration steps for the dialect of url.
+func SchemaSteps(url string) ([]migrate.Step, error) {
+	dialect, err := sqlstore.DialectOf(url)
+	if err != nil {
+		return nil, err
+	}
+	files, err := fs.Sub(sqlstore.Migrations, "migrations")
+	if err != nil {
+		return nil, fmt.Errorf("read the migrations: %w", err)
+	}
+	return migrate.Load(files, migrate.Dialect(dialect))
+}

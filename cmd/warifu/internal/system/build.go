@@ -1,0 +1,39 @@
+package system
+
+import (
+	"runtime"
+	"runtime/debug"
+)
+
+// Build identifies the running binary.
+type Build struct {
+	Version         string `json:"version"`
+	Commit          string `json:"commit,omitempty"`
+	Go              string `json:"go"`
+	Platform        string `json:"platform"`
+	ProtocolVersion int    `json:"protocolVersion"`
+}
+
+// ProtocolVersion is the version that every API response carries.
+const ProtocolVersion = 1
+
+// Build describes the running binary.
+func (s *System) Build() Build {
+	v := Build{
+		Version: s.Version, Go: runtime.Version(),
+		Platform: runtime.GOOS + "/" + runtime.GOARCH, ProtocolVersion: ProtocolVersion,
+	}
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return v
+	}
+	if v.Version == "" {
+		v.Version = info.Main.Version
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			v.Commit = s.Value
+		}
+	}
+	return v
+}

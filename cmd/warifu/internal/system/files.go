@@ -1,0 +1,75 @@
+package system
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+// ReadSecretFile reads a one-line secret and trims the white space around it.
+func ReadSecretFile(path string) (string, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return "", fmt.Errorf("read secret: %w", err)
+	}
+	return strings.TrimSpace(string(b)), nil
+}
+
+// WriteSecretFile writes an API key atomically, with mode 0600. It returns
+// fs.ErrExist instead of replacing an existing file.
+func WriteSecretFile(path, text string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return fmt.Errorf("keep the API key: %w", err)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // 0600
+	if err != nil {
+		return fmt.Errorf("keep the API key: %w", err)
+	}
+	_, err = f.WriteString(text + "\n")
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
+		err = place(f.Name(), path)
+	} else {
+		err = errors.Join(err, os.Remove(f.Name()))
+	}
+	if err != nil {
+		return fmt.Errorf("keep the API key: %w", err)
+	}
+	return nil
+}
+
+// place gives a file its name, unless another has it. Where the file system has
+// no hard links, which is how to find that out, the other is replaced.
+func place(from, to string) error {
+	err := os.Link(from, to)
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return os.Rename(from, to)
+	}
+	return errors.Join(err, os.Remove(from))
+}
+
+// Absolute returns the absolute form of path, or path itself if that fails.
+func Absolute(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
+}
+
+// PrepareKeyDir creates the directory of --keys and checks that it is writable.
+// Call it before creating a key, whose secret the server returns only once.
+func PrepareKeyDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return exit.With(exit.Usage, fmt.Errorf("--keys: %w", err))
+	}
+	probe, err := os.CreateTemp(dir, ".probe-*")
+	if err != nil {
+		return exit.With(exit.Usage, fmt.Errorf("--keys: %w", err))
+	}
+	return errors.Join(probe.Close(), os.Remove(probe.Name()))
+}
