@@ -5,4 +5,5 @@ modules:
 lint:
   use: [STANDARD]
 breaking:
-  use: [WIRE_JSON]
+  # Generated code is public API too, so FILE and not only the wire format.
+  use: [FILE]

@@ -1,0 +1,95 @@
+package compat
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/warifu/warifu"
+
+// tree is a source tree and the binary built from it.
+type tree struct{ dir, binary string }
+
+// TestMain sets these.
+var released, current tree
+
+func TestMain(m *testing.M) {
+	if err := buildTrees(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	m.Run()
+}
+
+func buildTrees() error {
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		return err
+	}
+	dir, err := output(command(root, nil, filepath.Join(root, "deploy/release/checkout.sh")))
+	if err != nil {
+		return err
+	}
+	released = tree{dir, filepath.Join(dir, "bin/warifu")}
+	current = tree{root, os.Getenv("WARIFU_BINARY")}
+	if current.binary == "" {
+		// With a stable path, Go skips the link step when nothing changed.
+		current.binary = filepath.Join(root, ".tools/compat/warifu")
+		_, err = output(command(root, nil, "go", "build", "-buildvcs=false", "-o", current.binary, "./cmd/warifu"))
+	}
+	return err
+}
+
+// command drops inherited WARIFU_ variables, because warifu rejects unknown ones.
+func command(dir string, env []string, name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	inherited := slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
+	cmd.Env = slices.Concat(inherited, env)
+	return cmd
+}
+
+// output runs cmd and returns its trimmed standard output.
+func output(cmd *exec.Cmd) (string, error) {
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := cmd.Run(); err != nil {
+		return "", fmt.Errorf("%s: %w\n%s%s", cmd, err, &stdout, &stderr)
+	}
+	return strings.TrimSpace(stdout.String()), nil
+}
+
+// run is output for a command that must succeed.
+func run(t *testing.T, dir string, env []string, name string, args ...string) string {
+	t.Helper()
+	out, err := output(command(dir, env, name, args...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+func writeFile(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}

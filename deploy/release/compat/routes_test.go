@@ -1,0 +1,55 @@
+package compat
+
+import (
+	"encoding/json"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestRoutes sends each released route, without credentials, to both servers.
+// They must return the same status.
+func TestRoutes(t *testing.T) {
+	t.Parallel()
+	var spec struct{ Paths map[string]any }
+	if err := json.Unmarshal([]byte(readFile(t, filepath.Join(released.dir, "api/openapi.json"))), &spec); err != nil || len(spec.Paths) == 0 {
+		t.Fatalf("the released OpenAPI document has %d paths: %v", len(spec.Paths), err)
+	}
+	routes := []string{
+		"GET /livez", "GET /readyz", "GET /startupz", "GET /metrics",
+		"GET /docs/", "GET /docs/openapi.json", "GET /console/", "GET /console/session",
+		"POST /grpc.health.v1.Health/Check", "POST /grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+	}
+	for path := range spec.Paths {
+		routes = append(routes, "POST "+path)
+	}
+	old, now := startServer(t, released.binary), startServer(t, current.binary)
+	for _, route := range routes {
+		want, got := old.status(t, route), now.status(t, route)
+		if want == http.StatusNotFound || want == http.StatusNotImplemented {
+			t.Errorf("%s is not a released route: status %d", route, want)
+		}
+		if got != want {
+			t.Errorf("%s: status %d, released %d", route, got, want)
+		}
+	}
+}
+
+func (s server) status(t *testing.T, route string) int {
+	t.Helper()
+	method, path, _ := strings.Cut(route, " ")
+	req, err := http.NewRequestWithContext(t.Context(), method, s.url+path, strings.NewReader("{}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("Content-Type", "application/json")
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := res.Body.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return res.StatusCode
+}
