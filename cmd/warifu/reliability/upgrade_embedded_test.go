@@ -7,19 +7,23 @@ import "testing"
 // acknowledged, and goes on with it.
 func TestUpgradeEmbedded(t *testing.T) {
 	t.Parallel()
-	old := previous(t)
-	y := newYard(t, newSite(t, "", 1), old)
-	y.days(old.program)
-	y.replace(0, program)
-	y.days(old.program, program)
-	y.crash(0, program) // its log is read by itself
-	y.days(old.program, program)
-	y.crash(0, old.program) // and by the version before
-	y.days(old.program, program)
-	y.replace(0, old.program)
-	y.days(old.program)
-	y.crash(0, program) // and the other way round
-	y.days(program)
+	for name, old := range earlierVersions(t) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			y := newYard(t, newSite(t, "", 1), old)
+			y.days(old.program)
+			y.replace(0, program)
+			y.days(old.program, program)
+			y.crash(0, program) // its log is read by itself
+			y.days(old.program, program)
+			y.crash(0, old.program) // and by the version before
+			y.days(old.program, program)
+			y.replace(0, old.program)
+			y.days(old.program)
+			y.crash(0, program) // and the other way round
+			y.days(program)
+		})
+	}
 }
 
 // crash kills a server and starts another version of it.

@@ -26,18 +26,22 @@ import (
 // declares the other finds declared, and every server of either obeys it.
 func TestUpgradePlatform(t *testing.T) {
 	t.Parallel()
-	old := previous(t)
-	database := newEmptyDatabase(t)
-	database.migrate(old.program)
-	y := newYard(t, newSite(t, database.url, upgradeServers), old)
-	y.days(old.program)
-	database.migrate(program)
-	y.days(old.program)
-	for _, next := range []string{program, old.program} {
-		for i := range y.servers {
-			y.replace(i, next)
-			y.days(old.program, program)
-		}
+	for name, old := range earlierVersions(t) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			database := newEmptyDatabase(t)
+			database.migrate(old.program)
+			y := newYard(t, newSite(t, database.url, upgradeServers), old)
+			y.days(old.program)
+			database.migrate(program)
+			y.days(old.program)
+			for _, next := range []string{program, old.program} {
+				for i := range y.servers {
+					y.replace(i, next)
+					y.days(old.program, program)
+				}
+			}
+		})
 	}
 }
 
@@ -266,7 +270,7 @@ func (y *yard) doOnce(x terminal, k made) {
 	}
 	x.env = append(slices.Clone(x.env), "WARIFU_API_KEY_FILE="+file)
 	o := once{event: uuid.NewString()}
-	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "cat", "/proc/sys/kernel/random/uuid"))
+	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", uuid.NewString()))
 	y.onces = append(y.onces, o)
 }
 

@@ -33,25 +33,30 @@ const (
 // anything that one server of one version would not answer.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	u := newUpgrade(t)
-	s := newShop(t, fork(u.fleet.rng), u.replicas)
-	defer s.wait()
-	u.fleet.play(upgradeSends, u.migrateUnderLoad)
-	for range times(1) {
-		u.replaceAll(program)
-		u.replaceAll(u.before.program)
-		if t.Failed() {
-			return
-		}
+	for name, old := range earlierVersions(t) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := newUpgrade(t, old)
+			s := newShop(t, fork(u.fleet.rng), u.replicas)
+			defer s.wait()
+			u.fleet.play(upgradeSends, u.migrateUnderLoad)
+			for range times(1) {
+				u.replaceAll(program)
+				u.replaceAll(u.before.program)
+				if t.Failed() {
+					return
+				}
+			}
+			u.fleet.encores(reachedSoon, noTrouble)
+			s.wait()
+			u.mustReplay()
+			u.fleet.history.add(u.stored(u.fleet.history)...)
+			u.fleet.history.mustBeLinear(t)
+			u.fleet.history.mustHave(t, reachedSoon)
+			u.fleet.history.mustNoticeSecondGrants(t)
+			s.mustKeepPromises(u.cluster)
+		})
 	}
-	u.fleet.encores(reachedSoon, noTrouble)
-	s.wait()
-	u.mustReplay()
-	u.fleet.history.add(u.stored(u.fleet.history)...)
-	u.fleet.history.mustBeLinear(t)
-	u.fleet.history.mustHave(t, reachedSoon)
-	u.fleet.history.mustNoticeSecondGrants(t)
-	s.mustKeepPromises(u.cluster)
 }
 
 // upgrade is a cluster of two versions of the program.
@@ -63,9 +68,8 @@ type upgrade struct {
 }
 
 // newUpgrade starts servers of the version before on a schema of theirs.
-func newUpgrade(t *testing.T) *upgrade {
+func newUpgrade(t *testing.T, old *version) *upgrade {
 	t.Helper()
-	old := previous(t)
 	u := &upgrade{cluster: newEmptyDatabase(t), fleet: newFleet(t), before: old}
 	u.migrate(u.before.program)
 	key := newCredential()
@@ -96,8 +100,16 @@ func (h *host) drainFor(length string) {
 }
 
 // migrateUnderLoad brings the schema up while servers of the version before use it.
-// Before that, a server of ours refuses it.
 func (u *upgrade) migrateUnderLoad() {
+	if u.before.needsMigration(u.t) {
+		u.mustRejectSchema()
+	}
+	u.migrate(program)
+	u.migrate(u.before.program) // it accepts a newer schema
+}
+
+// mustRejectSchema expects the current server to exit on the unmigrated database.
+func (u *upgrade) mustRejectSchema() {
 	early := *u.replicas[0].host
 	early.program = program
 	p := early.launch()
@@ -105,8 +117,6 @@ func (u *upgrade) migrateUnderLoad() {
 	if code := p.cmd.ProcessState.ExitCode(); code != exitSchema {
 		u.t.Errorf("a server on an older schema ends with %d, and not %d\n%s", code, exitSchema, p.output())
 	}
-	u.migrate(program)
-	u.migrate(u.before.program) // to which a newer schema is no trouble
 }
 
 // replaceAll replaces one server after another under load, and has each version

@@ -1,0 +1,102 @@
+package reliability_test
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestUpgradeSDK builds testdata/app against the release and against the working
+// tree. The second build must read everything that the first one stored.
+func TestUpgradeSDK(t *testing.T) {
+	t.Parallel()
+	old := mustBuild(t, buildReleased)
+	apps := appBuilds{buildApp(t, old.dir), buildApp(t, repositoryRoot)}
+	database := newEmptyDatabase(t)
+	database.migrate(old.program)
+
+	for name, store := range map[string]string{"embedded": "", "postgres": database.url} {
+		t.Run("claims and HTTP responses/"+name, func(t *testing.T) {
+			t.Parallel()
+			h := hostOn(t, newCredential(), store)
+			h.program = old.program
+			server := h.start()
+			want := apps.record(t, "deliver", server.url, h.key)
+			server.kill()
+			if store != "" {
+				(&cluster{t: t, url: store}).migrate(program)
+			}
+			h.program = program
+			server = h.start()
+			mustEqual(t, runApp(t, apps.current, "deliver", "new", server.url, h.key), want)
+			mustEqual(t, runApp(t, apps.released, "deliver", "new", server.url, h.key), want)
+		})
+	}
+	for driver, source := range map[string]string{"sqlite": filepath.Join(t.TempDir(), "app.db"), "pgx": database.url} {
+		t.Run("inbox and outbox/"+driver, func(t *testing.T) {
+			t.Parallel()
+			runApp(t, apps.released, "create-tables", "", driver, source)
+			want := apps.record(t, "inbox", driver, source)
+			mustEqual(t, runApp(t, apps.current, "inbox", "new", driver, source), want)
+
+			// Events of one key keep their order across the upgrade.
+			want = runApp(t, apps.released, "enqueue", "stored", driver, source) + runApp(t, apps.current, "enqueue", "new", driver, source)
+			mustEqual(t, runApp(t, apps.current, "relay", "", driver, source), want)
+		})
+	}
+	t.Run("journal", func(t *testing.T) {
+		t.Parallel()
+		h := newHost(t)
+		server, dir := h.start(), t.TempDir()
+		want := runApp(t, apps.released, "run-unprotected", "stored", dir)
+		mustEqual(t, runApp(t, apps.current, "reconcile", "new", dir, server.url, h.key), want)
+	})
+}
+
+// appBuilds are the paths of the two builds of testdata/app.
+type appBuilds struct{ released, current string }
+
+// record has the released app store results, and returns what it prints on redelivery.
+func (a appBuilds) record(t *testing.T, command string, args ...string) string {
+	t.Helper()
+	runApp(t, a.released, command, "stored", args...)
+	replay := runApp(t, a.released, command, "new", args...)
+	if !strings.Contains(replay, "stored") || strings.Contains(replay, "new") {
+		t.Fatalf("the release does not replay its results:\n%s", replay)
+	}
+	return replay
+}
+
+// buildApp builds testdata/app against the module in dir.
+func buildApp(t *testing.T, dir string) string {
+	t.Helper()
+	source, err := filepath.Abs("testdata/app")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := filepath.Glob(filepath.Join(source, "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	app := filepath.Join(t.TempDir(), "app")
+	// Files named on the command line resolve imports in the current directory's module.
+	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-C", dir, "-buildvcs=false", "-o", app}, files...)...)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build testdata/app against %s: %v\n%s", dir, err, out)
+	}
+	return app
+}
+
+// runApp runs a command whose handlers return results that contain marker.
+func runApp(t *testing.T, app, command, marker string, args ...string) string {
+	t.Helper()
+	return string(terminal{t: t, program: app, home: t.TempDir()}.run(append([]string{command, marker}, args...)...))
+}
+
+func mustEqual(t *testing.T, got, want string) {
+	t.Helper()
+	if got != want || want == "" {
+		t.Errorf("after the upgrade the app prints\n%s\nwant\n%s", got, want)
+	}
+}
