@@ -19,6 +19,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -82,7 +83,7 @@ func BenchmarkBatchClaim(b *testing.B) {
 			call := &interceptor.Call{Context: b.Context(), Began: time.Now(), Principal: &tenant.Principal{Tenant: shop}}
 			b.ReportAllocs()
 			for b.Loop() {
-				res, err := (&claims{s}).BatchClaim(call, m)
+				res, err := s.claims.BatchClaim(call, m)
 				if err != nil || res.GetResults()[0].GetClaim() == nil {
 					b.Fatal(res, err)
 				}
@@ -98,9 +99,9 @@ type emptyHandler struct {
 }
 
 func (emptyHandler) Claim(_ context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
-	reply := &claimReply{}
-	reply.fill(m, &claim.Request{}, &claim.Answer{Decision: claim.Granted, Fence: 1, Lease: time.Second, ExpiresAt: 1}, &wireTimes{}, nil)
-	return &reply.response, nil
+	reply := &wire.ClaimReply{}
+	reply.Fill(m, &claim.Request{}, &claim.Answer{Decision: claim.Granted, Fence: 1, Lease: time.Second, ExpiresAt: 1}, &wire.Times{}, nil)
+	return &reply.Response, nil
 }
 
 func emptyMux() http.Handler {

@@ -19,6 +19,7 @@ import (
 	"github.com/warifu/warifu/server/console"
 	"github.com/warifu/warifu/server/docs"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/codec"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -61,7 +62,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 		// No compression either way. A compressed request is refused before a
 		// byte of it is expanded, and answers are small.
 		connecthttp.WithCompressors(),
-		connecthttp.WithCodecs(newBinaryCodec(), newJSONCodec()),
+		connecthttp.WithCodecs(codec.NewBinary(), codec.NewJSON()),
 	)
 	mux.Handle(grpchealth.NewHandler(grpcHealth{s},
 		connectv1.WithReadMaxBytes(healthBytesMax), connectv1.WithCompression("gzip", nil, nil)))
@@ -70,7 +71,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
-	api := s.gated(s.reportingUnknownFields(mux))
+	api := s.gated(codec.ReportUnknownFields(mux, func(method string) { s.metrics.UnknownFields(method).Inc() }))
 	if cfg.Docs {
 		api = documented(docs.OnDemand(docs.Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: cfg.PublicPath, Version: cfg.Version}), api)
 	}
@@ -135,7 +136,7 @@ func (s *Server) gated(next http.Handler) http.Handler {
 		return next
 	}
 	return interceptor.Gate(interceptor.GateConfig{
-		Directory: s.directory, Quotas: s.quotas, Defaults: s.quotaDefaults, Meter: s.metrics.meter, Clock: s.clock,
+		Directory: s.directory, Quotas: s.quotas, Defaults: s.quotaDefaults, Meter: s.meter, Clock: s.clock,
 		Single: []string{warifuv1connect.ClaimServiceClaimProcedure, warifuv1connect.ClaimServiceLookupProcedure},
 	}, next)
 }

@@ -8,8 +8,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -83,26 +81,6 @@ func TestNewReportsAllFaults(t *testing.T) {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not name %s", err, want)
 		}
-	}
-}
-
-func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *shape) {
-	t.Helper()
-	for i := range d.Fields().Len() {
-		f := d.Fields().Get(i)
-		number := int(f.Number())
-		repeated := f.Message() != nil && (f.IsList() || f.IsMap())
-		if repeated && (number >= shapeFields || s == nil || !s.counted[number]) {
-			t.Errorf("%s is a repeated message and is not counted", f.FullName())
-		}
-		if f.Message() == nil || f.IsMap() || strings.HasPrefix(string(f.Message().FullName()), "google.protobuf.") {
-			continue
-		}
-		var within *shape
-		if s != nil && number < shapeFields {
-			within = s.within[number]
-		}
-		checkShape(t, f.Message(), within)
 	}
 }
 

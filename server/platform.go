@@ -1,16 +1,92 @@
 package server
 
 import (
+	"cmp"
 	"context"
-	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/warifu/warifu/retention/sweep"
+	adminapi "github.com/warifu/warifu/server/admin"
+	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/overload"
+	"github.com/warifu/warifu/server/overview"
+	"github.com/warifu/warifu/server/presence"
+	"github.com/warifu/warifu/server/redelivery"
+	"github.com/warifu/warifu/server/repeats"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
 )
+
+// administer prepares the administration of tenants.
+func (s *Server) administer(cfg *Config) (err error) {
+	p := cfg.Platform
+	if s.registry, s.backups = p.Registry, p.Backups; s.backups != nil {
+		if err := metrics.RegisterBackups(cfg.Registry, s.backups); err != nil {
+			return err
+		}
+	}
+	if s.sweeper, err = s.newSweeper(cfg); err != nil {
+		return err
+	}
+	if s.overview, err = overview.New(overview.Config{Gatherer: cfg.Registry, Clock: cfg.Clock, Pause: p.Pause, Logger: cfg.Logger}); err != nil {
+		return err
+	}
+	s.repeats = repeats.New(claim.FromTime(cfg.Clock()))
+	if s.presence, err = s.newPresence(cfg); err != nil {
+		return err
+	}
+	s.admin, err = adminapi.New(adminapi.Config{
+		Registry: p.Registry, Records: cfg.Store, Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
+		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
+		Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
+	})
+	return err
+}
+
+// newMeter makes what measures redeliveries: for all servers of a store that is
+// administered, and else for this one alone.
+func newMeter(cfg *Config) (*redelivery.Meter, error) {
+	c := redelivery.Config{Clock: cfg.Clock, Logger: cfg.Logger}
+	if cfg.Platform != nil {
+		c.Registry, c.Rand = cfg.Platform.Registry, rand.Float64
+		c.Lives = func(id claim.TenantID) bool {
+			t, there := cfg.Directory.Table().TenantByID(id)
+			return there && t.State != registry.TenantDeleting
+		}
+	}
+	m, err := redelivery.New(c)
+	if err != nil {
+		return nil, err
+	}
+	return m, metrics.RegisterRedeliveries(cfg.Registry, m)
+}
+
+// newPresence is what tells the other servers of this one.
+func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
+	p, began := cfg.Platform, cfg.Clock()
+	s.name = cmp.Or(p.Name, p.Owner)
+	return presence.New(presence.Config{
+		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
+		Report: func() presence.Report {
+			r := presence.Report{Name: s.name, Version: cfg.Version, Started: began.UTC(), Draining: s.draining.Load()}
+			series, _, p99, _ := s.overview.Server()
+			r.ClaimsPerSecond, r.P99Seconds = lastStep(&series), p99[overview.Steps-1]
+			return r
+		},
+	})
+}
+
+// lastStep is the rate of claims of the last step.
+func lastStep(s *overview.Series) float64 {
+	sum := int64(0)
+	for _, n := range s.Claims[overview.Steps-1] {
+		sum += n
+	}
+	return float64(sum) / s.Step.Seconds()
+}
 
 // newSweeper makes what deletes expired records beside traffic, for every server that
 // administers its store.
@@ -24,7 +100,7 @@ func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sw, watchSweeps(cfg.Registry, sw)
+	return sw, metrics.RegisterSweeps(cfg.Registry, sw)
 }
 
 // claimRateSpan is over how long claims are counted at least: sweeps ask before
@@ -54,30 +130,6 @@ func newClaimRate(clock func() time.Time, claims func() int64) func() float64 {
 // busy reports whether traffic has no room to spare for what can wait.
 func (s *Server) busy() bool {
 	return s.limiter.Queued(overload.Claim) > 0 || s.limiter.Working()*4 >= s.limiter.Limit()*3
-}
-
-// watchSweeps registers the metrics of sweeps. None costs a look at the store.
-func watchSweeps(registry prometheus.Registerer, sw *sweep.Sweeper) error {
-	counter := func(name, help string, read func(*sweep.Counters) int64) error {
-		return registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 {
-			return float64(read(new(sw.Counters())))
-		}))
-	}
-	gauge := func(name, help string, read func(*sweep.Counters) float64) error {
-		return registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-			return read(new(sw.Counters()))
-		}))
-	}
-	return errors.Join(
-		counter("warifu_sweep_looked_total", "Records that sweeps of this server have looked at.", func(c *sweep.Counters) int64 { return c.Looked }),
-		counter("warifu_sweep_deleted_total", "Records that sweeps of this server have deleted.", func(c *sweep.Counters) int64 { return c.Deleted }),
-		counter("warifu_sweep_steps_total", "Steps that sweeps of this server have made.", func(c *sweep.Counters) int64 { return c.Steps }),
-		counter("warifu_sweep_failures_total", "Steps that failed and were made again.", func(c *sweep.Counters) int64 { return c.Failures }),
-		gauge("warifu_sweep_lag_seconds", "For how long, at most, a record of any shard has been due and is there still.", func(c *sweep.Counters) float64 { return c.Lag.Seconds() }),
-		gauge("warifu_sweep_backlog", "About how many records of all shards are due.", func(c *sweep.Counters) float64 { return float64(c.Backlog) }),
-		gauge("warifu_sweep_paused", "Whether sweeps are paused.", func(c *sweep.Counters) float64 { return flag(c.Paused) }),
-		gauge("warifu_sweep_clock_suspect", "Whether nothing is deleted because the store's clock jumped.", func(c *sweep.Counters) float64 { return flag(c.ClockSuspect) }),
-	)
 }
 
 // background is what runs beside the answering of claims.

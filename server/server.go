@@ -1,7 +1,6 @@
-// Package server serves the API: it turns messages into claims, checks them
-// once, asks the arbiter, and turns answers into messages. Which driver keeps
-// the claims, where the tenants come from and which listener is used are for
-// the caller to say.
+// Package server assembles the API server: configuration, interceptors, routing
+// and health checks. The RPC services are in its internal packages. The caller
+// chooses the storage driver, the source of tenants and the listener.
 //
 // To stop without losing anything: Drain; wait for load balancers to notice;
 // http.Server.Shutdown, which lets calls in flight finish; end Run's context;
@@ -14,24 +13,24 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/grpcreflect/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/retention/sweep"
 	adminapi "github.com/warifu/warifu/server/admin"
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/backup"
+	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/console"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/claimsvc"
+	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/server/overview"
@@ -151,10 +150,11 @@ type Server struct {
 	admin     *adminapi.Admin   // nil: tenants are not administered here
 	sweeper   *sweep.Sweeper    // with admin
 	clock     func() time.Time
-	arbiter   guard
+	arbiter   *arbiter.Arbiter
+	breaker   *breaker.Breaker
+	claims    *claimsvc.Service
 	synced    *tenant.Syncer
 	quotas    *quota.Quotas
-	journal   *journal.Journal
 
 	quotaDefaults quota.Limits
 	redeliveries  *redelivery.Meter
@@ -165,9 +165,8 @@ type Server struct {
 	backups       *backup.Keeper // nil: it makes none
 
 	logger  *slog.Logger
-	metrics *metrics
-	// reconciled counts runs by evidence and settlement.
-	reconciled [len(evidences)][claim.Settlements]prometheus.Counter
+	metrics *metrics.Metrics
+	meter   *interceptor.Meter
 
 	tokens  *pagetoken.Sealer
 	limiter *interceptor.Limiter
@@ -192,14 +191,18 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Tracer != nil {
 		cfg.Arbiter.Trace = interceptor.BatchTrace(cfg.Tracer)
 	}
-	asked, err := newGuard(&cfg)
-	if err != nil {
+	s := &Server{
+		store: cfg.Store, clock: cfg.Clock, logger: cfg.Logger,
+		tokens: pagetoken.New(cfg.PageTokenKey), directory: cfg.Directory,
+		throttle: interceptor.NewThrottle(0), synced: cfg.Synced, quotas: cfg.Quotas, quotaDefaults: cfg.QuotaDefaults,
+	}
+	var err error
+	if s.breaker, err = breaker.New(breaker.Config{Clock: cfg.Clock}); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
-	s := &Server{
-		store: cfg.Store, clock: cfg.Clock, arbiter: asked, logger: cfg.Logger,
-		tokens: pagetoken.New(cfg.PageTokenKey), directory: cfg.Directory,
-		throttle: interceptor.NewThrottle(0), synced: cfg.Synced, quotas: cfg.Quotas, quotaDefaults: cfg.QuotaDefaults, journal: cfg.Journal,
+	cfg.Arbiter.Store = s.breaker.Watch(cfg.Store)
+	if s.arbiter, err = arbiter.New(cfg.Arbiter); err != nil {
+		return nil, fmt.Errorf("server: %w", err)
 	}
 	if s.redeliveries, err = newMeter(&cfg); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
@@ -212,10 +215,12 @@ func New(cfg Config) (*Server, error) {
 	if s.limiter, err = interceptor.NewLimiter(cfg.InFlightMax); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
-	if s.metrics, err = newMetrics(cfg.Registry, s, cfg.Version); err != nil {
-		return nil, fmt.Errorf("server: register metrics: %w", err)
+	sources := &metrics.Sources{
+		Store: s.store, Directory: s.directory, Syncer: s.synced, Journal: cfg.Journal,
+		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Throttle: s.throttle,
+		Ready: func() bool { return s.running() && !s.draining.Load() },
 	}
-	if s.reconciled, err = newReconciled(cfg.Registry); err != nil {
+	if s.metrics, err = metrics.New(cfg.Registry, sources, cfg.Version); err != nil {
 		return nil, fmt.Errorf("server: register metrics: %w", err)
 	}
 	if err := s.register(&cfg); err != nil {
@@ -224,7 +229,7 @@ func New(cfg Config) (*Server, error) {
 	if s.public, err = s.newHandler(&cfg); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
-	s.scrape = newMetricsHandler(cfg.Registry)
+	s.scrape = metrics.Handler(cfg.Registry)
 	return s, nil
 }
 
@@ -268,135 +273,6 @@ func (c *Config) validate() error {
 	}
 	c.PageTokenKey = slices.Clone(c.PageTokenKey)
 	return errors.Join(faults...)
-}
-
-// methods says what each procedure needs. What is not here is not served.
-func methods() interceptor.Methods {
-	reflection := &interceptor.Method{Name: "ServerReflectionInfo"}
-	return interceptor.Methods{
-		warifuv1connect.ClaimServiceClaimProcedure:         {Name: "Claim", Waits: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
-		warifuv1connect.ClaimServiceBatchClaimProcedure:    {Name: "BatchClaim", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
-		warifuv1connect.ClaimServiceCompleteProcedure:      {Name: "Complete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		warifuv1connect.ClaimServiceReleaseProcedure:       {Name: "Release", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		// What a journal holds can wait: it never keeps out who begins or ends work.
-		warifuv1connect.ClaimServiceReconcileProcedure:            {Name: "Reconcile", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
-		warifuv1connect.ClaimServiceGetPolicyProcedure:            {Name: "GetPolicy", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
-		warifuv1connect.ClaimServiceLookupProcedure:               {Name: "Lookup", Tenant: true, Scope: tenant.ScopeRead, Class: overload.Read},
-		warifuv1connect.ClaimAdminServiceListClaimsProcedure:      {Name: "ListClaims", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.ClaimAdminServiceResolveClaimProcedure:    {Name: "ResolveClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
-		warifuv1connect.ClaimAdminServiceForgetClaimProcedure:     {Name: "ForgetClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
-		warifuv1connect.ClaimAdminServiceResolveClaimsProcedure:   {Name: "ResolveClaims", Scope: tenant.ScopeResolve, Class: overload.Console},
-		warifuv1connect.ClaimAdminServiceAssignClaimProcedure:     {Name: "AssignClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
-		warifuv1connect.ClaimAdminServiceListAssignmentsProcedure: {Name: "ListAssignments", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.PlanServicePlanWindowProcedure:            {Name: "PlanWindow", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.PlanServicePlanSizeProcedure:              {Name: "PlanSize", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.PlanServicePlanCapacityProcedure:          {Name: "PlanCapacity", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.PlanServicePlanRetentionProcedure:         {Name: "PlanRetention", Scope: tenant.ScopeRead, Class: overload.Console},
-		reflectionProcedureV1:                                     reflection,
-		reflectionProcedureV1Alpha:                                reflection,
-	}
-}
-
-// overviewMethods are those that need administration, which meters for them.
-func overviewMethods() interceptor.Methods {
-	return interceptor.Methods{
-		warifuv1connect.OverviewServiceGetOverviewProcedure: {Name: "GetOverview", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.OverviewServiceListRepeatsProcedure: {Name: "ListRepeats", Scope: tenant.ScopeRead, Class: overload.Console},
-		warifuv1connect.OverviewServiceListServersProcedure: {Name: "ListServers", Scope: tenant.ScopeAdminPlatform, Class: overload.Console},
-	}
-}
-
-const (
-	reflectionProcedureV1      = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
-	reflectionProcedureV1Alpha = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
-)
-
-// administer prepares the administration of tenants.
-func (s *Server) administer(cfg *Config) (err error) {
-	p := cfg.Platform
-	if s.registry, s.backups = p.Registry, p.Backups; s.backups != nil {
-		if err := watchBackups(cfg.Registry, s.backups); err != nil {
-			return err
-		}
-	}
-	if s.sweeper, err = s.newSweeper(cfg); err != nil {
-		return err
-	}
-	if s.overview, err = overview.New(overview.Config{Gatherer: cfg.Registry, Clock: cfg.Clock, Pause: p.Pause, Logger: cfg.Logger}); err != nil {
-		return err
-	}
-	s.repeats = repeats.New(claim.FromTime(cfg.Clock()))
-	if s.presence, err = s.newPresence(cfg); err != nil {
-		return err
-	}
-	s.admin, err = adminapi.New(adminapi.Config{
-		Registry: p.Registry, Records: cfg.Store, Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
-		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
-		Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
-	})
-	return err
-}
-
-// register builds the dispatcher: interceptors, services and reflection.
-func (s *Server) register(cfg *Config) error {
-	table := methods()
-	if s.admin != nil {
-		maps.Copy(table, adminapi.Methods())
-		maps.Copy(table, overviewMethods())
-	}
-	for _, method := range table {
-		s.metrics.unknownFields.WithLabelValues(method.Name) // export zero, so that the first increase shows
-	}
-	chain, err := s.outer(cfg, table)
-	if err != nil {
-		return err
-	}
-	if s.synced != nil {
-		chain = append(chain, interceptor.Fresh(s.synced.Stale))
-	}
-	if s.quotas != nil {
-		chain = append(chain, interceptor.Quota(s.quotas, s.quotaDefaults, s.limiter))
-	}
-	s.connect = connect.NewServer(append(chain, s.limit(), interceptor.Deadline(cfg.CallTimeout))...)
-	warifuv1connect.RegisterClaimServiceHandler(s.connect, &claims{s})
-	warifuv1connect.RegisterClaimAdminServiceHandler(s.connect, &admin{s})
-	warifuv1connect.RegisterPlanServiceHandler(s.connect, plans{s})
-	if s.admin != nil {
-		s.admin.Register(s.connect)
-		warifuv1connect.RegisterOverviewServiceHandler(s.connect, overviews{s})
-	}
-	grpcreflect.Register(s.connect)
-	// Unknown methods go as far as RequestID, which serves what the table has.
-	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
-	for spec := range s.connect.Specs() {
-		if table[spec.Procedure] == nil {
-			return fmt.Errorf("%s is registered, but nothing says who may call it", spec.Procedure)
-		}
-	}
-	return nil
-}
-
-// outer are the interceptors that every call passes, refused or not.
-func (s *Server) outer(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
-	if s.metrics.meter, err = interceptor.NewMeter(cfg.Registry, table, cfg.Clock, cfg.Tracer != nil); err != nil {
-		return nil, fmt.Errorf("register metrics: %w", err)
-	}
-	chain = []connect.ServerInterceptor{interceptor.RequestID(table, cfg.Clock)}
-	if cfg.Tracer != nil {
-		spans, about, err := interceptor.Trace(table, cfg.Tracer)
-		if err != nil {
-			return nil, err
-		}
-		chain = []connect.ServerInterceptor{spans, chain[0], about}
-	}
-	return append(chain,
-		interceptor.Log(cfg.Logger, cfg.Clock, cfg.EventHashKey),
-		s.metrics.meter.Intercept,
-		interceptor.Recover(cfg.Logger),
-		interceptor.Authenticate(cfg.Directory, s.throttle),
-	), nil
 }
 
 // Run serves claims until ctx ends, then answers what was accepted before and
@@ -444,8 +320,3 @@ func (s *Server) Handler() http.Handler { return s.public }
 // MetricsHandler serves Prometheus metrics. They name no tenant and no event,
 // and still belong on a private listener.
 func (s *Server) MetricsHandler() http.Handler { return s.scrape }
-
-// edge returns the checks for one call of the call's tenant.
-func (s *Server) edge(call *interceptor.Call) *edge {
-	return &edge{tenant: call.Principal.Tenant, principal: call.Principal, now: claim.FromTime(call.Began)}
-}

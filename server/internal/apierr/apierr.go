@@ -1,16 +1,22 @@
-package server
+// Package apierr maps errors of the store, the arbiter and the tenant directory
+// to API errors. Its one table also decides which errors may fail open.
+package apierr
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
 )
 
 // row is one line of the only error mapping there is. Code, retry_after and
@@ -76,9 +82,22 @@ func errorRow(err error) (row, bool) {
 	return row{}, false
 }
 
-// writeFault is the fault of a call that could have changed something. An
-// error that nobody has classified is a bug, and the outcome is unknown.
-func writeFault(err error) *fault.Fault {
+// IsKnown reports whether the error table has a row for err.
+func IsKnown(err error) bool {
+	_, known := errorRow(err)
+	return known
+}
+
+// IsOutage reports whether err means that the store is unavailable and nothing
+// is known about the key. Only such errors may fail open.
+func IsOutage(err error) bool {
+	r, _ := errorRow(err)
+	return r.outage
+}
+
+// ForWrite returns the API error for a call that may have changed something.
+// An error missing from the table is a bug, and its outcome is unknown.
+func ForWrite(err error) *fault.Fault {
 	var f *fault.Fault
 	if errors.As(err, &f) {
 		return f
@@ -95,18 +114,18 @@ func writeFault(err error) *fault.Fault {
 	if errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrDamaged) {
 		return f.MaybeApplied()
 	}
-	var open awayError
+	var open breakerOpenError
 	if errors.As(err, &open) {
 		return f.After(open.after)
 	}
 	return f
 }
 
-// readFault is the fault of a call that changes nothing: an unknown outcome is
-// only a missing answer.
-func readFault(err error) *fault.Fault {
+// ForRead returns the API error for a read-only call, for which an unknown
+// outcome only means a missing response.
+func ForRead(err error) *fault.Fault {
 	if !errors.Is(err, storage.ErrUnknown) {
-		return writeFault(err)
+		return ForWrite(err)
 	}
 	if r, _ := errorRow(err); !r.outage {
 		return fault.New(r.reason, r.message).WithCause(err)
@@ -114,9 +133,9 @@ func readFault(err error) *fault.Fault {
 	return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not answer; ask again").WithCause(err)
 }
 
-// noteFailure tells the concurrency limiter that part of a call failed in the
+// NoteFailure tells the concurrency limiter that part of a call failed in the
 // store.
-func noteFailure(call *interceptor.Call, err error) {
+func NoteFailure(call *interceptor.Call, err error) {
 	if errors.Is(err, storage.ErrBusy) {
 		call.Contended()
 		return
@@ -128,5 +147,34 @@ func noteFailure(call *interceptor.Call, err error) {
 	}
 }
 
-var errAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
+// ErrAttemptEnded rejects a claim that reuses a released or forgotten attempt.
+var ErrAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
 	"this attempt was released or forgotten; claim with a new attempt ID")
+
+// ErrRestored rejects a claim whose record may have been lost in a restore.
+var ErrRestored = fault.New(warifuv1.Reason_REASON_RESTORED,
+	"the store was restored from a backup, and this event may have been handled and lost; nothing was applied: ask again later, or give event_time")
+
+// ErrRestoredBehind rejects a grant after a restore onto a clock that is behind.
+var ErrRestoredBehind = fault.New(warifuv1.Reason_REASON_RESTORED,
+	"the store was restored with a clock that is behind; nothing was applied: an operator must correct the clock and mark the restore again")
+
+// Conflict describes the record that was found instead of the expected one.
+func Conflict(f *storage.Found) *fault.Fault {
+	if f.Record.State == claim.Absent || f.Record.Expired(f.Now) {
+		return fault.New(warifuv1.Reason_REASON_NOT_FOUND, "nothing is stored of this event; nothing was changed")
+	}
+	return fault.New(warifuv1.Reason_REASON_CONFLICT, fmt.Sprintf(
+		"the claim has fence %d and is %s: it moved on, or this is not allowed there; nothing was changed, look again",
+		f.Record.Fence, f.Record.Effective(f.Now)))
+}
+
+// breakerOpenError fails a claim that the open circuit breaker kept from the store.
+type breakerOpenError struct{ after time.Duration }
+
+// BreakerOpen returns the error of a claim that the circuit breaker rejected.
+// ForWrite passes retryAfter on to the client.
+func BreakerOpen(retryAfter time.Duration) error { return breakerOpenError{retryAfter} }
+
+func (breakerOpenError) Error() string { return breaker.ErrAway.Error() }
+func (breakerOpenError) Unwrap() error { return breaker.ErrAway }

@@ -1,4 +1,4 @@
-package server
+package apierr
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect/v2"
 
@@ -20,7 +19,6 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
-	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -46,14 +44,14 @@ var notOfCalls = map[string]bool{"tenant.ErrNotLoaded": true, "tenant.ErrStopped
 func TestEverySentinel(t *testing.T) {
 	t.Parallel()
 	found := 0
-	for pkg, dir := range map[string]string{"storage": "../storage", "arbiter": "arbiter", "tenant": "tenant"} {
+	for pkg, dir := range map[string]string{"storage": "../../../storage", "arbiter": "../../arbiter", "tenant": "../../tenant"} {
 		for _, name := range exportedErrors(t, dir) {
 			if notOfCalls[pkg+"."+name] {
 				continue
 			}
 			found++
 			if sentinels[pkg+"."+name] == nil {
-				t.Errorf("%s.%s has no row in errors.go and is not in this test", pkg, name)
+				t.Errorf("%s.%s has no row in apierr.go and is not in this test", pkg, name)
 			}
 		}
 	}
@@ -108,13 +106,13 @@ var madeElsewhere = map[warifuv1.Reason]error{
 	warifuv1.Reason_REASON_INVALID_FIELD:     fault.Invalid("field", "limit"),
 	warifuv1.Reason_REASON_UNAUTHENTICATED:   nil, // interceptor.Authenticate: TestUnauthenticated
 	warifuv1.Reason_REASON_PERMISSION_DENIED: nil, // interceptor.Authenticate: TestScopes
-	warifuv1.Reason_REASON_ATTEMPT_ENDED:     errAttemptEnded,
-	warifuv1.Reason_REASON_RESTORED:          errRestored,
+	warifuv1.Reason_REASON_ATTEMPT_ENDED:     ErrAttemptEnded,
+	warifuv1.Reason_REASON_RESTORED:          ErrRestored,
 	warifuv1.Reason_REASON_TENANT_SUSPENDED:  nil, // interceptor.Authenticate: TestOperatorsDay
 	warifuv1.Reason_REASON_QUOTA_EXCEEDED:    interceptor.QuotaFault(quota.ShareExceeded()),
 	warifuv1.Reason_REASON_NOT_FOUND:         adminapi.ErrNoTenant,
 	warifuv1.Reason_REASON_ALREADY_EXISTS:    nil, // package admin: TestChangeIsMadeOnce
-	warifuv1.Reason_REASON_CONFLICT:          movedOn(&storage.Found{Record: claim.Record{State: claim.Released, ExpiresAt: claim.Never}}),
+	warifuv1.Reason_REASON_CONFLICT:          Conflict(&storage.Found{Record: claim.Record{State: claim.Released, ExpiresAt: claim.Never}}),
 }
 
 // TestEveryReason: each reason is made by a sentinel or by somebody who is
@@ -124,7 +122,7 @@ func TestEveryReason(t *testing.T) {
 	made := map[warifuv1.Reason]bool{}
 	for _, r := range rows {
 		made[r.reason] = true
-		f := writeFault(fmt.Errorf("some action: %w", r.sentinel))
+		f := ForWrite(fmt.Errorf("some action: %w", r.sentinel))
 		if f.Reason != r.reason || !errors.Is(f, r.sentinel) {
 			t.Errorf("%v became %v", r.sentinel, f.Reason)
 		}
@@ -162,94 +160,14 @@ func TestNotApplied(t *testing.T) {
 	}
 	// Unknown wins over whatever it wraps: their promise does not hold then.
 	for _, other := range []error{context.Canceled, context.DeadlineExceeded, storage.ErrUnavailable, storage.ErrClosed} {
-		if f := writeFault(fmt.Errorf("%w (%w)", storage.ErrUnknown, other)); f.NotApplied() {
+		if f := ForWrite(fmt.Errorf("%w (%w)", storage.ErrUnknown, other)); f.NotApplied() {
 			t.Errorf("unknown that wraps %v promises that nothing was applied", other)
 		}
 	}
-	if f := writeFault(errors.New("never seen before")); f.Reason != warifuv1.Reason_REASON_INTERNAL || f.NotApplied() {
+	if f := ForWrite(errors.New("never seen before")); f.Reason != warifuv1.Reason_REASON_INTERNAL || f.NotApplied() {
 		t.Errorf("an unclassified error became %v", f)
 	}
 	if f := interceptor.Ended(context.DeadlineExceeded); f.Reason != warifuv1.Reason_REASON_DEADLINE_EXCEEDED || !f.NotApplied() {
 		t.Errorf("an ended deadline became %v", f)
 	}
-}
-
-// TestGoneCallerFailsClosed: UNPROTECTED is only for somebody who hears it.
-func TestGoneCallerFailsClosed(t *testing.T) {
-	t.Parallel()
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	j, err := journal.New(journal.Config{Dir: filepath.Join(t.TempDir(), "journal"), Clock: time.Now})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := j.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	call := &interceptor.Call{Principal: &tenant.Principal{KeyID: "k"}, RequestID: "r"}
-	ask := func(ctx context.Context, j *journal.Journal) arbiter.Answered {
-		s := &Server{journal: j}
-		e := &edge{name: "c", consumer: &tenant.Consumer{OnUnavailable: tenant.FailOpen}}
-		rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
-		as := []arbiter.Answered{{Err: storage.ErrUnknown}}
-		s.protect(ctx, e, call, rs, as)
-		return as[0]
-	}
-	if a := ask(gone, j); a.Err == nil {
-		t.Error("a caller who is gone is unprotected")
-	}
-	if a := ask(t.Context(), nil); a.Err == nil || writeFault(a.Err).Reason != warifuv1.Reason_REASON_OUTCOME_UNKNOWN {
-		t.Errorf("without a journal: %+v", a)
-	}
-	if a := ask(t.Context(), j); a.Err != nil || a.Decision != claim.Unprotected {
-		t.Errorf("a caller who is there: %+v", a)
-	}
-	entries := 0
-	for r, err := range j.All(0) {
-		if entries++; err != nil || r.Key.EventID != "e" || r.RequestID != "r" || r.KeyID != "k" {
-			t.Errorf("the journal has %+v, %v", r, err)
-		}
-	}
-	if entries != 1 {
-		t.Errorf("the journal has %d entries", entries)
-	}
-}
-
-// TestWords: every word of package claim has one on the wire, and no two the
-// same.
-func TestWords(t *testing.T) {
-	t.Parallel()
-	check := func(what string, wire []int32, wireNames map[int32]string, skip ...int32) {
-		t.Helper()
-		seen := map[int32]bool{}
-		for _, w := range wire {
-			if seen[w] && w != 0 {
-				t.Errorf("%s: %s twice", what, wireNames[w])
-			}
-			seen[w] = true
-		}
-		for _, s := range skip {
-			seen[s] = true
-		}
-		for number, name := range wireNames {
-			if !seen[number] {
-				t.Errorf("%s: nothing is %s", what, name)
-			}
-		}
-	}
-	check("decision", numbers(decisions[:]), warifuv1.Decision_name)
-	check("takeover", numbers(takeovers[:]), warifuv1.Takeover_name)
-	check("state", numbers(states[:]), warifuv1.State_name, 0)
-	check("status", numbers(statuses[:]), warifuv1.Status_name)
-	check("outcome", numbers(outcomes[:]), warifuv1.Outcome_name)
-	check("omission", numbers(omissions[:]), warifuv1.ResultOmitted_name)
-}
-
-func numbers[E ~int32](words []E) (out []int32) {
-	for _, w := range words {
-		out = append(out, int32(w))
-	}
-	return out
 }

@@ -1,4 +1,4 @@
-package server
+package claimadmin
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -52,8 +54,8 @@ func assignmentOf(k *claim.Key) string {
 
 // AssignClaim says who looks after a claim in doubt. The entry in the audit log is written
 // first, as it is of decisions.
-func (s *admin) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest) (*warifuv1.AssignClaimResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest) (*warifuv1.AssignClaimResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -64,18 +66,18 @@ func (s *admin) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest)
 	if len(m.GetAssignee()) > assigneeMax || strings.ContainsFunc(m.GetAssignee(), unicode.IsControl) {
 		return nil, fault.Invalid("assignee", limitAssignee)
 	}
-	if s.registry == nil {
+	if s.cfg.Registry == nil {
 		return nil, errNoAudit
 	}
-	found, err := s.store.Get(ctx, []claim.Key{key})
+	found, err := s.cfg.Store.Get(ctx, []claim.Key{key})
 	if err != nil {
-		return nil, readFault(err)
+		return nil, apierr.ForRead(err)
 	}
 	if found[0].Err != nil {
-		return nil, readFault(found[0].Err)
+		return nil, apierr.ForRead(found[0].Err)
 	}
 	if r := &found[0].Record; r.Effective(found[0].Now) != claim.InDoubt || r.Fence != claim.Fence(m.GetExpectedFence()) {
-		return nil, movedOn(&found[0])
+		return nil, apierr.Conflict(&found[0])
 	}
 	if err := s.roomToAssign(ctx, &key); err != nil {
 		return nil, err
@@ -84,10 +86,10 @@ func (s *admin) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest)
 }
 
 // roomToAssign refuses more than a list shows: nobody would see whose the others are.
-func (s *admin) roomToAssign(ctx context.Context, k *claim.Key) error {
-	all, err := s.registry.Notes(ctx, assignments(k.Tenant))
+func (s *Service) roomToAssign(ctx context.Context, k *claim.Key) error {
+	all, err := s.cfg.Registry.Notes(ctx, assignments(k.Tenant))
 	if err != nil {
-		return readFault(err)
+		return apierr.ForRead(err)
 	}
 	if len(all.Notes) < registry.NotesMax {
 		return nil
@@ -101,7 +103,7 @@ func (s *admin) roomToAssign(ctx context.Context, k *claim.Key) error {
 		fmt.Sprintf("%d claims of the tenant are assigned, which is as many as are kept: decide about some of them first", registry.NotesMax))
 }
 
-func (s *admin) assign(ctx context.Context, of *actor, k *claim.Key, f *storage.Found, m *warifuv1.AssignClaimRequest) error {
+func (s *Service) assign(ctx context.Context, of *wire.Actor, k *claim.Key, f *storage.Found, m *warifuv1.AssignClaimRequest) error {
 	doc, err := json.Marshal(assignment{
 		Consumer: k.Consumer, EventID: k.EventID, Fence: f.Record.Fence, Assignee: m.GetAssignee(), At: f.Now.Std(),
 	})
@@ -114,36 +116,36 @@ func (s *admin) assign(ctx context.Context, of *actor, k *claim.Key, f *storage.
 		return err
 	}
 	if m.GetAssignee() == "" {
-		err = s.registry.DropNote(ctx, assignmentOf(k))
+		err = s.cfg.Registry.DropNote(ctx, assignmentOf(k))
 	} else {
-		err = s.registry.PutNote(ctx, assignmentOf(k), doc, assignedFor)
+		err = s.cfg.Registry.PutNote(ctx, assignmentOf(k), doc, assignedFor)
 	}
 	if err != nil {
-		return writeFault(err)
+		return apierr.ForWrite(err)
 	}
 	return nil
 }
 
 // ListAssignments says who looks after which claims, among consumers that the key may see.
-func (s *admin) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmentsRequest) (*warifuv1.ListAssignmentsResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmentsRequest) (*warifuv1.ListAssignmentsResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	res := &warifuv1.ListAssignmentsResponse{}
-	if s.registry == nil {
+	if s.cfg.Registry == nil {
 		return res, nil
 	}
-	all, err := s.registry.Notes(ctx, assignments(of.tenant.ID))
+	all, err := s.cfg.Registry.Notes(ctx, assignments(of.Tenant.ID))
 	if err != nil {
-		return nil, readFault(err)
+		return nil, apierr.ForRead(err)
 	}
 	for i := range all.Notes {
 		var a assignment
 		if err := json.Unmarshal(all.Notes[i].Doc, &a); err != nil {
 			return nil, fmt.Errorf("read an assignment: %w", err)
 		}
-		if of.call.Principal.Consumer(a.Consumer) {
+		if of.Call.Principal.Consumer(a.Consumer) {
 			res.Assignments = append(res.Assignments, &warifuv1.Assignment{
 				Consumer: a.Consumer, EventId: a.EventID, Fence: int64(a.Fence), Assignee: a.Assignee, AssignedTime: timestamppb.New(a.At),
 			})
@@ -154,8 +156,8 @@ func (s *admin) ListAssignments(ctx context.Context, m *warifuv1.ListAssignments
 
 // unassign forgets who looked after claims that are decided. What it cannot forget is
 // told apart by its fence, and lapses.
-func (s *admin) unassign(ctx context.Context, of *actor, decided []claim.Key) {
-	all, err := s.registry.Notes(ctx, assignments(of.tenant.ID))
+func (s *Service) unassign(ctx context.Context, of *wire.Actor, decided []claim.Key) {
+	all, err := s.cfg.Registry.Notes(ctx, assignments(of.Tenant.ID))
 	if err == nil {
 		assigned := map[string]bool{}
 		for i := range all.Notes {
@@ -163,11 +165,11 @@ func (s *admin) unassign(ctx context.Context, of *actor, decided []claim.Key) {
 		}
 		for i := range decided {
 			if name := assignmentOf(&decided[i]); assigned[name] {
-				err = errors.Join(err, s.registry.DropNote(ctx, name))
+				err = errors.Join(err, s.cfg.Registry.DropNote(ctx, name))
 			}
 		}
 	}
 	if err != nil {
-		s.logger.Info("claims that are decided are assigned still, until that lapses", "cause", err)
+		s.cfg.Logger.Info("claims that are decided are assigned still, until that lapses", "cause", err)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package claimadmin
 
 import (
 	"context"
@@ -11,28 +11,22 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/pagetoken"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-var limitPrefix = fmt.Sprintf("at most %d bytes of UTF-8 without NUL; needs consumer", claim.EventIDBytesMax)
-
 const (
-	limitStates       = "states that records can have"
-	limitOutcomes     = "SUCCEEDED or REJECTED"
-	limitOwnConsumers = "a consumer that this API key may see"
+	limitStates   = "states that records can have"
+	limitOutcomes = "SUCCEEDED or REJECTED"
 )
 
-// admin serves warifu.v1.ClaimAdminService.
-type admin struct {
-	*Server
-}
-
 // ListClaims pages through the tenant's records. Result bodies are not loaded.
-func (s *admin) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (*warifuv1.ListClaimsResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (*warifuv1.ListClaimsResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -43,13 +37,13 @@ func (s *admin) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (
 	res, size := &warifuv1.ListClaimsResponse{}, l.Limit
 	for range listLooksMax {
 		l.Limit = size - len(res.Claims)
-		page, err := s.store.List(ctx, l.List)
+		page, err := s.cfg.Store.List(ctx, l.List)
 		if err != nil {
-			return nil, readFault(err)
+			return nil, apierr.ForRead(err)
 		}
 		for i := range page.Records {
 			if rec := &page.Records[i]; l.shows(rec, page.Now) {
-				res.Claims = append(res.Claims, recordMessage(rec, page.Now))
+				res.Claims = append(res.Claims, wire.RecordMessage(rec, page.Now))
 			}
 		}
 		if l.Cursor = page.Cursor; l.Cursor == nil || len(res.Claims) == size {
@@ -57,7 +51,7 @@ func (s *admin) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (
 		}
 	}
 	if l.Cursor != nil {
-		res.NextPageToken = s.tokens.Seal(l.Cursor, l.bound()...)
+		res.NextPageToken = s.cfg.Tokens.Seal(l.Cursor, l.bound()...)
 	}
 	return res, nil
 }
@@ -107,7 +101,7 @@ func (l *listing) bound() [][]byte {
 	}
 }
 
-func (s *admin) list(of *actor, m *warifuv1.ListClaimsRequest) (listing, *fault.Fault) {
+func (s *Service) list(of *wire.Actor, m *warifuv1.ListClaimsRequest) (listing, *fault.Fault) {
 	limit, ok := pagetoken.Size(m.GetPageSize())
 	if !ok {
 		return listing{}, fault.Invalid("page_size", pagetoken.LimitSize)
@@ -116,40 +110,40 @@ func (s *admin) list(of *actor, m *warifuv1.ListClaimsRequest) (listing, *fault.
 }
 
 // filtered checks a filter and opens its page token.
-func (s *admin) filtered(of *actor, what string, m filter, limit int) (listing, *fault.Fault) {
-	l := listing{what: what, List: storage.List{Tenant: of.tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
+func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (listing, *fault.Fault) {
+	l := listing{what: what, List: storage.List{Tenant: of.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
 	if l.Consumer != "" && !tenant.ValidConsumer(l.Consumer) {
-		return l, fault.Invalid("consumer", limitConsumer)
+		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}
-	if !of.call.Principal.Consumer(l.Consumer) {
-		return l, fault.Invalid("consumer", limitOwnConsumers)
+	if !of.Call.Principal.Consumer(l.Consumer) {
+		return l, fault.Invalid("consumer", wire.LimitOwnConsumers)
 	}
-	if l.Prefix != "" && (l.Consumer == "" || !validEventID(l.Prefix)) {
-		return l, fault.Invalid("event_id_prefix", limitPrefix)
+	if l.Prefix != "" && (l.Consumer == "" || !wire.ValidEventID(l.Prefix)) {
+		return l, fault.Invalid("event_id_prefix", wire.LimitPrefix)
 	}
 	if m.GetAgeMin() != nil {
 		var ok bool
-		if l.ageMin, ok = span(m.GetAgeMin()); !ok || l.ageMin < 0 {
+		if l.ageMin, ok = wire.ParseDuration(m.GetAgeMin()); !ok || l.ageMin < 0 {
 			return l, fault.Invalid("age_min", "a length of time, not negative")
 		}
 	}
 	for i, st := range m.GetStates() {
-		at := slices.Index(states[:], st)
-		if at <= int(claim.Absent) {
+		state, ok := wire.ParseState(st)
+		if !ok {
 			return l, fault.Invalid(fmt.Sprintf("states[%d]", i), limitStates)
 		}
-		if s := claim.State(at); !slices.Contains(l.States, s) { //nolint:gosec // an index into states
-			l.States = append(l.States, s)
+		if !slices.Contains(l.States, state) {
+			l.States = append(l.States, state)
 		}
 	}
 	slices.Sort(l.States)
 	for i, o := range m.GetOutcomes() {
-		at := slices.Index(outcomes[:], o)
-		if at <= 0 {
+		outcome, ok := wire.ParseOutcome(o)
+		if !ok {
 			return l, fault.Invalid(fmt.Sprintf("outcomes[%d]", i), limitOutcomes)
 		}
-		if o := claim.Outcome(at); !slices.Contains(l.outcomes, o) { //nolint:gosec // an index into outcomes
-			l.outcomes = append(l.outcomes, o)
+		if !slices.Contains(l.outcomes, outcome) {
+			l.outcomes = append(l.outcomes, outcome)
 		}
 	}
 	slices.Sort(l.outcomes)
@@ -157,7 +151,7 @@ func (s *admin) filtered(of *actor, what string, m filter, limit int) (listing, 
 	if m.GetPageToken() == "" {
 		return l, nil
 	}
-	cursor, ok := s.tokens.Open(m.GetPageToken(), l.bound()...)
+	cursor, ok := s.cfg.Tokens.Open(m.GetPageToken(), l.bound()...)
 	if !ok {
 		return l, fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 			"page_token: not one of ours, or made for another filter; begin again without one")

@@ -1,4 +1,4 @@
-package server
+package claimadmin
 
 import (
 	"context"
@@ -9,11 +9,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	adminapi "github.com/warifu/warifu/server/admin"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/quota"
-	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -35,33 +34,9 @@ const (
 var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this server keeps no audit log, and nobody may decide about claims without one")
 
-// actor is who administers claims, and whose.
-type actor struct {
-	call   *interceptor.Call
-	tenant *tenant.Tenant
-}
-
-// acting finds whose claims a call is about. A tenant that is not the caller's
-// does not exist.
-func (s *Server) acting(ctx context.Context, name string) (*actor, error) {
-	call := interceptor.CallFrom(ctx)
-	own := call.Principal.Tenant
-	switch {
-	case own != nil && (name == "" || name == own.Name):
-		return &actor{call, own}, nil
-	case own == nil && name == "":
-		return nil, fault.Invalid("tenant", "required with a credential of the platform")
-	case own == nil:
-		if t, ok := s.directory.Tenant(name); ok {
-			return &actor{call, t}, nil
-		}
-	}
-	return nil, adminapi.ErrNoTenant
-}
-
 // ResolveClaim completes one claim, or gives it back.
-func (s *admin) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -83,8 +58,8 @@ func (s *admin) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimReques
 }
 
 // ForgetClaim drops what one claim remembers.
-func (s *admin) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimRequest) (*warifuv1.ForgetClaimResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimRequest) (*warifuv1.ForgetClaimResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -107,40 +82,36 @@ type decision interface {
 }
 
 // named checks what all requests about one claim have.
-func (s *admin) named(of *actor, m named) (*edge, claim.Key, *fault.Fault) {
+func (s *Service) named(of *wire.Actor, m named) (*wire.Validator, claim.Key, *fault.Fault) {
 	if n := len(m.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return nil, claim.Key{}, fault.Invalid("reason", limitReason)
 	}
-	e := &edge{tenant: of.tenant, principal: of.call.Principal, begun: true, now: claim.FromTime(of.call.Began)}
-	key, f := e.key(m.GetConsumer(), m.GetEventId())
+	check := &wire.Validator{Tenant: of.Tenant, Principal: of.Call.Principal, PostGrant: true, Now: claim.FromTime(of.Call.Began)}
+	key, f := check.Key(m.GetConsumer(), m.GetEventId())
 	if f != nil {
 		return nil, key, f
 	}
-	of.call.About(m.GetConsumer(), m.GetEventId())
+	of.Call.About(m.GetConsumer(), m.GetEventId())
 	if m.GetExpectedFence() <= 0 {
-		return nil, key, fault.Invalid("expected_fence", limitFence)
+		return nil, key, fault.Invalid("expected_fence", wire.LimitFence)
 	}
-	return e, key, nil
+	return check, key, nil
 }
 
-func (s *admin) decideOne(
-	ctx context.Context, of *actor, m decision, result *warifuv1.Completion, v claim.Verb, action string,
+func (s *Service) decideOne(
+	ctx context.Context, of *wire.Actor, m decision, result *warifuv1.Completion, v claim.Verb, action string,
 ) (*warifuv1.ClaimRecord, error) {
-	e, key, f := s.named(of, m)
+	check, key, f := s.named(of, m)
 	if f != nil {
 		return nil, f
 	}
 	v.Key, v.Fence = key, claim.Fence(m.GetExpectedFence())
-	for st, w := range states {
-		if w == m.GetExpectedState() {
-			v.State = claim.State(st)
-		}
-	}
-	if v.State == claim.Absent {
+	var ok bool
+	if v.State, ok = wire.ParseState(m.GetExpectedState()); !ok {
 		return nil, fault.Invalid("expected_state", limitStates)
 	}
 	if v.Kind == claim.ResolveComplete {
-		if v.Result, f = e.completion(result, "completion"); f != nil {
+		if v.Result, f = check.Completion(result, "completion"); f != nil {
 			return nil, f
 		}
 	}
@@ -149,21 +120,11 @@ func (s *admin) decideOne(
 		return nil, err
 	}
 	if n.movedOn > 0 {
-		return nil, movedOn(&last)
+		return nil, apierr.Conflict(&last)
 	}
-	rec := recordMessage(&last.Record, last.Now)
+	rec := wire.RecordMessage(&last.Record, last.Now)
 	rec.Consumer, rec.EventId = v.Key.Consumer, v.Key.EventID
 	return rec, nil
-}
-
-// movedOn says what is there in place of what was expected.
-func movedOn(f *storage.Found) *fault.Fault {
-	if f.Record.State == claim.Absent || f.Record.Expired(f.Now) {
-		return fault.New(warifuv1.Reason_REASON_NOT_FOUND, "nothing is stored of this event; nothing was changed")
-	}
-	return fault.New(warifuv1.Reason_REASON_CONFLICT, fmt.Sprintf(
-		"the claim has fence %d and is %s: it moved on, or this is not allowed there; nothing was changed, look again",
-		f.Record.Fence, f.Record.Effective(f.Now)))
 }
 
 // decided counts what became of verbs.
@@ -172,25 +133,25 @@ type decided struct{ done, movedOn int }
 // decide carries verbs out, each with an entry in the audit log that is written
 // first: what was done is always there, and what did not happen after all has a
 // second entry that says so.
-func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, reason string) (n decided, last storage.Found, err error) {
-	if s.registry == nil {
+func (s *Service) decide(ctx context.Context, of *wire.Actor, vs []claim.Verb, action, reason string) (n decided, last storage.Found, err error) {
+	if s.cfg.Registry == nil {
 		return n, last, errNoAudit
 	}
 	keys := make([]claim.Key, len(vs))
 	for i := range vs {
 		keys[i] = vs[i].Key
 	}
-	found, err := s.store.Get(ctx, keys)
+	found, err := s.cfg.Store.Get(ctx, keys)
 	if err != nil {
-		return n, last, readFault(err)
+		return n, last, apierr.ForRead(err)
 	}
 	var swaps []claim.Swap
 	var entries []registry.AuditEntry
 	doubts := map[claim.Key]bool{}
 	for i := range vs {
 		if last = found[i]; last.Err != nil {
-			noteFailure(of.call, last.Err)
-			return n, last, readFault(last.Err)
+			apierr.NoteFailure(of.Call, last.Err)
+			return n, last, apierr.ForRead(last.Err)
 		}
 		ruling, sw := vs[i].Rule(&last.Record, last.Now)
 		switch ruling {
@@ -209,7 +170,7 @@ func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, 
 	if err := s.audit(ctx, entries); err != nil {
 		return n, last, err
 	}
-	found, err = s.store.Replace(ctx, swaps)
+	found, err = s.cfg.Store.Replace(ctx, swaps)
 	if err != nil {
 		found = make([]storage.Found, len(swaps))
 		for i := range found {
@@ -230,8 +191,8 @@ func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, 
 		case last.Err == nil:
 			n.movedOn++
 		default:
-			noteFailure(of.call, last.Err)
-			faults = append(faults, writeFault(last.Err))
+			apierr.NoteFailure(of.Call, last.Err)
+			faults = append(faults, apierr.ForWrite(last.Err))
 		}
 		entries[i].Action += amended(last.Err)
 		late = append(late, entries[i])
@@ -252,12 +213,12 @@ func (s *admin) decide(ctx context.Context, of *actor, vs []claim.Verb, action, 
 }
 
 // settled forgets what was kept of claims while they were in doubt.
-func (s *admin) settled(ctx context.Context, of *actor, keys []claim.Key) {
+func (s *Service) settled(ctx context.Context, of *wire.Actor, keys []claim.Key) {
 	if len(keys) == 0 {
 		return
 	}
-	if s.quotas != nil {
-		s.quotas.Note(of.tenant.ID, quota.Delta{InDoubt: -int64(len(keys))})
+	if s.cfg.Quotas != nil {
+		s.cfg.Quotas.Note(of.Tenant.ID, quota.Delta{InDoubt: -int64(len(keys))})
 	}
 	s.unassign(ctx, of, keys)
 }
@@ -275,8 +236,8 @@ func amended(err error) string {
 	return ".missed"
 }
 
-func (s *admin) entry(of *actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
-	record := recordMessage(&f.Record, f.Now)
+func (s *Service) entry(of *wire.Actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
+	record := wire.RecordMessage(&f.Record, f.Now)
 	if record.Result != nil { // the log outlives results, and is not sealed
 		record.Result = &warifuv1.StoredResult{Outcome: record.GetResult().GetOutcome(), CompletedAt: record.GetResult().GetCompletedAt()}
 	}
@@ -285,27 +246,27 @@ func (s *admin) entry(of *actor, k *claim.Key, f *storage.Found, action, reason 
 		before = nil
 	}
 	return registry.AuditEntry{
-		Tenant: of.tenant.ID, Actor: of.call.Actor(), Action: action, Target: k.Consumer + "/" + k.EventID,
-		Reason: reason, RequestID: of.call.RequestID, Before: before,
+		Tenant: of.Tenant.ID, Actor: of.Call.Actor(), Action: action, Target: k.Consumer + "/" + k.EventID,
+		Reason: reason, RequestID: of.Call.RequestID, Before: before,
 	}
 }
 
-func (s *admin) audit(ctx context.Context, entries []registry.AuditEntry) error {
+func (s *Service) audit(ctx context.Context, entries []registry.AuditEntry) error {
 	c := registry.Change{Audit: entries}
 	c.ID = registry.NewID()
-	_, err := s.registry.Apply(ctx, c)
+	_, err := s.cfg.Registry.Apply(ctx, c)
 	if errors.Is(err, storage.ErrUnknown) {
-		_, err = s.registry.Apply(ctx, c) // its ID makes it one
+		_, err = s.cfg.Registry.Apply(ctx, c) // its ID makes it one
 	}
 	if err != nil {
-		return readFault(err)
+		return apierr.ForRead(err)
 	}
 	return nil
 }
 
 // ResolveClaims carries one verb out on a page of claims.
-func (s *admin) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -317,9 +278,9 @@ func (s *admin) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequ
 	if f != nil {
 		return nil, f
 	}
-	page, listErr := s.store.List(ctx, l.List)
+	page, listErr := s.cfg.Store.List(ctx, l.List)
 	if listErr != nil {
-		return nil, readFault(listErr)
+		return nil, apierr.ForRead(listErr)
 	}
 	var vs []claim.Verb
 	for i := range page.Records {
@@ -331,7 +292,7 @@ func (s *admin) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequ
 	}
 	res := &warifuv1.ResolveClaimsResponse{Matched: uint32(len(vs))} //nolint:gosec // at most bulkMax
 	if page.Cursor != nil {
-		res.NextPageToken = s.tokens.Seal(page.Cursor, l.bound()...)
+		res.NextPageToken = s.cfg.Tokens.Seal(page.Cursor, l.bound()...)
 	}
 	if m.GetDryRun() || len(vs) == 0 {
 		return res, nil
@@ -342,7 +303,7 @@ func (s *admin) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequ
 }
 
 // bulkVerb checks what is to be done with each claim.
-func bulkVerb(of *actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
+func bulkVerb(of *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
 		return v, "", fault.Invalid("reason", limitReason)
@@ -357,12 +318,12 @@ func bulkVerb(of *actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action
 	case warifuv1.BulkAction_BULK_ACTION_FORGET:
 		v.Kind, action = claim.Forget, "claim.forget"
 	case warifuv1.BulkAction_BULK_ACTION_COMPLETE:
-		e := &edge{tenant: of.tenant, principal: of.call.Principal, begun: true}
-		if _, f = e.key(m.GetConsumer(), "any"); f != nil {
+		check := &wire.Validator{Tenant: of.Tenant, Principal: of.Call.Principal, PostGrant: true}
+		if _, f = check.Key(m.GetConsumer(), "any"); f != nil {
 			return v, "", f
 		}
 		v.Kind, action = claim.ResolveComplete, "claim.complete"
-		if v.Result, f = e.completion(m.GetCompletion(), "completion"); f != nil {
+		if v.Result, f = check.Completion(m.GetCompletion(), "completion"); f != nil {
 			return v, "", f
 		}
 	case warifuv1.BulkAction_BULK_ACTION_UNSPECIFIED:

@@ -1,7 +1,8 @@
-package server
+package claimsvc
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"sync"
 
@@ -10,6 +11,13 @@ import (
 
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/storage/claim"
+)
+
+const limitWaitInBatch = "not in batches"
+
+var (
+	limitItems      = fmt.Sprintf("1-%d items", claim.BatchItemsMax)
+	limitBatchBytes = fmt.Sprintf("at most %d bytes", claim.BatchBytesMax)
 )
 
 // batch is the work on one call with many items M: each is checked and becomes

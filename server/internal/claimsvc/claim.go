@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -10,61 +10,59 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// claims serves warifu.v1.ClaimService.
-type claims struct {
-	*Server
-}
-
 // Claim answers one claim, waiting for another attempt to end if asked to.
-func (s *claims) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
+func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	e := s.edge(call)
+	cs := newCallState(call)
 	var r claim.Request
 	digests := make([]claim.Digest, 0, min(len(m.GetDigests()), claim.DigestsMax))
-	wait, f := e.claimOrResend(m, &r, &digests)
-	if s.readGrants(ctx, e) {
-		wait, f = e.claimOrResend(m, &r, &digests)
+	wait, f := cs.Claim(m, &r, &digests)
+	if s.readGrants(ctx, cs) {
+		wait, f = cs.Claim(m, &r, &digests)
 	}
 	if f != nil {
-		s.claimFailed(e.tenant, classUnknown, f)
+		s.claimFailed(cs.Tenant, metrics.ClassUnknown, f)
 		return nil, f
 	}
 	call.About(m.GetConsumer(), m.GetEventId())
 	asked := call.Began // the decision is not older
 	var a arbiter.Answered
 	if wait > 0 {
-		a = s.askWait(ctx, e, call, r, wait, func() { asked = s.clock() })
+		a = s.askWait(ctx, cs, call, r, wait, func() { asked = s.cfg.Clock() })
 	} else {
-		a = s.ask(ctx, e, call, []claim.Request{r})[0]
+		a = s.ask(ctx, cs, call, []claim.Request{r})[0]
 	}
 	if f := settle(&a); f != nil {
-		s.claimFailed(e.tenant, classOf(e, &r), f)
+		s.claimFailed(cs.Tenant, classOf(cs, &r), f)
 		return nil, f
 	}
-	s.decided(e.tenant, classOf(e, &r), a.Decision, 1)
-	if e.beyond(&r, &a.Answer) {
-		s.metrics.beyond[classOf(e, &r)].Inc()
+	s.decided(cs.Tenant, classOf(cs, &r), a.Decision, 1)
+	if beyondHorizon(cs, &r, &a.Answer) {
+		s.cfg.Metrics.BeyondHorizon(classOf(cs, &r))
 	}
-	s.measure(e, &r, &a.Answer)
+	s.measure(cs, &r, &a.Answer)
 	reply := &struct {
-		claimReply
-		times wireTimes
+		wire.ClaimReply
+		times wire.Times
 	}{}
-	reply.fill(m, &r, &a.Answer, &reply.times, func() *storedReply { return &storedReply{} })
-	reply.fillWaited(asked.Sub(call.Began))
-	return &reply.response, nil
+	reply.Fill(m, &r, &a.Answer, &reply.times, func() *wire.StoredReply { return &wire.StoredReply{} })
+	reply.SetWaited(asked.Sub(call.Began))
+	return &reply.Response, nil
 }
 
 // askWait is ask for one claim that waits for another attempt to end.
-func (s *claims) askWait(
-	ctx context.Context, e *edge, call *interceptor.Call, r claim.Request, wait time.Duration, asked func(),
+func (s *Service) askWait(
+	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, asked func(),
 ) arbiter.Answered {
 	rs, out := []claim.Request{r}, make([]arbiter.Answered, 1)
 	s.withholdGrants(rs)
-	if refused := s.refuse(ctx, e, rs); refused != nil && refused[0] != nil {
+	if refused := s.refuse(ctx, cs, rs); refused != nil && refused[0] != nil {
 		out[0].Err = refused[0]
 		return out[0]
 	}
@@ -73,7 +71,7 @@ func (s *claims) askWait(
 	defer stop(nil)
 	out[0] = s.arbiter.ClaimWait(waiting, rs[0], wait, func() {
 		asked()
-		if f := interceptor.Still(s.directory, call, s.clock()); f != nil {
+		if f := interceptor.Still(s.cfg.Directory, call, s.cfg.Clock()); f != nil {
 			stop(f) // who waits is let in no more
 		}
 	})
@@ -83,8 +81,8 @@ func (s *claims) askWait(
 		return out[0]
 	}
 	restored(rs, out)
-	s.note(e, rs, out)
-	s.protect(ctx, e, call, rs, out)
+	s.note(cs, rs, out)
+	s.protect(ctx, cs, call, rs, out)
 	return out[0]
 }
 
@@ -92,11 +90,11 @@ func (s *claims) askWait(
 func settle(a *arbiter.Answered) *fault.Fault {
 	switch {
 	case a.Err == nil && a.Decision == claim.AttemptEnded:
-		return errAttemptEnded
+		return apierr.ErrAttemptEnded
 	case a.Err == nil:
 		return nil
 	}
-	return writeFault(a.Err)
+	return apierr.ForWrite(a.Err)
 }
 
 // batchItem is one item of a claim batch: its answer and everything the answer
@@ -104,32 +102,32 @@ func settle(a *arbiter.Answered) *fault.Fault {
 type batchItem struct {
 	result warifuv1.BatchClaimResult
 	claim  warifuv1.BatchClaimResult_Claim
-	reply  claimReply
+	reply  wire.ClaimReply
 }
 
 // BatchClaim answers the items one by one. An invalid item has its own error
 // and the others are served.
-func (s *claims) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
+func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()
 	if f := checkBatch(ctx, m, len(items)); f != nil {
 		return nil, f
 	}
 	call.Items(len(items))
-	w := newClaimWork(s.Server, call, items)
+	w := newClaimWork(s, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
 		rooms: &claimRooms, check: w.check, fail: w.fail,
-		recheck: func() bool { return s.readGrants(ctx, w.edge) },
-		ask:     func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.edge, call, rs) },
+		recheck: func() bool { return s.readGrants(ctx, w.state) },
+		ask:     func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.state, call, rs) },
 		settle: func(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
-			w.class = classOf(w.edge, r)
+			w.class = classOf(w.state, r)
 			if f := settle(a); f != nil {
 				return f
 			}
-			if w.edge.beyond(r, &a.Answer) {
-				w.server.metrics.beyond[w.class].Inc()
+			if beyondHorizon(w.state, r, &a.Answer) {
+				w.service.cfg.Metrics.BeyondHorizon(w.class)
 			}
-			s.measure(w.edge, r, &a.Answer)
+			s.measure(w.state, r, &a.Answer)
 			w.answer(i, r, &a.Answer)
 			return nil
 		},
@@ -143,27 +141,27 @@ var claimRooms sync.Pool // of *room[claim.Request]
 
 // claimWork is what one batch of claims is answered with.
 type claimWork struct {
-	edge    *edge
-	server  *Server
+	state   *callState
+	service *Service
 	call    *interceptor.Call
 	items   []*warifuv1.ClaimRequest
 	digests []claim.Digest // slab of the digests of all items
 	slab    []batchItem
 	results []*warifuv1.BatchClaimResult
-	stored  []storedReply
-	times   wireTimes
+	stored  []wire.StoredReply
+	times   wire.Times
 	budget  bodyBudget
-	class   consumerClass // of the item at hand; unknown until the items are valid
-	decided [classes][len(decisionLabels)]int
+	class   metrics.Class // of the item at hand; unknown until the items are valid
+	decided [metrics.Classes][metrics.Decisions]int
 }
 
-func newClaimWork(s *Server, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimWork {
+func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimWork {
 	digests := 0
 	for _, m := range items {
 		digests += min(len(m.GetDigests()), claim.DigestsMax)
 	}
 	w := &claimWork{
-		edge: s.edge(call), server: s, call: call, items: items, budget: newBodyBudget(),
+		state: newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
 		digests: make([]claim.Digest, 0, digests),
 		slab:    make([]batchItem, len(items)),
 		results: make([]*warifuv1.BatchClaimResult, len(items)),
@@ -178,7 +176,7 @@ func (w *claimWork) check(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fau
 	if m.GetWait() != nil {
 		return fault.Invalid("wait", limitWaitInBatch)
 	}
-	_, f := w.edge.claimOrResend(m, r, &w.digests)
+	_, f := w.state.Claim(m, r, &w.digests)
 	return f
 }
 
@@ -189,16 +187,16 @@ func (w *claimWork) answer(i int, r *claim.Request, a *claim.Answer) {
 		a.Completion = w.budget.fit(a.Completion)
 	}
 	item := &w.slab[i]
-	item.reply.fill(w.items[i], r, a, &w.times, w.storedResult)
-	item.claim.Claim = &item.reply.response
+	item.reply.Fill(w.items[i], r, a, &w.times, w.storedResult)
+	item.claim.Claim = &item.reply.Response
 	item.result.Result = &item.claim
 }
 
 // storedResult takes a result from a slab that is made when the first
 // duplicate is met.
-func (w *claimWork) storedResult() *storedReply {
+func (w *claimWork) storedResult() *wire.StoredReply {
 	if w.stored == nil {
-		w.stored = make([]storedReply, len(w.items))
+		w.stored = make([]wire.StoredReply, len(w.items))
 	}
 	r := &w.stored[0]
 	w.stored = w.stored[1:]
@@ -206,7 +204,7 @@ func (w *claimWork) storedResult() *storedReply {
 }
 
 func (w *claimWork) fail(i int, f *fault.Fault) {
-	w.server.itemFailed(w.edge.tenant, w.class, f)
+	w.service.itemFailed(w.state.Tenant, w.class, f)
 	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}
 }
 
@@ -214,7 +212,7 @@ func (w *claimWork) count() {
 	for class := range w.decided {
 		for d, n := range w.decided[class] {
 			if n > 0 {
-				w.server.decided(w.edge.tenant, consumerClass(class), claim.Decision(d), n)
+				w.service.decided(w.state.Tenant, metrics.Class(class), claim.Decision(d), n)
 			}
 		}
 	}

@@ -1,10 +1,11 @@
-package server
+package claimsvc
 
 import (
 	"context"
 
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -23,15 +24,14 @@ type failedClaim struct {
 // table picks the wire reason, so an SDK never sees an outage reason for a
 // failure that is no outage here.
 func failsOpen(c failedClaim) bool {
-	r, _ := errorRow(c.err)
-	return r.outage && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
+	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
 
-// preread looks keys up before they are claimed, and notes on the edge which of
+// preread looks keys up before they are claimed, and notes in the call state which of
 // them have a record.
 type preread struct {
 	arbiter *arbiter.Arbiter
-	edge    *edge
+	state   *callState
 }
 
 // Lookup implements quota.Reader.
@@ -39,15 +39,15 @@ func (p preread) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found,
 	found, err := p.arbiter.Lookup(ctx, keys)
 	for i := range found {
 		if found[i].Err != nil {
-			noteFailure(interceptor.CallFrom(ctx), found[i].Err)
+			apierr.NoteFailure(interceptor.CallFrom(ctx), found[i].Err)
 		}
 		if found[i].Record.State == claim.Absent {
 			continue
 		}
-		if p.edge.seen == nil {
-			p.edge.seen = map[claim.Key]bool{}
+		if p.state.seen == nil {
+			p.state.seen = map[claim.Key]bool{}
 		}
-		p.edge.seen[keys[i]] = true
+		p.state.seen[keys[i]] = true
 	}
 	return found, err
 }

@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 )
@@ -22,18 +23,18 @@ func TestFailsOpen(t *testing.T) {
 		notApplied bool
 	}{
 		{storage.ErrUnavailable, true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
-		{away(0), true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
+		{apierr.BreakerOpen(0), true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
 		{storage.ErrUnknown, true, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false},
 		{storage.ErrDamaged, true, warifuv1.Reason_REASON_INTERNAL, false},
 
 		// Something is known about the key.
 		{storage.KeySeen(storage.ErrUnavailable), false, overloaded, true},
-		{storage.KeySeen(away(0)), false, overloaded, true},
+		{storage.KeySeen(apierr.BreakerOpen(0)), false, overloaded, true},
 		{storage.KeySeen(storage.ErrUnknown), false, overloaded, false},
 		{storage.KeySeen(storage.ErrDamaged), false, overloaded, false},
 		{storage.KeySeen(storage.ErrClosed), false, overloaded, true},
 		{storage.KeySeen(storage.ErrClockSuspect), false, warifuv1.Reason_REASON_CLOCK_SUSPECT, true},
-		{storage.KeySeen(errRestored), false, warifuv1.Reason_REASON_RESTORED, true},
+		{storage.KeySeen(apierr.ErrRestored), false, warifuv1.Reason_REASON_RESTORED, true},
 		{storage.ErrNotDurable, false, overloaded, false},
 
 		// The store is up.
@@ -42,7 +43,7 @@ func TestFailsOpen(t *testing.T) {
 		{storage.ErrFull, false, warifuv1.Reason_REASON_STORE_FULL, true},
 		{errors.Join(storage.ErrUnknown, storage.ErrFull), false, warifuv1.Reason_REASON_STORE_FULL, false},
 		{storage.ErrClockSuspect, false, warifuv1.Reason_REASON_CLOCK_SUSPECT, true},
-		{errRestored, false, warifuv1.Reason_REASON_RESTORED, true},
+		{apierr.ErrRestored, false, warifuv1.Reason_REASON_RESTORED, true},
 
 		// The store is not the cause.
 		{arbiter.ErrOverloaded, false, overloaded, true},
@@ -58,7 +59,7 @@ func TestFailsOpen(t *testing.T) {
 		if got := failsOpen(failedClaim{err: err, policy: tenant.FailOpen}); got != row.opens {
 			t.Errorf("%v: fails open = %t", err, got)
 		}
-		if f := writeFault(err); f.Reason != row.reason || f.NotApplied() != row.notApplied {
+		if f := apierr.ForWrite(err); f.Reason != row.reason || f.NotApplied() != row.notApplied {
 			t.Errorf("%v: reason %v, not applied = %t", err, f.Reason, f.NotApplied())
 		}
 		for _, c := range []failedClaim{

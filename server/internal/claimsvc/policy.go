@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/tenant"
 )
 
@@ -16,22 +18,22 @@ import (
 const policyRefresh = 30 * time.Second
 
 // GetPolicy returns the policy in force for a consumer, declared or not.
-func (s *claims) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
+func (s *Service) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
 	name := m.GetConsumer()
 	if !tenant.ValidConsumer(name) {
-		return nil, fault.Invalid("consumer", limitConsumer)
+		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	p := interceptor.CallFrom(ctx).Principal
 	if !p.Consumer(name) {
-		return nil, errOtherConsumer
+		return nil, wire.ErrOtherConsumer
 	}
 	c, declared, err := p.Tenant.Consumer(name)
 	if err != nil {
-		return nil, readFault(err)
+		return nil, apierr.ForRead(err)
 	}
 	return &warifuv1.GetPolicyResponse{
-		Consumer: name, Policy: policyMessage(c), Version: c.Version,
-		Declared: declared, ProtocolVersion: protocolVersion, RefreshAfter: durationpb.New(policyRefresh),
+		Consumer: name, Policy: wire.PolicyMessage(c), Version: c.Version,
+		Declared: declared, ProtocolVersion: wire.ProtocolVersion, RefreshAfter: durationpb.New(policyRefresh),
 		Labels: c.Labels,
 	}, nil
 }

@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/storage"
@@ -19,11 +20,11 @@ import (
 
 // ask has the arbiter answer claims of one call: those that the tenant's quotas
 // let through, under the failure policy of their consumers.
-func (s *Server) ask(ctx context.Context, e *edge, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
+func (s *Service) ask(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	s.withholdGrants(rs)
-	refused := s.refuse(ctx, e, rs)
+	refused := s.refuse(ctx, cs, rs)
 	if refused == nil {
-		return s.answer(ctx, e, call, rs)
+		return s.answer(ctx, cs, call, rs)
 	}
 	out := make([]arbiter.Answered, len(rs))
 	var some []claim.Request
@@ -36,14 +37,14 @@ func (s *Server) ask(ctx context.Context, e *edge, call *interceptor.Call, rs []
 	if len(some) == 0 {
 		return out
 	}
-	for n, a := range s.answer(ctx, e, call, some) {
+	for n, a := range s.answer(ctx, cs, call, some) {
 		out[places[n]] = a
 	}
 	return out
 }
 
 // answer asks about claims that nothing refuses.
-func (s *Server) answer(ctx context.Context, e *edge, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
+func (s *Service) answer(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	var as []arbiter.Answered
 	if len(rs) == 1 {
 		as = []arbiter.Answered{s.arbiter.ClaimOne(ctx, rs[0])}
@@ -51,8 +52,8 @@ func (s *Server) answer(ctx context.Context, e *edge, call *interceptor.Call, rs
 		as = s.arbiter.Claim(ctx, rs)
 	}
 	restored(rs, as)
-	s.note(e, rs, as)
-	s.protect(ctx, e, call, rs, as)
+	s.note(cs, rs, as)
+	s.protect(ctx, cs, call, rs, as)
 	return as
 }
 
@@ -65,20 +66,20 @@ func (s *Server) answer(ctx context.Context, e *edge, call *interceptor.Call, rs
 // The attempt of such a claim may be unknown from an earlier send, and hold the
 // key's lease without knowing. It may run all the same: the journal has its
 // attempt ID, and to reconcile the record's own attempt completes it.
-func (s *Server) protect(ctx context.Context, e *edge, call *interceptor.Call, rs []claim.Request, as []arbiter.Answered) {
+func (s *Service) protect(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request, as []arbiter.Answered) {
 	var open []int
 	var entries []journal.Entry
 	for i := range as {
 		if as[i].Err == nil {
 			continue
 		}
-		if e.seen[rs[i].Key] {
+		if cs.seen[rs[i].Key] {
 			as[i].Err = storage.KeySeen(as[i].Err)
 		}
-		noteFailure(call, as[i].Err)
-		_, closed := e.closed[rs[i].Attempt]
+		apierr.NoteFailure(call, as[i].Err)
+		closed := cs.FailsClosed(rs[i].Attempt)
 		if !failsOpen(failedClaim{
-			err: as[i].Err, policy: e.policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
+			err: as[i].Err, policy: cs.Policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
 		}) {
 			continue
 		}
@@ -90,7 +91,7 @@ func (s *Server) protect(ctx context.Context, e *edge, call *interceptor.Call, r
 	if len(open) == 0 {
 		return
 	}
-	if err := s.journal.Append(ctx, entries); err != nil {
+	if err := s.cfg.Journal.Append(ctx, entries); err != nil {
 		for _, i := range open {
 			as[i].Err = errors.Join(as[i].Err, err) // the answer is that of the store; the log says why it is closed
 		}
@@ -108,22 +109,10 @@ type guard struct {
 	breaker *breaker.Breaker
 }
 
-// newGuard builds the arbiter, and the breaker that it asks the store through.
-func newGuard(cfg *Config) (guard, error) {
-	b, err := breaker.New(breaker.Config{Clock: cfg.Clock})
-	if err != nil {
-		return guard{}, err
-	}
-	inner := cfg.Arbiter
-	inner.Store = b.Watch(cfg.Store)
-	a, err := arbiter.New(inner)
-	return guard{a, b}, err
-}
-
 // ClaimOne is Arbiter.ClaimOne.
 func (g guard) ClaimOne(ctx context.Context, r claim.Request) arbiter.Answered {
 	if p := g.breaker.Admit(1); p.Refused {
-		return arbiter.Answered{Err: away(p.After)}
+		return arbiter.Answered{Err: apierr.BreakerOpen(p.After)}
 	}
 	return g.Arbiter.ClaimOne(ctx, r)
 }
@@ -134,7 +123,7 @@ func (g guard) Claim(ctx context.Context, rs []claim.Request) []arbiter.Answered
 	if !p.Refused {
 		return g.Arbiter.Claim(ctx, rs)
 	}
-	as, err := make([]arbiter.Answered, len(rs)), away(p.After)
+	as, err := make([]arbiter.Answered, len(rs)), apierr.BreakerOpen(p.After)
 	for i := range as {
 		as[i].Err = err
 	}
@@ -146,7 +135,7 @@ func (g guard) Claim(ctx context.Context, rs []claim.Request) []arbiter.Answered
 func (g guard) ClaimWait(ctx context.Context, r claim.Request, wait time.Duration, asking func()) arbiter.Answered {
 	switch p := g.breaker.Admit(1); {
 	case p.Refused:
-		return arbiter.Answered{Err: away(p.After)}
+		return arbiter.Answered{Err: apierr.BreakerOpen(p.After)}
 	case p.Probe:
 		asking()
 		return g.Arbiter.ClaimOne(ctx, r)
@@ -154,19 +143,12 @@ func (g guard) ClaimWait(ctx context.Context, r claim.Request, wait time.Duratio
 	return g.Arbiter.ClaimWait(ctx, r, wait, asking)
 }
 
-// awayError fails a claim that the open circuit breaker kept from the store.
-type awayError struct{ after time.Duration }
-
-func away(retryAfter time.Duration) error { return awayError{retryAfter} }
-
-func (awayError) Error() string { return breaker.ErrAway.Error() }
-func (awayError) Unwrap() error { return breaker.ErrAway }
-
-// limit is the limiter, except that claims need no slot while the store is away:
-// they are answered from memory and the journal, and would else be refused for
-// completions that wait for the store. Room they need all the same.
-func (s *Server) limit() connect.ServerInterceptor {
-	limited := interceptor.Limit(s.limiter)
+// Limit returns the concurrency limiter as an interceptor. While the circuit
+// breaker is open, claims need no slot: they are served from memory and the
+// journal, and would otherwise be shed behind completions that wait for the
+// store. They still count against the in-flight limit.
+func (s *Service) Limit() connect.ServerInterceptor {
+	limited := interceptor.Limit(s.cfg.Limiter)
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		slotted := limited(next)
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
@@ -182,9 +164,9 @@ func (s *Server) limit() connect.ServerInterceptor {
 
 // spared reports whether a call asks the store for nothing while that is away. The
 // claims of a tenant at its quotas are looked up first, which may take long.
-func (s *Server) spared(call *interceptor.Call, spec connect.Spec) bool {
+func (s *Service) spared(call *interceptor.Call, spec connect.Spec) bool {
 	t := call.Principal.Tenant
-	if call.Method.Class != overload.Claim || s.quotas == nil || t == nil {
+	if call.Method.Class != overload.Claim || s.cfg.Quotas == nil || t == nil {
 		return call.Method.Class == overload.Claim
 	}
 	items := 1
@@ -192,7 +174,7 @@ func (s *Server) spared(call *interceptor.Call, spec connect.Spec) bool {
 		items = claim.BatchItemsMax
 	}
 	limits := s.limits(t)
-	standing := s.quotas.Standing(t.ID, &limits, items)
+	standing := s.cfg.Quotas.Standing(t.ID, &limits, items)
 	return !standing.Tight()
 }
 

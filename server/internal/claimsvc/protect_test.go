@@ -1,8 +1,9 @@
-package server
+package claimsvc
 
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,9 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
@@ -48,7 +52,7 @@ func TestWhoIsSpared(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := &Server{quotas: row.quotas, quotaDefaults: row.limits}
+			s := New(Config{Quotas: row.quotas, QuotaDefaults: row.limits})
 			call := &interceptor.Call{Method: &interceptor.Method{Class: row.class}, Principal: &tenant.Principal{Tenant: &tenant.Tenant{ID: 1}}}
 			if got := s.spared(call, connect.Spec{Procedure: row.procedure}); got != row.want {
 				t.Errorf("spared: %v", got)
@@ -82,9 +86,9 @@ func TestRoomWithoutSlot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{limiter: limiter, arbiter: guard{breaker: b}}
+	s := New(Config{Limiter: limiter, Breaker: b})
 	held := func() (room int64, slots int) {
-		handler := s.limit()(func(_ context.Context, _ connect.Spec, stream connect.ServerStream) error {
+		handler := s.Limit()(func(_ context.Context, _ connect.Spec, stream connect.ServerStream) error {
 			err := stream.Receive(nil)
 			room, slots = limiter.InFlight(), limiter.Working()
 			return err
@@ -114,16 +118,70 @@ func TestRoomWithoutSlot(t *testing.T) {
 func TestAwayWithoutJournal(t *testing.T) {
 	t.Parallel()
 	const after = 1234 * time.Millisecond
-	s := &Server{}
-	e := &edge{name: "c", consumer: &tenant.Consumer{OnUnavailable: tenant.FailOpen}}
+	s := New(Config{})
+	cs := failOpenCall(t)
 	rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
-	as := []arbiter.Answered{{Err: away(after)}}
-	s.protect(t.Context(), e, &interceptor.Call{Principal: &tenant.Principal{}}, rs, as)
-	f := writeFault(as[0].Err)
+	as := []arbiter.Answered{{Err: apierr.BreakerOpen(after)}}
+	s.protect(t.Context(), cs, &interceptor.Call{Principal: &tenant.Principal{}}, rs, as)
+	f := apierr.ForWrite(as[0].Err)
 	if f.Reason != warifuv1.Reason_REASON_STORE_UNAVAILABLE || f.RetryAfter() != after || !f.NotApplied() {
 		t.Errorf("the answer is %+v", f)
 	}
 	if !errors.Is(f, breaker.ErrAway) || !errors.Is(f, storage.ErrUnavailable) || !strings.Contains(f.Error(), "journal") {
 		t.Errorf("the log has %q", f.Error())
 	}
+}
+
+// TestGoneCallerFailsClosed: UNPROTECTED is only for somebody who hears it.
+func TestGoneCallerFailsClosed(t *testing.T) {
+	t.Parallel()
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	j, err := journal.New(journal.Config{Dir: filepath.Join(t.TempDir(), "journal"), Clock: time.Now})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := j.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	call := &interceptor.Call{Principal: &tenant.Principal{KeyID: "k"}, RequestID: "r"}
+	ask := func(ctx context.Context, j *journal.Journal) arbiter.Answered {
+		s := New(Config{Journal: j})
+		cs := failOpenCall(t)
+		rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
+		as := []arbiter.Answered{{Err: storage.ErrUnknown}}
+		s.protect(ctx, cs, call, rs, as)
+		return as[0]
+	}
+	if a := ask(gone, j); a.Err == nil {
+		t.Error("a caller who is gone is unprotected")
+	}
+	if a := ask(t.Context(), nil); a.Err == nil || apierr.ForWrite(a.Err).Reason != warifuv1.Reason_REASON_OUTCOME_UNKNOWN {
+		t.Errorf("without a journal: %+v", a)
+	}
+	if a := ask(t.Context(), j); a.Err != nil || a.Decision != claim.Unprotected {
+		t.Errorf("a caller who is there: %+v", a)
+	}
+	entries := 0
+	for r, err := range j.All(0) {
+		if entries++; err != nil || r.Key.EventID != "e" || r.RequestID != "r" || r.KeyID != "k" {
+			t.Errorf("the journal has %+v, %v", r, err)
+		}
+	}
+	if entries != 1 {
+		t.Errorf("the journal has %d entries", entries)
+	}
+}
+
+// failOpenCall returns the state of a call whose tenant has the FAIL_OPEN consumer "c".
+func failOpenCall(t *testing.T) *callState {
+	t.Helper()
+	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "shop", Consumers: []tenant.ConsumerConfig{{Name: "c", OnUnavailable: tenant.FailOpen}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop, _ := table.Tenant("shop")
+	return &callState{Validator: wire.Validator{Tenant: shop}}
 }

@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -13,12 +13,12 @@ import (
 // refuse charges the claims, and returns an error for each that the quotas do
 // not let through; nil where they let all of them through, which costs nothing
 // more.
-func (s *Server) refuse(ctx context.Context, e *edge, rs []claim.Request) []error {
-	if s.quotas == nil {
+func (s *Service) refuse(ctx context.Context, cs *callState, rs []claim.Request) []error {
+	if s.cfg.Quotas == nil {
 		return nil
 	}
-	limits := s.limits(e.tenant)
-	n, after, standing := s.quotas.TakeClaims(e.tenant.ID, &limits, len(rs))
+	limits := s.limits(cs.Tenant)
+	n, after, standing := s.cfg.Quotas.TakeClaims(cs.Tenant.ID, &limits, len(rs))
 	if n == len(rs) && !standing.Tight() {
 		return nil
 	}
@@ -30,22 +30,22 @@ func (s *Server) refuse(ctx context.Context, e *edge, rs []claim.Request) []erro
 		}
 	}
 	if standing.Tight() {
-		copy(errs, s.quotas.Screen(ctx, preread{s.arbiter.Arbiter, e}, standing, rs[:n]))
+		copy(errs, s.cfg.Quotas.Screen(ctx, preread{s.arbiter.Arbiter, cs}, standing, rs[:n]))
 	}
 	return errs
 }
 
 // limits are a tenant's quotas in force.
-func (s *Server) limits(t *tenant.Tenant) quota.Limits { return s.quotaDefaults.Resolve(t.Limits) }
+func (s *Service) limits(t *tenant.Tenant) quota.Limits { return s.cfg.QuotaDefaults.Resolve(t.Limits) }
 
 // note tells the quotas what was granted.
-func (s *Server) note(e *edge, rs []claim.Request, as []arbiter.Answered) {
-	if s.quotas == nil {
+func (s *Service) note(cs *callState, rs []claim.Request, as []arbiter.Answered) {
+	if s.cfg.Quotas == nil {
 		return
 	}
 	for i := range as {
 		if as[i].Err == nil {
-			s.quotas.NoteClaim(e.tenant.ID, &rs[i], &as[i].Answer)
+			s.cfg.Quotas.NoteClaim(cs.Tenant.ID, &rs[i], &as[i].Answer)
 		}
 	}
 }

@@ -1,13 +1,11 @@
-package server
+package claimsvc
 
 import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/warifu/warifu/server/internal/wire"
 	settler "github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -27,8 +25,8 @@ const findingPagesMax = 10
 // raise stores a finding for each run that a person has to look at. The same run
 // is raised once, whoever sends it how often, and named each time. What cannot be
 // stored makes the answer of its item unknown: it is sent again, and raised then.
-func (s *Server) raise(ctx context.Context, e *edge, rs []journaled, out []*reconciled) {
-	if s.registry == nil {
+func (s *Service) raise(ctx context.Context, cs *callState, rs []wire.Run, out []*reconciled) {
+	if s.cfg.Registry == nil {
 		return
 	}
 	var of []int
@@ -38,7 +36,7 @@ func (s *Server) raise(ctx context.Context, e *edge, rs []journaled, out []*reco
 		if r.err != nil || !r.settlement.Doubtful() {
 			continue
 		}
-		f := settler.RunFinding(r.settlement, &rs[i].Run, rs[i].at, &r.record, r.now)
+		f := settler.RunFinding(r.settlement, &rs[i].Run, rs[i].At, &r.record, r.now)
 		of = append(of, i)
 		r.finding = f.ID.String()
 		if !known[f.ID] {
@@ -48,7 +46,7 @@ func (s *Server) raise(ctx context.Context, e *edge, rs []journaled, out []*reco
 	if len(found) == 0 {
 		return
 	}
-	open, err := s.findings(ctx, e.tenant.ID, registry.FindingOpen)
+	open, err := s.findings(ctx, cs.Tenant.ID, registry.FindingOpen)
 	full := len(open) == openFindingsMax
 	found = slices.DeleteFunc(found, func(f registry.Finding) bool { return open[f.ID.String()] })
 	if err == nil && !full {
@@ -67,11 +65,11 @@ func (s *Server) raise(ctx context.Context, e *edge, rs []journaled, out []*reco
 
 // findings returns the IDs of a tenant's newest findings in these states, of all
 // where none is given: openFindingsMax at most.
-func (s *Server) findings(ctx context.Context, of claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
+func (s *Service) findings(ctx context.Context, of claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
 	ids := map[string]bool{}
 	q := registry.FindingQuery{Scope: registry.Of(of), States: states, Limit: openFindingsMax}
 	for range findingPagesMax {
-		page, err := s.registry.Findings(ctx, q)
+		page, err := s.cfg.Registry.Findings(ctx, q)
 		if err != nil {
 			return nil, err
 		}
@@ -91,7 +89,7 @@ func (s *Server) findings(ctx context.Context, of claim.TenantID, states ...regi
 //
 // A change names one row that it conflicts with. So that a batch whose findings were
 // resolved costs no change for each of them, the first conflict has all be looked up.
-func (s *Server) keep(ctx context.Context, found []registry.Finding) (homeless bool, err error) {
+func (s *Service) keep(ctx context.Context, found []registry.Finding) (homeless bool, err error) {
 	looked := false
 	for len(found) > 0 {
 		n := min(len(found), registry.ChangeRowsMax)
@@ -100,9 +98,9 @@ func (s *Server) keep(ctx context.Context, found []registry.Finding) (homeless b
 		for i := range found[:n] {
 			c.Findings = append(c.Findings, registry.Put(found[i]))
 		}
-		_, err := s.registry.Apply(ctx, c)
+		_, err := s.cfg.Registry.Apply(ctx, c)
 		if errors.Is(err, storage.ErrUnknown) {
-			_, err = s.registry.Apply(ctx, c) // its ID makes it one
+			_, err = s.cfg.Registry.Apply(ctx, c) // its ID makes it one
 		}
 		var there *registry.ConflictError
 		switch {
@@ -124,20 +122,4 @@ func (s *Server) keep(ctx context.Context, found []registry.Finding) (homeless b
 		}
 	}
 	return false, nil
-}
-
-// newReconciled counts runs by what became of them.
-func newReconciled(to prometheus.Registerer) (n [len(evidences)][claim.Settlements]prometheus.Counter, err error) {
-	all := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "warifu_reconciled_runs_total",
-		Help: "Runs that clients made unprotected and sent to be reconciled, by what they know of them and by what became of them.",
-	}, []string{"evidence", "settlement"})
-	for e, evidence := range []string{claim.MayHaveRun: "may_have_run", claim.Ran: "ran"} {
-		for s := range n[e] {
-			if claim.Settlement(s) != claim.Unsettled {
-				n[e][s] = all.WithLabelValues(evidence, strings.ToLower(claim.Settlement(s).String()))
-			}
-		}
-	}
-	return n, to.Register(all)
 }

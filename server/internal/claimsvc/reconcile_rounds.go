@@ -1,4 +1,4 @@
-package server
+package claimsvc
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -23,13 +25,13 @@ const (
 // is open, has the rules say what to write, and writes it. A key's runs come one
 // after the other, as if they were sent so.
 type reconciling struct {
-	server *Server
-	call   *interceptor.Call
-	edge   *edge
-	runs   []journaled
-	out    []*reconciled
-	looks  []int
-	open   []int // items, in order
+	service *Service
+	call    *interceptor.Call
+	state   *callState
+	runs    []wire.Run
+	out     []*reconciled
+	looks   []int
+	open    []int // items, in order
 }
 
 func (w *reconciling) settle(ctx context.Context) {
@@ -71,7 +73,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 	for n, i := range items {
 		keys[n] = w.runs[i].Claim.Key
 	}
-	found, err := w.server.arbiter.Lookup(ctx, keys)
+	found, err := w.service.arbiter.Lookup(ctx, keys)
 	var next writes
 	for n, i := range items {
 		r := w.out[i]
@@ -79,8 +81,8 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 			r.err = found[n].Err
 		}
 		if r.err != nil {
-			noteFailure(w.call, r.err)
-			r.err = readFault(r.err)
+			apierr.NoteFailure(w.call, r.err)
+			r.err = apierr.ForRead(r.err)
 			continue
 		}
 		r.record, r.now = found[n].Record, found[n].Now
@@ -106,7 +108,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 func (w *reconciling) write(ctx context.Context, next *writes) (open []int) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileTimeout)
 	defer cancel()
-	store := w.server.store
+	store := w.service.cfg.Store
 	if len(next.inserts) > 0 {
 		found, err := store.InsertOrGet(ctx, next.inserts)
 		open = append(open, w.wrote(next.inserted, found, err)...)
@@ -135,11 +137,11 @@ func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open
 		switch {
 		case r.err != nil:
 			r.err = sure(r.err)
-			noteFailure(w.call, r.err)
+			apierr.NoteFailure(w.call, r.err)
 		case run.Applied(&found[n].Record):
 			r.settlement = claim.RunRecorded
-			if q := w.server.quotas; q != nil {
-				q.NoteClaim(w.edge.tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true})
+			if q := w.service.cfg.Quotas; q != nil {
+				q.NoteClaim(w.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true})
 			}
 		default:
 			open = append(open, i)
@@ -151,17 +153,17 @@ func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open
 // complete ends the attempts that the store had granted. Whoever waits for their
 // keys is told by the arbiter.
 func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
-	replied := w.server.arbiter.Transition(ctx, next.completions)
+	replied := w.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {
 		r := w.out[i]
 		switch reply := &replied[n]; {
 		case reply.Err != nil:
 			r.err = reply.Err
-			noteFailure(w.call, r.err)
+			apierr.NoteFailure(w.call, r.err)
 		case reply.Status == claim.OK:
 			r.settlement = claim.RunCompleted
-			if q := w.server.quotas; q != nil {
-				q.NoteTransition(w.edge.tenant.ID, &next.completions[n], &reply.Reply)
+			if q := w.service.cfg.Quotas; q != nil {
+				q.NoteTransition(w.state.Tenant.ID, &next.completions[n], &reply.Reply)
 			}
 		default:
 			open = append(open, i)
@@ -173,7 +175,7 @@ func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
 // sure passes on what a store says for sure; after anything else a write may have
 // been made.
 func sure(err error) error {
-	if _, known := errorRow(err); known && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
+	if apierr.IsKnown(err) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", storage.ErrUnknown, err)

@@ -1,4 +1,4 @@
-package server
+package codec
 
 import (
 	"bytes"
@@ -16,13 +16,16 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-const benchItems = 128
+const (
+	benchItems   = 128
+	benchAttempt = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
+)
 
 func benchRequest() *warifuv1.BatchClaimRequest {
 	m := &warifuv1.BatchClaimRequest{}
 	for i := range benchItems {
 		m.Items = append(m.Items, &warifuv1.ClaimRequest{
-			Consumer: "billing/invoices", EventId: fmt.Sprintf("order-%08d-paid", i), AttemptId: fuzzAttempt,
+			Consumer: "billing/invoices", EventId: fmt.Sprintf("order-%08d-paid", i), AttemptId: benchAttempt,
 			Digests:   []*warifuv1.Digest{{Scheme: "jcs-sha256/order.v2", Value: bytes.Repeat([]byte{byte(i), 0xc3}, 16)}},
 			EventTime: &timestamppb.Timestamp{Seconds: 1_800_000_000, Nanos: 123_000_000},
 		})
@@ -37,7 +40,7 @@ func benchResponse() *warifuv1.BatchClaimResponse {
 			Decision: warifuv1.Decision_DECISION_GRANTED, Consumer: "billing/invoices", EventId: fmt.Sprintf("order-%08d-paid", i),
 			Accepted: proto.Bool(false), ProtocolVersion: 1, ExpiresAt: &timestamppb.Timestamp{Seconds: 1_800_000_000, Nanos: 123_000_000},
 			Grant: &warifuv1.Grant{
-				Fence: 1_800_000_000_000_000, Attempt: 1, AttemptId: fuzzAttempt, LeaseRemaining: durationpb.New(30 * time.Second),
+				Fence: 1_800_000_000_000_000, Attempt: 1, AttemptId: benchAttempt, LeaseRemaining: durationpb.New(30 * time.Second),
 			},
 		}}})
 	}
@@ -55,7 +58,7 @@ func BenchmarkCodec(b *testing.B) {
 	for _, side := range []struct {
 		name  string
 		codec connect.Codec
-	}{{"ours", newBinaryCodec()}, {"plain", connectproto.NewBinaryCodec()}} {
+	}{{"ours", NewBinary()}, {"plain", connectproto.NewBinaryCodec()}} {
 		b.Run("decode/"+side.name, func(b *testing.B) {
 			b.ReportAllocs()
 			var src bytes.Buffer

@@ -1,4 +1,6 @@
-package server
+// Package codec encodes and decodes the API's binary and JSON messages. It
+// rejects requests that would expand excessively before it decodes them.
+package codec
 
 import (
 	"bytes"
@@ -46,7 +48,8 @@ type generated interface {
 // of the plain codec, which also says what is wrong with it.
 type binaryCodec struct{ connect.StableCodec }
 
-func newBinaryCodec() connect.Codec { return &binaryCodec{connectproto.NewBinaryCodec()} }
+// NewBinary returns the protobuf codec.
+func NewBinary() connect.Codec { return &binaryCodec{connectproto.NewBinaryCodec()} }
 
 // UnmarshalRead implements connect.Codec. The strings and bytes of a message
 // with generated code share one copy of the data, which lives as long as any of
@@ -120,7 +123,8 @@ func (c *binaryCodec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) 
 // the transport's buffer, without the copy that the plain codec would make.
 type jsonCodec struct{ *connectproto.JSONCodec }
 
-func newJSONCodec() connect.Codec { return &jsonCodec{connectproto.NewJSONCodec()} }
+// NewJSON returns the JSON codec. It ignores unknown fields; see ReportUnknownFields.
+func NewJSON() connect.Codec { return &jsonCodec{connectproto.NewJSONCodec()} }
 
 // UnmarshalRead implements connect.Codec.
 func (c *jsonCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) error {
@@ -140,7 +144,7 @@ func (c *jsonCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) e
 	}
 	ignored, err := jsonrequest.Unmarshal(buffered.Bytes(), into)
 	if len(ignored) > 0 && err == nil {
-		reportUnknownFields(ctx, ignored)
+		noteUnknownFields(ctx, ignored)
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package server
+package codec
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
@@ -67,7 +68,7 @@ func TestExcessiveBinary(t *testing.T) {
 		{"other messages", field(1, nil, messagesMax+1), &warifuv1.LookupRequest{}, false},
 	}
 	for _, row := range rows {
-		err := newBinaryCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(row.data), row.into)
+		err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(row.data), row.into)
 		var f *fault.Fault
 		if got := errors.As(err, &f); got != row.want || got && f.Limit != limitRequest {
 			t.Errorf("%s: %v, want refused %v", row.name, err, row.want)
@@ -112,11 +113,11 @@ func TestFullBatchIsNotExcessive(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := &warifuv1.BatchClaimRequest{}
-	if err := newBinaryCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(binary), got); err != nil || !proto.Equal(got, m) {
+	if err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(binary), got); err != nil || !proto.Equal(got, m) {
 		t.Errorf("binary: %v", err)
 	}
 	got = &warifuv1.BatchClaimRequest{}
-	if err := newJSONCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(text), got); err != nil || !proto.Equal(got, m) {
+	if err := NewJSON().UnmarshalRead(t.Context(), bytes.NewBuffer(text), got); err != nil || !proto.Equal(got, m) {
 		t.Errorf("JSON: %v", err)
 	}
 	if n := shapes[reflect.TypeOf(m)].read(binary).messages; n != messagesMax {
@@ -124,7 +125,7 @@ func TestFullBatchIsNotExcessive(t *testing.T) {
 	}
 	// From anything but a buffer the plain codec reads.
 	got = &warifuv1.BatchClaimRequest{}
-	if err := newBinaryCodec().UnmarshalRead(t.Context(), bytes.NewReader(binary), got); err != nil || !proto.Equal(got, m) {
+	if err := NewBinary().UnmarshalRead(t.Context(), bytes.NewReader(binary), got); err != nil || !proto.Equal(got, m) {
 		t.Errorf("from a reader: %v", err)
 	}
 }
@@ -138,5 +139,25 @@ func TestShapes(t *testing.T) {
 		&warifuv1.ExtendRequest{}, &warifuv1.LookupRequest{}, &warifuv1.ReleaseRequest{}, &warifuv1.GetPolicyRequest{}, &warifuv1.ListClaimsRequest{},
 	} {
 		checkShape(t, m.ProtoReflect().Descriptor(), shapes[reflect.TypeOf(m)])
+	}
+}
+
+func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *shape) {
+	t.Helper()
+	for i := range d.Fields().Len() {
+		f := d.Fields().Get(i)
+		number := int(f.Number())
+		repeated := f.Message() != nil && (f.IsList() || f.IsMap())
+		if repeated && (number >= shapeFields || s == nil || !s.counted[number]) {
+			t.Errorf("%s is a repeated message and is not counted", f.FullName())
+		}
+		if f.Message() == nil || f.IsMap() || strings.HasPrefix(string(f.Message().FullName()), "google.protobuf.") {
+			continue
+		}
+		var within *shape
+		if s != nil && number < shapeFields {
+			within = s.within[number]
+		}
+		checkShape(t, f.Message(), within)
 	}
 }

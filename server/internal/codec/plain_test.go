@@ -1,4 +1,4 @@
-package server
+package codec
 
 import (
 	"bytes"
@@ -34,7 +34,7 @@ func sameAsPlain(t *testing.T, name string, data []byte, m proto.Message) error 
 	want, got := m.ProtoReflect().New().Interface(), m.ProtoReflect().New().Interface()
 	src := bytes.Clone(data)
 	wantErr := connectproto.NewBinaryCodec().UnmarshalRead(t.Context(), bytes.NewReader(data), want)
-	err := newBinaryCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(src), got)
+	err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(src), got)
 	clear(src) // the transport takes its buffer back
 	if f := (*fault.Fault)(nil); errors.As(err, &f) {
 		return err // a bound that the plain codec does not have
@@ -170,7 +170,7 @@ func TestTextsAreUTF8(t *testing.T) {
 // what the plain codec refuses is refused in its words.
 func TestEncode(t *testing.T) {
 	t.Parallel()
-	ours, plain := newBinaryCodec(), connectproto.NewBinaryCodec()
+	ours, plain := NewBinary(), connectproto.NewBinaryCodec()
 	for _, m := range append(shaped(), &warifuv1.LookupResponse{}) {
 		texts := 0
 		for _, m := range []proto.Message{proto.Clone(m), m} { // empty, and full
@@ -212,7 +212,7 @@ func TestDecodeReplaces(t *testing.T) {
 	for _, m := range shaped() {
 		texts := 0
 		fill(m.ProtoReflect(), 0, &texts)
-		if err := newBinaryCodec().UnmarshalRead(t.Context(), &bytes.Buffer{}, m); err != nil || proto.Size(m) != 0 {
+		if err := NewBinary().UnmarshalRead(t.Context(), &bytes.Buffer{}, m); err != nil || proto.Size(m) != 0 {
 			t.Errorf("%v is left: %v", m, err)
 		}
 	}
@@ -234,7 +234,7 @@ func FuzzBinaryCodec(f *testing.F) {
 		f.Add(append(data, 0x8a, 0x00, 1, 'x'), uint8(i))
 		f.Add(protowire.AppendVarint(data, 1<<40|2), uint8(i))
 	}
-	codec := newBinaryCodec()
+	codec := NewBinary()
 	f.Fuzz(func(t *testing.T, data []byte, kind uint8) {
 		m := shaped()[int(kind)%len(shaped())]
 		if sameAsPlain(t, string(m.ProtoReflect().Descriptor().Name()), data, m) != nil || shapes[reflect.TypeOf(m)].read(data).strange {

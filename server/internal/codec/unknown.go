@@ -1,4 +1,4 @@
-package server
+package codec
 
 import (
 	"context"
@@ -12,9 +12,10 @@ const unknownFieldsHeader = "Warifu-Unknown-Fields"
 
 type unknownFieldsKey struct{}
 
-// reportingUnknownFields lets the JSON codec reach the response. Codecs get the
-// HTTP request's context, so an interceptor cannot do this.
-func (s *Server) reportingUnknownFields(next http.Handler) http.Handler {
+// ReportUnknownFields names the fields that the JSON codec ignored in a response
+// header, and calls count once per such request. Codecs get the HTTP request's
+// context, so an interceptor cannot do this.
+func ReportUnknownFields(next http.Handler, count func(method string)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && !strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "json") {
 			next.ServeHTTP(w, r)
@@ -23,13 +24,13 @@ func (s *Server) reportingUnknownFields(next http.Handler) http.Handler {
 		report := func(fields []string) {
 			w.Header().Set(unknownFieldsHeader, strings.Join(fields, ", "))
 			// The label is bounded: only requests for registered methods are decoded.
-			s.metrics.unknownFields.WithLabelValues(path.Base(r.URL.Path)).Inc()
+			count(path.Base(r.URL.Path))
 		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), unknownFieldsKey{}, report)))
 	})
 }
 
-func reportUnknownFields(ctx context.Context, fields []string) {
+func noteUnknownFields(ctx context.Context, fields []string) {
 	if report, ok := ctx.Value(unknownFieldsKey{}).(func([]string)); ok {
 		report(fields)
 	}

@@ -1,4 +1,4 @@
-package server
+package metrics
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
@@ -8,7 +8,7 @@ import (
 
 func arbiterGauges() []gauge {
 	out := []gauge{
-		level("warifu_ready", "Whether this server would take claims, draining considered.", func(s *snapshot) float64 { return flag(s.server.running() && !s.server.draining.Load()) }),
+		level("warifu_ready", "Whether this server would take claims, draining considered.", func(s *snapshot) float64 { return flag(s.src.Ready()) }),
 		level("warifu_waiters", "Claims that wait for another attempt to end.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
 		level("warifu_watched_keys", "Keys that claims wait for.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
 		counter("warifu_waiters_refused_total", "Claims answered without waiting: too many wait.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),

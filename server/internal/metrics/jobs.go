@@ -1,15 +1,18 @@
-package server
+package metrics
 
 import (
 	"errors"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/warifu/warifu/retention/sweep"
 	"github.com/warifu/warifu/server/backup"
+	"github.com/warifu/warifu/server/redelivery"
+	"github.com/warifu/warifu/server/tenant"
 )
 
-// watchBackups registers the metrics of backups.
-func watchBackups(registry prometheus.Registerer, k *backup.Keeper) error {
+// RegisterBackups registers the backup metrics.
+func RegisterBackups(registry prometheus.Registerer, k *backup.Keeper) error {
 	gauge := func(name, help string, read func(*backup.Stats) float64) error {
 		return registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
 			return read(new(k.Stats()))
@@ -27,4 +30,56 @@ func watchBackups(registry prometheus.Registerer, k *backup.Keeper) error {
 			return float64(k.Stats().Failures)
 		})),
 	)
+}
+
+// RegisterSweeps registers the sweep metrics. None of them queries the store.
+func RegisterSweeps(registry prometheus.Registerer, sw *sweep.Sweeper) error {
+	counter := func(name, help string, read func(*sweep.Counters) int64) error {
+		return registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 {
+			return float64(read(new(sw.Counters())))
+		}))
+	}
+	gauge := func(name, help string, read func(*sweep.Counters) float64) error {
+		return registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return read(new(sw.Counters()))
+		}))
+	}
+	return errors.Join(
+		counter("warifu_sweep_looked_total", "Records that sweeps of this server have looked at.", func(c *sweep.Counters) int64 { return c.Looked }),
+		counter("warifu_sweep_deleted_total", "Records that sweeps of this server have deleted.", func(c *sweep.Counters) int64 { return c.Deleted }),
+		counter("warifu_sweep_steps_total", "Steps that sweeps of this server have made.", func(c *sweep.Counters) int64 { return c.Steps }),
+		counter("warifu_sweep_failures_total", "Steps that failed and were made again.", func(c *sweep.Counters) int64 { return c.Failures }),
+		gauge("warifu_sweep_lag_seconds", "For how long, at most, a record of any shard has been due and is there still.", func(c *sweep.Counters) float64 { return c.Lag.Seconds() }),
+		gauge("warifu_sweep_backlog", "About how many records of all shards are due.", func(c *sweep.Counters) float64 { return float64(c.Backlog) }),
+		gauge("warifu_sweep_paused", "Whether sweeps are paused.", func(c *sweep.Counters) float64 { return flag(c.Paused) }),
+		gauge("warifu_sweep_clock_suspect", "Whether nothing is deleted because the store's clock jumped.", func(c *sweep.Counters) float64 { return flag(c.ClockSuspect) }),
+	)
+}
+
+// RegisterRedeliveries registers the redelivery totals. PlanRetention has the
+// figures per consumer.
+func RegisterRedeliveries(to prometheus.Registerer, m *redelivery.Meter) error {
+	counter := func(name, help string, read func(redelivery.Stats) int64) error {
+		return to.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read(m.Stats())) }))
+	}
+	return errors.Join(
+		to.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "warifu_redelivery_consumers", Help: "Consumers whose redeliveries this server measures.",
+		}, func() float64 { return float64(m.Stats().Consumers) })),
+		counter("warifu_redelivery_late_total", "Duplicates that came after their consumer's redelivery window.", func(s redelivery.Stats) int64 { return s.Late }),
+		counter("warifu_redelivery_unmeasured_total", "Duplicates and claims that were TOO_OLD of consumers beyond those that a server measures.", func(s redelivery.Stats) int64 { return s.Unmeasured }),
+		counter("warifu_redelivery_additions_total", "Additions to what all servers have measured of a tenant.", func(s redelivery.Stats) int64 { return s.Additions }),
+		counter("warifu_redelivery_failures_total", "Additions and findings that failed.", func(s redelivery.Stats) int64 { return s.Failures }),
+		counter("warifu_redelivery_findings_total", "Findings that a window is outgrown, raised or brought up to date.", func(s redelivery.Stats) int64 { return s.Findings }),
+		counter("warifu_redelivery_evicted_total", "Consumers that were left out of a tenant's rows for others.", func(s redelivery.Stats) int64 { return s.Evicted }),
+	)
+}
+
+// RedeliveryConsumer returns the name under which a consumer's redeliveries are
+// measured. Consumers with the tenant's default policy share the empty name.
+func RedeliveryConsumer(t *tenant.Tenant, c *tenant.Consumer, name string) string {
+	if c == t.Fallback() {
+		return ""
+	}
+	return name
 }

@@ -1,18 +1,17 @@
-package server
+// Package metrics defines the server's Prometheus metrics. Every label has a
+// fixed set of values: none names a tenant, a consumer or an event.
+package metrics
 
 import (
 	"errors"
 	"net/http"
 	"runtime"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/arbiter"
-	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/interceptor"
-	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -23,56 +22,65 @@ var (
 		claim.HeldByOther: "in_progress", claim.Mismatch: "mismatch", claim.Doubtful: "in_doubt",
 		claim.TooOld: "too_old", claim.Unprotected: "unprotected", claim.AttemptEnded: "attempt_ended",
 	}
-	kindLabels   = [...]string{claim.Complete: "complete", claim.Extend: "extend", claim.Release: "release"}
-	statusLabels = [...]string{claim.NoStatus: "failed", claim.OK: "ok", claim.Stale: "stale", claim.ResultConflict: "result_conflict"}
+	evidenceLabels = [...]string{claim.MayHaveRun: "may_have_run", claim.Ran: "ran"}
+	kindLabels     = [...]string{claim.Complete: "complete", claim.Extend: "extend", claim.Release: "release"}
+	statusLabels   = [...]string{claim.NoStatus: "failed", claim.OK: "ok", claim.Stale: "stale", claim.ResultConflict: "result_conflict"}
 )
 
-// consumerClass says of which kind the consumer of a claim is. Consumers
-// themselves are no labels: callers may make as many as they like.
-type consumerClass uint8
+// Decisions is the number of decisions, for sizing arrays indexed by one.
+const Decisions = len(decisionLabels)
 
+// DecisionLabel returns the name of d in metrics and in the overview.
+func DecisionLabel(d claim.Decision) string { return decisionLabels[d] }
+
+// Class is the kind of consumer that a claim names. Consumer names are not
+// labels, because clients can create any number of them.
+type Class uint8
+
+// ClassUnknown is for claims rejected before their consumer was known. Classes
+// is the number of classes.
 const (
-	classUnknown consumerClass = iota // the claim was refused before its consumer was known
+	ClassUnknown Class = iota
 	undeclaredRegrant
 	undeclaredHold
 	declaredRegrant
 	declaredHold
-	classes
+	Classes
 )
 
-var classLabels = [classes]struct{ consumer, onLeaseLoss string }{
-	classUnknown:      {"unknown", "unknown"},
+var classLabels = [Classes]struct{ consumer, onLeaseLoss string }{
+	ClassUnknown:      {"unknown", "unknown"},
 	undeclaredRegrant: {"undeclared", "regrant"}, undeclaredHold: {"undeclared", "hold"},
 	declaredRegrant: {"declared", "regrant"}, declaredHold: {"declared", "hold"},
 }
 
-// classOf is the class of the consumer that a valid claim names.
-func classOf(e *edge, r *claim.Request) consumerClass {
+// ClassOf returns the class of a consumer. hold is its policy on lease loss.
+func ClassOf(declared, hold bool) Class {
 	class := undeclaredRegrant
-	if e.policy(r.Key.Consumer) != e.tenant.Fallback() {
+	if declared {
 		class = declaredRegrant
 	}
-	if r.Policy.Hold {
+	if hold {
 		class++
 	}
 	return class
 }
 
-// metrics count answers. Requests served and effects applied are different
-// numbers: warifu_rpc_requests_total counts the one, completions with status
-// "ok" the other; what of them was written and not sent again the store counts,
-// in warifu_store_applied_items_total.
-type metrics struct {
-	meter       *interceptor.Meter
-	claims      [classes][len(decisionLabels)]prometheus.Counter
+// Metrics counts responses, which are not the same as effects:
+// warifu_rpc_requests_total counts requests, completions with status "ok" count
+// effects, and warifu_store_applied_items_total counts writes without resends.
+type Metrics struct {
+	claims      [Classes][len(decisionLabels)]prometheus.Counter
 	transitions [len(kindLabels)][len(statusLabels)]prometheus.Counter
-	beyond      [classes]prometheus.Counter
+	beyond      [Classes]prometheus.Counter
 	lost        prometheus.Counter
+	reconciled  [len(evidenceLabels)][claim.Settlements]prometheus.Counter
 
 	unknownFields *prometheus.CounterVec
 }
 
-func newMetrics(registry prometheus.Registerer, s *Server, version string) (*metrics, error) {
+// New registers the counters, and gauges that read sources at every scrape.
+func New(registry prometheus.Registerer, sources *Sources, version string) (*Metrics, error) {
 	claims := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_total",
 		Help: "Claims answered, by decision (\"failed\" had none) and by whether their consumer is declared and what it does when a lease is lost.",
@@ -84,7 +92,7 @@ func newMetrics(registry prometheus.Registerer, s *Server, version string) (*met
 		Name: "warifu_claims_beyond_horizon_total",
 		Help: "Claims granted as new though their events may have been handled and forgotten, because their consumers have on_too_old GRANT.",
 	}, []string{"consumer", "on_lease_loss"})
-	m := &metrics{lost: prometheus.NewCounter(prometheus.CounterOpts{
+	m := &Metrics{lost: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "warifu_lost_completions_total",
 		Help: "Completions that met no record: the effect happened and nothing remembers it.",
 	})}
@@ -108,43 +116,51 @@ func newMetrics(registry prometheus.Registerer, s *Server, version string) (*met
 			m.transitions[kind+1][status] = transitions.WithLabelValues(kindLabel, label)
 		}
 	}
-	return m, errors.Join(registry.Register(claims), registry.Register(transitions), registry.Register(beyond), registry.Register(m.lost),
-		registry.Register(m.unknownFields), registry.Register(build), registry.Register(newStatsCollector(s)))
+	var err error
+	m.reconciled, err = newReconciled(registry)
+	return m, errors.Join(err, registry.Register(claims), registry.Register(transitions), registry.Register(beyond), registry.Register(m.lost),
+		registry.Register(m.unknownFields), registry.Register(build), registry.Register(newStatsCollector(sources)))
 }
 
-// decided counts claims of a tenant, for metrics and overview.
-func (s *Server) decided(t *tenant.Tenant, class consumerClass, d claim.Decision, n int) {
-	s.metrics.claims[class][d].Add(float64(n))
-	if s.overview != nil {
-		s.overview.Add(t.ID, d, n)
-	}
+// Claims counts n claims with decision d.
+func (m *Metrics) Claims(class Class, d claim.Decision, n int) { m.claims[class][d].Add(float64(n)) }
+
+// BeyondHorizon counts a grant for an event whose record may already have expired.
+func (m *Metrics) BeyondHorizon(class Class) { m.beyond[class].Inc() }
+
+// Reconciled counts a reconciled run.
+func (m *Metrics) Reconciled(e claim.Evidence, s claim.Settlement) { m.reconciled[e][s].Inc() }
+
+// UnknownFields returns the counter of a method's requests with unknown JSON fields.
+func (m *Metrics) UnknownFields(method string) prometheus.Counter {
+	return m.unknownFields.WithLabelValues(method)
 }
 
-// claimFailed counts a claim that was answered with f.
-func (s *Server) claimFailed(t *tenant.Tenant, class consumerClass, f *fault.Fault) {
-	d := claim.Undecided
-	if f.Reason == warifuv1.Reason_REASON_ATTEMPT_ENDED {
-		d = claim.AttemptEnded
-	}
-	s.decided(t, class, d, 1)
-}
-
-// itemFailed is claimFailed for an item of a batch, whose refusal for a quota no
-// interceptor sees.
-func (s *Server) itemFailed(t *tenant.Tenant, class consumerClass, f *fault.Fault) {
-	s.claimFailed(t, class, f)
-	s.metrics.meter.Refused(f)
-}
-
-func (m *metrics) transition(kind claim.TransitionKind, r *arbiter.Replied) {
+// Transition counts a completion, extension or release.
+func (m *Metrics) Transition(kind claim.TransitionKind, r *arbiter.Replied) {
 	m.transitions[kind][r.Status].Inc()
 	if r.Lost {
 		m.lost.Inc()
 	}
 }
 
-// newMetricsHandler serves the metrics, with exemplars for who asks in
-// OpenMetrics, which is the format that has them.
-func newMetricsHandler(registry *prometheus.Registry) http.Handler {
+// Handler serves the metrics. Only the OpenMetrics format includes exemplars.
+func Handler(registry *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{Registry: registry, EnableOpenMetrics: true})
+}
+
+// newReconciled counts runs by what became of them.
+func newReconciled(to prometheus.Registerer) (n [len(evidenceLabels)][claim.Settlements]prometheus.Counter, err error) {
+	all := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "warifu_reconciled_runs_total",
+		Help: "Runs that clients made unprotected and sent to be reconciled, by what they know of them and by what became of them.",
+	}, []string{"evidence", "settlement"})
+	for e, evidence := range evidenceLabels {
+		for s := range n[e] {
+			if claim.Settlement(s) != claim.Unsettled {
+				n[e][s] = all.WithLabelValues(evidence, strings.ToLower(claim.Settlement(s).String()))
+			}
+		}
+	}
+	return n, to.Register(all)
 }

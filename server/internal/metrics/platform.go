@@ -1,4 +1,4 @@
-package server
+package metrics
 
 import (
 	"time"
@@ -25,7 +25,7 @@ func platformGauges() []gauge {
 		level("warifu_journal_limit_bytes", "Size that the journal may have.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
 		level("warifu_journal_oldest_timestamp_seconds", "When the oldest entry was made; absent where there is none.", oldestEntry),
 		counter("warifu_journal_removed_total", "Entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
-		level("warifu_restore_open", "Whether a restore is marked and not accepted: claims without event_time on keys that are not stored, or unfinished in the backup, are refused.", func(s *snapshot) float64 { return flag(s.server.directory.Table().Restored().Open) }),
+		level("warifu_restore_open", "Whether a restore is marked and not accepted: claims without event_time on keys that are not stored, or unfinished in the backup, are refused.", func(s *snapshot) float64 { return flag(s.src.Directory.Table().Restored().Open) }),
 		refused("full", func(s *snapshot) float64 { return float64(s.journal.Full) }),
 		refused("broken", func(s *snapshot) float64 { return float64(s.journal.Failed) }),
 	}
@@ -46,7 +46,7 @@ func oldestEntry(s *snapshot) float64 {
 // directoryGauges show how well the directory is kept up to date.
 func directoryGauges() []gauge {
 	return []gauge{
-		level("warifu_directory_age_seconds", "How old the knowledge of tenants and keys is: a revoked key may work as long.", func(s *snapshot) float64 { return s.server.synced.Age().Seconds() }),
+		level("warifu_directory_age_seconds", "How old the knowledge of tenants and keys is: a revoked key may work as long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),
 		level("warifu_directory_revision", "Revision of the registry that is in force.", func(s *snapshot) float64 { return float64(s.synced.Revision) }),
 		level("warifu_directory_faulty_rows", "Stored rows that cannot be followed and are left out.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
 		counter("warifu_directory_loads_total", "Looks at the registry, failed ones included.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),

@@ -1,4 +1,4 @@
-package server
+package metrics
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/breaker"
+	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -14,6 +16,20 @@ import (
 
 // statsTimeout bounds what a scrape may ask of the store.
 const statsTimeout = 2 * time.Second
+
+// Sources are the components whose state is read at every scrape.
+type Sources struct {
+	Store     storage.Store
+	Directory *tenant.Directory
+	Syncer    *tenant.Syncer   // optional
+	Journal   *journal.Journal // optional
+	Arbiter   *arbiter.Arbiter
+	Breaker   *breaker.Breaker
+	Limiter   *interceptor.Limiter
+	Throttle  *interceptor.Throttle
+	// Ready reports whether the server is running and not draining.
+	Ready func() bool
+}
 
 // gauge is one number read at every scrape.
 type gauge struct {
@@ -24,7 +40,7 @@ type gauge struct {
 
 // snapshot is what one scrape reads, once.
 type snapshot struct {
-	server  *Server
+	src     *Sources
 	arbiter arbiter.Stats
 	journal journal.Stats
 	synced  tenant.SyncStats
@@ -32,30 +48,30 @@ type snapshot struct {
 	store   storage.Stats
 }
 
-func (s *Server) snapshot() *snapshot {
-	snap := &snapshot{server: s, arbiter: s.arbiter.Stats(), journal: s.journal.Stats(), tenants: countTenants(s.directory.Table())}
-	if s.synced != nil {
-		snap.synced = s.synced.Stats()
+func (s *Sources) snapshot() *snapshot {
+	snap := &snapshot{src: s, arbiter: s.Arbiter.Stats(), journal: s.Journal.Stats(), tenants: countTenants(s.Directory.Table())}
+	if s.Syncer != nil {
+		snap.synced = s.Syncer.Stats()
 	}
 	return snap
 }
 
 // statsCollector shows the counters of what the server is made of.
 type statsCollector struct {
-	server *Server
+	src    *Sources
 	always []gauge // need no store
 	stored []gauge // left out when the store cannot say
 	up     *prometheus.Desc
 }
 
-func newStatsCollector(s *Server) *statsCollector {
+func newStatsCollector(s *Sources) *statsCollector {
 	always := append(arbiterGauges(), overloadGauges()...)
 	always = append(always, platformGauges()...)
-	if s.synced != nil {
+	if s.Syncer != nil {
 		always = append(always, directoryGauges()...)
 	}
 	return &statsCollector{
-		server: s, always: always, stored: storeGauges(),
+		src: s, always: always, stored: storeGauges(),
 		up: prometheus.NewDesc("warifu_store_up", "Whether the store answered this scrape.", nil, nil),
 	}
 }
@@ -87,9 +103,9 @@ func (c *statsCollector) Describe(out chan<- *prometheus.Desc) {
 func (c *statsCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 	defer cancel()
-	snap := c.server.snapshot()
+	snap := c.src.snapshot()
 	var err error
-	snap.store, err = c.server.store.Stats(ctx)
+	snap.store, err = c.src.Store.Stats(ctx)
 	out <- prometheus.MustNewConstMetric(c.up, prometheus.GaugeValue, flag(err == nil))
 	emit(out, c.always, snap)
 	if err == nil {

@@ -1,4 +1,4 @@
-package server
+package metrics
 
 func storeGauges() []gauge {
 	return []gauge{

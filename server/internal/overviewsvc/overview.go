@@ -1,51 +1,72 @@
-package server
+// Package overviewsvc implements warifu.v1.OverviewService, which reports recent
+// traffic, the most repeated events and the servers that share the store.
+package overviewsvc
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/overview"
+	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/repeats"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// overviews serves what happened lately.
-type overviews struct{ *Server }
+// Config holds the dependencies of a Service. Each is required unless marked.
+type Config struct {
+	Name      string // of this server, for display
+	Directory *tenant.Directory
+	Quotas    *quota.Quotas // optional
+	Overview  *overview.Meter
+	Presence  *presence.Presence
+	Repeats   *repeats.Meter
+	Clock     func() time.Time
+}
+
+// Service implements warifuv1connect.OverviewServiceHandler.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
 
 // GetOverview shows a tenant its claims, and the platform the whole server.
-func (s overviews) GetOverview(ctx context.Context, m *warifuv1.GetOverviewRequest) (*warifuv1.GetOverviewResponse, error) {
+func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewRequest) (*warifuv1.GetOverviewResponse, error) {
 	p := interceptor.CallFrom(ctx).Principal
 	if p.Tenant == nil && m.GetTenant() == "" && p.Scopes.Has(tenant.ScopeAdminPlatform) {
 		return s.ofServer(), nil
 	}
-	of, err := s.acting(ctx, m.GetTenant())
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	series, counted := s.overview.Tenant(of.tenant.ID)
+	series, counted := s.cfg.Overview.Tenant(of.Tenant.ID)
 	res := seriesOf(&series)
 	if p.Tenant == nil {
-		res.Server = s.name
+		res.Server = s.cfg.Name
 	}
 	res.Uncounted = !counted
-	res.StartTime, res.Standing = timestamppb.New(s.overview.Since()), s.standing(func(each func(claim.TenantID)) { each(of.tenant.ID) })
+	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.standing(func(each func(claim.TenantID)) { each(of.Tenant.ID) })
 	return res, nil
 }
 
 // standing sums what is known of tenants' records, from memory; nil where nobody counts.
-func (s overviews) standing(tenants func(each func(claim.TenantID))) *warifuv1.Standing {
-	if s.quotas == nil {
+func (s *Service) standing(tenants func(each func(claim.TenantID))) *warifuv1.Standing {
+	if s.cfg.Quotas == nil {
 		return nil
 	}
 	sum, earliest := &warifuv1.Standing{}, claim.Never
 	tenants(func(id claim.TenantID) {
-		u := s.quotas.Usage(id, &quota.Limits{})
+		u := s.cfg.Quotas.Usage(id, &quota.Limits{})
 		sum.RetainedKeys += u.Keys
 		sum.LiveLeases += u.Live
 		sum.InDoubt += u.InDoubt
@@ -60,19 +81,19 @@ func (s overviews) standing(tenants func(each func(claim.TenantID))) *warifuv1.S
 }
 
 // everyTenant is for standing.
-func (s overviews) everyTenant(each func(claim.TenantID)) {
-	for t := range s.directory.Table().Tenants() {
+func (s *Service) everyTenant(each func(claim.TenantID)) {
+	for t := range s.cfg.Directory.Table().Tenants() {
 		if t.State != registry.TenantDeleting && t.State != registry.TenantDeleted {
 			each(t.ID)
 		}
 	}
 }
 
-func (s overviews) ofServer() *warifuv1.GetOverviewResponse {
-	series, p50, p99, figures := s.overview.Server()
+func (s *Service) ofServer() *warifuv1.GetOverviewResponse {
+	series, p50, p99, figures := s.cfg.Overview.Server()
 	res := seriesOf(&series)
-	res.P50Seconds, res.P99Seconds, res.Server = p50[:], p99[:], s.name
-	res.StartTime, res.Standing = timestamppb.New(s.overview.Since()), s.standing(s.everyTenant)
+	res.P50Seconds, res.P99Seconds, res.Server = p50[:], p99[:], s.cfg.Name
+	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.standing(s.everyTenant)
 	for _, f := range figures {
 		res.Figures = append(res.Figures, &warifuv1.Figure{Name: f.Name, Value: f.Value})
 	}
@@ -88,7 +109,7 @@ func seriesOf(s *overview.Series) *warifuv1.GetOverviewResponse {
 			came = came || row[i] > 0
 		}
 		if came {
-			res.Decisions = append(res.Decisions, &warifuv1.DecisionCounts{Decision: decisionLabels[d], Counts: row})
+			res.Decisions = append(res.Decisions, &warifuv1.DecisionCounts{Decision: metrics.DecisionLabel(d), Counts: row})
 		}
 	}
 	return res

@@ -1,4 +1,4 @@
-package server
+package overviewsvc
 
 import (
 	"testing"
@@ -20,7 +20,7 @@ func TestStanding(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := overviews{&Server{quotas: quotas, directory: tenant.NewDirectory(table)}}
+	s := New(Config{Quotas: quotas, Directory: tenant.NewDirectory(table)})
 	quotas.Note(1, quota.Delta{Live: 1, Keys: 10, InDoubt: 100})
 	quotas.Note(2, quota.Delta{Live: 2, Keys: 20, InDoubt: 200})
 	for name, row := range map[string]struct {
@@ -35,7 +35,7 @@ func TestStanding(t *testing.T) {
 			t.Errorf("%s: %v, not %v (counted at %v)", name, got, row.want, st.GetCountedAt())
 		}
 	}
-	if st := (overviews{&Server{}}).standing(s.everyTenant); st != nil {
+	if st := New(Config{}).standing(s.everyTenant); st != nil {
 		t.Errorf("nobody counts: %v", st)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package overviewsvc
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/repeats"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -18,8 +20,8 @@ const (
 )
 
 // ListRepeats names the events that came again most.
-func (s overviews) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsRequest) (*warifuv1.ListRepeatsResponse, error) {
-	of, err := s.acting(ctx, m.GetTenant())
+func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsRequest) (*warifuv1.ListRepeatsResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -27,13 +29,13 @@ func (s overviews) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsReque
 	case m.GetLimit() > repeatsMax:
 		return nil, fault.Invalid("limit", "1-100, or 0 for 20")
 	case m.GetConsumer() != "" && !tenant.ValidConsumer(m.GetConsumer()):
-		return nil, fault.Invalid("consumer", limitConsumer)
-	case m.GetEventId() != "" && (m.GetConsumer() == "" || !validEventID(m.GetEventId())):
-		return nil, fault.Invalid("event_id", limitPrefix)
-	case m.GetConsumer() != "" && !of.call.Principal.Consumer(m.GetConsumer()):
-		return nil, fault.Invalid("consumer", limitOwnConsumers)
+		return nil, fault.Invalid("consumer", wire.LimitConsumer)
+	case m.GetEventId() != "" && (m.GetConsumer() == "" || !wire.ValidEventID(m.GetEventId())):
+		return nil, fault.Invalid("event_id", wire.LimitPrefix)
+	case m.GetConsumer() != "" && !of.Call.Principal.Consumer(m.GetConsumer()):
+		return nil, fault.Invalid("consumer", wire.LimitOwnConsumers)
 	}
-	res := &warifuv1.ListRepeatsResponse{Since: timestamppb.New(s.repeats.Since().Std())}
+	res := &warifuv1.ListRepeatsResponse{Since: timestamppb.New(s.cfg.Repeats.Since().Std())}
 	for _, r := range s.repeated(of, m) {
 		res.Repeats = append(res.Repeats, repeatMessage(&r))
 	}
@@ -41,10 +43,10 @@ func (s overviews) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsReque
 }
 
 // repeated finds what is asked for, among consumers that the key may see.
-func (s overviews) repeated(of *actor, m *warifuv1.ListRepeatsRequest) []repeats.Repeat {
-	now := claim.FromTime(s.clock())
+func (s *Service) repeated(of *wire.Actor, m *warifuv1.ListRepeatsRequest) []repeats.Repeat {
+	now := claim.FromTime(s.cfg.Clock())
 	if m.GetEventId() != "" {
-		if r, ok := s.repeats.Of(&claim.Key{Tenant: of.tenant.ID, Consumer: m.GetConsumer(), EventID: m.GetEventId()}, now); ok {
+		if r, ok := s.cfg.Repeats.Of(&claim.Key{Tenant: of.Tenant.ID, Consumer: m.GetConsumer(), EventID: m.GetEventId()}, now); ok {
 			return []repeats.Repeat{r}
 		}
 		return nil
@@ -53,8 +55,8 @@ func (s overviews) repeated(of *actor, m *warifuv1.ListRepeatsRequest) []repeats
 	if limit == 0 {
 		limit = repeatsDefault
 	}
-	return s.repeats.Top(limit, now, func(k *claim.Key) bool {
-		return k.Tenant == of.tenant.ID && (m.GetConsumer() == "" || k.Consumer == m.GetConsumer()) && of.call.Principal.Consumer(k.Consumer)
+	return s.cfg.Repeats.Top(limit, now, func(k *claim.Key) bool {
+		return k.Tenant == of.Tenant.ID && (m.GetConsumer() == "" || k.Consumer == m.GetConsumer()) && of.Call.Principal.Consumer(k.Consumer)
 	})
 }
 
@@ -64,7 +66,7 @@ func repeatMessage(r *repeats.Repeat) *warifuv1.Repeat {
 	}
 	for d, n := range r.Counts {
 		if n > 0 {
-			m.Counts = append(m.Counts, &warifuv1.DecisionCount{Decision: decisionLabels[d], Count: n})
+			m.Counts = append(m.Counts, &warifuv1.DecisionCount{Decision: metrics.DecisionLabel(claim.Decision(d)), Count: n})
 		}
 	}
 	return m

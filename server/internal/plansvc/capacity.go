@@ -1,4 +1,4 @@
-package server
+package plansvc
 
 import (
 	"context"
@@ -17,7 +17,7 @@ var planStores = map[warifuv1.PlanStore]string{
 }
 
 // PlanCapacity implements the service.
-func (plans) PlanCapacity(_ context.Context, m *warifuv1.PlanCapacityRequest) (*warifuv1.PlanCapacityResponse, error) {
+func (*Service) PlanCapacity(_ context.Context, m *warifuv1.PlanCapacityRequest) (*warifuv1.PlanCapacityResponse, error) {
 	measured, given := capacity.Reference(), len(m.GetMeasurement()) > 0
 	if given {
 		var err error

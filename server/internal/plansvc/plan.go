@@ -1,4 +1,6 @@
-package server
+// Package plansvc implements warifu.v1.PlanService, which computes redelivery
+// windows, storage sizes, retention advice and capacity plans.
+package plansvc
 
 import (
 	"context"
@@ -13,21 +15,32 @@ import (
 	"github.com/warifu/warifu/retention/size"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/redelivery"
+	"github.com/warifu/warifu/server/tenant"
 )
 
-// plans serves warifu.v1.PlanService. Windows and sizes need nothing but their
-// requests.
-type plans struct{ *Server }
+// Config holds the dependencies of a Service. Only PlanRetention uses them.
+type Config struct {
+	Directory    *tenant.Directory
+	Redeliveries *redelivery.Meter
+	Clock        func() time.Time
+}
+
+// Service implements warifuv1connect.PlanServiceHandler.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
 
 // PlanWindow implements the service.
-func (plans) PlanWindow(_ context.Context, m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
-	res, err := PlanWindow(m)
+func (*Service) PlanWindow(_ context.Context, m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
+	res, err := Window(m)
 	return res, planFault(err)
 }
 
 // PlanSize implements the service.
-func (plans) PlanSize(_ context.Context, m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
-	res, err := PlanSize(m)
+func (*Service) PlanSize(_ context.Context, m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
+	res, err := Size(m)
 	return res, planFault(err)
 }
 
@@ -42,12 +55,13 @@ func planFault(err error) error {
 	return f
 }
 
-// PlanError is why there is no plan. Settings has at least one.
+// PlanError lists the invalid settings of a request, at least one. Package
+// server exports it and PlanSetting, so both are public API.
 type PlanError struct {
 	Settings []PlanSetting
 }
 
-// PlanSetting is a field of the request, as a path, and what to do about it.
+// PlanSetting is the path of an invalid field and how to correct it.
 type PlanSetting struct{ Field, Why string }
 
 func (e *PlanError) Error() string {
@@ -76,9 +90,8 @@ func planError(err error, within string) *PlanError {
 	return out
 }
 
-// PlanWindow is the answer to a request, with or without a server. Its error is a
-// *PlanError.
-func PlanWindow(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
+// Window computes a redelivery window. Its error is a *PlanError.
+func Window(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
 	settings, within := upstream(m)
 	if settings == nil {
 		return nil, &PlanError{[]PlanSetting{{"upstream", "missing: what delivers the events?"}}}
@@ -103,9 +116,8 @@ func PlanWindow(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, er
 	return res, nil
 }
 
-// PlanSize is the answer to a request, with or without a server. Its error is a
-// *PlanError.
-func PlanSize(m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
+// Size computes storage and backlog sizes. Its error is a *PlanError.
+func Size(m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
 	var figures []size.Figure
 	if m.GetBacklog() == nil || m.GetEventsPerSecond() != 0 {
 		s, err := size.Of(load(m))

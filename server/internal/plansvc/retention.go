@@ -1,4 +1,4 @@
-package server
+package plansvc
 
 import (
 	"context"
@@ -12,37 +12,40 @@ import (
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 // PlanRetention implements the service.
-func (s plans) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRequest) (*warifuv1.PlanRetentionResponse, error) {
-	of, err := (&admin{s.Server}).acting(ctx, m.GetTenant())
+func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRequest) (*warifuv1.PlanRetentionResponse, error) {
+	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	name := m.GetConsumer()
 	if !tenant.ValidConsumer(name) {
-		return nil, fault.Invalid("consumer", limitConsumer)
+		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	if !interceptor.CallFrom(ctx).Principal.Consumer(name) {
-		return nil, errOtherConsumer
+		return nil, wire.ErrOtherConsumer
 	}
-	c, declared, err := of.tenant.Consumer(name)
+	c, declared, err := of.Tenant.Consumer(name)
 	if err != nil {
-		return nil, readFault(err)
+		return nil, apierr.ForRead(err)
 	}
 	upstream, err := upstreamWindow(m.GetUpstream())
 	if err != nil {
 		return nil, planFault(err)
 	}
-	seen, err := s.redeliveries.Observed(ctx, of.tenant.ID, measuredAs(of.tenant, c, name))
+	seen, err := s.cfg.Redeliveries.Observed(ctx, of.Tenant.ID, metrics.RedeliveryConsumer(of.Tenant, c, name))
 	if err != nil {
-		return nil, readFault(err)
+		return nil, apierr.ForRead(err)
 	}
-	res := retentionPlan(c, seen, upstream, claim.FromTime(s.clock()))
+	res := retentionPlan(c, seen, upstream, claim.FromTime(s.cfg.Clock()))
 	res.Consumer, res.Declared = name, declared
 	return res, nil
 }
@@ -77,7 +80,7 @@ func retentionPlan(c *tenant.Consumer, seen redelivery.Observed, upstream time.D
 	}
 	a := advise.Of(&o)
 	res := &warifuv1.PlanRetentionResponse{
-		Verdict: word(retentionVerdicts[:], a.Verdict), Why: a.Why, Notes: a.Notes,
+		Verdict: wire.Enum(retentionVerdicts[:], a.Verdict), Why: a.Why, Notes: a.Notes,
 		Window: durationpb.New(o.Window), Retention: durationpb.New(o.Retention),
 		RecommendedWindow: durationpb.New(a.Window), RecommendedRetention: durationpb.New(a.Retention),
 	}

@@ -1,4 +1,4 @@
-package server
+package plansvc
 
 import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"

@@ -1,20 +1,13 @@
-package server
+package wire
 
 import (
-	"bytes"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest"
 )
 
 const fuzzAttempt = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
@@ -25,11 +18,10 @@ func FuzzKey(f *testing.F) {
 		f.Add("orders", seed)
 		f.Add(seed, "e")
 	}
-	table := mustTable(f)
-	shop, _ := table.Tenant("shop")
+	shop := shopTenant(f)
 	f.Fuzz(func(t *testing.T, consumer, eventID string) {
-		e := &edge{tenant: shop, principal: &tenant.Principal{Tenant: shop}}
-		key, bad := e.key(consumer, eventID)
+		v := &Validator{Tenant: shop, Principal: &tenant.Principal{Tenant: shop}}
+		key, bad := v.Key(consumer, eventID)
 		okConsumer := consumer != "" && len(consumer) <= claim.ConsumerCharsMax &&
 			strings.Trim(consumer, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._/-") == ""
 		okEvent := eventID != "" && len(eventID) <= claim.EventIDBytesMax && utf8.ValidString(eventID) && !strings.Contains(eventID, "\x00")
@@ -74,8 +66,7 @@ func FuzzAttempt(f *testing.F) {
 func FuzzDigests(f *testing.F) {
 	f.Add("jcs-sha256/order.v2", []byte{1}, "raw", []byte{2}, uint8(2))
 	f.Add("a", []byte{}, "a", []byte{2}, uint8(9))
-	table := mustTable(f)
-	shop, _ := table.Tenant("shop")
+	shop := shopTenant(f)
 	c, _, err := shop.Consumer("orders")
 	if err != nil {
 		f.Fatal(err)
@@ -86,8 +77,8 @@ func FuzzDigests(f *testing.F) {
 			ms = append(ms, &warifuv1.Digest{Scheme: scheme, Value: value})
 			scheme, value, other, otherValue = other, otherValue, scheme+string(rune('a'+i%26)), value
 		}
-		e, r, slab := &edge{tenant: shop, principal: &tenant.Principal{Tenant: shop}, consumer: c}, &claim.Request{}, make([]claim.Digest, 0, claim.DigestsMax)
-		if bad := e.digests(ms, r, &slab); bad != nil {
+		v, r, slab := &Validator{Tenant: shop, Principal: &tenant.Principal{Tenant: shop}, consumer: c}, &claim.Request{}, make([]claim.Digest, 0, claim.DigestsMax)
+		if bad := v.digests(ms, r, &slab); bad != nil {
 			if bad.Limit == "" || !strings.HasPrefix(bad.Field, "digests") {
 				t.Fatalf("refused without field and limit: %v", bad)
 			}
@@ -106,70 +97,12 @@ func FuzzDigests(f *testing.F) {
 	})
 }
 
-// FuzzBatchClaimDecode: arbitrary bytes as a batch, binary or JSON, are
-// answered without a panic, and whatever reaches the store keeps the limits.
-func FuzzBatchClaimDecode(f *testing.F) {
-	good := &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		{Consumer: "orders", EventId: "e", AttemptId: fuzzAttempt, Digests: []*warifuv1.Digest{{Scheme: "raw", Value: []byte{1}}}},
-		{Consumer: "held", EventId: "f", Record: &warifuv1.Completion{Outcome: 1, Metadata: map[string]string{"a": "b"}}},
-	}}
-	binary, err := proto.Marshal(good)
-	if err != nil {
-		f.Fatal(err)
-	}
-	text, err := protojson.Marshal(good)
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(binary, false)
-	f.Add(text, true)
-	f.Add([]byte(`{"items":[{"consumer":"orders","eventId":"\ud800"}]}`), true)
-	f.Add([]byte(`{"items":[null,{"lease":"-1s","wait":"1s","eventTime":"0001-01-01T00:00:00Z"}]}`), true)
-	h := newFuzzServer(f)
-	f.Fuzz(func(t *testing.T, body []byte, json bool) {
-		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/warifu.v1.ClaimService/BatchClaim", bytes.NewReader(body))
-		req.Header.Set("Content-Type", "application/proto")
-		if json {
-			req.Header.Set("Content-Type", "application/json")
-		}
-		req.Header.Set("Authorization", "Bearer "+h.key)
-		h.store.reset(t)
-		w := httptest.NewRecorder()
-		h.server.Handler().ServeHTTP(w, req)
-		if w.Code != http.StatusOK && w.Code != http.StatusBadRequest {
-			t.Fatalf("status %d: %s", w.Code, w.Body)
-		}
-	})
-}
-
-func mustTable(tb testing.TB, keys ...tenant.Key) *tenant.Table {
-	tb.Helper()
-	table, err := tenant.NewTable([]tenant.Config{{
-		ID: 1, Name: "shop", Keys: keys, Consumers: []tenant.ConsumerConfig{{Name: "orders"}, {Name: "held", Hold: true}},
-	}})
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return table
-}
-
-// fuzzServer is a server over a store that checks what reaches it.
-type fuzzServer struct {
-	server *Server
-	store  *pickyStore
-	key    string
-}
-
-func newFuzzServer(f *testing.F) *fuzzServer {
+func shopTenant(f *testing.F) *tenant.Tenant {
 	f.Helper()
-	clock := storagetest.NewClock(storagetest.Start)
-	text, key := tenant.NewKey("fuzz")
-	h := &fuzzServer{store: &pickyStore{Model: storagetest.NewModel(clock.Now, claim.SweepGrace)}, key: text}
-	var err error
-	h.server, err = New(Config{Store: h.store, Directory: tenant.NewDirectory(mustTable(f, key)), Clock: clock.Now})
+	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "shop", Consumers: []tenant.ConsumerConfig{{Name: "orders"}, {Name: "held", Hold: true}}}})
 	if err != nil {
 		f.Fatal(err)
 	}
-	runUntilCleanup(f, h.server)
-	return h
+	shop, _ := table.Tenant("shop")
+	return shop
 }

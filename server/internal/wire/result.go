@@ -1,4 +1,4 @@
-package server
+package wire
 
 import (
 	"crypto/sha256"
@@ -23,10 +23,10 @@ const (
 	limitMetadataName = "names and values are UTF-8, and names are not empty"
 )
 
-// completion checks the outcome of an attempt. field is where it stands in the
-// request.
-func (e *edge) completion(m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
-	return completionWithin(e.consumer.Policy.ResultBytesMax, m, field)
+// Completion validates an outcome against the policy that Key selected. field
+// is the outcome's path in the request.
+func (v *Validator) Completion(m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
+	return completionWithin(v.consumer.Policy.ResultBytesMax, m, field)
 }
 
 func completionWithin(resultBytesMax int32, m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
@@ -107,19 +107,19 @@ func checkMetadata(m map[string]string, c *claim.Completion) *fault.Fault {
 	return nil
 }
 
-// storedReply is a stored result with what it points to.
-type storedReply struct {
+// StoredReply holds a stored result and its timestamp in one allocation.
+type StoredReply struct {
 	result    warifuv1.StoredResult
 	completed timestamppb.Timestamp
 }
 
-// fill writes what the completing attempt left.
-func (s *storedReply) fill(c *claim.Completion, endedAt claim.Time) *warifuv1.StoredResult {
+// Fill converts c and returns a message that points into s.
+func (s *StoredReply) Fill(c *claim.Completion, endedAt claim.Time) *warifuv1.StoredResult {
 	out := &s.result
-	out.Outcome = word(outcomes[:], c.Outcome)
+	out.Outcome = Enum(outcomes[:], c.Outcome)
 	out.Result = c.Body
 	out.ContentType = c.ContentType
-	out.ResultOmitted = word(omissions[:], c.Omitted)
+	out.ResultOmitted = Enum(omissions[:], c.Omitted)
 	if len(c.Metadata) > 0 {
 		out.Metadata = make(map[string]string, len(c.Metadata))
 		for _, p := range c.Metadata {

@@ -1,0 +1,29 @@
+// Package claimadmin implements warifu.v1.ClaimAdminService, with which operators
+// list, assign, resolve and forget claims. Every change is audited first.
+package claimadmin
+
+import (
+	"log/slog"
+
+	"github.com/warifu/warifu/server/pagetoken"
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// Config holds the dependencies of a Service. Each is required unless marked.
+type Config struct {
+	Store     storage.Store
+	Directory *tenant.Directory
+	Registry  registry.Registry // optional: without the audit log, changes are rejected
+	Quotas    *quota.Quotas     // optional
+	Tokens    *pagetoken.Sealer
+	Logger    *slog.Logger
+}
+
+// Service implements warifuv1connect.ClaimAdminServiceHandler.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }

@@ -1,0 +1,68 @@
+// Package claimsvc implements warifu.v1.ClaimService. It applies quotas, the
+// circuit breaker and the fail-open policy around calls to the arbiter.
+package claimsvc
+
+import (
+	"time"
+
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/breaker"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/journal"
+	"github.com/warifu/warifu/server/overview"
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/redelivery"
+	"github.com/warifu/warifu/server/repeats"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// Config holds the dependencies of a Service. Each is required unless marked.
+type Config struct {
+	Store     storage.Store
+	Directory *tenant.Directory
+	Registry  registry.Registry // optional: stores the findings of Reconcile
+	Journal   *journal.Journal  // optional: without it, every claim fails closed
+	Clock     func() time.Time
+
+	// Arbiter must reach the store through Breaker.Watch.
+	Arbiter *arbiter.Arbiter
+	Breaker *breaker.Breaker
+	Limiter *interceptor.Limiter
+
+	Quotas        *quota.Quotas // optional
+	QuotaDefaults quota.Limits
+
+	Metrics      *metrics.Metrics
+	Meter        *interceptor.Meter
+	Redeliveries *redelivery.Meter
+	Overview     *overview.Meter // optional
+	Repeats      *repeats.Meter  // optional
+}
+
+// Service implements warifuv1connect.ClaimServiceHandler. It is safe for
+// concurrent use.
+type Service struct {
+	cfg     Config
+	arbiter guard
+}
+
+// New returns a Service.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, arbiter: guard{cfg.Arbiter, cfg.Breaker}}
+}
+
+// callState is what the service keeps for the duration of one call.
+type callState struct {
+	wire.Validator
+	// seen holds the keys for which an earlier read in this call found a record.
+	seen map[claim.Key]bool
+}
+
+func newCallState(call *interceptor.Call) *callState {
+	return &callState{Validator: wire.Validator{Tenant: call.Principal.Tenant, Principal: call.Principal, Now: claim.FromTime(call.Began)}}
+}

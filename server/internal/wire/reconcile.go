@@ -1,0 +1,91 @@
+package wire
+
+import (
+	"fmt"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+const (
+	limitEvidence    = "EVIDENCE_RAN or EVIDENCE_MAY_HAVE_RUN"
+	limitRunAttempt  = "required, the attempt that ran: a UUID other than nil, 36 characters or 32 hexadecimal digits"
+	limitNotFinished = "only with EVIDENCE_RAN"
+)
+
+var limitRanAt = fmt.Sprintf("required: a valid time after 1970-01-01T00:00:00Z, at most %v in the future", claim.SkewMax)
+
+// Run is a valid item of a Reconcile request.
+type Run struct {
+	claim.Run
+	At claim.Time // when it ran
+}
+
+// Run validates a Reconcile item and writes it to r. Digests are optional: the
+// consumer may not have required them when the run happened.
+func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Digest) (f *fault.Fault) {
+	c := &r.Claim
+	if c.Key, f = v.Key(m.GetConsumer(), m.GetEventId()); f != nil {
+		return f
+	}
+	var ok bool
+	if c.Attempt, ok = parseAttempt(m.GetAttemptId()); !ok {
+		return fault.Invalid("attempt_id", limitRunAttempt)
+	}
+	if len(m.GetDigests()) > 0 {
+		if f = v.digests(m.GetDigests(), c, digests); f != nil {
+			return f
+		}
+	}
+	if r.At = claim.FromTime(m.GetRanAt().AsTime()); !m.GetRanAt().IsValid() || r.At <= 0 || r.At > v.Now.Add(claim.SkewMax) {
+		return fault.Invalid("ran_at", limitRanAt)
+	}
+	p := v.consumer
+	c.Policy, c.AcceptNoCommonScheme, c.Lease = p.Policy, p.AcceptNoCommonScheme, p.LeaseDefault
+	c.InsertBefore = p.History.InsertBefore(r.At, 0) // the run's own time, which nothing has skewed
+	switch m.GetEvidence() {
+	case warifuv1.Evidence_EVIDENCE_RAN:
+		r.Evidence = claim.Ran
+		left, f := v.left(m.GetCompletion())
+		if f != nil {
+			return f
+		}
+		c.Record = left.RanAlone(r.At)
+		return nil
+	case warifuv1.Evidence_EVIDENCE_MAY_HAVE_RUN:
+		if m.GetCompletion() != nil {
+			return fault.Invalid("completion", limitNotFinished)
+		}
+		r.Evidence = claim.MayHaveRun
+		return nil
+	case warifuv1.Evidence_EVIDENCE_UNSPECIFIED:
+	}
+	return fault.Invalid("evidence", limitEvidence)
+}
+
+// left is what a run left, as far as its client knows.
+func (v *Validator) left(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
+	switch {
+	case m == nil:
+		return &claim.Completion{Outcome: claim.Succeeded, Omitted: claim.RanUnprotected}, nil
+	case m.GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED:
+		c, f := completionWithin(claim.ResultBytesMax, m, "completion")
+		if f == nil && len(c.Body) > int(v.consumer.Policy.ResultBytesMax) {
+			c = c.Without(claim.TooLarge) // a run that is not recorded runs again
+		}
+		return c, f
+	case len(m.GetResult()) != 0:
+		return nil, fault.Invalid("completion.result", limitOmittedBody)
+	case len(m.GetResultSha256()) != 0:
+		return nil, fault.Invalid("completion.result_sha256", limitSumAlone)
+	}
+	c, f := v.Completion(&warifuv1.Completion{
+		Outcome: m.GetOutcome(), ContentType: m.GetContentType(), Metadata: m.GetMetadata(),
+	}, "completion")
+	if f != nil {
+		return nil, f
+	}
+	c.Omitted, c.Sum = claim.RanUnprotected, [len(c.Sum)]byte{}
+	return c, nil
+}

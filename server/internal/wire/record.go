@@ -1,0 +1,68 @@
+package wire
+
+import (
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// RecordMessage converts a record as of now. An expired record is absent, even
+// if it has not been swept yet.
+func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
+	if rec.State == claim.Absent || rec.Expired(now) {
+		return &warifuv1.ClaimRecord{State: warifuv1.State_STATE_ABSENT}
+	}
+	state := rec.Effective(now)
+	out := &warifuv1.ClaimRecord{
+		Consumer: rec.Key.Consumer, EventId: rec.Key.EventID,
+		State: Enum(states[:], state), AttemptId: attemptText(rec.AttemptID), Attempt: rec.Attempt,
+		Fence: int64(rec.Fence), Takeover: Enum(takeovers[:], rec.Takeover),
+		ClaimedAt: timestamp(rec.ClaimedAt), GrantedAt: timestamp(rec.GrantedAt),
+		OnLeaseLoss: onLeaseLoss(rec.Policy.Hold),
+	}
+	for i := range rec.Digests {
+		out.DigestSchemes = append(out.DigestSchemes, rec.Digests[i].Scheme)
+	}
+	if state == claim.InProgress {
+		out.LeaseUntil = timestamp(rec.LeaseUntil)
+	}
+	if state != claim.InDoubt { // what is in doubt never expires
+		out.ExpiresAt = timestamp(rec.ExpiresAt)
+	}
+	if rec.EventTime != 0 {
+		out.EventTime = timestamp(rec.EventTime)
+	}
+	if rec.Completion != nil {
+		out.Result = (&StoredReply{}).Fill(rec.Completion, rec.EndedAt)
+	}
+	return out
+}
+
+// PolicyMessage converts a consumer's policy.
+func PolicyMessage(c *tenant.Consumer) *warifuv1.Policy {
+	p := &warifuv1.Policy{
+		OnLeaseLoss: onLeaseLoss(c.Policy.Hold), OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED,
+		RedeliveryWindow: durationpb.New(c.Policy.Window), Retention: durationpb.New(c.Policy.Retention),
+		LeaseDefault: durationpb.New(c.LeaseDefault), LeaseMax: durationpb.New(c.LeaseMax),
+		HoldMax: durationpb.New(c.Policy.HoldMax), AttemptsMax: c.Policy.AttemptsMax,
+		ResultBytesMax: uint32(c.Policy.ResultBytesMax), //nolint:gosec // never negative
+		DigestRequired: c.DigestRequired, AcceptNoCommonScheme: c.AcceptNoCommonScheme,
+		Sliding: c.Sliding, OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_REFUSE, EventTimeRequired: c.EventTimeRequired,
+	}
+	if c.GrantTooOld {
+		p.OnTooOld = warifuv1.OnTooOld_ON_TOO_OLD_GRANT
+	}
+	if c.OnUnavailable == tenant.FailOpen {
+		p.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
+	}
+	return p
+}
+
+func onLeaseLoss(hold bool) warifuv1.OnLeaseLoss {
+	if hold {
+		return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD
+	}
+	return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT
+}

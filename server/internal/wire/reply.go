@@ -1,0 +1,155 @@
+package wire
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+const (
+	// retryAfterMax bounds what a caller is told to wait for another attempt:
+	// most end long before their lease does.
+	retryAfterMax = 5 * time.Second
+	// retryJitter spreads callers who were told the same (part of retry_after).
+	retryJitter = 0.2
+	// doubtRetryAfter is for events that wait for an operator.
+	doubtRetryAfter = time.Minute
+)
+
+// ClaimReply holds a response and its grant, so that a batch of them is one
+// allocation.
+type ClaimReply struct {
+	Response warifuv1.ClaimResponse
+	grant    warifuv1.Grant
+}
+
+// Times builds the durations and timestamps of responses. Consecutive equal
+// values share a message, as claims granted together usually have the same ones.
+type Times struct {
+	span    *durationpb.Duration
+	lasts   time.Duration
+	expires *timestamppb.Timestamp
+	at      claim.Time
+
+	first struct { // room for those that most calls need
+		span    durationpb.Duration
+		expires timestamppb.Timestamp
+	}
+}
+
+func (w *Times) duration(d time.Duration) *durationpb.Duration {
+	switch {
+	case w.span == nil:
+		w.span = &w.first.span
+	case w.lasts == d:
+		return w.span
+	default:
+		w.span = &durationpb.Duration{}
+	}
+	w.lasts = d
+	SetDuration(w.span, d)
+	return w.span
+}
+
+func (w *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
+	switch {
+	case w.expires == nil:
+		w.expires = &w.first.expires
+	case w.at == t:
+		return w.expires
+	default:
+		w.expires = &timestamppb.Timestamp{}
+	}
+	w.at = t
+	setTimestamp(w.expires, t)
+	return w.expires
+}
+
+// accepted and refused are shared by all replies.
+var accepted, refused = true, false
+
+// Fill writes the response to m. It calls result only if there is a stored result.
+func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times, result func() *StoredReply) {
+	res := &out.Response
+	res.Decision = Enum(decisions[:], a.Decision)
+	res.Consumer, res.EventId = m.GetConsumer(), m.GetEventId()
+	res.Accepted, res.ProtocolVersion = &refused, ProtocolVersion
+	if a.ExpiresAt != 0 && a.ExpiresAt != claim.Never {
+		res.ExpiresAt = times.timestamp(a.ExpiresAt)
+	}
+	switch a.Decision {
+	case claim.Granted:
+		out.fillGrant(m, r, a, times)
+	case claim.Duplicate:
+		res.Accepted, res.OwnAttempt = &accepted, a.OwnAttempt
+		if a.Completion != nil {
+			res.Result = result().Fill(a.Completion, a.EndedAt)
+		}
+	case claim.HeldByOther:
+		res.RetryAfter = times.duration(jittered(min(a.RetryAfter, retryAfterMax)))
+	case claim.Doubtful:
+		res.RetryAfter = times.duration(doubtRetryAfter)
+	case claim.Mismatch, claim.TooOld, claim.Unprotected, claim.Undecided, claim.AttemptEnded:
+	}
+}
+
+func (out *ClaimReply) fillGrant(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times) {
+	g := &out.grant
+	g.Fence, g.Attempt, g.Takeover, g.Recorded = int64(a.Fence), a.Attempt, Enum(takeovers[:], a.Takeover), a.Recorded
+	if g.AttemptId = m.GetAttemptId(); !canonicalAttempt(g.AttemptId) {
+		g.AttemptId = attemptText(r.Attempt)
+	}
+	if a.Recorded {
+		out.Response.Accepted = &accepted
+	} else {
+		g.LeaseRemaining = times.duration(a.Lease)
+	}
+	out.Response.Grant = g
+}
+
+// SetWaited records in a grant how long the call waited before the store was
+// queried. Clients count the lease from then, so that waiting does not use it up.
+func (out *ClaimReply) SetWaited(d time.Duration) {
+	if d > 0 && out.grant.LeaseRemaining != nil {
+		out.grant.Waited = durationpb.New(d)
+	}
+}
+
+// jittered lengthens d by up to a fifth, so that those who were told the same
+// do not all come back at once, and nobody comes before there is anything new.
+func jittered(d time.Duration) time.Duration {
+	later := time.Duration(rand.Float64() * retryJitter * float64(d))
+	return (d + later + time.Millisecond - 1).Truncate(time.Millisecond)
+}
+
+// SetDuration writes d to out without allocating.
+func SetDuration(out *durationpb.Duration, d time.Duration) {
+	out.Seconds, out.Nanos = int64(d/time.Second), int32(d%time.Second)
+}
+
+// CompleteReply holds a response and its timestamp in one allocation.
+type CompleteReply struct {
+	Response warifuv1.CompleteResponse
+	expires  timestamppb.Timestamp
+}
+
+// Fill writes the response to m.
+func (out *CompleteReply) Fill(m *warifuv1.CompleteRequest, r *claim.Reply) {
+	res := &out.Response
+	res.Status, res.State = Enum(statuses[:], r.Status), Enum(states[:], r.State)
+	res.Consumer, res.EventId = m.GetConsumer(), m.GetEventId()
+	// Done now, or done before by this attempt: the sender may stop retrying.
+	res.Accepted, res.ProtocolVersion = &refused, ProtocolVersion
+	if r.Status == claim.OK {
+		res.Accepted = &accepted
+	}
+	if r.ExpiresAt != 0 && r.ExpiresAt != claim.Never && r.State != claim.InDoubt {
+		setTimestamp(&out.expires, r.ExpiresAt)
+		res.ExpiresAt = &out.expires
+	}
+}

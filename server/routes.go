@@ -1,0 +1,139 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"maps"
+
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/grpcreflect/v2"
+
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	adminapi "github.com/warifu/warifu/server/admin"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/claimadmin"
+	"github.com/warifu/warifu/server/internal/claimsvc"
+	"github.com/warifu/warifu/server/internal/overviewsvc"
+	"github.com/warifu/warifu/server/internal/plansvc"
+	"github.com/warifu/warifu/server/overload"
+	"github.com/warifu/warifu/server/tenant"
+)
+
+// methods says what each procedure needs. What is not here is not served.
+func methods() interceptor.Methods {
+	reflection := &interceptor.Method{Name: "ServerReflectionInfo"}
+	return interceptor.Methods{
+		warifuv1connect.ClaimServiceClaimProcedure:         {Name: "Claim", Waits: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
+		warifuv1connect.ClaimServiceBatchClaimProcedure:    {Name: "BatchClaim", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
+		warifuv1connect.ClaimServiceCompleteProcedure:      {Name: "Complete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceReleaseProcedure:       {Name: "Release", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		// What a journal holds can wait: it never keeps out who begins or ends work.
+		warifuv1connect.ClaimServiceReconcileProcedure:            {Name: "Reconcile", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
+		warifuv1connect.ClaimServiceGetPolicyProcedure:            {Name: "GetPolicy", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
+		warifuv1connect.ClaimServiceLookupProcedure:               {Name: "Lookup", Tenant: true, Scope: tenant.ScopeRead, Class: overload.Read},
+		warifuv1connect.ClaimAdminServiceListClaimsProcedure:      {Name: "ListClaims", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.ClaimAdminServiceResolveClaimProcedure:    {Name: "ResolveClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
+		warifuv1connect.ClaimAdminServiceForgetClaimProcedure:     {Name: "ForgetClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
+		warifuv1connect.ClaimAdminServiceResolveClaimsProcedure:   {Name: "ResolveClaims", Scope: tenant.ScopeResolve, Class: overload.Console},
+		warifuv1connect.ClaimAdminServiceAssignClaimProcedure:     {Name: "AssignClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
+		warifuv1connect.ClaimAdminServiceListAssignmentsProcedure: {Name: "ListAssignments", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.PlanServicePlanWindowProcedure:            {Name: "PlanWindow", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.PlanServicePlanSizeProcedure:              {Name: "PlanSize", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.PlanServicePlanCapacityProcedure:          {Name: "PlanCapacity", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.PlanServicePlanRetentionProcedure:         {Name: "PlanRetention", Scope: tenant.ScopeRead, Class: overload.Console},
+		reflectionProcedureV1:                                     reflection,
+		reflectionProcedureV1Alpha:                                reflection,
+	}
+}
+
+// overviewMethods are those that need administration, which meters for them.
+func overviewMethods() interceptor.Methods {
+	return interceptor.Methods{
+		warifuv1connect.OverviewServiceGetOverviewProcedure: {Name: "GetOverview", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.OverviewServiceListRepeatsProcedure: {Name: "ListRepeats", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.OverviewServiceListServersProcedure: {Name: "ListServers", Scope: tenant.ScopeAdminPlatform, Class: overload.Console},
+	}
+}
+
+const (
+	reflectionProcedureV1      = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
+	reflectionProcedureV1Alpha = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
+)
+
+// register builds the dispatcher: interceptors, services and reflection.
+func (s *Server) register(cfg *Config) error {
+	table := methods()
+	if s.admin != nil {
+		maps.Copy(table, adminapi.Methods())
+		maps.Copy(table, overviewMethods())
+	}
+	for _, method := range table {
+		s.metrics.UnknownFields(method.Name) // export zero, so that the first increase shows
+	}
+	chain, err := s.outer(cfg, table)
+	if err != nil {
+		return err
+	}
+	if s.synced != nil {
+		chain = append(chain, interceptor.Fresh(s.synced.Stale))
+	}
+	if s.quotas != nil {
+		chain = append(chain, interceptor.Quota(s.quotas, s.quotaDefaults, s.limiter))
+	}
+	s.claims = claimsvc.New(claimsvc.Config{
+		Store: s.store, Directory: s.directory, Registry: s.registry, Journal: cfg.Journal, Clock: s.clock,
+		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
+		Metrics: s.metrics, Meter: s.meter, Redeliveries: s.redeliveries, Overview: s.overview, Repeats: s.repeats,
+	})
+	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
+	s.registerServices()
+	grpcreflect.Register(s.connect)
+	// Unknown methods go as far as RequestID, which serves what the table has.
+	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
+	for spec := range s.connect.Specs() {
+		if table[spec.Procedure] == nil {
+			return fmt.Errorf("%s is registered, but nothing says who may call it", spec.Procedure)
+		}
+	}
+	return nil
+}
+
+func (s *Server) registerServices() {
+	warifuv1connect.RegisterClaimServiceHandler(s.connect, s.claims)
+	warifuv1connect.RegisterClaimAdminServiceHandler(s.connect, claimadmin.New(claimadmin.Config{
+		Store: s.store, Directory: s.directory, Registry: s.registry, Quotas: s.quotas, Tokens: s.tokens, Logger: s.logger,
+	}))
+	warifuv1connect.RegisterPlanServiceHandler(s.connect, plansvc.New(plansvc.Config{
+		Directory: s.directory, Redeliveries: s.redeliveries, Clock: s.clock,
+	}))
+	if s.admin == nil {
+		return
+	}
+	s.admin.Register(s.connect)
+	warifuv1connect.RegisterOverviewServiceHandler(s.connect, overviewsvc.New(overviewsvc.Config{
+		Name: s.name, Directory: s.directory, Quotas: s.quotas, Overview: s.overview, Presence: s.presence, Repeats: s.repeats, Clock: s.clock,
+	}))
+}
+
+// outer are the interceptors that every call passes, refused or not.
+func (s *Server) outer(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
+	if s.meter, err = interceptor.NewMeter(cfg.Registry, table, cfg.Clock, cfg.Tracer != nil); err != nil {
+		return nil, fmt.Errorf("register metrics: %w", err)
+	}
+	chain = []connect.ServerInterceptor{interceptor.RequestID(table, cfg.Clock)}
+	if cfg.Tracer != nil {
+		spans, about, err := interceptor.Trace(table, cfg.Tracer)
+		if err != nil {
+			return nil, err
+		}
+		chain = []connect.ServerInterceptor{spans, chain[0], about}
+	}
+	return append(chain,
+		interceptor.Log(cfg.Logger, cfg.Clock, cfg.EventHashKey),
+		s.meter.Intercept,
+		interceptor.Recover(cfg.Logger),
+		interceptor.Authenticate(cfg.Directory, s.throttle),
+	), nil
+}
