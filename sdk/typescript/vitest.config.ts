@@ -1,9 +1,13 @@
 import { defineConfig } from "vitest/config";
 import { soak } from "./test/soak.js";
 
-// Each tier excludes the ones before it, and the last takes the rest, so every file is in exactly one.
+// Each project excludes the ones before it, and the last takes the rest, so every file is in exactly one.
 const release = "test/package/**/*.test.ts";
 const integration = "test/**/*.integration.test.ts";
+/** Part of the default tier. It measures the heap, so it needs a new process. */
+const heap = "test/core/recent.test.ts";
+/** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
+const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
 const all = "test/**/*.test.ts";
 
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
@@ -26,7 +30,9 @@ export default defineConfig({
           globalSetup: ["test/global-setup-integration.ts"],
         },
       },
-      { test: { ...shared, name: "default", include: [all], exclude: [release, integration] } },
+      { test: { ...shared, name: "default-heap", include: [heap], execArgv: heapFlags } },
+      // Starting a process for each file would take more time than the tests. test/setup.ts separates the files.
+      { test: { ...shared, name: "default", include: [all], exclude: [release, integration, heap], isolate: false } },
     ],
   },
 });

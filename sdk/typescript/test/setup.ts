@@ -1,12 +1,19 @@
-/** Seeds `Math.random`, so that WARIFU_TEST_SEED also replays the client's jitter. */
+/** Runs before each test file. */
 
 import { createHash } from "node:crypto";
-import { beforeEach } from "vitest";
+import { beforeEach, vi } from "vitest";
 import { seed } from "./seed.js";
+
+// Files may share a process. Each gets real globals and a new copy of the SDK, whose lease clock has state.
+vi.useRealTimers();
+vi.restoreAllMocks();
+vi.unstubAllGlobals();
+vi.unstubAllEnvs();
+vi.resetModules();
 
 let state = seed;
 
-// A linear congruential generator, which is good enough for jitter.
+// Seeded, so that WARIFU_TEST_SEED also replays the client's jitter. A linear congruential generator is enough for that.
 Math.random = () => {
   state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
   return state / 2 ** 32;

@@ -1,6 +1,3 @@
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
-
 import { describe, expect, it } from "vitest";
 
 import type { Digest, Stored } from "../../src/event.js";
@@ -293,14 +290,11 @@ function costs(size: number): number {
   return size === 0 ? costOfNone : costOfOne + size;
 }
 
+// vitest.config.ts runs this file with V8 flags that make the heap size reproducible.
 describe("bytes", () => {
-  setFlagsFromString("--expose-gc");
-  // A background thread would free buffers at a time that depends on the machine's load.
-  setFlagsFromString("--no-concurrent-array-buffer-sweeping");
-  const collect = runInNewContext("gc") as () => void; // the flag made it one
   const heap = (): number => {
-    collect();
-    collect();
+    gc!();
+    gc!();
     const { heapUsed, external } = process.memoryUsage();
     return heapUsed + external;
   };

@@ -2,34 +2,21 @@
 
 import type { ChildProcess } from "node:child_process";
 import { spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
-import ts from "typescript";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Journal } from "../../src/journal.js";
 import { fileJournal } from "../../src/node/journal.js";
+import { bundleForNode } from "../bundle.js";
 
 const home = mkdtempSync(join(tmpdir(), "warifu-"));
 const program = join(home, "program");
 let directories = 0;
 
-const source = fileURLToPath(new URL("../../src/", import.meta.url));
-const compilerOptions = { module: ts.ModuleKind.ESNext, target: ts.ScriptTarget.ES2022, verbatimModuleSyntax: true };
-
-/** Writes a module without its types, and those that it imports. */
-function emit(file: string): void {
-  const { outputText } = ts.transpileModule(readFileSync(join(source, file), "utf8"), { compilerOptions });
-  const to = join(program, file.replace(/ts$/, "js"));
-  mkdirSync(dirname(to), { recursive: true });
-  writeFileSync(to, outputText);
-  for (const [, path = ""] of outputText.matchAll(/from "(\..*)\.js"/g)) emit(`${join(dirname(file), path)}.ts`);
-}
-
-beforeAll(() => {
-  emit("node/journal.ts");
+beforeAll(async () => {
+  await bundleForNode(new URL("../../src/node/journal.ts", import.meta.url), join(program, "journal.js"));
   writeFileSync(join(program, "package.json"), '{ "type": "module" }');
   writeFileSync(join(program, "child.js"), child);
 });
@@ -40,7 +27,7 @@ afterAll(() => {
 
 /** Puts entries, removes every third, and says what was acknowledged, until it is killed. */
 const child = `
-import { fileJournal } from "./node/journal.js";
+import { fileJournal } from "./journal.js";
 const journal = await fileJournal(process.argv[2], { bytesMax: 64 << 10 });
 const left = journal.recover();
 let id = left.length === 0 ? 0 : left[left.length - 1].id;

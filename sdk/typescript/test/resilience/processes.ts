@@ -9,9 +9,8 @@ import { join } from "node:path";
 import process from "node:process";
 import type { Readable, Writable } from "node:stream";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
-import { build } from "vite";
 import { afterAll, expect } from "vitest";
+import { bundleForNode } from "../bundle.js";
 import type { Task } from "./worker.js";
 
 /** The worker's program for Node, and room for files of a test. */
@@ -34,14 +33,7 @@ afterAll(async () => {
 /** Bundles the worker, as it is written now. */
 async function buildProgram(): Promise<Program> {
   const folder = await mkdtemp(join(tmpdir(), "warifu-worker-"));
-  await build({
-    configFile: false,
-    logLevel: "error",
-    root: folder,
-    ssr: { noExternal: true },
-    build: { ssr: fileURLToPath(new URL("worker.ts", import.meta.url)), outDir: folder, emptyOutDir: false, minify: false },
-    environments: { ssr: { build: { rolldownOptions: { output: { entryFileNames: "worker.mjs" } } } } },
-  });
+  await bundleForNode(new URL("worker.ts", import.meta.url), join(folder, "worker.mjs"));
   const workers: Worker[] = [];
   return {
     folder,
