@@ -21,7 +21,7 @@ func TestConformanceOnDatabase(t *testing.T) {
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
 		t.Fatalf("%d tables were made without --migrate", n)
 	}
-	f.write("store.url", throughPgBouncer(t, url)) // package sqlstore runs the suites directly
+	f.write("store.url", throughPgBouncer(t, clitest.Postgres(t), url)) // package sqlstore runs the suites directly
 	got := f.warifu("conformance", "--store-file", f.path("store.url"), "--migrate")
 	got.Want(t, 0, "run against postgres://warifu:xxxxx@", "")
 	got.Want(t, 0, ", postgres 15.", "")

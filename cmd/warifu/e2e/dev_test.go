@@ -94,7 +94,7 @@ func TestDevKeepsItsSecrets(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
-	for name, mode := range map[string]os.FileMode{"warifu-data": 0o700, f.path(teamKeyFile): 0o600} {
+	for name, mode := range map[string]os.FileMode{"warifu-data": 0o700, teamKeyFile: 0o600} {
 		info, err := os.Stat(f.path(name))
 		if err != nil {
 			t.Fatal(err)

@@ -12,8 +12,10 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -140,3 +142,35 @@ var exported = sync.OnceValues(func() (map[string]string, error) {
 	}
 	return files, nil
 })
+
+// TestSnippets: no block is left out in silence. It lists those that are not run.
+func TestSnippets(t *testing.T) {
+	t.Parallel()
+	ran, not := 0, 0
+	for _, file := range slices.Sorted(maps.Keys(documents(t))) {
+		for _, b := range readBlocks(t, file) {
+			check, known := checks[b.kind()]
+			switch {
+			case b.language == "text":
+			case b.reason() != "":
+				not++
+				t.Logf("not run: %s: %s", b.at(), b.reason())
+			case b.mark == "" && (elsewhere[b.language] != "" || elsewhere[b.file+" "+b.language] != ""):
+				ran++
+			case !known:
+				t.Errorf("%s: a block of %q is run by no test: say what it is, or why it is not run", b.at(), b.kind())
+			case check != nil:
+				ran++
+				if err := check(t, &b); err != nil {
+					t.Errorf("%s: %v", b.at(), err)
+				}
+			default:
+				ran++
+			}
+		}
+	}
+	t.Logf("%d blocks are run or checked, %d are not", ran, not)
+	if ran < 30 {
+		t.Errorf("%d blocks were found", ran)
+	}
+}

@@ -17,14 +17,8 @@ func TestDoctorReportsFsyncOff(t *testing.T) {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	server, err := pgtest.New(t.Context(), pgtest.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer server.Close() //nolint:errcheck // the test is over
 	f := newFolder(t)
-	f.warifu("migrate", "up", "--store", server.URL()).Want(t, 0, "", "")
-	wantFinding(t, f.doctor(exit.Failed, "--store", server.URL()), "durability", statusFail, "fsync=off")
+	wantFinding(t, f.doctor(exit.Failed, "--store", f.migratedDatabase()), "durability", statusFail, "fsync=off")
 }
 
 func TestDoctorNamesTheMissingGrants(t *testing.T) {
@@ -33,7 +27,7 @@ func TestDoctorNamesTheMissingGrants(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	owner := f.migratedDatabase()
+	owner := f.durableDatabase()
 	role := "role_" + match(t, `/(database_\d+)`, owner)
 	clitest.ExecSQL(t, owner, "CREATE ROLE "+role+" LOGIN")
 	url := strings.Replace(owner, "//warifu:", "//"+role+":", 1)
@@ -42,9 +36,9 @@ func TestDoctorNamesTheMissingGrants(t *testing.T) {
 	f.warifu("keys", "bootstrap", "--store", url).Want(t, 0, "", "")
 }
 
-func throughPgBouncer(t *testing.T, url string) string {
+func throughPgBouncer(t *testing.T, server *pgtest.Server, url string) string {
 	t.Helper()
-	pooler, err := clitest.Postgres(t).NewPooler(t.Context())
+	pooler, err := server.NewPooler(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +56,7 @@ func TestDoctorBehindPgBouncer(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	found := f.doctor(0, "--store", throughPgBouncer(t, f.migratedDatabase())) // the server's default is synchronous_commit=off
+	found := f.doctor(0, "--store", throughPgBouncer(t, clitest.DurablePostgres(t), f.durableDatabase())) // the server's default is synchronous_commit=off
 	wantFinding(t, found, "durability", statusOK, "synchronous_commit=on")
 	wantFinding(t, found, "pooler", statusWarn, "ALTER ROLE warifu SET lock_timeout = '5s'")
 }

@@ -58,7 +58,7 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	url := f.migratedDatabase()
+	url := f.durableDatabase()
 	if got := f.doctor(0, "--store", url)["plans"]; got.Status == statusFail {
 		t.Errorf("plans for an empty table: %+v", got)
 	}
@@ -110,7 +110,7 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			f := newFolder(t)
-			url := f.migratedDatabase()
+			url := f.durableDatabase()
 			name := match(t, `/(database_\d+)`, url)
 			if c.grown {
 				clitest.FillClaims(t, url)
@@ -144,7 +144,7 @@ func TestDoctorOfAnEmptyDatabase(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	found := f.doctor(exit.Failed, "--store", clitest.Database(t))
+	found := f.doctor(exit.Failed, "--store", clitest.DatabaseOn(t, clitest.DurablePostgres(t)))
 	wantFinding(t, found, "schema", statusFail, "run 'warifu migrate up'")
 	if got := found["plans"]; got.Status != statusWarn {
 		t.Errorf("plans: %+v", got)
@@ -157,7 +157,7 @@ func TestDoctorOfAnotherEncoding(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	server := clitest.Postgres(t)
+	server := clitest.DurablePostgres(t)
 	clitest.ExecSQL(t, server.URL(), "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'")
 	url := strings.Replace(clitest.WithPassword(t, server.URL()), "/warifu?", "/latin?", 1)
 	f.warifu("migrate", "up", "--store", url).Want(t, 0, "", "")
@@ -181,7 +181,7 @@ func TestDoctorOfServerAndStore(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	f.setenv("WARIFU_STORE="+f.migratedDatabase(), "WARIFU_STORE_CONNS=4")
+	f.setenv("WARIFU_STORE="+f.durableDatabase(), "WARIFU_STORE_CONNS=4")
 	server := f.dev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	found := f.doctor(0)
@@ -198,7 +198,7 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	made := f.migratedDatabase()
+	made := f.durableDatabase()
 	url := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.2.1 (x86_64-pc-linux-gnu)")
 	found := f.doctor(exit.Failed, "--store", url) // PostgreSQL's plans and files are not CockroachDB's
 	for check, detail := range map[string]string{

@@ -9,6 +9,24 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// migratedDatabase returns the URL of a new database with this program's schema.
+func (f *folder) migratedDatabase() string {
+	f.t.Helper()
+	return f.migrate(clitest.Database(f.t))
+}
+
+// durableDatabase is migratedDatabase on a server with fsync.
+func (f *folder) durableDatabase() string {
+	f.t.Helper()
+	return f.migrate(clitest.DatabaseOn(f.t, clitest.DurablePostgres(f.t)))
+}
+
+func (f *folder) migrate(url string) string {
+	f.t.Helper()
+	f.warifu("migrate", "up", "--store", url).Want(f.t, 0, "nothing is missing", "")
+	return url
+}
+
 // schemaStatus is the JSON output of `warifu migrate status`.
 type schemaStatus struct {
 	Version, Known int64
@@ -104,12 +122,4 @@ func TestMigrateFaults(t *testing.T) {
 	gone := f.warifu("migrate", "status", "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x")
 	gone.Want(t, exit.Failed, "", "look at postgres://u:xxxxx@127.0.0.1:1/x")
 	gone.WantNoPassword(t)
-}
-
-// migratedDatabase has the schema of this program.
-func (f *folder) migratedDatabase() string {
-	f.t.Helper()
-	made := clitest.Database(f.t)
-	f.warifu("migrate", "up", "--store", made).Want(f.t, 0, "nothing is missing", "")
-	return made
 }

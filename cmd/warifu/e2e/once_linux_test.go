@@ -146,10 +146,13 @@ func TestOnceBuriesOrphans(t *testing.T) {
 // TestOnceKilled: the command does not outlive the one who keeps its lease, and
 // when the lease is over another attempt takes over.
 func TestOnceKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: waits for leases to expire")
+	}
 	t.Parallel()
 	f, _ := onceFolder(t)
 	alive := f.pulse()
-	p := f.startOnce([]string{"--lease", "1s"}, lives)
+	p := f.startOnce([]string{"--lease", "4s"}, lives)
 	p.until(p.stdout, "up")
 	p.kill()
 	alive.awaitEnd()

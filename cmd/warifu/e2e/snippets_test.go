@@ -4,11 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -60,38 +58,6 @@ func (b *block) reason() string {
 func (b *block) kind() string { return strings.TrimSpace(b.language + " " + b.mark) }
 
 func (b *block) at() string { return fmt.Sprintf("%s:%d", b.file, b.line) }
-
-// TestSnippets: no block is left out in silence. It lists those that are not run.
-func TestSnippets(t *testing.T) {
-	t.Parallel()
-	ran, not := 0, 0
-	for _, file := range slices.Sorted(maps.Keys(documents(t))) {
-		for _, b := range readBlocks(t, file) {
-			check, known := checks[b.kind()]
-			switch {
-			case b.language == "text":
-			case b.reason() != "":
-				not++
-				t.Logf("not run: %s: %s", b.at(), b.reason())
-			case b.mark == "" && (elsewhere[b.language] != "" || elsewhere[b.file+" "+b.language] != ""):
-				ran++
-			case !known:
-				t.Errorf("%s: a block of %q is run by no test: say what it is, or why it is not run", b.at(), b.kind())
-			case check != nil:
-				ran++
-				if err := check(t, &b); err != nil {
-					t.Errorf("%s: %v", b.at(), err)
-				}
-			default:
-				ran++
-			}
-		}
-	}
-	t.Logf("%d blocks are run or checked, %d are not", ran, not)
-	if ran < 30 {
-		t.Errorf("%d blocks were found", ran)
-	}
-}
 
 // TestSnippetsRun follows each document that has commands, in its order, in one shell and
 // against a server of its own.

@@ -11,6 +11,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/server/interceptor"
 )
@@ -212,6 +213,7 @@ func TestFindClaim(t *testing.T) {
 func TestCompletionOfNames(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
+	f.completionTimeout = clitest.Timeout
 	for args, want := range map[string]string{
 		"consumers get ":                      "inventory\n:4\n",
 		"consumers get x":                     ":4\n",
@@ -229,6 +231,7 @@ func TestCompletionOfNames(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", args, got, want)
 		}
 	}
+	f.completionTimeout = 0 // the default
 	f.mu.hang = make(chan struct{})
 	defer close(f.mu.hang)
 	f.do("__complete", "consumers", "get", "--timeout", "10m", "").Want(t, exit.OK, ":4\n", "")

@@ -38,6 +38,8 @@ type fakeAPI struct {
 	env  []string
 	mux  *http.ServeMux
 
+	completionTimeout time.Duration
+
 	mu struct {
 		sync.Mutex
 		requests  []recorded
@@ -102,6 +104,7 @@ func (f *fakeAPI) on(stdin io.Reader, args ...string) clitest.Outcome {
 	var stdout, stderr bytes.Buffer
 	code := Run(f.t.Context(), system.System{
 		Args: args, Environ: f.env, Stdin: stdin, Stdout: &stdout, Stderr: &stderr, Now: func() time.Time { return fakeNow },
+		CompletionTimeout: f.completionTimeout,
 	})
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }

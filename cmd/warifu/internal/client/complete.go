@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -24,7 +25,7 @@ func (f *Flags) names(cmd *cobra.Command, ask func(context.Context) ([]string, e
 	if ctx == nil {
 		ctx = context.Background()
 	}
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.sys.CompletionTimeout, completionTime))
 	defer cancel()
 	found, err := ask(ctx)
 	if err != nil {

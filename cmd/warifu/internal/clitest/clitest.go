@@ -1,5 +1,5 @@
 // Package clitest holds the fixtures that the tests of cmd/warifu share:
-// command outcomes, a certificate authority and a PostgreSQL server.
+// command outcomes, a certificate authority and PostgreSQL servers.
 package clitest
 
 import (
@@ -57,7 +57,7 @@ func (o Outcome) Decode(t *testing.T, into any) {
 // returns the exit code for TestMain.
 func Main(m *testing.M) int {
 	code := m.Run()
-	for _, err := range []error{closePostgres(), goleak.Find()} {
+	for _, err := range []error{fast.close(), durable.close(), goleak.Find()} {
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = max(code, 1)

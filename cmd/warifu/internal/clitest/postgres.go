@@ -18,39 +18,50 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// postgres is one PostgreSQL for all tests that need one, started by the first
-// of them. A machine without it fails them.
-var postgres struct {
-	sync.Mutex
+// sharedServer is a PostgreSQL server that the tests of one binary share. The first
+// test that needs it starts it.
+type sharedServer struct {
+	fsync  string
+	once   sync.Once
 	server *pgtest.Server
 	err    error
 }
 
-// Postgres returns the server that the tests of one binary share, and starts it
-// on first use.
+var fast, durable = &sharedServer{fsync: "off"}, &sharedServer{fsync: "on"}
+
+// Postgres returns the shared server. It runs without fsync.
 func Postgres(t *testing.T) *pgtest.Server {
+	t.Helper()
+	return fast.get(t)
+}
+
+// DurablePostgres returns a second shared server, with fsync. It is slower, so use it
+// only where `warifu doctor` must approve of the database.
+func DurablePostgres(t *testing.T) *pgtest.Server {
+	t.Helper()
+	return durable.get(t)
+}
+
+func (s *sharedServer) get(t *testing.T) *pgtest.Server {
 	t.Helper()
 	if testing.Short() {
 		t.Fatal("a test that needs PostgreSQL must skip the short tier")
 	}
-	postgres.Lock()
-	defer postgres.Unlock()
-	if postgres.server == nil && postgres.err == nil {
-		postgres.server, postgres.err = pgtest.New(context.Background(), pgtest.Config{Settings: map[string]string{"max_connections": "300", "fsync": "on"}})
+	s.once.Do(func() {
+		s.server, s.err = pgtest.New(context.Background(), pgtest.Config{Settings: map[string]string{"max_connections": "300", "fsync": s.fsync}})
+	})
+	if s.err != nil {
+		t.Fatal(s.err)
 	}
-	if postgres.err != nil {
-		t.Fatal(postgres.err)
-	}
-	return postgres.server
+	return s.server
 }
 
-func closePostgres() error {
-	postgres.Lock()
-	defer postgres.Unlock()
-	if postgres.server == nil {
+// close is called after all tests have finished.
+func (s *sharedServer) close() error {
+	if s.server == nil {
 		return nil
 	}
-	return postgres.server.Close()
+	return s.server.Close()
 }
 
 // Password is in the URLs of test databases, and must never appear in output. The
@@ -64,7 +75,13 @@ const (
 // Password in it.
 func Database(t *testing.T) string {
 	t.Helper()
-	made, drop, err := Postgres(t).Database(t.Context())
+	return DatabaseOn(t, Postgres(t))
+}
+
+// DatabaseOn is Database on the given server.
+func DatabaseOn(t *testing.T, server *pgtest.Server) string {
+	t.Helper()
+	made, drop, err := server.Database(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,10 +167,13 @@ func FillClaims(t *testing.T, url string) int {
 
 // CockroachProxy returns the URL of a proxy that announces PostgreSQL as
 // CockroachDB. It exercises the code for CockroachDB, not CockroachDB's behaviour.
-func CockroachProxy(t *testing.T, url, version string) string {
+func CockroachProxy(t *testing.T, database, version string) string {
 	t.Helper()
-	server := Postgres(t)
-	p, err := mitm.New(mitm.Config{Upstream: server.Addr(), Announce: map[string]string{"crdb_version": version}})
+	u, err := url.Parse(database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := mitm.New(mitm.Config{Upstream: u.Host, Announce: map[string]string{"crdb_version": version}})
 	if err == nil {
 		err = p.Start(t.Context())
 	}
@@ -165,5 +185,5 @@ func CockroachProxy(t *testing.T, url, version string) string {
 			t.Error(err)
 		}
 	})
-	return WithScheme("cockroach", strings.Replace(url, server.Addr(), p.Addr(), 1))
+	return WithScheme("cockroach", strings.Replace(database, u.Host, p.Addr(), 1))
 }

@@ -10,7 +10,7 @@ import (
 	loadreport "github.com/warifu/warifu/loadtest/report"
 )
 
-// part is the sample as one of two processes would have found it.
+// partOf is the sample as one of two processes would have found it.
 func partOf(t *testing.T, process int) string {
 	t.Helper()
 	return saved(t, func(r *loadreport.Report) {

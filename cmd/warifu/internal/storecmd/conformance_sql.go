@@ -197,7 +197,7 @@ func (s *scratch) open(t storagetest.T, clock *storagetest.Clock, grace time.Dur
 	return s.connect(t, clock, grace)
 }
 
-// OpenRegistry is open for a case of the registry suite.
+// openRegistry is open for a case of the registry suite.
 func (s *scratch) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 	s.reserve(t)
 	store := s.connect(t, clock, 0)

@@ -26,6 +26,10 @@ type System struct {
 	Stdout, Stderr io.Writer
 	Now            func() time.Time
 	Disk           vfs.FS // of embedded stores; nil: the machine's
+
+	// CompletionTimeout is how long shell completion waits for a server. Zero
+	// means one second.
+	CompletionTimeout time.Duration
 }
 
 // Env returns an environment variable's value, or "" if it is unset.

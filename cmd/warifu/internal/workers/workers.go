@@ -11,11 +11,13 @@ import (
 
 // Group is a set of goroutines that should run until they are stopped.
 type Group struct {
-	ctx    context.Context //nolint:containedctx // it is what end cancels
+	// Cancel tells the goroutines to stop, without waiting for them.
 	Cancel context.CancelFunc
-	group  sync.WaitGroup
-	ended  chan<- error // told about one that ended by itself
-	mu     struct {
+
+	ctx   context.Context //nolint:containedctx // it is what Stop cancels
+	group sync.WaitGroup
+	ended chan<- error // told about one that ended by itself
+	mu    struct {
 		sync.Mutex
 		faults []error
 	}
