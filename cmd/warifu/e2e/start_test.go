@@ -51,7 +51,7 @@ func TestProcessMetrics(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	f.configure()
-	p := f.start("serve", "--config", "warifu.yaml", "--log-format", "json")
+	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json")
 	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
 	text := p.metrics("/metrics")
 	wanted := []string{"go_goroutines ", "go_info{", "go_memstats_heap_alloc_bytes ", "process_cpu_seconds_total ", "process_open_fds ", "warifu_build_info{"}

@@ -37,7 +37,7 @@ func TestServeTellsAboutItself(t *testing.T) {
 	key := f.configure()
 	f.write("hash.key", "a key that nobody guesses\n")
 	f.setenv("OTEL_EXPORTER_OTLP_ENDPOINT="+otlp.URL, "OTEL_EXPORTER_OTLP_COMPRESSION=none", "WARIFU_LOG_HASH_KEY_FILE=hash.key")
-	p := f.start("serve", "--config", "warifu.yaml", "--log-format", "json", "--log-level", "debug")
+	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
 	p.key = key
 	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
 	p.call("Claim", claimOf("payments", "CANARY-1", 1))
