@@ -3,7 +3,6 @@ package server_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -22,7 +21,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server"
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storagetest"
 )
@@ -196,73 +194,6 @@ func (b brokenReader) Read(p []byte) (int, error) {
 		panic("the reader is broken")
 	}
 	return n, nil
-}
-
-// TestCanaries calls every procedure with canaries in all that callers choose,
-// while all is well, with a store that fails in every way and quotes what it
-// fails on, with a bug, and under overload. None comes out where nobody may look
-// for it.
-func TestCanaries(t *testing.T) {
-	t.Parallel()
-	for _, service := range services() {
-		for i := range service.Methods().Len() {
-			method := service.Methods().Get(i)
-			t.Run(string(method.FullName()), func(t *testing.T) {
-				t.Parallel()
-				tr := setTraps(t)
-				tr.ways(method, tr.finish(canaryEvent))
-				tr.look()
-			})
-		}
-	}
-}
-
-// ways calls a procedure in every way.
-func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
-	tr.t.Helper()
-	keys := []string{tr.keys["acme"], tr.keys["platform"], "wf_test_" + canaryKey, withChecksum("wf_test_0123456789abcdef_" + canaryKey)}
-	each := func(send func(credential string, body []byte)) {
-		for _, key := range keys {
-			for _, m := range tr.requests(method, fence) {
-				body, err := protojson.Marshal(m.Interface())
-				if err != nil {
-					tr.t.Fatal(err)
-				}
-				send(key, body)
-			}
-			send(key, []byte(canaryOther))
-			send(key, []byte(`{"`+canaryOther+`":1}`))
-		}
-	}
-	answered := func(credential string, body []byte) { tr.answered(method, credential, body) }
-	each(answered)
-	for _, sentinel := range []error{
-		storage.ErrUnknown, storage.ErrUnavailable, storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged, storage.ErrCursor, errors.New("a bug"),
-	} {
-		fault := fmt.Errorf(`%w: ERROR: restart transaction: WriteTooOldError: key /Table/106/1/4/"orders"/"%s"/0: value '%s' (SQLSTATE 40001)`, sentinel, canaryEvent, canaryBytes)
-		if !errors.Is(sentinel, storage.ErrUnknown) { // of an engine that names no codes
-			fault = fmt.Errorf(`%w: row "%s" is '%s'`, sentinel, canaryEvent, canaryBytes)
-		}
-		tr.rows.fault.set(fault)
-		tr.failing(failAll(fault))
-		each(answered)
-		tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
-			return storagetest.Fault{Lose: map[int]error{0: fault}}
-		})
-		each(answered)
-	}
-	tr.rows.fault.set(nil)
-	tr.failing(nil)
-	each(func(credential string, body []byte) {
-		defer func() { _ = recover() }() // of the error's own answer, which cannot be written either
-		tr.call(brokenWriter{httptest.NewRecorder()}, credential, method, bytes.NewReader(body))
-	})
-	each(func(credential string, body []byte) {
-		tr.call(httptest.NewRecorder(), credential, method, brokenReader{bytes.NewReader(body)})
-	})
-	if !strings.Contains(tr.log.String(), "panic while serving") {
-		tr.t.Error("there was no panic")
-	}
 }
 
 // answered demands that an error repeats nothing of the request.

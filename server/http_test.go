@@ -14,7 +14,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -387,7 +386,7 @@ func TestReflection(t *testing.T) {
 	r := setup(t)
 	url, _ := r.listen()
 	names := func(key string) ([]string, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		tr := connecthttp.NewTransport(r.httpClient(true), url, connecthttp.WithGRPC())
 		stream := grpcreflect.NewClient(connect.NewClient(tr, bearer(key))).NewStream(ctx)

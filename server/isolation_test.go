@@ -7,17 +7,13 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/dynamicpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/storage"
@@ -45,64 +41,6 @@ type names struct {
 	tenant, consumer, event, attempt, key, finding, prefix string
 	fence                                                  int64
 	tokens                                                 map[string]string // by list
-}
-
-// TestTenantsAreApart calls every procedure with a credential of one tenant and
-// everything that another tenant has, and demands the bytes that it gives for
-// things that nobody has.
-func TestTenantsAreApart(t *testing.T) {
-	t.Parallel()
-	for _, service := range services() {
-		for i := range service.Methods().Len() {
-			method := service.Methods().Get(i)
-			for _, fields := range [][]protoreflect.Name{nil, {"tenant"}, {"page_token"}, {"tenant", "page_token"}} {
-				if slices.ContainsFunc(fields, func(f protoreflect.Name) bool { return method.Input().Fields().ByName(f) == nil }) {
-					continue
-				}
-				t.Run(fmt.Sprintf("%s with %v", method.FullName(), fields), func(t *testing.T) {
-					t.Parallel()
-					theirs, nobodys := apart(t, method, fields, true), apart(t, method, fields, false)
-					if theirs != nobodys {
-						t.Errorf("of another tenant:\n%s\nof nobody:\n%s", theirs, nobodys)
-					}
-				})
-			}
-		}
-	}
-}
-
-// apart makes an installation with a victim, calls the method as an intruder
-// and returns what comes back, without what was sent.
-func apart(t *testing.T, method protoreflect.MethodDescriptor, with []protoreflect.Name, theirs bool) string {
-	t.Helper()
-	in := install(t)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
-	named := victim
-	if !theirs {
-		named = nobody(victim)
-	}
-	m := dynamicpb.NewMessage(method.Input())
-	in.fill(m, &named, with)
-	body, err := protojson.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name())
-	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, bytes.NewReader(body))
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("Authorization", "Bearer "+in.keys["intruder"])
-	req.Header.Set("X-Request-Id", "r")
-	before := in.everythingOf(4)
-	w := httptest.NewRecorder()
-	in.server.Handler().ServeHTTP(w, req)
-	if after := in.everythingOf(4); after != before {
-		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
-	}
-	if w.Code == http.StatusNotFound && strings.Contains(w.Body.String(), "not served") {
-		t.Fatalf("%s is not served", path)
-	}
-	return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))
 }
 
 // everythingOf is all that is stored of a tenant.

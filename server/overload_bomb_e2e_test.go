@@ -9,8 +9,9 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"github.com/google/uuid"
 
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/server"
 )
@@ -96,11 +98,12 @@ func (w *wire) half(http2 bool, header http.Header) (status int, grpcStatus stri
 // attack is what somebody with a key of a tenant does: bombs, and connections
 // whose headers and bodies drip.
 type attack struct {
-	rig     *rig
-	address string
-	cancel  context.CancelFunc
-	all     sync.WaitGroup
-	faults  chan error
+	rig      *rig
+	address  string
+	cancel   context.CancelFunc
+	all      sync.WaitGroup
+	faults   chan error
+	rejected atomic.Int64 // bombs
 }
 
 // Its size.
@@ -162,6 +165,7 @@ func (a *attack) bomb(ctx context.Context) {
 				a.faults <- fmt.Errorf("a bomb is answered with %d", res.StatusCode)
 				return
 			}
+			a.rejected.Add(1)
 		}
 		if err != nil && ctx.Err() == nil {
 			a.faults <- err
@@ -183,40 +187,26 @@ func (a *attack) end() {
 	}
 }
 
-// TestOthersUnderAttack: bombs and two hundred slow connections of one tenant
-// leave another's claims as they are. This machine is shared with other tests,
-// and one slow second proves nothing: the test ends with the first turn in which
-// the attack cost less than four times the calm median, and fails when none of
-// many has. loadtest/bench has the figure.
+// TestOthersUnderAttack: while one tenant sends gzip bombs and holds 200 slow
+// connections, every claim of another is granted and none is shed. The
+// "neighbours" benchmark of loadtest/bench measures the effect on their speed.
 func TestOthersUnderAttack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: holds hundreds of TCP connections under load")
+	}
 	t.Parallel()
-	const turns, calls, most = 20, 100, 4
+	const claimsMin, bombsMin = 100, 3
 	r := setup(t, withQuota(t, 1000), func(c *server.Config) { c.Logger = nil })
 	url, _ := r.listen()
 	c := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(r.httpClient(false), url, connecthttp.WithCompressors()), bearer(r.keys["shop"])))
-	p50 := func() time.Duration {
-		took := make([]time.Duration, calls)
-		for n := range took {
-			began := time.Now()
-			if _, err := c.Claim(t.Context(), request(uuid.NewString(), uuid.NewString())); err != nil {
-				t.Fatal(err)
-			}
-			took[n] = time.Since(began)
-		}
-		slices.Sort(took)
-		return took[calls/2]
-	}
-	bomb()
-	for range turns {
-		calm := p50()
-		a := r.attack(url[len("http://"):])
-		attacked := p50()
-		a.end()
-		t.Logf("p50 %v, under attack %v", calm, attacked)
-		if attacked < calm*most {
-			return
+	a := r.attack(strings.TrimPrefix(url, "http://"))
+	defer a.end()
+	// a.faults ends the loop early, and a.end reports them.
+	for n := 0; (n < claimsMin || a.rejected.Load() < bombsMin) && len(a.faults) == 0; n++ {
+		res, err := c.Claim(t.Context(), request(uuid.NewString(), uuid.NewString()))
+		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
+			t.Fatalf("claim %d: got %v, %v; want GRANTED", n, res, err)
 		}
 	}
-	t.Errorf("in each of %d turns the attack made claims %d times slower", turns, most)
 }

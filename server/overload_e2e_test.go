@@ -252,12 +252,15 @@ func (y *tally) mustBeHonest(t *testing.T, what string) {
 // TestGoodputUnderOverload: three times what the store can take for 20 s leaves
 // at least 90 % of the best goodput, and nothing of it is felt 5 s later.
 func TestGoodputUnderOverload(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates sustained overload")
+	}
 	t.Parallel()
 	for name, http2 := range map[string]bool{"HTTP1": false, "HTTP2": true} {
-		if http2 && os.Getenv("WARIFU_SOAK") == "" {
-			continue // nothing in it depends on the protocol
-		}
 		t.Run(name, func(t *testing.T) {
+			if http2 && os.Getenv("WARIFU_SOAK") == "" {
+				t.Skip("soak tier: repeats the HTTP/1 scenario over HTTP/2")
+			}
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { goodput(t, http2) })
 		})

@@ -81,6 +81,9 @@ func withQuota(t *testing.T, items int64) option {
 // took without it. Within its quota it is answered, beyond it is told so, and
 // until when.
 func TestNoisyTenant(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates thousands of calls by two tenants")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		// The others are enough to keep group commits going: who was alone with the

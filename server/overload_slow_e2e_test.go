@@ -107,6 +107,9 @@ func slowConnections(key string) map[string]slow {
 // TestSlowConnectionsAreClosed: nobody keeps a connection by saying little, and
 // meanwhile two hundred who try keep nobody else from being answered.
 func TestSlowConnectionsAreClosed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates hundreds of slow connections under load")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := overHTTP(t, &slowStore{batch: 5 * time.Millisecond})
@@ -176,6 +179,9 @@ func TestAnswerThatNobodyReads(t *testing.T) {
 // TestConnectionsAreCapped: one more than there may be is closed at once, and
 // finds room when another has gone.
 func TestConnectionsAreCapped(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: opens more than 8,000 connections")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := overHTTP(t, &slowStore{})

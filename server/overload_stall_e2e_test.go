@@ -136,6 +136,9 @@ func (c *crowd) life(client *warifu.Client) error {
 // with clients that try again, is not buried when it is back, and nobody has to
 // restart anything.
 func TestStoreStall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates a 30 s store stall under load")
+	}
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		batching warifu.Batching

@@ -108,6 +108,9 @@ func closedAtOnce(a *asked) bool {
 // and soon nobody does: FAIL_OPEN consumers go on unprotected, FAIL_CLOSED ones are
 // told when to come back. When it is back, so is protection.
 func TestOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates a store outage under load")
+	}
 	t.Parallel()
 	synctest.Test(t, outage)
 }

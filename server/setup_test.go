@@ -12,6 +12,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"runtime"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +36,12 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The tests build hundreds of short-lived servers on a small heap, which at
+	// the default setting keeps the collector running almost constantly.
+	debug.SetGCPercent(400)
+	goleak.VerifyTestMain(m)
+}
 
 // Attempts of the tests.
 const (
@@ -183,6 +190,7 @@ func (r *rig) run() {
 func (r *rig) until(ok func() bool) {
 	r.t.Helper()
 	for r.t.Context().Err() == nil {
+		runtime.Gosched()
 		if ok() {
 			return
 		}

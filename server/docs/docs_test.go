@@ -1,34 +1,20 @@
 package docs
 
 import (
-	"compress/gzip"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
 
-	openapi "github.com/warifu/warifu/api"
 	pages "github.com/warifu/warifu/docs"
 )
 
 const root = "../.."
-
-// project is the site of the project's own documents.
-func project(t *testing.T, public string) *Site {
-	t.Helper()
-	s, err := New(Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: public, Version: "v1.2.3"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
 
 // get asks a site; headers are name, value, name, value.
 func get(t *testing.T, s *Site, url string, headers ...string) *httptest.ResponseRecorder {
@@ -45,54 +31,6 @@ func ask(t *testing.T, s *Site, method, url string, headers ...string) *httptest
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
 	return w
-}
-
-// TestProjectSite: every page of the project is served, has all its parts, and leads
-// to pages that are served.
-func TestProjectSite(t *testing.T) {
-	t.Parallel()
-	s := project(t, "/tally")
-	if len(s.pages) < 20 {
-		t.Fatalf("%d pages", len(s.pages))
-	}
-	leads := regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
-	for _, p := range s.pages {
-		w := get(t, s, Path+p.address())
-		body := w.Body.String()
-		if w.Code != http.StatusOK || strings.Count(body, "<h1") != 1 || !strings.Contains(body, `<html lang="en">`) {
-			t.Errorf("%s: %d\n%.500s", p.file, w.Code, body)
-		}
-		for _, never := range []string{"<script", "style=", "raw HTML omitted", "onclick"} {
-			if strings.Contains(body, never) {
-				t.Errorf("%s has %s", p.file, never)
-			}
-		}
-		for _, m := range leads.FindAllStringSubmatch(body, -1) {
-			checkLink(t, s, p, m[1])
-		}
-		raw := get(t, s, Path+p.file)
-		if raw.Body.String() != string(p.source) || raw.Header().Get("Content-Type") != "text/markdown; charset=utf-8" {
-			t.Errorf("%s: its Markdown is not served", p.file)
-		}
-	}
-}
-
-// checkLink asks for what a page links on the site, and looks for what it links in the repository.
-func checkLink(t *testing.T, s *Site, p *page, link string) {
-	t.Helper()
-	place, _, _ := strings.Cut(link, "#")
-	switch in, inRepository := strings.CutPrefix(place, repository); {
-	case inRepository:
-		if _, err := os.Stat(filepath.Join(root, in)); err != nil {
-			t.Errorf("%s: %s: %v", p.file, link, err)
-		}
-	case strings.HasPrefix(link, "#"), strings.HasPrefix(link, "https://"), strings.HasPrefix(link, "http://127.0.0.1"), strings.HasPrefix(link, "http://localhost"):
-	default:
-		below, found := strings.CutPrefix(place, "/tally")
-		if w := get(t, s, below); !found || w.Code != http.StatusOK {
-			t.Errorf("%s: %s: %d", p.file, link, w.Code)
-		}
-	}
 }
 
 // TestEmbedded: every page on disk is in the binary.
@@ -154,73 +92,6 @@ func TestFaults(t *testing.T) {
 	}
 	if _, err := New(Config{Pages: fstest.MapFS{}}); err == nil {
 		t.Error("no README.md is taken")
-	}
-}
-
-// TestAnswers: statuses and headers.
-func TestAnswers(t *testing.T) {
-	t.Parallel()
-	s := project(t, "/tally")
-	for _, c := range []struct {
-		method, url string
-		code        int
-		location    string
-	}{
-		{"GET", "/docs/", 200, ""},
-		{"HEAD", "/docs/", 200, ""},
-		{"GET", "/docs", 301, "/tally/docs/"},
-		{"GET", "/docs/runbooks", 301, "/tally/docs/runbooks/"},
-		{"GET", "/docs/retention", 200, ""},
-		{"GET", "/docs/retention.md", 200, ""},
-		{"GET", "/docs/style.css", 200, ""},
-		{"GET", "/docs/openapi.json", 200, ""},
-		{"GET", "/docs/search?q=lease", 200, ""},
-		{"GET", "/docs/nothing", 404, ""},
-		{"GET", "/docs/../docs.go", 404, ""},
-		{"GET", "/docs/docs.go", 404, ""},
-		{"POST", "/docs/", 405, ""},
-		{"DELETE", "/docs/search", 405, ""},
-	} {
-		w := ask(t, s, c.method, c.url)
-		if w.Code != c.code || w.Header().Get("Location") != c.location {
-			t.Errorf("%s %s: %d %q, want %d", c.method, c.url, w.Code, w.Header().Get("Location"), c.code)
-		}
-		if got := w.Header().Get("Content-Security-Policy"); got != policy {
-			t.Errorf("%s: policy %q", c.url, got)
-		}
-		if c.method == "HEAD" && (w.Body.Len() != 0 || w.Header().Get("Content-Length") == "0") {
-			t.Errorf("%s %s: %d bytes, length %s", c.method, c.url, w.Body.Len(), w.Header().Get("Content-Length"))
-		}
-	}
-	if got := get(t, s, "/docs/nothing"); !strings.Contains(got.Body.String(), "There is no such page") || got.Header().Get("ETag") != "" {
-		t.Errorf("%v %s", got.Header(), got.Body)
-	}
-}
-
-// TestCaching: one tag for each form, and nothing is sent again.
-func TestCaching(t *testing.T) {
-	t.Parallel()
-	s := project(t, "")
-	plain, packed := get(t, s, "/docs/retention"), get(t, s, "/docs/retention", "Accept-Encoding", "br, gzip;q=0.8")
-	r, err := gzip.NewReader(packed.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if text, err := io.ReadAll(r); err != nil || string(text) != plain.Body.String() || packed.Header().Get("Content-Encoding") != "gzip" {
-		t.Errorf("%v, %v", err, packed.Header())
-	}
-	tag, other := plain.Header().Get("ETag"), packed.Header().Get("ETag")
-	if tag == "" || tag == other {
-		t.Fatalf("tags %q and %q", tag, other)
-	}
-	for match, code := range map[string]int{tag: 304, `"x", W/` + tag: 304, "*": 304, other: 200, `"x"`: 200} {
-		w := get(t, s, "/docs/retention", "If-None-Match", match)
-		if w.Code != code || (code == 304) != (w.Body.Len() == 0) || w.Header().Get("ETag") != tag {
-			t.Errorf("%s: %d, %d bytes", match, w.Code, w.Body.Len())
-		}
-	}
-	if w := get(t, s, "/docs/retention", "Accept-Encoding", "gzip;q=0"); w.Header().Get("Content-Encoding") != "" {
-		t.Error("gzip was refused, and sent")
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 // TestOverload: at three times the load that the store can answer, as many are
 // answered in time as at its best; then it is back to normal by itself.
 func TestOverload(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: simulates sustained overload")
+	}
 	t.Parallel()
 	for _, row := range []struct {
 		name    string
