@@ -52,6 +52,7 @@ func child(stage, dir string) {
 // that one died and whatever the server was doing.
 func TestDeath(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	for _, c := range []struct {
 		stage string
 		group bool // the whole process group is killed, as a runner of tests does
@@ -146,6 +147,7 @@ func workingIn(t *testing.T, dir string) []int {
 // TestCloseLeavesNothing, whatever the server was doing.
 func TestCloseLeavesNothing(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	for name, before := range map[string]func(*testing.T, *Server){
 		"running": func(*testing.T, *Server) {},
 		"busy": func(t *testing.T, s *Server) {

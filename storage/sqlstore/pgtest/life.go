@@ -31,6 +31,8 @@ func (s *Server) Start() error {
 	switch {
 	case s.mu.closed:
 		return fmt.Errorf("start: %w", ErrClosed)
+	case s.external != nil:
+		return fmt.Errorf("start: %w", ErrAttached)
 	case s.mu.main != nil:
 		return errors.New("start: the PostgreSQL server was started already")
 	}
@@ -76,6 +78,8 @@ func (s *Server) running() (*postmaster, error) {
 	switch {
 	case s.mu.closed:
 		return nil, ErrClosed
+	case s.external != nil:
+		return nil, ErrAttached
 	case s.mu.main == nil:
 		return nil, ErrNotRunning
 	}
@@ -87,6 +91,9 @@ func (s *Server) endLocked(action string, sig syscall.Signal) error {
 	defer s.mu.Unlock()
 	if s.mu.closed {
 		return fmt.Errorf("%s: %w", action, ErrClosed)
+	}
+	if s.external != nil {
+		return fmt.Errorf("%s: %w", action, ErrAttached)
 	}
 	if err := s.end(sig); err != nil {
 		return fmt.Errorf("%s: %w", action, err)

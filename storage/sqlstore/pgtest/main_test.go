@@ -23,9 +23,18 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// needPostgres is testdb.Require, which this package cannot import.
+func needPostgres(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+}
+
 // setup starts a server that ends with the test.
 func setup(t *testing.T, cfg Config) *Server {
 	t.Helper()
+	needPostgres(t)
 	s, err := New(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)

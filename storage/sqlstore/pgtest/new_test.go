@@ -60,6 +60,7 @@ func TestSettings(t *testing.T) {
 // TestTwoServers: made at the same time, they share nothing.
 func TestTwoServers(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	var group sync.WaitGroup
 	var servers [2]*Server
 	for i := range servers {
@@ -124,6 +125,7 @@ func TestPortTaken(t *testing.T) {
 
 func TestNewFails(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	for _, c := range []struct {
 		name     string
 		settings map[string]string
@@ -156,6 +158,7 @@ func TestNewFails(t *testing.T) {
 
 func TestNewCancelledBeforeInitdb(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	dir := openDir(t)
@@ -173,6 +176,7 @@ func TestNewCancelledBeforeInitdb(t *testing.T) {
 
 func TestNewCancelledDuringInitdb(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	dir := openDir(t)
 	var creating sync.WaitGroup
 	defer creating.Wait()
@@ -201,6 +205,7 @@ func TestNewCancelledDuringInitdb(t *testing.T) {
 
 func TestNewBadDir(t *testing.T) {
 	t.Parallel()
+	needPostgres(t)
 	if _, err := New(t.Context(), Config{Dir: filepath.Join(t.TempDir(), "missing")}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing Dir: %v", err)
 	}

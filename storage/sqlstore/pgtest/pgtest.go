@@ -2,13 +2,15 @@
 // port of 127.0.0.1, in a temporary folder, and gone afterwards, even when the
 // process that started them was killed. It can crash, stop, restart and freeze
 // them. It needs Linux and the programs of PostgreSQL 15 or newer, and it does
-// not import testing, so that programs can use it too.
+// not import testing, so that programs can use it too. Attach uses a server
+// that is already running.
 package pgtest
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -26,6 +28,13 @@ import (
 // role is the superuser of every server and the name of its database. It logs
 // in without a password: the server listens on the loopback interface only.
 const role = "warifu"
+
+// URLVariable is the environment variable that names a running server for the
+// tests to share.
+const URLVariable = "WARIFU_TEST_POSTGRES"
+
+// SharedConfig is the configuration of a server that many tests use at once.
+func SharedConfig() Config { return Config{Settings: map[string]string{"max_connections": "400"}} }
 
 // ErrClosed is what a server answers after Close.
 var ErrClosed = errors.New("the PostgreSQL server was closed")
@@ -70,6 +79,8 @@ type Server struct {
 	freePort func(context.Context) (int, error) // tests give taken ones
 	keeper   *keeper
 	names    atomic.Int64 // schemas and databases created so far
+	database string       // the one that URL names
+	external *url.URL     // set by Attach
 
 	mu struct {
 		sync.Mutex
@@ -97,11 +108,16 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 
 // URL is how to connect to the database as its superuser. It stays the same
 // over restarts.
-func (s *Server) URL() string { return s.url(role, nil) }
+func (s *Server) URL() string { return s.url(s.database, nil) }
 
 // Addr is the host and port that the server listens on, for a proxy in
 // between. It stays the same over restarts.
-func (s *Server) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
+func (s *Server) Addr() string {
+	if s.external != nil {
+		return s.external.Host
+	}
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port))
+}
 
 // Close ends the server, whatever it is doing, and removes its folder. Further
 // calls return what the first did. A server that had ended by itself is an
@@ -113,6 +129,10 @@ func (s *Server) Close() error {
 		return s.mu.err
 	}
 	s.mu.closed = true
+	if s.external != nil {
+		s.mu.err = s.dropDatabases()
+		return s.mu.err
+	}
 	ended := s.end(syscall.SIGQUIT)
 	released := s.keeper.release()
 	// The keeper has no right to remove the folder itself from a Dir that
@@ -144,7 +164,7 @@ func prepare(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, programs: found, account: who, folder: folder, freePort: freePort}
+	s := &Server{cfg: cfg, programs: found, account: who, folder: folder, freePort: freePort, database: role}
 	if s.keeper, err = startKeeper(ctx, s.dataDir(), found, who); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(folder))
 	}
@@ -195,13 +215,12 @@ func (s *Server) logFile() string { return filepath.Join(s.folder, "log") }
 
 // url names a database, with runtime parameters for its connections.
 func (s *Server) url(database string, parameters url.Values) string {
-	query := url.Values{"sslmode": {"disable"}}
-	for name, values := range parameters {
-		query[name] = values
+	u := url.URL{Scheme: "postgres", User: url.User(role), Host: s.Addr(), RawQuery: "sslmode=disable"}
+	if s.external != nil {
+		u = *s.external
 	}
-	u := url.URL{
-		Scheme: "postgres", User: url.User(role), Host: s.Addr(),
-		Path: "/" + database, RawQuery: query.Encode(),
-	}
+	query := u.Query()
+	maps.Copy(query, parameters)
+	u.Path, u.RawQuery = "/"+database, query.Encode()
 	return u.String()
 }

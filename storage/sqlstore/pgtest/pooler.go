@@ -49,6 +49,9 @@ server_login_retry = 1
 // NewPooler starts PgBouncer for all databases of s. settings are extra lines of
 // its [pgbouncer] section. The caller closes it.
 func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, error) {
+	if s.external != nil {
+		return nil, fmt.Errorf("new pooler: %w", ErrAttached)
+	}
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		program, err = exec.LookPath("/usr/sbin/pgbouncer")

@@ -13,6 +13,9 @@ import (
 // NewStandby starts a streaming standby from a base backup of s. It is
 // asynchronous until RequireStandby is called on s. The caller closes it.
 func (s *Server) NewStandby(ctx context.Context) (*Server, error) {
+	if s.external != nil {
+		return nil, fmt.Errorf("new standby: %w", ErrAttached)
+	}
 	standby, err := prepare(ctx, s.cfg)
 	if err != nil {
 		return nil, fmt.Errorf("new standby: %w", err)
@@ -40,6 +43,9 @@ func (s *Server) follow(ctx context.Context, primary *Server) error {
 
 // RequireStandby makes commits wait for a standby. One must be connected.
 func (s *Server) RequireStandby(ctx context.Context) error {
+	if s.external != nil {
+		return fmt.Errorf("require a standby: %w", ErrAttached)
+	}
 	// The checkpointer publishes the setting to backends, so the checkpoint
 	// proves that it is in effect.
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()", "CHECKPOINT"} {
@@ -52,6 +58,9 @@ func (s *Server) RequireStandby(ctx context.Context) error {
 
 // Promote turns a standby into a primary and waits until it accepts writes.
 func (s *Server) Promote(ctx context.Context) error {
+	if s.external != nil {
+		return fmt.Errorf("promote: %w", ErrAttached)
+	}
 	if err := s.execIn(ctx, role, "SELECT pg_promote(false)"); err != nil {
 		return fmt.Errorf("promote: %w", err)
 	}
