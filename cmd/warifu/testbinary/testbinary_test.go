@@ -1,0 +1,26 @@
+package testbinary
+
+import (
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestSourcesCoverTheProgram(t *testing.T) {
+	t.Parallel()
+	root, err := goCommand("list", "-m", "-f", "{{.Dir}}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths, err := sources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"go.mod", "cmd/warifu/main.go", "server/server.go", "storage/claim", "server/console/dist/index.html",
+	} {
+		if !slices.Contains(paths, filepath.Join(root, want)) {
+			t.Errorf("a change to %s would not invalidate cached test results", want)
+		}
+	}
+}
