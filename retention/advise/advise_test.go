@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const day = 24 * time.Hour
@@ -119,7 +120,7 @@ func TestNotes(t *testing.T) {
 // was seen, or what the settings say.
 func TestAdviceIsMonotone(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	draw := func(most time.Duration) time.Duration { return time.Duration(r.Int64N(int64(most))) >> r.IntN(20) }
 	for range 20_000 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/warifu/warifu/retention/capacity"
 	"github.com/warifu/warifu/retention/capacity/model"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // rounds of random cases; many where WARIFU_SOAK is set.
@@ -23,7 +24,7 @@ func rounds() int {
 // TestPropertiesHold of random demands and servers.
 func TestPropertiesHold(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 8))
 	planned := 0
 	for range rounds() {

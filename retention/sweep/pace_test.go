@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func TestRate(t *testing.T) {
@@ -115,8 +117,7 @@ func TestPaceOfFailures(t *testing.T) {
 // TestPaceIsBounded: whatever happens, steps and waits are in their bounds.
 func TestPaceIsBounded(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := pace{}
 	for range 10_000 {

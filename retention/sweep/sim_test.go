@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 	"github.com/warifu/warifu/storage/storetime"
 )
 
@@ -99,8 +100,7 @@ const (
 // else.
 func TestThirtyThreeHours(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	every, period := 20*time.Minute, 20*time.Minute // coarse: the same 33 hours, and as many jumps
 	if soak() {
 		every, period = 15*time.Second, 30*time.Second

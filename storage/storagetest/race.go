@@ -10,6 +10,7 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 var raceCases = []testCase{
@@ -127,8 +128,7 @@ func raceKeyAfterKey(e *env) {
 // for each other for ever nor give a key two owners.
 func raceOverlapping(e *env) {
 	const claimants, keys, rounds = 8, 40, 4
-	seed := rand.Uint64()
-	e.Logf("seed %d", seed)
+	seed := testseed.New(e)
 	for round := range rounds {
 		found := together(e, claimants, func(i int) ([]storage.Found, error) {
 			rng := rand.New(rand.NewPCG(seed, uint64(round*claimants+i)))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/size"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // near allows a share of what is wanted.
@@ -38,8 +39,7 @@ func refused(t *testing.T, err error, settings ...string) {
 // random prints its seed.
 func random(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	return rand.New(rand.NewPCG(seed, 1))
 }
 
