@@ -13,5 +13,5 @@
 // What the contract says stands once, in model_test.go, written anew from the
 // document and not shared with the product.
 //
-// WARIFU_SOAK=1 runs them for longer.
+// WARIFU_SOAK=1 runs them for longer. WARIFU_TEST_SEED replays a logged seed.
 package reliability

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -24,6 +23,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/server/tenant"
 )
@@ -124,6 +124,7 @@ type process struct {
 // launch starts a process and does not wait until it is ready.
 func (h *host) launch() *process {
 	h.t.Helper()
+	testbinary.Track(h.t)
 	p := &process{t: h.t, key: h.key, ready: make(chan struct{}), ended: make(chan struct{})}
 	p.cmd = exec.Command(cmp.Or(h.program, program), "serve", "--config", h.config())
 	p.cmd.Env, p.cmd.Dir = cleanEnv(), h.dir
@@ -142,22 +143,12 @@ func (h *host) launch() *process {
 // start starts a process and waits until it is ready.
 func (h *host) start() *process {
 	h.t.Helper()
-	return h.startWithRetries(0)
-}
-
-// startWithRetries is start for a short store_timeout, which also bounds the first
-// queries. It starts the server again only if that timeout ended it.
-func (h *host) startWithRetries(retries int) *process {
-	h.t.Helper()
 	p := h.launch()
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
 	case <-p.ready:
 	case <-p.ended:
-		if retries > 0 && strings.Contains(p.output(), context.DeadlineExceeded.Error()) {
-			return h.startWithRetries(retries - 1)
-		}
 		h.t.Fatalf("the server ended before it was ready:\n%s", p.output())
 	case <-timer.C:
 		h.t.Fatalf("the server does not become ready:\n%s", p.output())

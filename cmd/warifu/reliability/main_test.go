@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // Variables of the tests' own. No child sees a WARIFU_ one: the program refuses
@@ -32,15 +33,9 @@ func TestMain(m *testing.M) {
 }
 
 func testAll(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "warifu-reliability-")
-	if err != nil {
+	var err error
+	if program, err = testbinary.Build(); err != nil {
 		return failedMain(err)
-	}
-	defer func() { _ = os.RemoveAll(dir) }() // a temporary folder
-	program = filepath.Join(dir, "warifu")
-	out, err := exec.Command("go", "build", "-buildvcs=false", "-o", program, "github.com/warifu/warifu/cmd/warifu").CombinedOutput()
-	if err != nil {
-		return failedMain(fmt.Errorf("build the program: %w\n%s", err, out))
 	}
 	if code := m.Run(); code != 0 {
 		return code
@@ -64,12 +59,10 @@ func times(n int) int {
 	return n
 }
 
-// newRandom prints the seed that makes a run again, as far as processes and
-// networks can be made to run again.
+// newRandom can be replayed from its seed. Process and network timing cannot.
 func newRandom(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	return rand.New(rand.NewPCG(seed, seed))
 }
 

@@ -64,9 +64,8 @@ func firstDay(t *testing.T, s *site) {
 	acme.key.Store(&next.Secret)
 	atWork.task()
 	s.change("keys", "revoke", acmeKey.Key.ID, "--tenant", "acme")
-	revoked := time.Now()
 	old := server.team(keyOf(acmeKey.Secret))
-	within(t, revoked, "the old key is refused", func() bool {
+	eventually(t, "the old key is refused", func() bool {
 		_, err := old.claim("orders.eu")
 		return connect.CodeOf(err) == connect.CodeUnauthenticated
 	})
@@ -95,8 +94,7 @@ func suspend(t *testing.T, s *site, acme *team) {
 		begun = append(begun, o)
 	}
 	s.change("tenants", "suspend", "acme")
-	suspended := time.Now()
-	within(t, suspended, "nothing new is granted", func() bool {
+	eventually(t, "nothing new is granted", func() bool {
 		_, err := acme.claim("orders.eu")
 		return connect.CodeOf(err) == connect.CodePermissionDenied || connect.CodeOf(err) == connect.CodeFailedPrecondition
 	})

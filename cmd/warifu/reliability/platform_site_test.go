@@ -25,10 +25,6 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// knownMax is how soon a change of tenants, keys and policies is in force on
-// every server of a store.
-const knownMax = 5 * time.Second
-
 // operator is a person at a terminal: the commands of the program, with contexts
 // in a folder of its own.
 type operator struct {
@@ -212,19 +208,18 @@ func (m *team) complete(o op) error {
 	return err
 }
 
-// within waits until something is so, at most knownMax after since.
-func within(t *testing.T, since time.Time, what string, so func() bool) {
+// eventually polls a condition. The tests of server/tenant check the 5 s limit on
+// propagating a change, in virtual time.
+func eventually(t *testing.T, what string, met func() bool) {
 	t.Helper()
 	ticker := time.NewTicker(lookPause)
 	defer ticker.Stop()
-	for !so() {
-		if took := time.Since(since); took > knownMax {
-			t.Errorf("%s: not after %v", what, took)
+	for deadline := time.Now().Add(patience); !met(); <-ticker.C {
+		if time.Now().After(deadline) {
+			t.Errorf("%s: not after %v", what, patience)
 			return
 		}
-		<-ticker.C
 	}
-	t.Logf("%s: after %v", what, time.Since(since).Round(time.Millisecond))
 }
 
 // crew is a team at work on several servers until it is told to stop.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,10 +28,8 @@ const (
 )
 
 // storeTimeout is how long each claim would wait for a store that is away.
-const storeTimeout = 250 * time.Millisecond
-
-// startRetries bounds the restarts of a server whose start exceeded storeTimeout.
-const startRetries = 10
+// It also bounds the server's first queries, so it must suffice on a busy machine.
+const storeTimeout = 3 * time.Second
 
 // journaledHost is a server on a database, with the smallest journal there is.
 func journaledHost(t *testing.T, store string) *host {
@@ -106,10 +103,10 @@ func TestStoreIsAway(t *testing.T) {
 	t.Parallel()
 	c := newDatabase(t)
 	h := journaledHost(t, c.url)
-	server := h.startWithRetries(startRetries)
+	server := h.start()
 	m := server.team(keyOf(h.key))
 	var kept op
-	within(t, time.Now(), "a claim is granted within the short time-out", func() bool {
+	eventually(t, "a claim is granted", func() bool {
 		o, err := m.claim(opens) // its completion must not fail open
 		kept = o
 		return err == nil
@@ -128,7 +125,7 @@ func TestStoreIsAway(t *testing.T) {
 		})
 	}
 	clients.Wait()
-	m.openAtOnce(t, answered)
+	m.openWithoutStore(t, server, answered)
 	if _, err := m.Complete(t.Context(), kept.complete()); err == nil || connect.CodeOf(err) != connect.CodeUnavailable {
 		t.Errorf("a completion without a store: %v", err)
 	}
@@ -139,7 +136,7 @@ func TestStoreIsAway(t *testing.T) {
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	m.openAtOnce(t, answered)
+	m.openWithoutStore(t, server, answered)
 	server.kill()
 	server.mustBeKilled()
 	answered.mustBeIn(t, h.journal())
@@ -147,7 +144,7 @@ func TestStoreIsAway(t *testing.T) {
 	if err := c.database.Start(); err != nil {
 		t.Fatal(err)
 	}
-	server = h.startWithRetries(startRetries)
+	server = h.start()
 	m = server.team(keyOf(h.key))
 	m.protects(t)
 	if err := c.database.Kill(); err != nil {
@@ -190,27 +187,31 @@ func (m *team) open(t *testing.T, answered *unprotected) {
 	answered.runs[o.event] = o.attempt
 }
 
-// openAtOnce demands that most unprotected answers do not wait for the store, once
-// it is known that there is none.
-func (m *team) openAtOnce(t *testing.T, answered *unprotected) {
+// openWithoutStore requires that the circuit breaker keeps most claims from waiting
+// for a store that is down. The other claims are its probes.
+func (m *team) openWithoutStore(t *testing.T, server *process, answered *unprotected) {
 	t.Helper()
-	const asked = 21
-	within(t, time.Now(), "answers do not wait for a store that is away", func() bool {
-		var took []time.Duration
-		for range asked {
-			began := time.Now()
+	const claims = 21
+	skipped := func() float64 {
+		_, rest, _ := strings.Cut(server.metrics(), "\nwarifu_breaker_refused_claims_total ")
+		var n float64
+		_, err := fmt.Sscan(rest, &n)
+		noError(t, err)
+		return n
+	}
+	eventually(t, "most claims skip the store", func() bool {
+		before := skipped()
+		for range claims {
 			m.open(t, answered)
-			took = append(took, time.Since(began))
 		}
-		slices.Sort(took)
-		return took[asked/2] < storeTimeout/4
+		return skipped()-before > claims/2
 	})
 }
 
 // protects waits until the store is asked again, which takes no restart.
 func (m *team) protects(t *testing.T) {
 	t.Helper()
-	within(t, time.Now(), "the store is back, and protects", func() bool {
+	eventually(t, "the store is back, and protects", func() bool {
 		_, err := m.claim(opens)
 		return err == nil
 	})

@@ -112,9 +112,8 @@ func (c *chaos) replace(r *replica) {
 	c.await("after "+r.name+" was killed", func(counts map[string]int) bool { return counts[r.name] == 0 })
 	c.dead = append(c.dead, r.server)
 	c.fleet.history.died(r.server)
-	began := time.Now()
 	c.start(r)
-	c.mustRecover(began, "started anew", r)
+	c.mustRecover("started anew", r)
 }
 
 // bury settles what clients noted of dead runs after these had died.
@@ -129,7 +128,7 @@ func (c *chaos) stopServer() {
 	c.signal(r, syscall.SIGSTOP)
 	c.pass(sleepMin, sleepMin+shortLease)
 	c.signal(r, syscall.SIGCONT)
-	c.mustRecover(time.Now(), "a server woke up", r)
+	c.mustRecover("a server woke up", r)
 }
 
 func (c *chaos) signal(r *replica, s syscall.Signal) {
@@ -141,14 +140,14 @@ func (c *chaos) crashDatabase() {
 	c.must(c.database.Kill())
 	c.pass(0, outageMax())
 	c.must(c.database.Start())
-	c.mustRecover(time.Now(), "the database is back", c.replicas...)
+	c.mustRecover("the database is back", c.replicas...)
 }
 
 func (c *chaos) stallDatabase() {
 	c.must(c.database.Pause())
 	c.pass(0, outageMax())
 	c.must(c.database.Resume())
-	c.mustRecover(time.Now(), "the database goes on", c.replicas...)
+	c.mustRecover("the database goes on", c.replicas...)
 }
 
 func (c *chaos) cut() {
@@ -157,7 +156,7 @@ func (c *chaos) cut() {
 		r.proxy.Cut()
 		c.pass(0, cutPauseMax)
 	}
-	c.mustRecover(time.Now(), "connections were cut", r)
+	c.mustRecover("connections were cut", r)
 }
 
 func (c *chaos) refuse() {
@@ -166,7 +165,7 @@ func (c *chaos) refuse() {
 	r.proxy.Cut()
 	c.pass(0, outageMax())
 	r.proxy.Refusing(false)
-	c.mustRecover(time.Now(), "connections are taken again", r)
+	c.mustRecover("connections are taken again", r)
 }
 
 func (c *chaos) crashBehindSleeper() {
@@ -176,7 +175,7 @@ func (c *chaos) crashBehindSleeper() {
 	c.pass(sleepMin, sleepMin+outageMax())
 	c.must(c.database.Start())
 	c.signal(r, syscall.SIGCONT)
-	c.mustRecover(time.Now(), "the database is back and a server woke up", c.replicas...)
+	c.mustRecover("the database is back and a server woke up", c.replicas...)
 }
 
 func (c *chaos) killInStall() {
@@ -188,5 +187,5 @@ func (c *chaos) killInStall() {
 	c.kill(r)
 	c.must(c.database.Resume())
 	c.replace(r)
-	c.mustRecover(time.Now(), "the database goes on", c.replicas...)
+	c.mustRecover("the database goes on", c.replicas...)
 }

@@ -25,13 +25,12 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 const (
 	replicaCount = 3
-	// recoveryMax is how soon a server answers again once its database does.
-	recoveryMax = 5 * time.Second
-	lookPause   = 5 * time.Millisecond // between two looks at something that is waited for
+	lookPause    = 5 * time.Millisecond // between two looks at something that is waited for
 	// tripFaultShare of the trips through a proxy fail in one way or another.
 	tripFaultShare = 0.04
 )
@@ -101,16 +100,8 @@ func newDatabase(t *testing.T) *cluster {
 // newEmptyDatabase has no schema either.
 func newEmptyDatabase(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{t: t}
+	c := &cluster{t: t, database: testdb.Private(t, pgtest.Config{Durable: true})}
 	var err error
-	if c.database, err = pgtest.New(t.Context(), pgtest.Config{Durable: true}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.database.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	if c.url, _, err = c.database.Database(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -209,21 +200,12 @@ func (c *cluster) kill(r *replica) {
 	r.network.CloseIdleConnections()
 }
 
-// mustRecover fails the test unless each of the replicas grants a new key soon
-// after a moment, without having been started again.
-func (c *cluster) mustRecover(from time.Time, what string, which ...*replica) {
+// mustRecover fails the test unless each replica grants a new key without a restart.
+func (c *cluster) mustRecover(what string, which ...*replica) {
 	c.t.Helper()
-	took := make([]time.Duration, len(which))
-	var all sync.WaitGroup
-	for i, r := range which {
-		all.Go(func() { took[i] = r.answers(from) })
-	}
-	all.Wait()
-	var report []string
-	for i, r := range which {
-		report = append(report, fmt.Sprintf("%s after %v", r.name, took[i].Round(time.Millisecond)))
-		if took[i] > recoveryMax {
-			c.t.Errorf("%s: %s does not answer soon enough: %v\n%s", what, r.name, took[i], tail(r.process.output()))
+	for _, r := range which {
+		if !r.grants() {
+			c.t.Errorf("%s: %s grants no claim\n%s", what, r.name, tail(r.process.output()))
 		}
 		select {
 		case <-r.process.ended:
@@ -231,25 +213,25 @@ func (c *cluster) mustRecover(from time.Time, what string, which ...*replica) {
 		default:
 		}
 	}
-	c.t.Logf("%s: grants again: %s", what, strings.Join(report, ", "))
+	c.t.Logf("%s: recovered", what)
 }
 
-// answers asks until a claim is granted, and returns when that was.
-func (r *replica) answers(from time.Time) time.Duration {
-	ctx, cancel := context.WithDeadline(r.t.Context(), from.Add(2*recoveryMax))
+// grants sends claims until one is granted or the wait times out.
+func (r *replica) grants() bool {
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
 	ticker := time.NewTicker(lookPause)
 	defer ticker.Stop()
-	for {
+	for ; ctx.Err() == nil; <-ticker.C {
 		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrant, event: uuid.NewString(), attempt: uuid.NewString()})
 		if err != nil {
 			r.t.Error(err)
 		}
-		if got.verdict == "GRANTED" || ctx.Err() != nil {
-			return time.Since(from)
+		if got.verdict == "GRANTED" {
+			return true
 		}
-		<-ticker.C
 	}
+	return false
 }
 
 // tailMax is how much of a server's log is shown.

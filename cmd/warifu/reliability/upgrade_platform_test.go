@@ -224,11 +224,11 @@ func (y *yard) mustObey(lease time.Duration) {
 	if len(y.keys) == 0 { // nobody could ask on the first day
 		return
 	}
-	key, changed := keyOf(y.keys[0].Secret), time.Now()
+	key := keyOf(y.keys[0].Secret)
 	versions := map[string]bool{}
 	for _, p := range y.servers {
 		m := p.team(key)
-		within(y.t, changed, "a default lease of "+lease.String(), func() bool {
+		eventually(y.t, "a default lease of "+lease.String(), func() bool {
 			got, err := m.GetPolicy(y.t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 			if err != nil {
 				y.t.Fatal(err)
@@ -250,7 +250,7 @@ func (y *yard) mustWork(p *process, k made) {
 	y.t.Helper()
 	m := p.team(keyOf(k.Secret))
 	var o op
-	within(y.t, time.Now(), "a key works", func() (works bool) {
+	eventually(y.t, "a key works", func() (works bool) {
 		var err error
 		o, err = m.claim("orders")
 		return err == nil
