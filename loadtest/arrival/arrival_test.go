@@ -8,14 +8,13 @@ import (
 
 	"github.com/warifu/warifu/loadtest/arrival"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // seeded is another seed each time, which is told.
 func seeded(t *testing.T) uint64 {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	return seed
+	return testseed.New(t)
 }
 
 // TestPoisson: counts of equal times have a mean and a variance of rate × time, and

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestMain makes the test binary a child, as the command is one.
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 
 func TestEvents(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	a, b := &events{seed: seed}, &events{seed: seed + 1}
 	seen := map[string]bool{}
 	for n := range uint64(20_000) {
@@ -134,6 +134,9 @@ func TestTemplateNoticesAnotherLayout(t *testing.T) {
 // TestSmoke runs P4 and P6 for a moment, each side in a child as always.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	o := &options{pairs: 1, seconds: 0.4, retained: 2000}
 	for _, e := range []experiment{{"P4", p4}, {"P6", p6}} {
 		f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
@@ -164,6 +167,9 @@ func TestSmoke(t *testing.T) {
 // TestSmokeServers: the other roles against a server in this process.
 func TestSmokeServers(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	f := &folder{dir: t.TempDir(), opts: &options{}}
 	empty, err := f.startEmpty(t.Context())
 	if err != nil {
@@ -196,6 +202,9 @@ func TestChild(t *testing.T) {
 // TestChildEndsWithItsParent: an end of input is the end of the parent.
 func TestChildEndsWithItsParent(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	line, err := json.Marshal(&job{Role: "driver", Callers: 1, Seconds: 3600, Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,9 @@ import (
 // themselves, and a Do does more than its claim.
 func TestSmokeDo(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	const callers, keys = 8, 200
 	err := withStore(t.Context(), &job{Dir: t.TempDir()}, func(ctx context.Context, store *pebble.Store) error {
 		handler, key, end, err := serverOn(ctx, store)

@@ -8,6 +8,9 @@ import (
 // TestSmokePlatform runs the rows about tenants for a moment.
 func TestSmokePlatform(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	for _, e := range []experiment{{"P3-platform", p3Platform}, {"neighbours", neighbours}} {
 		f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: &options{pairs: 1, seconds: 0.3}}
 		r, err := f.run(t.Context(), e, func(line string) { t.Log(line) })

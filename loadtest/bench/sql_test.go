@@ -6,11 +6,13 @@ import (
 
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestSmokeSQL runs what needs a PostgreSQL and no server of ours.
 func TestSmokeSQL(t *testing.T) {
 	t.Parallel()
+	testdb.Require(t)
 	o := &options{pairs: 1, seconds: 0.5, completed: 1000, growth: 1000, updated: 1000}
 	for _, e := range []experiment{{"P6-sql", p6SQL}, {"growth", growth}, {"updates", updates}} {
 		t.Run(e.name, func(t *testing.T) {
@@ -78,10 +80,11 @@ var checkSQL = map[string]func(*testing.T, *ratio.Result){
 	},
 }
 
-// TestSmokeRows: events are inserted one by one, and counted.
-func TestSmokeRows(t *testing.T) {
-	t.Parallel()
-	f := &folder{name: "rows", dir: t.TempDir(), opts: &options{seconds: 0.2}}
+// withPostgres returns a benchmark directory and its database for one test.
+func withPostgres(t *testing.T) (*folder, *postgres) {
+	t.Helper()
+	testdb.Require(t)
+	f := &folder{name: t.Name(), dir: t.TempDir(), opts: &options{seconds: 0.2}}
 	t.Cleanup(func() {
 		if err := f.close(); err != nil {
 			t.Error(err)
@@ -91,6 +94,13 @@ func TestSmokeRows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return f, db
+}
+
+// TestSmokeRows: events are inserted one by one, and counted.
+func TestSmokeRows(t *testing.T) {
+	t.Parallel()
+	f, db := withPostgres(t)
 	if err := makeEvents(t.Context(), db); err != nil {
 		t.Fatal(err)
 	}
@@ -145,16 +155,7 @@ func TestUse(t *testing.T) {
 // fails, and pages of keys are found by reading all of the table.
 func TestLookUps(t *testing.T) {
 	t.Parallel()
-	f := &folder{name: "plans", dir: t.TempDir(), opts: &options{}}
-	t.Cleanup(func() {
-		if err := f.close(); err != nil {
-			t.Error(err)
-		}
-	})
-	db, err := f.startPostgres(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, db := withPostgres(t)
 	if err := grown(t.Context(), db.url, growthLeast); err != nil {
 		t.Fatal(err)
 	}

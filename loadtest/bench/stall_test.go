@@ -14,21 +14,12 @@ import (
 // callers than connections. Every call must still succeed.
 func TestSQLStallDoesNotAbortRun(t *testing.T) {
 	t.Parallel()
-	f := &folder{name: "stall", dir: t.TempDir(), opts: &options{}}
-	t.Cleanup(func() {
-		if err := f.close(); err != nil {
-			t.Error(err)
-		}
-	})
-	db, err := f.startPostgres(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, db := withPostgres(t)
 	if err := migrated(t.Context(), db.url); err != nil {
 		t.Fatal(err)
 	}
 	j := &job{Address: db.url}
-	err = withSQL(t.Context(), j, func(ctx context.Context, claimStore *sqlstore.Store) error {
+	err := withSQL(t.Context(), j, func(ctx context.Context, claimStore *sqlstore.Store) error {
 		return withSwept(ctx, j, 0, func(ctx context.Context, sweepStore swept) error {
 			if err := db.server.Pause(); err != nil {
 				return err

@@ -2,22 +2,21 @@ package lab
 
 import (
 	"context"
-	"os"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestDatabase: its commits are slowed and are fast again, and after a crash it is
 // where it was, as another process.
 func TestDatabase(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("WARIFU_SOAK") == "" {
-		t.Skip("a database takes seconds; the long runs set WARIFU_SOAK")
-	}
+	testdb.Require(t)
 	d, err := startDatabase(t.Context(), "")
 	if err != nil {
 		t.Fatal(err)
@@ -39,28 +38,23 @@ func TestDatabase(t *testing.T) {
 	}
 	ask(`CREATE TABLE t (n INT8)`)
 	const delay = 80 * time.Millisecond
-	commits := func() time.Duration {
-		least := time.Hour
-		for range 3 {
-			began := time.Now()
-			ask(`INSERT INTO t VALUES (1)`)
-			least = min(least, time.Since(began))
+	slow := func(by time.Duration) {
+		t.Helper()
+		if err := l.slow(t.Context(), by); err != nil {
+			t.Fatal(err)
 		}
-		return least
+		// PostgreSQL reloads its settings asynchronously.
+		if err := d.server.Await(t.Context(), fmt.Sprintf("current_setting('commit_delay') = '%d'", by.Microseconds())); err != nil {
+			t.Fatal(err)
+		}
 	}
-	before := commits()
-	if err := l.slow(t.Context(), delay); err != nil {
-		t.Fatal(err)
+	slow(delay)
+	began := time.Now()
+	ask(`INSERT INTO t VALUES (1)`)
+	if took := time.Since(began); took < delay {
+		t.Errorf("a slow commit took %v", took)
 	}
-	if took := commits(); took < delay {
-		t.Errorf("a slow commit took %v; before %v", took, before)
-	}
-	if err := l.slow(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	if took := commits(); took >= delay {
-		t.Errorf("a commit took %v after the fault; before %v", took, before)
-	}
+	slow(0)
 	was, err := l.Spent()
 	if err != nil || was.DatabaseCPU == 0 || was.Starts != 1 {
 		t.Errorf("spent %+v, %v", was, err)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,6 +15,11 @@ import (
 // TestSlowDisk: the lab's word reaches syncs, and is taken back.
 func TestSlowDisk(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, slowDisk)
+}
+
+func slowDisk(t *testing.T) {
+	t.Helper()
 	const delay = 30 * time.Millisecond
 	l := &Lab{folder: t.TempDir()}
 	f, err := SlowDisk(vfs.NewMem(), l.delayFile()).Create("log", vfs.WriteCategoryUnspecified)
@@ -30,20 +36,19 @@ func TestSlowDisk(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	fastest := func() time.Duration { return min(sync(), sync(), sync()) }
-	if took := fastest(); took >= delay {
+	if took := sync(); took != 0 {
 		t.Errorf("a sync took %v, and nobody has slowed it", took)
 	}
 	if err := l.slow(t.Context(), delay); err != nil {
 		t.Fatal(err)
 	}
-	if took := fastest(); took < delay {
+	if took := sync(); took != delay {
 		t.Errorf("a slow sync took %v", took)
 	}
 	if err := l.Make(t.Context(), &scenario.Fault{Kind: scenario.FaultSlowDisk, For: time.Nanosecond, Delay: delay}); err != nil {
 		t.Fatal(err)
 	}
-	if took := fastest(); took >= delay {
+	if took := sync(); took != 0 {
 		t.Errorf("a sync took %v after the fault", took)
 	}
 	if err := os.WriteFile(filepath.Join(l.folder, delayFile), []byte("soon"), 0o600); err != nil {

@@ -75,6 +75,9 @@ func newLab(t *testing.T, how string, faults ...scenario.Fault) *Lab {
 // answers what it was asked meanwhile, and nothing is left in the end.
 func TestLife(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	l := newLab(t, "serves")
 	if err := l.Start(t.Context()); err != nil {
 		t.Fatal(err)

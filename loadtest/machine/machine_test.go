@@ -1,14 +1,13 @@
 package machine
 
 import (
-	"runtime"
 	"testing"
 )
 
 func TestMachine(t *testing.T) {
 	t.Parallel()
-	if runtime.GOOS != "linux" {
-		t.Skip("only Linux tells") // the package promises nothing elsewhere
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
 	}
 	if m := Memory(); m < 64<<20 || m > 1<<50 {
 		t.Errorf("%d bytes of memory", m)

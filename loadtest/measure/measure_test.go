@@ -12,6 +12,9 @@ import (
 // TestLoop: what ends within the window counts, and nothing else.
 func TestLoop(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		plan := Plan{Callers: 4, Warm: 95 * time.Millisecond, Window: time.Second}
 		s, err := Loop(t.Context(), plan, func(context.Context, int) (int, error) {
@@ -37,6 +40,9 @@ func TestLoop(t *testing.T) {
 // something did, and not for ever.
 func TestLoopWaitsForTheFirst(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	for _, c := range []struct {
 		takes, window time.Duration
 		ops           int64
@@ -55,6 +61,9 @@ func TestLoopWaitsForTheFirst(t *testing.T) {
 
 func TestLoopFails(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	broken := errors.New("broken")
 	plan := Plan{Callers: 8, Window: time.Hour}
 	_, err := Loop(t.Context(), plan, func(ctx context.Context, caller int) (int, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const rounds = 300
@@ -23,7 +24,7 @@ var stores = []string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity
 // what is planned can be told.
 func TestAnyReportIsMeasuredOrRefused(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 9))
 	planned := 0
 	for range rounds {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/oracle"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // lie is what a server of the model does wrong.
@@ -156,8 +157,7 @@ func history(seed uint64, what lie) (found []*oracle.Violation) {
 // histories: an answer that was lost, or that overlapped, may have been the lie.
 func TestModel(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	histories := uint64(40)
 	if os.Getenv("WARIFU_SOAK") != "" {
 		histories = 1000

@@ -255,13 +255,13 @@ func TestNATSNeverListens(t *testing.T) {
 // understood.
 func TestRealNATS(t *testing.T) {
 	t.Parallel()
-	// Where the benchmarks keep it: .tools/bin of the module.
-	program, err := filepath.Abs(filepath.Join("..", "..", ".tools", "bin", "nats-server-"+NATSVersion))
+	if testing.Short() {
+		t.Skip("integration tier: builds and runs a NATS server")
+	}
+	// The benchmarks share this copy.
+	program, err := NATSProgram(t.Context(), filepath.Join("..", "..", ".tools", "bin"))
 	if err != nil {
 		t.Fatal(err)
-	}
-	if _, err := os.Stat(program); err != nil {
-		t.Skipf("%v: the benchmark of P1 builds it, with a network; this module does not depend on it, and the tests here use a pretended one", err)
 	}
 	p, address, err := StartNATS(t.Context(), program, t.TempDir())
 	if err != nil {

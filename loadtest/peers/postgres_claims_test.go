@@ -9,21 +9,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestPostgresClaims: each event is a row once, and a second time an error.
 func TestPostgresClaims(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	server, err := pgtest.New(ctx, pgtest.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	server := testdb.Private(t, pgtest.Config{})
 	conn, err := pgx.Connect(ctx, server.URL())
 	if err != nil {
 		t.Fatal(err)

@@ -119,8 +119,8 @@ func TestNotReady(t *testing.T) {
 
 // TestRealRedis: the server does what it is told on its command line.
 func TestRealRedis(t *testing.T) {
-	if _, err := exec.LookPath(RedisProgram); err != nil {
-		t.Skipf("%v: it is in the Debian package of that name, which 'make test' installs; the tests above use a pretended one", err)
+	if testing.Short() {
+		t.Skip("integration tier: needs Redis")
 	}
 	p, address, err := StartRedis(t.Context(), t.TempDir())
 	if err != nil {

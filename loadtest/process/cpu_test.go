@@ -21,6 +21,9 @@ func TestParseStat(t *testing.T) {
 
 func TestCPUSeconds(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	if got, err := CPUSeconds(os.Getpid()); err != nil || got < 0 {
 		t.Errorf("own CPU time = %v, %v", got, err)
 	}
@@ -29,6 +32,9 @@ func TestCPUSeconds(t *testing.T) {
 // TestFamily: children count while they live and when they have ended.
 func TestFamily(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	const work = `i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done`
 	for name, script := range map[string]string{
 		"Ended":  "(" + work + "); echo done; exec sleep 600",

@@ -21,6 +21,9 @@ func findLine(text []byte) string {
 
 func TestProcess(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	p, err := Start(t.Context(), "shell", t.TempDir(), []string{"WORD=hello"}, "/bin/sh", "-c", "echo $WORD; exec sleep 600")
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,9 @@ import (
 
 func TestPauseAndKill(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	p, err := Start(t.Context(), "sleeper", t.TempDir(), nil, "sleep", "600")
 	if err != nil {
 		t.Fatal(err)

@@ -29,6 +29,9 @@ func TestParseWritten(t *testing.T) {
 // are both counted.
 func TestFamilyWrittenBytes(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
 	const each = 1 << 20
 	dir := t.TempDir()
 	const write = "dd if=/dev/zero of=$0 bs=1048576 count=1 conv=fsync 2>/dev/null"

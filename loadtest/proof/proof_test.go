@@ -17,10 +17,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/report"
@@ -42,35 +42,13 @@ const (
 	generatorCore = "1"
 )
 
-// folder holds the program that all tests use.
-var folder string
-
-func TestMain(m *testing.M) {
-	os.Exit(run(m))
-}
-
-func run(m *testing.M) int {
-	var err error
-	if folder, err = os.MkdirTemp("", "warifu-proof-*"); err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(folder) //nolint:errcheck // it is the system's to clean
-	return m.Run()
-}
-
-// built is the program, made once.
-var built = sync.OnceValues(func() (string, error) {
-	program := filepath.Join(folder, "warifu")
-	out, err := exec.Command("go", "build", "-buildvcs=false", "-o", program, "github.com/warifu/warifu/cmd/warifu").CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("%w: %s", err, out)
-	}
-	return program, nil
-})
-
 func build(t *testing.T) string {
 	t.Helper()
-	program, err := built()
+	if testing.Short() {
+		t.Skip("integration tier: needs taskset and /proc")
+	}
+	testbinary.Track(t)
+	program, err := testbinary.Build()
 	if err != nil {
 		t.Fatal(err)
 	}

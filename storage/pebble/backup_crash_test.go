@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // crashing keeps what a loss of power could leave of a disk before each write to it.
@@ -44,8 +45,7 @@ func (c *crashing) crash() {
 // crashes returns what is left of a disk by a crash at any point of what is done to it.
 func crashes(t *testing.T, disk *crashdisk.Disk, do func(fs vfs.FS)) []*crashdisk.Disk {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	c := &crashing{disk: disk, rng: rand.New(rand.NewPCG(seed, 1))}
 	do(errorfs.Wrap(disk, c))
 	c.crash()

@@ -18,6 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // restored restores a backup to a directory and opens it at that time.
@@ -34,8 +35,7 @@ func restored(t *testing.T, fs vfs.FS, from, dir string, clock *storagetest.Cloc
 // that are not in it too, and nothing of it is lost by a crash.
 func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	clock, fs, l := storagetest.NewClock(epoch), crashdisk.New(), newLedger()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
@@ -245,6 +245,9 @@ func TestDamagedBackups(t *testing.T) {
 	}
 	for _, name := range names {
 		wrong[name+" is missing"] = func(t *testing.T, fs vfs.FS) { t.Helper(); must(t, fs.Remove("backup/db/"+name)) }
+		if info, err := base.Stat("backup/db/" + name); err == nil && info.Size() == 0 {
+			continue // an empty file cannot be shortened or changed
+		}
 		wrong[name+" is short"] = func(t *testing.T, fs vfs.FS) {
 			t.Helper()
 			rewrite(t, fs, "backup/db/"+name, func(b []byte) []byte { return b[:max(0, len(b)-1)] })
@@ -258,9 +261,6 @@ func TestDamagedBackups(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			fs := base.CrashClone(vfs.CrashCloneCfg{})
-			if info, err := fs.Stat("backup/db/" + strings.Fields(what)[0]); err == nil && info.Size() == 0 {
-				t.Skip("an empty file has no bits")
-			}
 			if _, n, err := VerifyBackup(t.Context(), fs, "backup"); err != nil || n != 50 {
 				t.Errorf("before it was: %d records, %v", n, err)
 			}

@@ -3,13 +3,15 @@ package pebble
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestKeyBits: what was entered is found, whatever the size, and entering says
 // what a look before it would have said.
 func TestKeyBits(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	for _, size := range []uint64{0, 1, blockBits - 1, blockBits, 3*blockBits + 5, 1 << 20} {
 		rng := rand.New(rand.NewPCG(seed, size))
 		b := newKeyBits(size)
@@ -38,7 +40,7 @@ func TestKeyBits(t *testing.T) {
 // and still do not pass for each other.
 func TestKeysOfABlockDiffer(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 2))
 	const pairs = 2000
 	mistaken := 0

@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // crashClones is how many crashes the sweep simulates, at random points of a
@@ -170,8 +171,7 @@ func newer(want, got claim.Record) error {
 // acknowledged may be missing, and no fence may come twice.
 func TestCrashClones(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	clock := storagetest.NewClock(epoch)
 	var fs *crashdisk.Disk

@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func heldRequest(event string, attempt claim.AttemptID) claim.Request {
@@ -108,8 +109,7 @@ func TestLeaseIndexIsExact(t *testing.T) {
 // and written since.
 func TestLeasesOfACrash(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for _, noFilter := range []bool{false, true} {
 		clock, fs := storagetest.NewClock(epoch), crashdisk.New()

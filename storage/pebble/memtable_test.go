@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func putOp(dst []byte, kind byte, bucket int64, key, value string) []byte {
@@ -53,8 +55,7 @@ func TestOpsAreReadAsWritten(t *testing.T) {
 // TestMemtable compares a memtable with a map under random operations.
 func TestMemtable(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	m := newMemtable(maphash.MakeSeed())
 	want := map[string]op{}
@@ -99,8 +100,7 @@ func TestMemtable(t *testing.T) {
 // TestSort sorts keys that share much, little, and end inside each other.
 func TestSort(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	alphabets := map[string]func() string{
 		"random":    func() string { return "r" + string(body(rng, 16)) },

@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // purgedTenant is that of testRequest; keptTenant is the next one.
@@ -156,8 +157,7 @@ func mustVerify(t *testing.T, s *Store, recs []claim.Record) {
 // step nothing of the tenant is on it.
 func TestPurgeSurvivesCrashes(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 5))
 	clock := storagetest.NewClock(epoch)
 	for round := range storagetest.Share(12) {

@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // paper is what was acknowledged of a registry: for each change, the revision.
@@ -128,8 +129,7 @@ func TestRegistryCrashes(t *testing.T) {
 	t.Parallel()
 	const each, writers = 6, 3
 	generations, clones := storagetest.Share(12), 4
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	clock, fs, p, next := storagetest.NewClock(epoch), crashdisk.New(), newPaper(), 0
 	for range generations {
@@ -167,8 +167,7 @@ func TestRegistryCrashes(t *testing.T) {
 // registry may be lost without a word.
 func TestRegistryDamage(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	for _, crashed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("crashed=%v", crashed), func(t *testing.T) {
 			t.Parallel()

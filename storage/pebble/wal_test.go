@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // testLog is a log of small segments, written frame by frame.
@@ -135,8 +136,7 @@ func TestLogReplaysWhatWasWritten(t *testing.T) {
 // and nothing is taken for the end.
 func TestLogSurvivesOneBadPlace(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	l := newTestLog(t)
 	for range 6 {

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestAlikeIsWhatIsStored: what claims of one consumer are told they have stored
@@ -20,7 +21,7 @@ import (
 // what they are told when they meet it.
 func TestAlikeIsWhatIsStored(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	clock := storagetest.NewClock(storagetest.Start)
 	s := open(t, cleanSchema(t), clock, time.Hour, nil)
@@ -194,7 +195,7 @@ func TestInsertsInTheOrderOfKeys(t *testing.T) {
 			url := ownSchema(t)
 			s := open(t, url, nil, time.Hour, nil)
 			s.Trust(c.trusting)
-			seed := rand.Uint64()
+			seed := testseed.New(t)
 			r := rand.New(rand.NewPCG(seed, 0))
 			var reqs []claim.Request
 			for i := range 200 {

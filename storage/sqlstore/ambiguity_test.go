@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -31,7 +32,7 @@ func newDoubted(t *testing.T, statement string, f mitm.Fault) *doubted {
 	t.Helper()
 	url, sql := cleanSchema(t), sqlstore.Words(statement, sqlstore.Postgres)
 	d := &doubted{clock: storagetest.NewClock(storagetest.Start)}
-	p, err := mitm.New(mitm.Config{Upstream: server.Addr(), Decide: func(trip mitm.Trip) mitm.Fault {
+	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: func(trip mitm.Trip) mitm.Fault {
 		if !slices.Contains(trip.SQL, sql) || d.left.Add(-1) < 0 {
 			return mitm.Fault{}
 		}

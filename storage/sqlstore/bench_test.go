@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // benchRequest is a claim as a team would send it: an ID without order and one
@@ -41,18 +42,10 @@ func benchRequests(batch, size int) []claim.Request {
 // not wait for its disk: what is measured is work, not waiting.
 func benchOpen(b *testing.B) storage.Store {
 	b.Helper()
-	url, drop, err := server.Schema(b.Context())
-	if err != nil {
-		b.Fatal(err)
-	}
+	url := testdb.Schema(b)
 	if err := migrated(b.Context(), url); err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() {
-		if err := drop(context.Background()); err != nil {
-			b.Error(err)
-		}
-	})
 	return open(b, url, nil, claim.SweepGrace, func(c *sqlstore.Config) { c.Conns = 1 })
 }
 
@@ -202,7 +195,7 @@ func BenchmarkTransition(b *testing.B) {
 // BenchmarkTrip is what a trip costs that asks for nothing: of all above it is
 // the part that batches share.
 func BenchmarkTrip(b *testing.B) {
-	conn, err := pgx.Connect(b.Context(), server.URL())
+	conn, err := pgx.Connect(b.Context(), testdb.Shared(b).URL())
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -59,7 +60,7 @@ func shiftedSchema(t *testing.T) string {
 		shifted.free = shifted.free[:n-1]
 		return url
 	}
-	url, _, err := server.Schema(t.Context())
+	url, _, err := testdb.Shared(t).Schema(t.Context())
 	if err == nil {
 		err = migrated(t.Context(), url)
 	}

@@ -26,7 +26,7 @@ const cockroachVariable = "WARIFU_TEST_COCKROACH"
 func TestCockroach(t *testing.T) {
 	given := os.Getenv(cockroachVariable)
 	if given == "" {
-		t.Skipf("no CockroachDB: set %s to a URL, or to testserver", cockroachVariable)
+		t.Skipf("manual: needs CockroachDB; set %s to a URL, or to testserver", cockroachVariable)
 	}
 	if given == "testserver" {
 		ts, err := testserver.NewTestServer()

@@ -7,11 +7,13 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	testdb.Require(t)
 	t.Run("read committed", func(t *testing.T) {
 		t.Parallel()
 		storagetest.Run(t, opener(nil))
@@ -40,6 +42,7 @@ func TestConformance(t *testing.T) {
 // decorator that chooses which trip is made first off, on, stale and lying.
 func TestHistories(t *testing.T) {
 	t.Parallel()
+	testdb.Require(t)
 	storagetest.Histories(t, map[string]storagetest.Backend{
 		"read committed":        backend(nil, nil),
 		"serializable":          backend(serializable, nil),

@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 const ignoreOurParameters = "ignore_startup_parameters = default_transaction_isolation, statement_timeout, lock_timeout, client_min_messages, " +
@@ -24,7 +26,9 @@ func TestSettingsApplyThroughPgBouncer(t *testing.T) {
 	for name, setting := range map[string]string{"rejects parameters": "", "ignores parameters": ignoreOurParameters} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			direct := ownDatabase(t) // the server's default is synchronous_commit=off
+			server := testdb.Private(t, pgtest.Config{}) // its default is synchronous_commit=off
+			direct := server.URL()
+			check(t, migrated(t.Context(), direct))
 			newSession(t, direct).run("ALTER TABLE claims"+requireSettings, "ALTER TABLE registry_rows"+requireSettings)
 			url := newPooler(t, server, setting, "default_pool_size = 1").URL(direct)
 			s := open(t, url, nil, time.Hour, serializable)
@@ -44,7 +48,7 @@ func TestSilentFirstHost(t *testing.T) {
 	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // the kernel accepts; nothing responds
 	check(t, err)
 	closeLater(t, silent)
-	url := strings.Replace(cleanSchema(t), server.Addr(), silent.Addr().String()+","+server.Addr(), 1)
+	url := strings.Replace(cleanSchema(t), testdb.Shared(t).Addr(), silent.Addr().String()+","+testdb.Shared(t).Addr(), 1)
 	s, err := sqlstore.Open(t.Context(), plain(url))
 	check(t, err)
 	closeLater(t, s)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 const (
@@ -114,13 +116,16 @@ func (b *background) free() error {
 // tries are, and the store is ready all the same.
 func TestAllConnectionsBusy(t *testing.T) {
 	t.Parallel()
-	// Every retry would add half a second and a pause of as much.
-	const acquire, most = 500 * time.Millisecond, 5 * time.Second
+	const acquire = 500 * time.Millisecond
+	var backoffs atomic.Int64
 	url := cleanSchema(t)
 	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) {
-		c.Conns, c.AcquireTimeout, c.Rand = 1, acquire, func() float64 { return 1 }
+		c.Conns, c.AcquireTimeout, c.CallTimeout, c.LockTimeout = 1, acquire, time.Hour, time.Hour
+		c.Rand = func() float64 { backoffs.Add(1); return 1 }
 	})
 	b := stuck(t, url, s)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
 	for name, call := range map[string]func(context.Context) error{
 		"read": func(ctx context.Context) error { _, err := s.Get(ctx, matrixKeys); return err },
 		"write": func(ctx context.Context) error {
@@ -128,10 +133,13 @@ func TestAllConnectionsBusy(t *testing.T) {
 			return err
 		},
 	} {
-		began := time.Now()
-		err := call(t.Context())
-		if took := time.Since(began); !errors.Is(err, storage.ErrUnavailable) || !errors.Is(err, storage.ErrBusy) || took < acquire || took > most {
+		began, before := time.Now(), backoffs.Load()
+		err := call(ctx)
+		if took := time.Since(began); !errors.Is(err, storage.ErrUnavailable) || !errors.Is(err, storage.ErrBusy) || took < acquire || ctx.Err() != nil {
 			t.Errorf("a %s is answered %v after %v, want %v after %v", name, err, took, storage.ErrUnavailable, acquire)
+		}
+		if retries := backoffs.Load() - before; retries != 0 {
+			t.Errorf("a %s was retried %d times", name, retries)
 		}
 	}
 	if err := s.Ready(t.Context()); err != nil {
@@ -194,7 +202,7 @@ const (
 func TestMixedBatchesNeverDeadlock(t *testing.T) {
 	t.Parallel()
 	url := ownDatabase(t)
-	watch := newSession(t, server.URL())
+	watch := newSession(t, testdb.Shared(t).URL())
 	name := newSession(t, url).Config().Database
 	deadlocks := func() int64 {
 		watch.run("SELECT pg_stat_clear_snapshot()")

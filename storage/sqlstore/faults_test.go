@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -265,7 +266,7 @@ func (c *cell) deliverLate(t *testing.T) {
 func newLane(t *testing.T, d sqlstore.Dialect) *lane {
 	t.Helper()
 	l := &lane{url: cleanSchema(t), clock: storagetest.NewClock(storagetest.Start), start: storagetest.Start}
-	config := mitm.Config{Upstream: server.Addr(), Decide: l.decide}
+	config := mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: l.decide}
 	if d == sqlstore.Cockroach {
 		config.Announce = map[string]string{"crdb_version": "CockroachDB CCL v25.2.3 (x86_64-pc-linux-gnu)"}
 	}

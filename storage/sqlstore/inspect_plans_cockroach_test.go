@@ -8,6 +8,7 @@ import (
 
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestPlansOnNewCockroach imitates a cluster whose tables did not exist ten seconds
@@ -21,7 +22,7 @@ func TestPlansOnNewCockroach(t *testing.T) {
 		}
 	}
 	proxy, err := mitm.New(mitm.Config{
-		Upstream: server.Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.17"},
+		Upstream: testdb.Shared(t).Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.17"},
 		Rewrite: func(sql string) string {
 			switch {
 			case strings.Contains(sql, "AS OF SYSTEM TIME"):

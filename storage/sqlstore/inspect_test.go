@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 func TestInspect(t *testing.T) {
@@ -33,9 +34,11 @@ func TestInspect(t *testing.T) {
 	if !strings.HasPrefix(seen.Version, "1") {
 		t.Errorf("version %q", seen.Version)
 	}
+	// An external server may have fsync on.
+	fsync := newSession(t, url).number("SELECT current_setting('fsync')::BOOL::INT4") == 1
 	want := sqlstore.Inspection{
-		Address: server.Addr(), Dialect: sqlstore.Postgres, Named: sqlstore.Postgres, Version: seen.Version, VersionMin: "15.0",
-		Isolation: sqlstore.Serializable, Wanted: sqlstore.Serializable, Encoding: "UTF8", Durability: sqlstore.Durability{SynchronousCommit: "on"},
+		Address: testdb.Shared(t).Addr(), Dialect: sqlstore.Postgres, Named: sqlstore.Postgres, Version: seen.Version, VersionMin: "15.0",
+		Isolation: sqlstore.Serializable, Wanted: sqlstore.Serializable, Encoding: "UTF8", Durability: sqlstore.Durability{Fsync: fsync, SynchronousCommit: "on"},
 	}
 	if seen != want {
 		t.Errorf("got  %+v\nwant %+v", seen, want)
@@ -134,7 +137,7 @@ func TestMaintenancePool(t *testing.T) {
 // a CockroachDB here. Its plans are not CockroachDB's, and are not read.
 func TestExamplesAreSQL(t *testing.T) {
 	t.Parallel()
-	p, err := mitm.New(mitm.Config{Upstream: server.Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.1"}})
+	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.1"}})
 	if err == nil {
 		err = p.Start(t.Context())
 	}
@@ -142,7 +145,7 @@ func TestExamplesAreSQL(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close() //nolint:errcheck // the server is looked at, not the proxy
-	url := strings.NewReplacer("postgres://", "cockroach://", server.Addr(), p.Addr()).Replace(cleanSchema(t))
+	url := strings.NewReplacer("postgres://", "cockroach://", testdb.Shared(t).Addr(), p.Addr()).Replace(cleanSchema(t))
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 	if err != nil || len(got.Plans) < 20 || got.ClaimsBytes != -1 {
 		t.Fatalf("%+v, %v", got, err)

@@ -18,36 +18,17 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
-	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// server is the PostgreSQL that most tests share. Those that stop one start
-// their own.
-var server *pgtest.Server
-
 func TestMain(m *testing.M) {
-	os.Exit(withServer(m))
-}
-
-func withServer(m *testing.M) int {
 	flag.Parse()
 	if err := short(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		return 1
+		os.Exit(1)
 	}
-	s, err := pgtest.New(context.Background(), pgtest.Config{})
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	server = s
-	code := m.Run()
-	if err := s.Close(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	return code
+	os.Exit(testdb.Run(m))
 }
 
 // migrated brings the schema of a database up.
@@ -87,6 +68,10 @@ type scratch struct {
 }
 
 var schemas = scratch{create: func(ctx context.Context) (string, error) {
+	server, err := testdb.Open()
+	if err != nil {
+		return "", err
+	}
 	url, _, err := server.Schema(ctx)
 	return url, err
 }}
@@ -95,6 +80,9 @@ var schemas = scratch{create: func(ctx context.Context) (string, error) {
 // the test ends.
 func cleanSchema(t storagetest.T) string {
 	t.Helper()
+	if tb, ok := t.(testing.TB); ok {
+		testdb.Require(tb)
+	}
 	return schemas.clean(t)
 }
 
@@ -102,15 +90,7 @@ func cleanSchema(t storagetest.T) string {
 // test, which may change it.
 func ownSchema(t *testing.T) string {
 	t.Helper()
-	url, drop, err := server.Schema(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := drop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
+	url := testdb.Schema(t)
 	if err := migrated(t.Context(), url); err != nil {
 		t.Fatal(err)
 	}

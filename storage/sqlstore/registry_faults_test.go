@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -53,6 +54,10 @@ func (f *faulty) inject(text string, times int32, fault mitm.Fault) {
 func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, cockroach bool, change func(*sqlstore.Config)) *faulty {
 	t.Helper()
 	f := &faulty{}
+	server, err := testdb.Open()
+	if err != nil {
+		t.Fatalf("PostgreSQL: %v", err)
+	}
 	cfg := mitm.Config{Upstream: server.Addr(), Decide: f.decide}
 	if cockroach {
 		asCockroach(&cfg)

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 func check(t *testing.T, err error) {
@@ -53,9 +54,7 @@ func newReplicaSet(t *testing.T, pooled bool) *replicaSet {
 	t.Helper()
 	var r replicaSet
 	var err error
-	r.primary, err = pgtest.New(t.Context(), pgtest.Config{})
-	check(t, err)
-	closeLater(t, r.primary)
+	r.primary = testdb.Private(t, pgtest.Config{})
 	check(t, migrated(t.Context(), r.primary.URL()))
 	r.standby, err = r.primary.NewStandby(t.Context())
 	check(t, err)

@@ -1,7 +1,6 @@
 package sqlstore_test
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // with adds a parameter to a URL.
@@ -26,15 +26,7 @@ func with(url, parameter string) string {
 // set for it is set for nobody else.
 func ownDatabase(t *testing.T) string {
 	t.Helper()
-	url, drop, err := server.Database(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := drop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
+	url := testdb.Database(t)
 	if err := migrated(t.Context(), url); err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // historiesShort is how many random histories an ordinary run makes; a long one
@@ -18,8 +20,7 @@ func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 // second, by chance, and all of them in a long one.
 func sampler(t *testing.T) func() bool {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	return func() bool { return soak() || rng.IntN(2) == 0 }
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -37,6 +38,7 @@ func (b *betweens) take(s storage.Store) func() {
 // deletes.
 func TestSweepBetween(t *testing.T) {
 	t.Parallel()
+	upstream := testdb.Shared(t).Addr()
 	all := &betweens{next: map[storage.Store]func(){}}
 	proxied := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
@@ -44,7 +46,7 @@ func TestSweepBetween(t *testing.T) {
 		opened := make(chan storage.Store, 1)
 		var once sync.Once
 		var store storage.Store
-		proxy, err := mitm.New(mitm.Config{Upstream: server.Addr(), Decide: func(trip mitm.Trip) mitm.Fault {
+		proxy, err := mitm.New(mitm.Config{Upstream: upstream, Decide: func(trip mitm.Trip) mitm.Fault {
 			deletes := func(sql string) bool { return strings.Contains(sql, "DELETE FROM claims AS") }
 			if slices.ContainsFunc(trip.SQL, deletes) {
 				once.Do(func() { store = <-opened })

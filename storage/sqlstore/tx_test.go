@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // ward is a table with two doctors on duty, of whom one has to stay. Each signs
@@ -25,7 +26,7 @@ type ward struct {
 
 func newWard(t *testing.T) *ward {
 	t.Helper()
-	url, _, err := server.Schema(t.Context())
+	url, _, err := testdb.Shared(t).Schema(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

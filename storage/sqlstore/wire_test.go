@@ -10,13 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestArraysAreTheDrivers: what an array writes is what the driver writes of it,
 // byte for byte.
 func TestArraysAreTheDrivers(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	random := func(n int) []byte {
 		b := make([]byte, n)
@@ -125,7 +126,7 @@ func TestArraysKeepTheirTypes(t *testing.T) {
 // their order, and one that was not sent is none.
 func TestInsertedInAnyOrder(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	ids := make([]claim.Key, 50)
 	for i := range ids {

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const ms = time.Millisecond
@@ -169,8 +171,7 @@ func TestTripsOfProbes(t *testing.T) {
 // probeLast from the next probe.
 func TestMachineHistories(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	for range 300 {
 		m, now, opened, trips := &machine{}, time.Duration(0), time.Duration(0), 0

@@ -7,9 +7,9 @@ import (
 	"runtime"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func yieldNow() { runtime.Gosched() }
@@ -19,8 +19,7 @@ func yieldNow() { runtime.Gosched() }
 func TestConcurrent(t *testing.T) {
 	t.Parallel()
 	const callers, each = 8, 150
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	fsys := disktest.New()
 	l := openOn(t, fsys)
 	ctx, stop := context.WithCancel(t.Context())

@@ -4,12 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -20,6 +18,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
@@ -27,20 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
 // withDatabase ends PostgreSQL when all tests are over, if one has started it.
 type withDatabase struct{ tests *testing.M }
 
-func (m withDatabase) Run() int {
-	code := m.tests.Run()
-	if databaseUsed.Load() {
-		server, err := postgres()
-		if err == nil {
-			err = server.Close()
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-	}
-	return code
-}
+func (m withDatabase) Run() int { return testdb.Run(m.tests) }
 
 const consumer = "orders-api"
 

@@ -18,35 +18,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
-	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
-
-var databaseUsed atomic.Bool
-
-// postgres is started by the first test that needs it, and ended by TestMain.
-var postgres = sync.OnceValues(func() (*pgtest.Server, error) {
-	databaseUsed.Store(true)
-	return pgtest.New(context.Background(), pgtest.Config{})
-})
-
-// schema is an empty one in PostgreSQL.
-func schema(t *testing.T) (url string) {
-	t.Helper()
-	server, err := postgres()
-	if err != nil {
-		t.Fatal(err)
-	}
-	url, drop, err := server.Schema(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := drop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
-	return url
-}
 
 // onEach runs a case on every database, with a stock of its own.
 func onEach(t *testing.T, run func(t *testing.T, db *sql.DB, backend Backend)) {
@@ -65,7 +38,7 @@ func stocked(t *testing.T, driver string) (*sql.DB, Backend) {
 	t.Helper()
 	dialect, url := "sqlite", "file:"+filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
 	if driver == "pgx" {
-		dialect, url = "postgres", schema(t)
+		dialect, url = "postgres", testdb.Schema(t)
 	}
 	db, err := sql.Open(driver, url)
 	if err != nil {

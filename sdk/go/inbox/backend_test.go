@@ -19,6 +19,7 @@ import (
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // The databases that the suite runs on, through each driver.
@@ -65,16 +66,7 @@ func newShop(t testing.TB, backend string) *shop {
 	dialect := "sqlite"
 	if backend != "sqlite" {
 		dialect = "postgres"
-		url, drop, err := server.Schema(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := drop(context.Background()); err != nil {
-				t.Error(err)
-			}
-		})
-		p.URL = url
+		p.URL = testdb.Schema(t)
 	}
 	s := p.open(t.Context(), t.Fatal)
 	t.Cleanup(s.close)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // opaque hides the driver, and with it the driver's transaction status.
@@ -16,7 +17,7 @@ type opaque struct{ sqltx.SQL }
 // TestCheckWhereSavepointsNeverFail imitates CockroachDB's autocommit_before_ddl.
 func TestCheckWhereSavepointsNeverFail(t *testing.T) {
 	t.Parallel()
-	proxy, err := mitm.New(mitm.Config{Upstream: server.Addr(), Rewrite: func(query string) string {
+	proxy, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Rewrite: func(query string) string {
 		if strings.Contains(query, "SAVEPOINT") {
 			return "SELECT 1"
 		}
@@ -29,7 +30,7 @@ func TestCheckWhereSavepointsNeverFail(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = proxy.Close() })
-	url, err := proxy.URL(server.URL())
+	url, err := proxy.URL(testdb.Shared(t).URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +42,7 @@ func TestCheckWhereSavepointsNeverFail(t *testing.T) {
 		"pgx":                   place{"pgx", url}.open(t.Context(), t.Fatal),
 		"database/sql":          place{"database/sql", url}.open(t.Context(), t.Fatal),
 		"wrapper":               wrapped(url + "&test.status=NoTxn"),
-		"wrapper on PostgreSQL": wrapped(server.URL()),
+		"wrapper on PostgreSQL": wrapped(testdb.Shared(t).URL()),
 	} {
 		t.Cleanup(s.close)
 		conn := s.connection(t)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // shaky is a database whose answers fail, before or after the statement ran. It
@@ -125,7 +126,7 @@ type writer struct {
 func newHistory(t *testing.T, w *world) *history {
 	t.Helper()
 	h := &history{
-		t: t, w: w, seed: rand.Uint64(), open: map[string]*writer{}, committed: map[string][]string{},
+		t: t, w: w, seed: testseed.New(t), open: map[string]*writer{}, committed: map[string][]string{},
 		allowed: map[string]string{}, first: map[string][]string{}, seen: map[string]bool{},
 	}
 	h.random = rand.New(rand.NewPCG(h.seed, 0))

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestRelayReadsAtReadCommitted uses pools that default to SERIALIZABLE, as they do
@@ -18,7 +19,7 @@ func TestRelayReadsAtReadCommitted(t *testing.T) {
 	w := openPgx(t)
 	var schema string
 	mustNil(t, w.pool.QueryRow(t.Context(), "SELECT current_schema()").Scan(&schema))
-	pool, err := pgxpool.New(context.Background(), server.URL()+"&default_transaction_isolation=serializable&search_path="+schema)
+	pool, err := pgxpool.New(context.Background(), testdb.Shared(t).URL()+"&default_transaction_isolation=serializable&search_path="+schema)
 	mustNil(t, err)
 	t.Cleanup(pool.Close)
 	db := stdlib.OpenDBFromPool(pool)

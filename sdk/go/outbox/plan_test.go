@@ -7,15 +7,15 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestPlans: with 30,000 events and keys there (100,000 in a soak), no statement walks over all of
 // them, neither as planned for its arguments nor as planned for any.
 func TestPlans(t *testing.T) {
 	t.Parallel()
-	url, drop, err := server.Schema(t.Context())
-	mustNil(t, err)
-	t.Cleanup(func() { mustNil(t, drop(context.Background())) })
+	url := testdb.Schema(t)
 	conn, err := pgx.Connect(t.Context(), url)
 	mustNil(t, err)
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })

@@ -16,29 +16,10 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
-	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// server is the PostgreSQL of all tests.
-var server *pgtest.Server
-
-func TestMain(m *testing.M) { os.Exit(withServer(m)) }
-
-func withServer(m *testing.M) (code int) {
-	s, err := pgtest.New(context.Background(), pgtest.Config{})
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	server = s
-	defer func() {
-		if err := s.Close(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}()
-	return m.Run()
-}
+func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
@@ -82,9 +63,7 @@ func openSQLite(t testing.TB) *world {
 
 func openPostgres(t testing.TB) *world {
 	t.Helper()
-	url, drop, err := server.Schema(t.Context())
-	mustNil(t, err)
-	t.Cleanup(func() { mustNil(t, drop(context.Background())) })
+	url := testdb.Schema(t)
 	db, err := sql.Open("pgx", url)
 	mustNil(t, err)
 	w := &world{db: db, pool: sqltx.PostgresSQL(db), over: sqltx.PostgresSQL}
@@ -107,9 +86,7 @@ func (w *world) overSQL(t testing.TB) {
 
 func openPgx(t testing.TB) *world {
 	t.Helper()
-	url, drop, err := server.Schema(t.Context())
-	mustNil(t, err)
-	t.Cleanup(func() { mustNil(t, drop(context.Background())) })
+	url := testdb.Schema(t)
 	pool, err := pgxpool.New(t.Context(), url)
 	mustNil(t, err)
 	t.Cleanup(pool.Close)

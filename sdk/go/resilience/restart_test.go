@@ -8,14 +8,14 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // A server is restarted, and crashes, again and again under load. Every event is
 // accepted, and every handler runs once: completions outlive the server that they
 // were made for, and grants that nobody heard of lapse.
 func TestRestartsUnderLoad(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	bubble(t, func(t stage) {
 		const workers = 8
 		events, restarts := longer(5, 200), longer(4, 60)

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 func cockroach(c *mitm.Config) {
@@ -46,7 +47,7 @@ func TestAnnounced(t *testing.T) {
 // TestNotAnnounced: a store that takes PostgreSQL for CockroachDB must notice.
 func TestNotAnnounced(t *testing.T) {
 	r := setup(t)
-	url, err := r.proxy.URL(database.url + "&results_buffer_size=524288")
+	url, err := r.proxy.URL(testdb.Shared(t).URL() + "&results_buffer_size=524288")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 func TestNewChecks(t *testing.T) {
@@ -26,11 +27,11 @@ func TestNewChecks(t *testing.T) {
 
 func TestLife(t *testing.T) {
 	t.Parallel()
-	p, err := mitm.New(mitm.Config{Upstream: database.addr})
+	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.URL(database.url); err == nil || p.Addr() != "" {
+	if _, err := p.URL(testdb.Shared(t).URL()); err == nil || p.Addr() != "" {
 		t.Error("there is an address before Start")
 	}
 	if err := p.Start(t.Context()); err != nil {
@@ -187,7 +188,7 @@ func TestCounters(t *testing.T) {
 
 func TestCutAndRefusing(t *testing.T) {
 	r := setup(t)
-	url, err := r.proxy.URL(database.url)
+	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +238,7 @@ func TestUpstreamDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := setup(t, func(c *mitm.Config) { c.Upstream = nobody.Addr().String() })
-	url, err := r.proxy.URL(database.url)
+	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,7 +278,7 @@ func TestCancel(t *testing.T) {
 // TestEncryptionIsRefused: a client that would like TLS goes on without.
 func TestEncryptionIsRefused(t *testing.T) {
 	r := setup(t)
-	url, err := r.proxy.URL(strings.Replace(database.url, "sslmode=disable", "sslmode=prefer", 1))
+	url, err := r.proxy.URL(strings.Replace(testdb.Shared(t).URL(), "sslmode=disable", "sslmode=prefer", 1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -420,7 +421,7 @@ func TestLarge(t *testing.T) {
 // TestMany: connections do not disturb one another.
 func TestMany(t *testing.T) {
 	r := setup(t)
-	url, err := r.proxy.URL(database.url)
+	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,33 +14,17 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
-	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // patience bounds every wait of these tests.
 const patience = 30 * time.Second
 
-// database is the server that all tests of the package share.
-var database struct{ addr, url string }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
 
-func TestMain(m *testing.M) {
-	os.Exit(run(m))
-}
+type withDatabase struct{ tests *testing.M }
 
-func run(m *testing.M) int {
-	server, err := pgtest.New(context.Background(), pgtest.Config{})
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	database.addr, database.url = server.Addr(), server.URL()
-	code := m.Run()
-	if err := errors.Join(server.Close(), goleak.Find()); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		code = 1
-	}
-	return code
-}
+func (m withDatabase) Run() int { return testdb.Run(m.tests) }
 
 // rig is a proxy, a client behind it, a client beside it and a table.
 type rig struct {
@@ -67,7 +50,7 @@ func setup(t *testing.T, change ...func(*mitm.Config)) *rig {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)
 	r := &rig{t: t, ctx: ctx, table: fmt.Sprintf("t%d", tables.Add(1))}
-	config := mitm.Config{Upstream: database.addr, Decide: r.decide}
+	config := mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: r.decide}
 	for _, c := range change {
 		c(&config)
 	}
@@ -83,7 +66,7 @@ func setup(t *testing.T, change ...func(*mitm.Config)) *rig {
 			t.Errorf("close: %v", err)
 		}
 	})
-	if r.beside, err = pgx.Connect(ctx, database.url); err != nil {
+	if r.beside, err = pgx.Connect(ctx, testdb.Shared(t).URL()); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = r.beside.Close(context.Background()) })
@@ -125,7 +108,7 @@ func (r *rig) injected() {
 // connect returns a client behind the proxy; parameters go into the URL.
 func (r *rig) connect(parameters ...string) *pgx.Conn {
 	r.t.Helper()
-	url, err := r.proxy.URL(database.url)
+	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // parts cuts a key and digests from a text.
@@ -53,8 +54,7 @@ func TestAgree(t *testing.T) {
 // the store's rules.
 func TestAgreesWithServer(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	draw := func() (ours []Digest, theirs []claim.Digest) {
 		for _, scheme := range []string{"a", "b", "c", "d"} {

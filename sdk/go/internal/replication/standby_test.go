@@ -20,6 +20,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // primary is a PostgreSQL server that requires one synchronous standby.
@@ -38,12 +39,11 @@ func check(t *testing.T, err error) {
 
 func newPrimary(t *testing.T, roles string) *primary {
 	t.Helper()
-	server, err := pgtest.New(t.Context(), pgtest.Config{Settings: map[string]string{
+	server := testdb.Private(t, pgtest.Config{Settings: map[string]string{
 		"synchronous_standby_names": "*", "synchronous_commit": "local", "wal_level": "replica", "max_wal_senders": "2",
 	}})
-	check(t, err)
 	p := &primary{url: server.URL()}
-	t.Cleanup(func() { check(t, server.Close()) })
+	var err error
 	p.admin, err = pgxpool.New(t.Context(), p.url)
 	check(t, err)
 	t.Cleanup(p.admin.Close)

@@ -7,20 +7,19 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/warifu/warifu/sdk/go/filelog"
 	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestMove: runs that take long do not keep the files that came after them, and are
 // there after any crash; so are results that wait long.
 func TestMove(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	fsys := disktest.New()
 	j := openOn(t, fsys)
@@ -113,8 +112,7 @@ func TestMoveDiskFull(t *testing.T) {
 func TestConcurrent(t *testing.T) {
 	t.Parallel()
 	const callers, each = 8, 60
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	fsys := disktest.New()
 	j := openOn(t, fsys)
 	var mu sync.Mutex
