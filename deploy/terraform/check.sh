@@ -6,7 +6,7 @@
 #   deploy/terraform/check.sh cluster  the examples on Kubernetes' own control plane, from PATH
 #   deploy/terraform/check.sh docs     write the tables of the modules' READMEs
 #
-# Providers are built from the Go modules that are pinned here, once, into .tools. Where
+# Providers go into .tools once: from conda-forge with micromamba, or else from source. Where
 # there is no Terraform (1.9 or newer), OpenTofu is built in its place.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -18,6 +18,9 @@ go=${GO:-go}
 kubernetes=v1.13.4-0.20260821094251-3a33fb6cc605
 tls=v1.2.1-0.20260819085117-d044ca7c6f52
 opentofu=v1.12.6
+# The newest builds on conda-forge.
+conda_kubernetes=3.1.0
+conda_tls=4.3.0
 
 # build FOLDER MODULE@VERSION…: into a folder that is whole or not there.
 build() {
@@ -30,6 +33,19 @@ build() {
     GOBIN="$into.part" GOFLAGS='' CGO_ENABLED=0 "$go" install -ldflags='-s -w' "$module"
   done
   mv "$into.part" "$into"
+}
+
+# download_providers DIRECTORY: saves many minutes of compiling.
+download_providers() {
+  if [ -d "$1" ]; then return; fi
+  command -v micromamba >/dev/null || return 1
+  rm -rf "$1.env" "$1.part"
+  micromamba create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix "$1.env" \
+    "terraform-provider-kubernetes=$conda_kubernetes" "terraform-provider-tls=$conda_tls" &&
+    mkdir "$1.part" &&
+    mv "$1".env/plugins/*/hashicorp/*/*/*/terraform-provider-* "$1.part" &&
+    rm -rf "$1.env" &&
+    mv "$1.part" "$1"
 }
 
 # OpenTofu's module replaces one of another path, which `go install` refuses: its source
@@ -60,8 +76,11 @@ if [ "${1:-}" = docs ]; then
   exec "$go" run .
 fi
 
-providers=$tools/terraform-providers-kubernetes-$kubernetes-tls-$tls
-build "$providers" "github.com/hashicorp/terraform-provider-kubernetes@$kubernetes" "github.com/hashicorp/terraform-provider-tls@$tls"
+providers=$tools/terraform-providers-kubernetes-$conda_kubernetes-tls-$conda_tls
+if ! download_providers "$providers"; then
+  providers=$tools/terraform-providers-kubernetes-$kubernetes-tls-$tls
+  build "$providers" "github.com/hashicorp/terraform-provider-kubernetes@$kubernetes" "github.com/hashicorp/terraform-provider-tls@$tls"
+fi
 
 terraform=${WARIFU_TERRAFORM:-$(command -v terraform || command -v tofu || true)}
 if [ -z "$terraform" ] || ! new_enough "$terraform"; then
