@@ -99,7 +99,7 @@ func (m *model) pick(t *rapid.T) *known {
 		}
 	}
 	if len(under) == 0 {
-		t.Skip("none is under way")
+		t.Skip("none is under way") // rapid
 	}
 	return rapid.SampledFrom(under).Draw(t, "run")
 }

@@ -1,0 +1,73 @@
+//go:build !race
+
+package e2e
+
+import (
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var (
+	skipCall = regexp.MustCompile(`\b(?:t|tb|b)\.Skip(?:f|Now)?\(.*`)
+	skipTier = regexp.MustCompile(`^\w+\.Skipf?\("(integration tier|deploy tier|soak tier|manual): `)
+)
+
+// tierProblems lists the ways in which a Go file could keep a test out of every tier.
+func tierProblems(source string) []string {
+	var problems []string
+	for _, call := range skipCall.FindAllString(source, -1) {
+		// A skip in a rapid property discards one generated case, not the test.
+		if !skipTier.MatchString(call) && !strings.HasSuffix(call, "// rapid") {
+			problems = append(problems, "the skip does not name the tier that runs the test: "+call)
+		}
+	}
+	if strings.HasPrefix(source, "//go:build !race") && (strings.Contains(source, "testing.Short()") || strings.Contains(source, "testdb.")) {
+		problems = append(problems, "the file is excluded from both the short tier and the race tier")
+	}
+	return problems
+}
+
+func TestEveryTestHasATier(t *testing.T) {
+	t.Parallel()
+	root, files := os.DirFS("../../.."), 0
+	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && (entry.Name() == "node_modules" || path != "." && strings.HasPrefix(entry.Name(), ".")):
+			return fs.SkipDir
+		case !strings.HasSuffix(path, ".go") || path == "cmd/warifu/e2e/tiers_test.go":
+			return nil
+		}
+		files++
+		source, err := fs.ReadFile(root, path)
+		for _, problem := range tierProblems(string(source)) {
+			t.Errorf("%s: %s", path, problem)
+		}
+		return err
+	})
+	if err != nil || files == 0 {
+		t.Fatalf("read %d files: %v", files, err)
+	}
+}
+
+func TestTierProblems(t *testing.T) {
+	t.Parallel()
+	for source, want := range map[string]int{
+		`t.Skip("integration tier: needs Redis")`:   0,
+		`t.Skip("no server")`:                       1,
+		`t.Skipf("%v", err)`:                        1,
+		`t.SkipNow()`:                               1,
+		"//go:build !race\nif testing.Short() {}":   1,
+		"//go:build !race\nurl := testdb.Schema(t)": 1,
+		"package sqlstore\nurl := testdb.Schema(t)": 0,
+		`t.Skip("no run is in progress") // rapid`:  0,
+	} {
+		if got := tierProblems(source); len(got) != want {
+			t.Errorf("%q: got %q, want %d problems", source, got, want)
+		}
+	}
+}
