@@ -28,7 +28,7 @@ func TestDoctorNamesTheMissingGrants(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	owner := f.durableDatabase()
-	role := "role_" + match(t, `/(database_\d+)`, owner)
+	role := "role_" + databaseName(t, owner)
 	clitest.ExecSQL(t, owner, "CREATE ROLE "+role+" LOGIN")
 	url := strings.Replace(owner, "//warifu:", "//"+role+":", 1)
 	clitest.ExecSQL(t, owner, match(t, `(GRANT .*)`, f.doctor(exit.Failed, "--store", url)["privileges"].Detail))

@@ -111,7 +111,7 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 			t.Parallel()
 			f := newFolder(t)
 			url := f.durableDatabase()
-			name := match(t, `/(database_\d+)`, url)
+			name := databaseName(t, url)
 			if c.grown {
 				clitest.FillClaims(t, url)
 			}
@@ -219,4 +219,9 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
 		t.Errorf("version: %+v", got)
 	}
+}
+
+func databaseName(t *testing.T, url string) string {
+	t.Helper()
+	return match(t, `/(\w+)\?`, url)
 }
