@@ -25,7 +25,8 @@ async function serving(listener: RequestListener, options: ClientOptions = {}) {
   await once(server, "listening");
   // It listens on TCP, so its address is one.
   const { port } = server.address() as AddressInfo;
-  const client = createClient({ url: `http://127.0.0.1:${port}/`, apiKey: "wf_test_key", retry: { tries: 1 }, ...options });
+  const oneTry = { retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs };
+  const client = createClient({ url: `http://127.0.0.1:${port}/`, apiKey: "wf_test_key", ...oneTry, ...options });
   onTestFinished(async () => {
     await client.close();
     server.closeAllConnections();
@@ -176,7 +177,7 @@ describe.each(ways)("%s", (_way, way) => {
     }).listen(0, host);
     await once(server, "listening");
     const { port } = server.address() as AddressInfo; // of TCP
-    const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, ...way });
+    const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, ...way });
     onTestFinished(async () => {
       await client.close();
       server.closeAllConnections();
@@ -207,7 +208,7 @@ describe.each(ways)("%s", (_way, way) => {
     });
     for (let n = 0; n < 10; n++) await client.claim(event);
     expect(heard[0]?.headers).toMatchObject({
-      authorization: "Bearer wf_test_key", "content-type": proto, "connect-timeout-ms": "5000", "connect-protocol-version": "1",
+      authorization: "Bearer wf_test_key", "content-type": proto, "connect-timeout-ms": String(hangTimeoutMs), "connect-protocol-version": "1",
     });
     expect(heard[0]?.url).toBe("/warifu.v1.ClaimService/BatchClaim");
     expect(sockets.size).toBeLessThanOrEqual(2); // the policy's is used again as well

@@ -270,6 +270,13 @@ describe("resends", () => {
     await scene.client.close();
   });
 
+  test("a request times out after five seconds by default", async () => {
+    const scene = new Scene();
+    await scene.client.claim(event("e"));
+    expect(scene.requests[0]?.timeoutMs).toBe(5000);
+    await scene.client.close();
+  });
+
   test("nobody sleeps longer than the call may last", async () => {
     vi.spyOn(Math, "random").mockReturnValue(0.9);
     const scene = new Scene({ retry: { delayMinMs: 2000, delayMaxMs: 2000 } });
