@@ -6,7 +6,9 @@ export default defineConfig(({ mode }) => ({
     include: [mode === "bench" ? "test/e2e/*.bench.ts" : "test/e2e/*.e2e.ts"],
     globalSetup: ["test/e2e/global-setup.ts"],
     maxWorkers: 2,
-    testTimeout: 240_000,
-    hookTimeout: 300_000,
+    // Timeouts only end a test that hangs. They are far above what a busy machine needs.
+    testTimeout: 900_000,
+    hookTimeout: 900_000,
+    expect: { poll: { timeout: 120_000 } },
   },
 }));

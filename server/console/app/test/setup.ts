@@ -2,7 +2,7 @@ import { configure } from "@testing-library/react";
 import { vi } from "vitest";
 
 // A machine with other work is slow, and that is no fault of a view.
-configure({ asyncUtilTimeout: 15_000 });
+configure({ asyncUtilTimeout: 120_000 });
 
 // What jsdom lacks and components ask for.
 Object.defineProperty(window, "matchMedia", {

@@ -106,7 +106,7 @@ test("findings are assigned, and resolved many at once", async () => {
     });
     await claims.claim({ consumer: name, eventId: "transfer", attemptId: crypto.randomUUID(), lease: { seconds: 1n } });
   }
-  await expect.poll(async () => (await tenant.listFindings({})).findings.length, { timeout: 30_000 }).toBe(2);
+  await expect.poll(async () => (await tenant.listFindings({})).findings.length).toBe(2);
   const visitor = await Visitor.at(world);
   const { page } = visitor;
   await visitor.signIn(world.server.apiKey, "findings");

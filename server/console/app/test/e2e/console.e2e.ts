@@ -43,9 +43,7 @@ async function doubtful(consumer: string, eventId: string): Promise<void> {
     change: { reason: "a test", changeId: uuid() },
   });
   await claims.claim({ consumer, eventId, attemptId: uuid(), lease: { seconds: 1n } });
-  await expect
-    .poll(async () => (await claims.lookup({ consumer, eventId })).record?.state, { timeout: 20_000 })
-    .toBe(State.IN_DOUBT);
+  await expect.poll(async () => (await claims.lookup({ consumer, eventId })).record?.state).toBe(State.IN_DOUBT);
 }
 
 describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) => {

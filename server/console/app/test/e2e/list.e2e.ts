@@ -1,10 +1,11 @@
 // These tests count requests and rendered rows. list.bench.ts measures speed.
 
 import { beforeAll, expect, test } from "vitest";
+import { soak } from "../../../../../sdk/typescript/test/soak";
 import { eventId, loadClaims, openList, pageSize, seedClaims } from "./list";
 import { newWorld, type World } from "./world";
 
-const total = 100_000;
+const total = soak(20_000, 100_000);
 const rowSelector = "[data-claims] [role=row][aria-selected]";
 
 let world: World;
@@ -39,7 +40,7 @@ test("a search finds a claim that is not loaded with one request", async () => {
   await visitor.leave();
 });
 
-test("scrolling through 100,000 claims requests each page once and renders only the visible rows", async () => {
+test(`scrolling through ${total} claims requests each page once and renders only the visible rows`, async () => {
   const { visitor, requests } = await openList(world);
   const { page } = visitor;
   const rendered = page.locator(rowSelector);
@@ -52,7 +53,7 @@ test("scrolling through 100,000 claims requests each page once and renders only 
   expect(await rendered.count()).toBeLessThan(renderedMax);
   expect(requests()).toBe(total / pageSize);
   await visitor.leave();
-}, 900_000);
+});
 
 test("loading the next page does not scroll back to the selected row", async () => {
   const { visitor } = await openList(world);

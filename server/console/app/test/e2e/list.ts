@@ -1,10 +1,11 @@
 import { type Page } from "playwright-core";
+import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
 import { Visitor, type World } from "./world";
 
 /** The number of claims that the console requests at a time. */
 export const pageSize = 200;
 /** Bounds each wait inside the page, where Playwright's own timeouts do not apply. */
-export const waitTimeoutMs = 30_000;
+export const waitTimeoutMs = hangTimeoutMs;
 
 export const eventId = (index: number): string => `event-${String(index).padStart(6, "0")}`;
 

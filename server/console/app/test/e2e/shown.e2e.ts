@@ -1,4 +1,4 @@
-import AxeBuilder from "@axe-core/playwright";
+import axe from "axe-core";
 import { beforeAll, describe, expect, test } from "vitest";
 import { Outcome } from "../../src/gen/warifu/v1/claim_pb";
 import { newWorld, Visitor, type World } from "./world";
@@ -45,41 +45,49 @@ const sizes = [
 ] as const;
 
 describe.each(sizes)("at $width pixels, below a path", (size) => {
-  test.each(["light", "dark"] as const)("every view is readable in the %s", async (scheme) => {
+  test("every view is readable in the light and in the dark", async () => {
     const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`, size);
-    const { page } = visitor;
-    await page.addInitScript((s) => localStorage.setItem("mantine-color-scheme-value", s), scheme);
     await visitor.signIn(world.server.apiKey);
     for (const view of views) {
-      await mustBeReadable(visitor, view, `${size.width}-${scheme}`);
+      await mustBeReadable(visitor, view, `${size.width}`);
     }
     await visitor.leave();
   });
 
-  test.each(["light", "dark"] as const)("so are the platform's views and the documents in the %s", async (colorScheme) => {
+  test("so are the platform's views and the documents", async () => {
     const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`, size);
-    await visitor.page.emulateMedia({ colorScheme });
     await visitor.signIn(await world.platformKey());
     await visitor.page.getByRole("columnheader", { name: "Oldest expired" }).waitFor();
     for (const view of ["overview", "tenants", ...documents.map((page) => `../docs/${page}`)]) {
-      await mustBeReadable(visitor, view, `platform-${size.width}-${colorScheme}`);
+      await mustBeReadable(visitor, view, `platform-${size.width}`);
     }
     await visitor.leave();
   });
 });
 
+/** Checks a view in both colour schemes. Loading the page and axe costs more than a check, so both are loaded once. */
 async function mustBeReadable(visitor: Visitor, view: string, variant: string): Promise<void> {
   const { page } = visitor;
   await page.goto(visitor.base + view, { waitUntil: "load" });
   await page.getByRole("heading", { level: 1 }).first().waitFor();
-  await page.waitForLoadState("networkidle");
+  await Promise.all([page.waitForLoadState("networkidle"), page.evaluate(`${axe.source}; undefined`)]);
   await page.getByLabel("Loading").first().waitFor({ state: "detached" });
-  const found = await new AxeBuilder({ page }).withTags(["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]).analyze();
-  const faults = found.violations.map((v) => `${view}: ${v.id}: ${v.nodes.map((n) => n.html.slice(0, 160)).join(" | ")}`);
-  expect.soft(faults).toEqual([]);
-  const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
-  expect.soft(wider, `${view} is wider than the window`).toBeLessThanOrEqual(0);
-  await visitor.picture(`${view.replace(/\W+/g, "-")}-${variant}`);
+  for (const colorScheme of ["light", "dark"] as const) {
+    await page.emulateMedia({ colorScheme });
+    // The console follows the media query by script, the documents by CSS.
+    if (!view.startsWith("../docs/")) await page.locator(`html[data-mantine-color-scheme=${colorScheme}]`).waitFor();
+    const violations = await page.evaluate(async (tags) => {
+      // Contrast is measured on final colours.
+      for (const animation of document.getAnimations()) if (animation instanceof CSSTransition) animation.finish();
+      const injected = (window as unknown as { axe: typeof axe }).axe;
+      const found = await injected.run({ runOnly: tags, resultTypes: ["violations"] });
+      return found.violations.map((v) => `${v.id}: ${v.nodes.map((n) => n.html.slice(0, 160)).join(" | ")}`);
+    }, ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]);
+    expect.soft(violations, `${view}, ${colorScheme}`).toEqual([]);
+    const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+    expect.soft(wider, `${view} is wider than the window`).toBeLessThanOrEqual(0);
+    await visitor.picture(`${view.replace(/\W+/g, "-")}-${variant}-${colorScheme}`);
+  }
 }
 
 test("the audit log's time is in its address", async () => {
@@ -108,26 +116,29 @@ test("paused is paused, also when one comes back", async () => {
   const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`);
   const { page } = visitor;
   await page.addInitScript(() => localStorage.setItem("warifu-refresh", "5000"));
+  await page.clock.install();
   await visitor.signIn(world.server.apiKey, "claims");
   await page.getByText("order-0", { exact: true }).waitFor();
-  const asked: string[] = [];
-  page.on("request", (request) => asked.push(request.url()));
-  await page.waitForRequest(/ListClaims/); // by itself
+  await Promise.all([page.waitForRequest(/ListClaims/), page.clock.runFor(5000)]); // by itself
   await page.keyboard.press("p");
   await expect
-    .poll(() => page.getByRole("combobox", { name: "Refresh" }).or(page.getByLabel("Refresh")).first().inputValue(), {
-      timeout: 20_000,
-    })
+    .poll(() => page.getByRole("combobox", { name: "Refresh" }).or(page.getByLabel("Refresh")).first().inputValue())
     .toBe("paused");
+  const asked: string[] = [];
+  page.on("request", (request) => asked.push(request.url()));
+  // Requests are reported in order, so all earlier ones are known once this one has a response.
+  const marker = `${visitor.base}icon.svg`;
+  const flush = (): Promise<boolean> => page.evaluate(async (url) => (await fetch(url)).ok, marker);
+  await flush();
   asked.length = 0;
   await page.evaluate(() => {
     window.dispatchEvent(new Event("focus"));
     document.dispatchEvent(new Event("visibilitychange"));
     window.dispatchEvent(new Event("online"));
   });
-  // Longer than it was asked every five seconds for: nothing else would show that it is not.
-  await page.waitForTimeout(6000);
-  expect(asked).toEqual([]);
+  await page.clock.runFor(6000); // longer than the refresh interval
+  await flush();
+  expect(asked).toEqual([marker]);
   await visitor.leave();
 });
 

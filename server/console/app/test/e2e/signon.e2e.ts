@@ -42,7 +42,7 @@ async function provider(): Promise<{ url: string; server: Server }> {
           aud: "warifu",
           sub: "u1",
           iat: now,
-          exp: now + 60,
+          exp: now + 3600,
           nonce,
           email: "ann@example.com",
           email_verified: true,

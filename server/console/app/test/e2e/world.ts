@@ -11,6 +11,7 @@ import { chromium, type Browser, type BrowserContext, type Page } from "playwrig
 import { expect } from "vitest";
 import { type DevServer, startDev } from "../../../../../sdk/typescript/src/testing/dev";
 import { openDatabase } from "../../../../../sdk/typescript/test/pg/postgres";
+import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
 import { ClaimAdminService, TenantAdminService } from "../../src/gen/warifu/v1/admin_pb";
 import { ClaimService } from "../../src/gen/warifu/v1/claim_pb";
 
@@ -137,6 +138,7 @@ export class Visitor {
 
   static async in(browser: Browser, base: string, size = { width: 1280, height: 800 }): Promise<Visitor> {
     const context = await browser.newContext({ viewport: size, colorScheme: "light" });
+    context.setDefaultTimeout(hangTimeoutMs);
     const page = await context.newPage();
     const visitor = new Visitor(context, page, base);
     page.on("pageerror", (error) => visitor.faults.push(error.message));
