@@ -60,7 +60,7 @@ func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 			in.cfg.Logger.WarnContext(ctx, "inbox: sweep failed; trying again later", slog.Any("error", err))
 		}
 		if backoff.Sleep(ctx, in.cfg.SweepEvery) != nil {
-			return nil
+			return nil //nolint:nilerr // cancellation is a clean stop
 		}
 	}
 }
@@ -72,7 +72,7 @@ func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
 			return err
 		}
 		if backoff.Sleep(ctx, batchPause) != nil {
-			return nil
+			return nil //nolint:nilerr // cancellation is a clean stop
 		}
 	}
 	return nil
