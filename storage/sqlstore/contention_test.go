@@ -120,7 +120,7 @@ func TestAllConnectionsBusy(t *testing.T) {
 	var backoffs atomic.Int64
 	url := cleanSchema(t)
 	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) {
-		c.Conns, c.AcquireTimeout, c.CallTimeout, c.LockTimeout = 1, acquire, time.Hour, time.Hour
+		c.Conns, c.AcquireTimeout, c.CallTimeout, c.LockTimeout = 1, acquire, 10*time.Minute, 10*time.Minute
 		c.Rand = func() float64 { backoffs.Add(1); return 1 }
 	})
 	b := stuck(t, url, s)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,13 +15,18 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // patience bounds every wait of these tests.
 const patience = 30 * time.Second
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
+func TestMain(m *testing.M) {
+	// The wire tests log in by hand without a password, so they need their own server.
+	_ = os.Unsetenv(pgtest.URLVariable)
+	goleak.VerifyTestMain(withDatabase{m})
+}
 
 type withDatabase struct{ tests *testing.M }
 
