@@ -284,7 +284,7 @@ $(BUF_READY): api/tools/package.json api/tools/package-lock.json
 
 .PHONY: fmt-check
 fmt-check:
-	@bad=$$(gofmt -l $$(find . -name '*.go' -not -path './api/*' -not -path '*/node_modules/*')); \
+	@bad=$$(gofmt -l $$(find . -name '*.go' -not -path './api/*' -not -path './.tools/*' -not -path '*/node_modules/*')); \
 	  [ -z "$$bad" ] || { printf 'not formatted:\n%s\n' "$$bad" >&2; exit 1; }
 
 .PHONY: mod-check

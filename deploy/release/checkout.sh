@@ -3,7 +3,7 @@
 #
 #   deploy/release/checkout.sh [COMMIT]     default: the commit in deploy/release/released
 #
-# The directory is stable and the build uses default flags, so Go's build cache serves
+# The directory is stable and the build inherits the Go flags, so Go's build cache serves
 # later runs and shares dependencies with ordinary builds.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
