@@ -93,7 +93,7 @@ check: ## the part of test-deploy that starts no server: format, generated code,
 	@.ci/steps $(STATIC_CHECKS)
 
 .PHONY: soak
-soak: services ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
+soak: services $(CONSOLE_READY) ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: services

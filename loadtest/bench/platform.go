@@ -46,10 +46,10 @@ const (
 
 // The rows of this file are the last ones.
 func init() {
-	roles[rolePlatform] = func(ctx context.Context, j *job) (measure.Sample, error) {
+	roles[rolePlatform] = func(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
 		return measure.Sample{}, serveStore(ctx, j, platformHandler)
 	}
-	roles[roleBare] = func(ctx context.Context, j *job) (measure.Sample, error) {
+	roles[roleBare] = func(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
 		return measure.Sample{}, serveStore(ctx, j, bareHandler)
 	}
 	all = append(all, experiment{"P3-platform", p3Platform}, experiment{"neighbours", neighbours})

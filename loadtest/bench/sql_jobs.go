@@ -199,7 +199,7 @@ func (j *job) filtered(ctx context.Context, store storage.Store) (storage.Store,
 	go func() { ended <- f.Run(ctx) }()
 	end := func() {
 		cancel()
-		<-ended //nolint:errcheck // it has no other error than that of ctx
+		<-ended
 	}
 	ticker := time.NewTicker(filterPoll)
 	defer ticker.Stop()

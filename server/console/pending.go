@@ -67,7 +67,7 @@ func (s sealer) seal(p pending) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("write a sign-on: %w", err)
 	}
-	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil //nolint:gosec // G407: this AEAD draws its nonces itself
+	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil // this AEAD draws its nonces itself
 }
 
 // open reads a cookie.

@@ -85,7 +85,7 @@ func (k *LocalKEK) GoString() string { return k.String() }
 
 // Wrap implements KEK.
 func (k *LocalKEK) Wrap(_ context.Context, plain, aad []byte) ([]byte, error) {
-	return k.gcm.Seal(nil, nil, plain, aad), nil //nolint:gosec // G407: no nonce is given: this cipher draws one itself
+	return k.gcm.Seal(nil, nil, plain, aad), nil // no nonce is given: this cipher draws one itself
 }
 
 // Unwrap implements KEK.

@@ -192,15 +192,15 @@ func TestShreddedSecretsLeaveMemory(t *testing.T) {
 	if len(b.ring.mu.secrets) != 1 {
 		t.Fatalf("%d keys are unwrapped", len(b.ring.mu.secrets))
 	}
-	id := secretID{owner{1, "own"}, newestID(t, b)}
-	k := b.ring.table.Load().consumers[id.owner].DataKeys[0]
+	own := owner{1, "own"}
+	k := b.ring.table.Load().consumers[own].DataKeys[0]
 	if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
 		t.Fatal(err)
 	}
 	if len(b.ring.mu.secrets) != 0 {
 		t.Error("a shredded key is in memory")
 	}
-	if _, err := b.ring.secret(t.Context(), id.owner, k); err == nil { // it was being unwrapped meanwhile
+	if _, err := b.ring.secret(t.Context(), own, k); err == nil { // it was being unwrapped meanwhile
 		t.Error("a shredded key is given out")
 	}
 }

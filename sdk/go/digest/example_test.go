@@ -25,7 +25,7 @@ func ExampleNew() {
 			fmt.Println(err)
 			return
 		}
-		order := warifu.Event{Consumer: "inventory", ID: "order-1042", Digests: []warifu.Digest{d}}
+		order := warifu.Event{Consumer: "inventory", ID: "order-1042", Digests: []warifu.Digest{d}} //nolint:govet // the example shows a whole event
 		fmt.Printf("%s %x…\n", order.Digests[0].Scheme, d.Value[:4])
 	}
 	// Output:
