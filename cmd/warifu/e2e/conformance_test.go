@@ -15,7 +15,7 @@ func TestConformanceOnDatabase(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	f.patience *= 10 // it opens a store more than a hundred times
+	f.patience *= 3 // it opens a store more than a hundred times
 	url := clitest.Database(t)
 	f.warifu("conformance", "--store", url).Want(t, exit.Schema, "", "make them with --migrate")
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {

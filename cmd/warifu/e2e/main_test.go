@@ -57,6 +57,10 @@ func TestMain(m *testing.M) {
 	os.Exit(clitest.Main(m))
 }
 
+// patience bounds every wait for a command or a process. Under the race detector on a
+// busy machine, some take more than a minute.
+const patience = 5 * time.Minute
+
 // buildPatience bounds waiting for the compiler, whose cache may be empty.
 const buildPatience = 10 * time.Minute
 
@@ -71,7 +75,7 @@ type folder struct {
 
 func newFolder(t *testing.T) *folder {
 	t.Helper()
-	f := &folder{t: t, dir: t.TempDir(), patience: clitest.Timeout}
+	f := &folder{t: t, dir: t.TempDir(), patience: patience}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -201,7 +205,7 @@ func (f *folder) start(args ...string) *process {
 // until returns what the process has said once text is in it.
 func (p *process) until(s *stream, text string) string {
 	p.t.Helper()
-	timer := time.NewTimer(clitest.Timeout)
+	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	for {
 		said, more := s.look()
@@ -231,7 +235,7 @@ func (p *process) signal(sig syscall.Signal) {
 // wait waits for the process's end and returns its exit code.
 func (p *process) wait() int {
 	p.t.Helper()
-	timer := time.NewTimer(clitest.Timeout)
+	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
 	case <-p.ended:
@@ -309,7 +313,7 @@ func (p *process) call(method string, message map[string]any) answer {
 	req.Header.Set("Authorization", "Bearer "+p.key)
 	req.Header.Set("Content-Type", "application/json")
 	req.Close = true // no connection outlives the test
-	client := &http.Client{Timeout: clitest.Timeout}
+	client := &http.Client{Timeout: patience}
 	reply, err := client.Do(req)
 	if err != nil {
 		p.t.Fatalf("%s: %v\nstderr: %s", method, err, p.stderr)
@@ -350,7 +354,7 @@ func match(t *testing.T, pattern, text string) string {
 // eventually polls until a condition holds.
 func (p *process) eventually(what string, holds func() bool) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), clitest.Timeout)
+	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
 	defer cancel()
 	for !holds() {
 		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {

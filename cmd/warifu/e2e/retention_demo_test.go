@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestRetentionDemo runs the demonstration of retention, which checks itself: claims,
@@ -20,7 +19,6 @@ func TestRetentionDemo(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := newFolder(t)
-	f.patience = 4 * time.Minute // thirty commands on a busy machine, and what each may wait for
 	f.setenv("WARIFU_BIN="+f.path("warifu"), "TMPDIR="+f.dir)
 	got := f.finish(f.command("bash", script))
 	if got.Code != 0 || !strings.HasSuffix(got.Stdout, "All of it was seen.\n") {

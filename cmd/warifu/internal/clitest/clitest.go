@@ -25,7 +25,7 @@ func (o Outcome) WantNoPassword(t *testing.T) {
 	}
 }
 
-// Timeout bounds every wait in a test. It is long enough for a busy machine.
+// Timeout bounds one call in a test. It is long enough for a busy machine.
 const Timeout = time.Minute
 
 // Outcome is the output and exit code of a finished command.

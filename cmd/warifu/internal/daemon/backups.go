@@ -100,5 +100,5 @@ func (f *backupFolder) Room() (free, needs int64, err error) {
 	if errors.Is(err, vfs.ErrUnsupported) { // a file system of tests
 		return needs, needs, nil
 	}
-	return int64(min(usage.AvailBytes, 1<<62)), needs, err
+	return int64(min(usage.AvailBytes, 1<<62)), needs, err //nolint:gosec // min keeps it in range
 }
