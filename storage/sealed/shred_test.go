@@ -205,15 +205,6 @@ func TestShreddedSecretsLeaveMemory(t *testing.T) {
 	}
 }
 
-func newestID(t *testing.T, b *bench) uint32 {
-	t.Helper()
-	k, err := b.ring.DataKey(t.Context(), 1, "own")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return k.ID
-}
-
 // TestRowsFit: a row with all keys at their limits is one that a registry takes.
 func TestRowsFit(t *testing.T) {
 	t.Parallel()

@@ -22,7 +22,7 @@ func TestConformanceOnDatabase(t *testing.T) {
 		t.Fatalf("%d tables were made without --migrate", n)
 	}
 	f.write("store.url", throughPgBouncer(t, clitest.Postgres(t), url)) // package sqlstore runs the suites directly
-	got := f.warifu("conformance", "--store-file", f.path("store.url"), "--migrate")
+	got := f.spawnBuilt("conformance", "--store-file", f.path("store.url"), "--migrate")
 	got.Want(t, 0, "run against postgres://warifu:xxxxx@", "")
 	got.Want(t, 0, ", postgres 15.", "")
 	got.Want(t, 0, "PASS sql/all ", "")

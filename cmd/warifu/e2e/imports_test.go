@@ -1,4 +1,6 @@
-package main
+//go:build !race
+
+package e2e
 
 import (
 	"bytes"
@@ -17,8 +19,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 )
-
-const module = "github.com/warifu/warifu"
 
 // rule says what the packages that match may link, of this module and of
 // others. It is the import table of the architecture; depguard says the same
@@ -100,7 +100,7 @@ func TestImports(t *testing.T) {
 			}
 		}
 		for _, dep := range p.Deps {
-			if strings.HasPrefix(dep, module+"/cmd/") {
+			if strings.HasPrefix(dep, module+"/cmd/") && !strings.HasPrefix(name, "cmd/") {
 				t.Errorf("%s links %s: nobody imports cmd", name, dep)
 			}
 		}

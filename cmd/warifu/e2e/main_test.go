@@ -26,6 +26,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
@@ -144,6 +145,18 @@ func (f *folder) warifu(args ...string) clitest.Outcome {
 func (f *folder) spawn(args ...string) clitest.Outcome {
 	f.t.Helper()
 	return f.finish(f.command("./warifu", args...))
+}
+
+// spawnBuilt is spawn with a binary that never has the race detector. It is for
+// long commands whose code other tests already run under the detector.
+func (f *folder) spawnBuilt(args ...string) clitest.Outcome {
+	f.t.Helper()
+	testbinary.Track(f.t)
+	binary, err := testbinary.Build()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return f.finish(f.command(binary, args...))
 }
 
 // sh runs a script.
