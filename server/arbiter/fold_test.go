@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func TestFoldInOneBatch(t *testing.T) {
@@ -214,8 +215,7 @@ func TestFoldKeepsNobodyWaiting(t *testing.T) {
 // as the same items one after the other.
 func TestFoldIsOneByOne(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	for range 60 {
 		batched, single := setup(t), setup(t)

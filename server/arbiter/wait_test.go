@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // waiting is one long poll of a test: its answer, when it came, and when the
@@ -219,8 +220,7 @@ func TestWaitAsksAfresh(t *testing.T) {
 // key, however many wait.
 func TestWaitForeignEnding(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	var mu sync.Mutex
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	synctest.Test(t, func(t *testing.T) {
@@ -568,8 +568,7 @@ func TestWaitSaysWhenItAsked(t *testing.T) {
 // and callers that leave: no two grants live at once, nobody hangs.
 func TestWaitersInTurn(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := setupBubble(t)
 		const keys, callers = 5, 200

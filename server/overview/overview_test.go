@@ -14,6 +14,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestRing: each step has what came within it, and after Steps it is forgotten.
@@ -23,8 +24,7 @@ func TestRing(t *testing.T) {
 	if r.series() != [Steps]counts{} {
 		t.Error("an empty ring counts something")
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var now counts
 	var came []counts

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestPeek: who was refused lately is looked at, nobody else is, and looking
@@ -76,8 +77,7 @@ func TestClaimsAtOnce(t *testing.T) {
 // as long as no lease has lapsed.
 func TestMost(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	draw := rand.New(rand.NewPCG(seed, 1))
 	var l levels
 	now, first := time.Duration(0), time.Duration(1<<62) // when the first lease lapses

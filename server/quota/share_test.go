@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 func TestFits(t *testing.T) {
@@ -73,8 +74,7 @@ func TestEnter(t *testing.T) {
 // then this test would prove nothing.
 func TestNoisyTenant(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	for _, quiet := range []time.Duration{33 * time.Millisecond, 200 * time.Millisecond, time.Second} {
 		base := simulate(t, seed, quiet, 0, ShareDefault)
 		fair := simulate(t, seed, quiet, 3, ShareDefault)

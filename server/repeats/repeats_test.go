@@ -9,6 +9,7 @@ import (
 	"unsafe"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const start = claim.Time(1_772_366_400_000_000)
@@ -84,8 +85,7 @@ func TestRequestsDoNotStay(t *testing.T) {
 // whatever comes once meanwhile.
 func TestWhoStays(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	m, now := New(start), start
 	const hot = 50

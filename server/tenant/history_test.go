@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // follower keeps rows as others do that are told of changes, or load on by
@@ -171,7 +172,6 @@ func inHistory(t *testing.T, seed uint64, f func(*history)) {
 // changed since, nobody has to be restarted.
 func TestRestoresAreFollowed(t *testing.T) {
 	t.Parallel()
-	seed, histories := rand.Uint64(), uint64(20)
 	t.Logf("seed %d", seed)
 	if os.Getenv("WARIFU_SOAK") != "" {
 		histories = 3000
@@ -327,8 +327,7 @@ func TestRestoreOfWhatWasDeleted(t *testing.T) {
 // TestNoFalseAlarm: ordinary life reads little and begins nothing anew.
 func TestNoFalseAlarm(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	inHistory(t, seed, func(h *history) {
 		for range 40 {
 			h.step()
