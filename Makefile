@@ -81,16 +81,22 @@ test-integration: ## race detector, PostgreSQL, multi-process faults, browser; i
 	@$(WITH_POSTGRES) .ci/steps ts-integration console-e2e go-race
 
 # Cheapest first.
-STATIC_CHECKS := fmt-check mod-check api-check gen-check ts-lint console-check console-lint lint darwin-check
+GO_CHECKS := fmt-check mod-check api-check gen-check lint darwin-check
+NODE_CHECKS := console-lint console-check ts-lint
 
-.PHONY: test-deploy
-test-deploy: ## linters, type checks, compatibility with the release, image, Terraform, packages
-	@.ci/steps $(STATIC_CHECKS) compose-check sql-check openapi-check observability-check image-check \
-	  ts-release compat-check release-check upgrade-check terraform-check
+# Most of these steps use one core, so the Go and Node steps run side by side.
+.PHONY: test-deploy deploy-go deploy-node
+test-deploy: test-binary ## linters, type checks, compatibility with the release, image, Terraform, packages
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync deploy-go deploy-node
+deploy-go:
+	@MAKEFLAGS= .ci/steps $(GO_CHECKS) compose-check sql-check openapi-check observability-check image-check \
+	  compat-check release-check terraform-check upgrade-check
+deploy-node:
+	@MAKEFLAGS= .ci/steps $(NODE_CHECKS) ts-release
 
 .PHONY: check
 check: ## the part of test-deploy that starts no server: format, generated code, linters, types
-	@.ci/steps $(STATIC_CHECKS)
+	@.ci/steps $(GO_CHECKS) $(NODE_CHECKS)
 
 .PHONY: soak
 soak: services $(CONSOLE_READY) ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
