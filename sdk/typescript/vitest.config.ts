@@ -4,7 +4,7 @@ import { soak } from "./test/soak.js";
 // Each project excludes the ones before it, and the last takes the rest, so every file is in exactly one.
 const release = "test/package/**/*.test.ts";
 const integration = "test/**/*.integration.test.ts";
-/** Part of the default tier. It measures the heap, so it needs a new process. */
+/** Part of the default tier. It measures the heap, so it needs its own flags. */
 const heap = "test/core/recent.test.ts";
 /** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
 const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
@@ -31,8 +31,8 @@ export default defineConfig({
         },
       },
       { test: { ...shared, name: "default-heap", include: [heap], execArgv: heapFlags } },
-      // Starting a process for each file would take more time than the tests. test/setup.ts separates the files.
-      { test: { ...shared, name: "default", include: [all], exclude: [release, integration, heap], isolate: false } },
+      // Keep one process per file: in a shared one, a spy on a fake timer can outlive its file and hang the next.
+      { test: { ...shared, name: "default", include: [all], exclude: [release, integration, heap] } },
     ],
   },
 });

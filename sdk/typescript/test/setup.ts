@@ -1,15 +1,8 @@
 /** Runs before each test file. */
 
 import { createHash } from "node:crypto";
-import { beforeEach, vi } from "vitest";
+import { beforeEach } from "vitest";
 import { seed } from "./seed.js";
-
-// Files may share a process. Each gets real globals and a new copy of the SDK, whose lease clock has state.
-vi.useRealTimers();
-vi.restoreAllMocks();
-vi.unstubAllGlobals();
-vi.unstubAllEnvs();
-vi.resetModules();
 
 let state = seed;
 
