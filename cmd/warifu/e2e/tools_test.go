@@ -2,10 +2,13 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
@@ -95,6 +98,28 @@ func TestClientExitCodes(t *testing.T) {
 	f.warifu("claims", "get", "c", "never").Want(t, exit.NotFound, "", "nothing is stored")
 	server.kill()
 	f.warifu("claims", "list").Want(t, exit.Unavailable, "", server.url)
+}
+
+func TestConnectionResetIsUnavailable(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if tcp, ok := conn.(*net.TCPConn); ok {
+			err = errors.Join(tcp.SetLinger(0), tcp.Close()) // sends RST
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}))
+	defer server.Close()
+	f := newFolder(t)
+	f.setenv("WARIFU_URL="+server.URL, "WARIFU_API_KEY="+f.wrongKey())
+	f.warifu("claims", "list").Want(t, exit.Unavailable, "", server.URL)
+	if n := requests.Load(); n < 2 {
+		t.Errorf("the read was sent %d times, want a retry", n)
+	}
 }
 
 func TestDoctor(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -53,8 +54,16 @@ func callAgain[Q, A any](
 	}
 }
 
+// codeOf treats a broken connection as UNAVAILABLE. Connect reports it as CANCELED.
+func codeOf(err error) connect.Code {
+	if IsAny(err, syscall.ECONNRESET, syscall.EPIPE) {
+		return connect.CodeUnavailable
+	}
+	return connect.CodeOf(err)
+}
+
 func worthAnotherTry(err error) bool {
-	switch connect.CodeOf(err) {
+	switch codeOf(err) {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
 		return true
 	case connect.CodeResourceExhausted:
@@ -112,7 +121,7 @@ func (f *Flags) WrapError(err error) error {
 	case warifuv1.Reason_REASON_INTERNAL:
 		return exit.With(exit.Failed, fmt.Errorf("%s: %w (request %s)", f.Server(), err, info.GetRequestId()))
 	}
-	switch connect.CodeOf(err) {
+	switch codeOf(err) {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeResourceExhausted:
 		return exit.With(exit.Unavailable, fmt.Errorf("%s: %w", f.Server(), err))
 	case connect.CodeUnauthenticated, connect.CodePermissionDenied:
