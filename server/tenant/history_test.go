@@ -172,7 +172,7 @@ func inHistory(t *testing.T, seed uint64, f func(*history)) {
 // changed since, nobody has to be restarted.
 func TestRestoresAreFollowed(t *testing.T) {
 	t.Parallel()
-	t.Logf("seed %d", seed)
+	seed, histories := testseed.New(t), uint64(20)
 	if os.Getenv("WARIFU_SOAK") != "" {
 		histories = 3000
 	}

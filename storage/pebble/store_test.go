@@ -3,10 +3,8 @@ package pebble
 import (
 	"context"
 	"errors"
-	"flag"
 	"log/slog"
 	"os"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -25,11 +23,7 @@ func TestMain(m *testing.M) {
 		failedSync()
 		return
 	}
-	if !soak() { // the command line still has the last word
-		if err := flag.Set("rapid.checks", strconv.Itoa(storagetest.Share(20))); err != nil {
-			panic(err)
-		}
-	}
+	storagetest.SetChecks(storagetest.Share(20))
 	goleak.VerifyTestMain(m)
 }
 

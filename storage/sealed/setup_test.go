@@ -6,11 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
-	"os"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,11 +24,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv("WARIFU_SOAK") == "" { // the command line still has the last word
-		if err := flag.Set("rapid.checks", strconv.Itoa(storagetest.Share(10))); err != nil {
-			panic(err)
-		}
-	}
+	storagetest.SetChecks(storagetest.Share(10))
 	goleak.VerifyTestMain(m)
 }
 

@@ -5,8 +5,7 @@ import "math/rand/v2"
 // Share is how much of the work that costs n a test does: all of it, or with the
 // race detector a part of it, at least one. It is for tests that are one goroutine
 // and go through many cases: the detector makes those ten to twenty times as dear
-// and sees nothing in them. `make test` runs the stores' tests without it too, with
-// all cases (ARCHITECTURE 104).
+// and sees nothing in them. `make test` runs all cases, without the detector.
 func Share(n int) int {
 	if !RaceDetector {
 		return n

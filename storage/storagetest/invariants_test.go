@@ -74,6 +74,9 @@ func TestCheckInvariants(t *testing.T) {
 // reach what can happen.
 func TestHistoriesMeetEverything(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: rapid runs too few cases under -short")
+	}
 	met := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		h := &script{T: rt, clock: NewClock(Start)}
