@@ -39,6 +39,9 @@ func runScript(t *testing.T, env ...string) (*seen, error) {
 
 func TestScript(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs curl")
+	}
 	srv := warifutest.NewServer(t)
 	srv.Consumer("loadtest", warifutest.Policy{})
 	s, err := runScript(t, "WARIFU_URL="+srv.Listen(), "WARIFU_API_KEY="+srv.APIKey, "DUPLICATES=0.5")
@@ -64,6 +67,9 @@ func TestScript(t *testing.T) {
 // TestScriptNotices: what goes wrong fails a check.
 func TestScriptNotices(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs curl")
+	}
 	srv := warifutest.NewServer(t)
 	srv.Consumer("loadtest", warifutest.Policy{})
 	url := srv.Listen()
