@@ -65,7 +65,7 @@ func Open() (*pgtest.Server, error) {
 	shared.Lock()
 	defer shared.Unlock()
 	if shared.server == nil && shared.err == nil {
-		if url := os.Getenv(pgtest.URLVariable); url != "" {
+		if url := os.Getenv(pgtest.URLVariable); url != "" { //nolint:forbidigo // only tests import this package
 			shared.server, shared.err = pgtest.Attach(context.Background(), url)
 		} else {
 			shared.server, shared.err = pgtest.New(context.Background(), pgtest.SharedConfig())
