@@ -1,7 +1,6 @@
 package sqlstore_test
 
 import (
-	"flag"
 	"math/rand/v2"
 	"os"
 	"testing"
@@ -11,7 +10,7 @@ import (
 
 // historiesShort is how many random histories an ordinary run makes; a long one
 // makes rapid's own number. Each opens a store for every way of running it.
-const historiesShort = "1"
+const historiesShort = 1
 
 // soak: the long form of tests that have one.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
@@ -23,14 +22,4 @@ func sampler(t *testing.T) func() bool {
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	return func() bool { return soak() || rng.IntN(2) == 0 }
-}
-
-// short makes a run short, unless it is told how long it is to be.
-func short() error {
-	given := soak()
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "rapid.checks" })
-	if given {
-		return nil
-	}
-	return flag.Set("rapid.checks", historiesShort)
 }

@@ -21,12 +21,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
-
-// withDatabase ends PostgreSQL when all tests are over, if one has started it.
-type withDatabase struct{ tests *testing.M }
-
-func (m withDatabase) Run() int { return testdb.Run(m.tests) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testdb.M{M: m}) }
 
 const consumer = "orders-api"
 

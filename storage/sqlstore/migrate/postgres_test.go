@@ -9,11 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withDatabase{m}) }
-
-type withDatabase struct{ tests *testing.M }
-
-func (m withDatabase) Run() int { return testdb.Run(m.tests) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(testdb.M{M: m}) }
 
 // setup returns a pool on a fresh, empty schema, and the URL to reach it by.
 func setup(t *testing.T) (*pgxpool.Pool, string) {

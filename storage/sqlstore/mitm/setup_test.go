@@ -25,12 +25,8 @@ const patience = 30 * time.Second
 func TestMain(m *testing.M) {
 	// The wire tests log in by hand without a password, so they need their own server.
 	_ = os.Unsetenv(pgtest.URLVariable)
-	goleak.VerifyTestMain(withDatabase{m})
+	goleak.VerifyTestMain(testdb.M{M: m})
 }
-
-type withDatabase struct{ tests *testing.M }
-
-func (m withDatabase) Run() int { return testdb.Run(m.tests) }
 
 // rig is a proxy, a client behind it, a client beside it and a table.
 type rig struct {

@@ -36,6 +36,12 @@ func Run(m *testing.M) int {
 	return code
 }
 
+// M lets goleak.VerifyTestMain run the tests through Run.
+type M struct{ *testing.M }
+
+// Run calls the package's Run.
+func (m M) Run() int { return Run(m.M) }
+
 // Require skips the test under -short.
 func Require(t testing.TB) {
 	t.Helper()
