@@ -22,6 +22,9 @@ CYCLONEDX_VERSION := 1.10.0
 GOLANGCI := .tools/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GORELEASER := .tools/goreleaser-$(GORELEASER_VERSION)/goreleaser
 CYCLONEDX := .tools/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
+# The linter's shared cache would return findings with another checkout's paths,
+# which the exclusions in .golangci.yml do not match.
+export GOLANGCI_LINT_CACHE := $(CURDIR)/.tools/lint-cache
 
 # The server that tests start. cmd/warifu/testbinary builds to the same path.
 TEST_BINARY := $(CURDIR)/.tools/bin/warifu
