@@ -156,6 +156,12 @@ func TestFailureScenarios(t *testing.T) {
 			f := newFolder(t)
 			f.patience = s.SlowestPass() + 2*clitest.Timeout
 			f.setenv("TMPDIR=" + f.dir)
+			// Under root, PostgreSQL runs as its own user and must reach its data.
+			for _, dir := range []string{filepath.Dir(f.dir), f.dir} {
+				if err := os.Chmod(dir, 0o711); err != nil {
+					t.Fatal(err)
+				}
+			}
 			f.spawn("loadtest", "run", path).Want(t, exit.OK, "", "")
 			labReport(t, f)
 		})
