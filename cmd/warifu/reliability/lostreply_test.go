@@ -1,6 +1,7 @@
 package reliability_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,6 @@ import (
 // client on one that does not.
 type lostLine struct {
 	t      *testing.T
-	server *process
 	losses *losses
 	sdk    *warifu.Client
 	plain  api
@@ -26,7 +26,7 @@ type lostLine struct {
 
 func newLostLine(t *testing.T, p *process, opts ...warifu.Option) *lostLine {
 	t.Helper()
-	l := &lostLine{t: t, server: p, losses: &losses{}}
+	l := &lostLine{t: t, losses: &losses{}}
 	opts = append([]warifu.Option{warifu.WithTimeout(patience), warifu.WithRetry(warifu.RetryPolicy{DelayMin: time.Millisecond})}, opts...)
 	l.sdk = p.sdk(func(next http.RoundTripper) http.RoundTripper { return &lossy{next: next, choose: l.losses.choose} }, opts...)
 	l.plain, _ = p.dial(nil)
@@ -90,21 +90,20 @@ func (l *lostLine) life(lost []loss) {
 }
 
 // granted calls for a new event while replies are lost, and requires a grant. Two
-// lost replies that take a second rightly open the SDK's circuit breaker, so such a
-// call starts over with a new client.
-func (l *lostLine) granted(lost []loss, call func(warifu.Event) (warifu.Claim, error)) (event string, answer warifu.Claim) {
+// lost replies that take a second rightly open the SDK's circuit breaker. The caller
+// then resends that attempt itself; a call that the breaker refuses sends nothing.
+func (l *lostLine) granted(lost []loss, call func(warifu.Event, ...warifu.ClaimOption) (warifu.Claim, error)) (string, warifu.Claim) {
 	l.t.Helper()
-	const triesMax = 5
-	var err error
-	for range triesMax {
-		event = uuid.NewString()
-		l.losses.plan(lost...)
-		began := time.Now()
-		answer, err = call(warifu.Event{Consumer: hold, ID: event})
-		if !errors.Is(err, warifu.ErrUnavailable) || time.Since(began) < time.Second {
-			break
-		}
-		*l = *newLostLine(l.t, l.server)
+	event := uuid.NewString()
+	l.losses.plan(lost...)
+	began := time.Now()
+	answer, err := call(warifu.Event{Consumer: hold, ID: event})
+	if errors.Is(err, warifu.ErrUnavailable) && time.Since(began) >= time.Second {
+		attempt := cmp.Or(l.send(op{kind: lookupCall, consumer: hold, event: event}).attempt, uuid.NewString())
+		waitFor(l.t, "the circuit breaker admits the claim", func() bool {
+			answer, err = call(warifu.Event{Consumer: hold, ID: event}, warifu.WithAttemptID(attempt))
+			return !errors.Is(err, warifu.ErrUnavailable)
+		})
 	}
 	if err != nil || answer.Decision != warifu.Granted {
 		l.t.Fatalf("no grant: %+v %v", answer, err)
@@ -117,8 +116,8 @@ func (l *lostLine) granted(lost []loss, call func(warifu.Event) (warifu.Claim, e
 // the first one.
 func (l *lostLine) claim(lost []loss) (string, warifu.Grant) {
 	l.t.Helper()
-	event, answer := l.granted(lost, func(e warifu.Event) (warifu.Claim, error) {
-		return l.sdk.Claim(l.t.Context(), e, warifu.WithLease(leaseLength))
+	event, answer := l.granted(lost, func(e warifu.Event, opts ...warifu.ClaimOption) (warifu.Claim, error) {
+		return l.sdk.Claim(l.t.Context(), e, append(opts, warifu.WithLease(leaseLength))...)
 	})
 	g := answer.Grant
 	l.mustBe(event, reply{verdict: "IN_PROGRESS", attempt: g.AttemptID, number: 1, fence: g.Fence, takeover: "UNSPECIFIED"})
@@ -151,8 +150,8 @@ func (l *lostLine) givenBack(lost []loss) {
 // duplicate of itself.
 func (l *lostLine) recorded(lost []loss) {
 	l.t.Helper()
-	event, answer := l.granted(lost, func(e warifu.Event) (warifu.Claim, error) {
-		return l.sdk.Record(l.t.Context(), e, warifu.Completion{Body: []byte("at once")})
+	event, answer := l.granted(lost, func(e warifu.Event, opts ...warifu.ClaimOption) (warifu.Claim, error) {
+		return l.sdk.Record(l.t.Context(), e, warifu.Completion{Body: []byte("at once")}, opts...)
 	})
 	if !answer.Grant.Recorded || !answer.Accepted {
 		l.t.Fatalf("record: %+v", answer)
