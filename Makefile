@@ -78,10 +78,15 @@ test: ## Go and the TypeScript SDK on the embedded store; needs only Go, Node an
 	@echo "Not run: make test-integration (race detector, PostgreSQL, faults, browser),"
 	@echo "         make test-deploy (linters, compatibility, packaging), make soak (long forms)."
 
-.PHONY: test-integration
+# Many of these tests wait for leases and restarts, so Go and Node run side by side.
+.PHONY: test-integration integration-go integration-node
 test-integration: ## race detector, PostgreSQL, multi-process faults, browser; installs Debian packages
-	@$(MAKE) --no-print-directory services
-	@$(WITH_POSTGRES) .ci/steps ts-integration console-e2e go-race
+	@$(MAKE) --no-print-directory services test-binary
+	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-go integration-node
+integration-go:
+	@MAKEFLAGS= .ci/steps go-race
+integration-node:
+	@MAKEFLAGS= .ci/steps ts-integration console-e2e
 
 # Cheapest first.
 GO_CHECKS := fmt-check mod-check api-check gen-check lint darwin-check
@@ -120,9 +125,10 @@ go-test: ## the Go part of make test (ARGS='-run TestClaim ./server')
 quick: go-test
 
 # -exec: programs that the tests build come from the cache without cgo.
+# -p: one package more than cores, because many tests wait more than they compute.
 .PHONY: go-race
 go-race: services ## the Go part of make test-integration (ARGS as above)
-	CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m $(ARGS)
+	CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $(ARGS)
 
 # Node's packages are installed when the lock file changed, and not otherwise.
 $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
