@@ -118,7 +118,7 @@ func TestCompressedRequests(t *testing.T) {
 	url, _ := r.listen()
 	var bomb bytes.Buffer
 	z := gzip.NewWriter(&bomb)
-	if _, err := io.CopyN(z, zeros{}, 64<<20); err != nil {
+	if _, err := io.CopyN(z, zeros{}, int64(storagetest.Share(64<<20))); err != nil {
 		t.Fatal(err)
 	}
 	if err := z.Close(); err != nil {

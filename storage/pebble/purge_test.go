@@ -339,37 +339,6 @@ func TestPurgeWaitsForItsFlush(t *testing.T) {
 	})
 }
 
-// TestTallyReadsBodiesInBounds: a step that meets large results ends before it
-// has looked at all that it may, and all are counted once.
-func TestTallyReadsBodiesInBounds(t *testing.T) {
-	t.Parallel()
-	const n, size = 5, tallyBodyBytesMax / 4
-	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 2 * size})
-	c := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, size)}.Summed()
-	for i := range n {
-		transition(t, s, claim.Complete, claimOne(t, s, fmt.Sprint(i), testRng()), &c)
-	}
-	var keys []int64
-	var sum int64
-	step := storage.TenantStep{Tenant: purgedTenant, Limit: storage.TenantStepMax}
-	for {
-		out, err := s.Tally(t.Context(), step)
-		if err != nil {
-			t.Fatal(err)
-		}
-		keys, sum = append(keys, out.Counts["c"].Keys), sum+out.Counts["c"].Bytes
-		if step.Cursor = out.Cursor; step.Cursor == nil {
-			break
-		}
-	}
-	if len(keys) != 2 || keys[0] != 4 || keys[1] != 1 {
-		t.Errorf("steps of %v records, want 4 and 1", keys)
-	}
-	if sum < n*size || sum > n*(size+1000) {
-		t.Errorf("%d bytes of %d results of %d", sum, n, size)
-	}
-}
-
 // TestPurgeEndsOnNothing: the last step also waits for what those before it have
 // written where a sweep has left nothing for it.
 func TestPurgeEndsOnNothing(t *testing.T) {

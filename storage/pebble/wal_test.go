@@ -248,38 +248,6 @@ func TestLogTakesLargeFrames(t *testing.T) {
 	}
 }
 
-// TestLogGrows: segments of a small store are small.
-func TestLogGrows(t *testing.T) {
-	t.Parallel()
-	fs := crashdisk.New()
-	w := newWAL(&Config{FS: fs, Dir: "", LogSegmentBytes: 64 << 20})
-	if err := w.begin(1); err != nil {
-		t.Fatal(err)
-	}
-	for want := int64(segmentBytesMin); ; want = min(want*segmentGrowth, w.sizeMax) {
-		if w.mu.cur.size != want {
-			t.Fatalf("segment %d has %d bytes, want %d", w.mu.cur.number, w.mu.cur.size, want)
-		}
-		if w.mu.cur.number == 4 {
-			break
-		}
-		w.useful = want // it held operations
-		if err := w.rotate(1, blockBytes); err != nil {
-			t.Fatal(err)
-		}
-	}
-	before := w.mu.cur.size
-	if err := w.rotate(1, blockBytes); err != nil { // it held nothing but beats
-		t.Fatal(err)
-	}
-	if w.mu.cur.size > before {
-		t.Errorf("an idle log grew from %d to %d", before, w.mu.cur.size)
-	}
-	if err := w.close(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // FuzzLog: whatever a segment's bytes become, a replay ends, and hands out
 // nothing but what was written, in order.
 func FuzzLog(f *testing.F) {

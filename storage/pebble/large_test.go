@@ -1,0 +1,81 @@
+//go:build !race
+
+// These tests move tens of megabytes from one goroutine. The race detector would
+// only slow them down.
+
+package pebble
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+)
+
+// TestLogGrows: segments of a small store are small.
+func TestLogGrows(t *testing.T) {
+	t.Parallel()
+	fs := crashdisk.New()
+	w := newWAL(&Config{FS: fs, Dir: "", LogSegmentBytes: 64 << 20})
+	if err := w.begin(1); err != nil {
+		t.Fatal(err)
+	}
+	for want := int64(segmentBytesMin); ; want = min(want*segmentGrowth, w.sizeMax) {
+		if w.mu.cur.size != want {
+			t.Fatalf("segment %d has %d bytes, want %d", w.mu.cur.number, w.mu.cur.size, want)
+		}
+		if w.mu.cur.number == 4 {
+			break
+		}
+		w.useful = want // it held operations
+		if err := w.rotate(1, blockBytes); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := w.mu.cur.size
+	if err := w.rotate(1, blockBytes); err != nil { // it held nothing but beats
+		t.Fatal(err)
+	}
+	if w.mu.cur.size > before {
+		t.Errorf("an idle log grew from %d to %d", before, w.mu.cur.size)
+	}
+	if err := w.close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestTallyReadsBodiesInBounds: a step that meets large results ends before it
+// has looked at all that it may, and all are counted once.
+func TestTallyReadsBodiesInBounds(t *testing.T) {
+	t.Parallel()
+	const n, size = 5, tallyBodyBytesMax / 4
+	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 2 * size})
+	c := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, size)}.Summed()
+	for i := range n {
+		transition(t, s, claim.Complete, claimOne(t, s, fmt.Sprint(i), testRng()), &c)
+	}
+	var keys []int64
+	var sum int64
+	step := storage.TenantStep{Tenant: purgedTenant, Limit: storage.TenantStepMax}
+	for {
+		out, err := s.Tally(t.Context(), step)
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys, sum = append(keys, out.Counts["c"].Keys), sum+out.Counts["c"].Bytes
+		if step.Cursor = out.Cursor; step.Cursor == nil {
+			break
+		}
+	}
+	if len(keys) != 2 || keys[0] != 4 || keys[1] != 1 {
+		t.Errorf("steps of %v records, want 4 and 1", keys)
+	}
+	if sum < n*size || sum > n*(size+1000) {
+		t.Errorf("%d bytes of %d results of %d", sum, n, size)
+	}
+}
