@@ -20,6 +20,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"sync"
@@ -113,9 +114,12 @@ func (s *steps) reached(format string, args ...any) {
 	}
 }
 
+// fileURI escapes a path for SQLite, which ends the file name at a "?" or "#".
+func fileURI(path string) string { return "file:" + (&url.URL{Path: path}).EscapedPath() }
+
 // open creates tables in a database that keeps what it has committed.
 func open(ctx context.Context, file string, ddl ...string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)")
+	db, err := sql.Open("sqlite", fileURI(file)+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)")
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", file, err)
 	}

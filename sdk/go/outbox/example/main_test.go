@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // asProgram is the variable that makes this test binary the program itself.
@@ -49,11 +51,23 @@ func TestKilledAtEveryStep(t *testing.T) {
 		t.Run("again and again", func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
+			random := rand.New(rand.NewPCG(testseed.New(t), 0))
 			for range 4 {
-				killed(t, dir, 1+rand.IntN(stepsMin))
+				killed(t, dir, 1+random.IntN(stepsMin))
 			}
 			finished(t, dir)
 		})
+	}
+}
+
+func TestDirectoryNameWithURISyntax(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "sale #1? 50%25")
+	mustNil(t, os.Mkdir(dir, 0o700))
+	finished(t, dir)
+	for _, name := range []string{"shop.db", "stock.db"} {
+		_, err := os.Stat(filepath.Join(dir, name))
+		mustNil(t, err)
 	}
 }
 
@@ -128,7 +142,7 @@ func program(t *testing.T, dir string, more ...string) *exec.Cmd {
 
 func rows(t *testing.T, file, query string) []string {
 	t.Helper()
-	db, err := sql.Open("sqlite", "file:"+file)
+	db, err := sql.Open("sqlite", fileURI(file))
 	mustNil(t, err)
 	defer func() { mustNil(t, db.Close()) }()
 	found, err := db.QueryContext(t.Context(), query)
