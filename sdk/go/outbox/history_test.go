@@ -86,15 +86,15 @@ func TestHistories(t *testing.T) {
 	for name, open := range map[string]func(testing.TB) *world{"postgres": openPostgres, "sqlite": openSQLite} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for range histories {
-				h := newHistory(t, open(t))
-				for range steps {
-					h.step()
-				}
-				h.finish()
-				if t.Failed() {
-					t.Fatalf("seed %d", h.seed)
-				}
+			for i := 0; i < histories && !t.Failed(); i++ {
+				// A subtest, so that each history closes its connections.
+				t.Run(fmt.Sprint(i), func(t *testing.T) {
+					h := newHistory(t, open(t))
+					for range steps {
+						h.step()
+					}
+					h.finish()
+				})
 			}
 		})
 	}
@@ -103,7 +103,6 @@ func TestHistories(t *testing.T) {
 type history struct {
 	t         *testing.T
 	w         *world
-	seed      uint64
 	random    *rand.Rand
 	relays    []*Relay
 	dbs       []*shaky
@@ -126,10 +125,10 @@ type writer struct {
 func newHistory(t *testing.T, w *world) *history {
 	t.Helper()
 	h := &history{
-		t: t, w: w, seed: testseed.New(t), open: map[string]*writer{}, committed: map[string][]string{},
+		t: t, w: w, open: map[string]*writer{}, committed: map[string][]string{},
 		allowed: map[string]string{}, first: map[string][]string{}, seen: map[string]bool{},
 	}
-	h.random = rand.New(rand.NewPCG(h.seed, 0))
+	h.random = rand.New(rand.NewPCG(testseed.New(t), 0))
 	h.relays, h.dbs = make([]*Relay, 3), make([]*shaky, 3)
 	for i := range h.relays {
 		h.start(i)
