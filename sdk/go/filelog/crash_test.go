@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // grown returns the only file of a log, once with the records before, and
@@ -150,7 +150,7 @@ func TestDamage(t *testing.T) {
 	t.Parallel()
 	files, names, held := closedImage(t)
 	last := names[len(names)-1]
-	from, stride := rand.IntN(3), 3
+	from, stride := int(testseed.New(t)%3), 3
 	if os.Getenv("WARIFU_SOAK") != "" {
 		from, stride = 0, 1
 	}

@@ -36,7 +36,7 @@ func onEach(t *testing.T, run func(t *testing.T, db *sql.DB, backend Backend)) {
 // stocked is a database with 100 snacks, and a backend over its inbox.
 func stocked(t *testing.T, driver string) (*sql.DB, Backend) {
 	t.Helper()
-	dialect, url := "sqlite", "file:"+filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
+	dialect, url := "sqlite", filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
 	if driver == "pgx" {
 		dialect, url = "postgres", testdb.Schema(t)
 	}

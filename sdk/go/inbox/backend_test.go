@@ -102,7 +102,7 @@ func (p place) open(ctx context.Context, fatal func(...any)) *shop {
 		bind(s, sqltx.PostgresSQLDB(db, nil))
 		s.conn = connOf(db, sqltx.PostgresSQL)
 	case "sqlite":
-		db := openSQL("sqlite", "file:"+p.URL+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(2000)", fatal)
+		db := openSQL("sqlite", p.URL+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(2000)", fatal)
 		s.close, s.read = func() { _ = db.Close() }, sqltx.SQLite(db)
 		bind(s, sqltx.SQLiteDB(db))
 		s.conn = connOf(db, sqltx.SQLite)

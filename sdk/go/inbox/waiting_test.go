@@ -118,7 +118,7 @@ func TestBusy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "sqlite")
 	in := s.inbox(t, func(c *inbox.Config) { c.Attempts = 3 })
-	db := openSQL("sqlite", "file:"+s.URL, t.Fatal) // waits for nobody
+	db := openSQL("sqlite", s.URL, t.Fatal) // waits for nobody
 	t.Cleanup(func() { _ = db.Close() })
 	reader, err := db.BeginTx(t.Context(), nil)
 	if err != nil {

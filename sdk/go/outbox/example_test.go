@@ -19,7 +19,7 @@ func Example() {
 	dir, err := os.MkdirTemp("", "outbox")
 	check(err)
 	defer func() { check(os.RemoveAll(dir)) }()
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(dir, "shop.db")+"?_pragma=busy_timeout(5000)")
+	db, err := sql.Open("sqlite", filepath.Join(dir, "shop.db")+"?_pragma=busy_timeout(5000)")
 	check(err)
 	defer func() { check(db.Close()) }()
 	ddl, err := outbox.DDL("sqlite", "")

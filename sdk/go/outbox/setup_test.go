@@ -54,7 +54,7 @@ func backends(t *testing.T, test func(t *testing.T, w *world)) {
 
 func openSQLite(t testing.TB) *world {
 	t.Helper()
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "box.db")+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)&_txlock=immediate")
+	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "box.db")+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)&_txlock=immediate")
 	mustNil(t, err)
 	w := &world{db: db, pool: sqltx.SQLite(db), over: sqltx.SQLite}
 	w.overSQL(t)

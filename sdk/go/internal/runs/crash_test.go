@@ -2,7 +2,6 @@ package runs
 
 import (
 	"maps"
-	"math/rand/v2"
 	"os"
 	"reflect"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // step is what a journal had on disk before, during and after one call, and what has
@@ -93,7 +93,7 @@ func (s *step) torn(from, stride int, visit func(cut int, files map[string][]byt
 // before the call or after it, and the journal goes on from there.
 func TestEveryByte(t *testing.T) {
 	t.Parallel()
-	from, stride := rand.IntN(3), 3
+	from, stride := int(testseed.New(t)%3), 3
 	if os.Getenv("WARIFU_SOAK") != "" {
 		from, stride = 0, 1
 	}
