@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
@@ -49,7 +50,7 @@ func child(ctx context.Context, task string, out io.Writer) int {
 	reached := func(step string) {
 		_, _ = fmt.Fprintln(out, step)
 		if step == d.Stop {
-			<-ctx.Done() // never: the end comes from outside
+			time.Sleep(time.Hour) // until it is killed; the runtime would report a blocked channel as a deadlock
 		}
 	}
 	s := d.open(ctx, fatal)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // The test binary runs itself as a process that dies with a server.
@@ -45,7 +46,7 @@ func child(stage, dir string) {
 	if stage == "exits" {
 		os.Exit(0)
 	}
-	select {}
+	time.Sleep(time.Hour) // until it is killed; the runtime could report an empty select as a deadlock
 }
 
 // TestDeath: a server does not survive the process that started it, however
