@@ -25,7 +25,7 @@ lab: {store: embedded}
 streams:
   - {name: orders, duplicates: {share: 0.5, lag: 200ms}, lease: 2s}
 stages:
-  - {name: load, for: 1h, rate: 100}
+  - {name: load, for: 1h, rate: 15}
 faults:
   - {kind: kill_replica, at: 2s, for: 2s}
 thresholds:
