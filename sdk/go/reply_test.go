@@ -20,7 +20,10 @@ func TestRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
 		return func(m proto.Message) {
 			switch m := m.(type) {
 			case *warifuv1.BatchClaimResponse:
-				edit(m.GetResults()[0].GetClaim())
+				// The background resend of an earlier claim can share the batch.
+				for _, result := range m.GetResults() {
+					edit(result.GetClaim())
+				}
 			case *warifuv1.ClaimResponse:
 				edit(m)
 			}
