@@ -84,9 +84,9 @@ test-integration: ## race detector, PostgreSQL, multi-process faults, browser; i
 	@$(MAKE) --no-print-directory services test-binary
 	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-go integration-node
 integration-go:
-	@MAKEFLAGS= .ci/steps go-race
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps go-race
 integration-node:
-	@MAKEFLAGS= .ci/steps ts-integration console-e2e
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps ts-integration console-e2e
 
 # Cheapest first.
 GO_CHECKS := fmt-check mod-check api-check gen-check lint darwin-check
@@ -97,10 +97,10 @@ NODE_CHECKS := console-lint console-check ts-lint
 test-deploy: test-binary ## linters, type checks, compatibility with the release, image, Terraform, packages
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync deploy-go deploy-node
 deploy-go:
-	@MAKEFLAGS= .ci/steps $(GO_CHECKS) compose-check sql-check openapi-check observability-check image-check \
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(GO_CHECKS) compose-check sql-check openapi-check observability-check image-check \
 	  compat-check release-check terraform-check upgrade-check
 deploy-node:
-	@MAKEFLAGS= .ci/steps $(NODE_CHECKS) ts-release
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(NODE_CHECKS) ts-release
 
 .PHONY: check
 check: ## the part of test-deploy that starts no server: format, generated code, linters, types
