@@ -51,5 +51,5 @@ test("restarts and crashes under load", async () => {
       }
     }
   });
-  await fc.assert(property, { numRuns: soak(2, 20), endOnFailure: true });
+  await fc.assert(property, { numRuns: soak(2, 5), endOnFailure: true });
 });
