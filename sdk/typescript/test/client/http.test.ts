@@ -17,7 +17,7 @@ import { hangTimeoutMs } from "../time.js";
 
 /** Serves claims with `listener`; policies are not found. */
 async function serving(listener: RequestListener, options: ClientOptions = {}) {
-  const server = createServer((request, response) => {
+  const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     if (request.url?.endsWith("/GetPolicy") === true) response.writeHead(404).end();
     else listener(request, response);
   });
@@ -171,7 +171,7 @@ describe.each(ways)("%s", (_way, way) => {
     ["IPv6", "::1", "http://[::1]"],
     ["capitals", "127.0.0.1", "HTTP://127.0.0.1"],
   ])("a URL may have %s, and a path", async (_, host, origin) => {
-    const server = createServer((request, response) => {
+    const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
       const found = request.url === "/a/b/warifu.v1.ClaimService/BatchClaim";
       response.writeHead(found ? 200 : 404, { "Content-Type": proto }).end(answer());
     }).listen(0, host);
@@ -300,7 +300,6 @@ test("Node's own client: an idle connection ends with the client", async () => {
     response.writeHead(200, { "Content-Type": proto }).end(answer());
   });
   // Without idle timeouts on either side, only close() can end a connection.
-  server.keepAliveTimeout = 0;
   const idleTimer = vi.spyOn(Socket.prototype, "setTimeout").mockReturnThis();
   onTestFinished(() => { idleTimer.mockRestore(); });
   const ends: Promise<unknown>[] = [];

@@ -11,7 +11,8 @@ export interface Running {
 
 /** Starts a server of this process. */
 export async function start(listener: RequestListener): Promise<Running> {
-  const server: Server = createServer(listener);
+  // An idle timeout could close a connection just as a slow client reuses it.
+  const server: Server = createServer({ keepAliveTimeout: 0 }, listener);
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo; // cast: of a TCP server
   return {

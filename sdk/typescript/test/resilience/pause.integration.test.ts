@@ -12,7 +12,7 @@ import { workerProgram } from "./processes.js";
 /** A stock that refuses fences smaller than one it has seen. */
 async function openShop(): Promise<{ url: string; stock: { fence: bigint; taken: number; refused: number }; close: () => void }> {
   const stock = { fence: 0n, taken: 0, refused: 0 };
-  const shop = createServer((request, response) => {
+  const shop = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     const fence = BigInt(new URL(request.url ?? "", "http://shop").searchParams.get("fence") ?? "0");
     if (fence < stock.fence) stock.refused++;
     else stock.taken++;

@@ -12,7 +12,7 @@ export async function serveSite(script: string, api: string): Promise<Site> {
     ["/", { type: "text/html", body: '<!doctype html><link rel="icon" href="data:,"><script type="module" src="/bundle.js"></script>' }],
     ["/bundle.js", { type: "text/javascript", body: script }],
   ]);
-  const server = createServer((req, res) => {
+  const server = createServer({ keepAliveTimeout: 0 }, (req, res) => {
     const page = pages.get(req.url ?? "");
     if (page === undefined) {
       forward(req, res, api);
