@@ -78,15 +78,15 @@ test: ## Go and the TypeScript SDK on the embedded store; needs only Go, Node an
 	@echo "Not run: make test-integration (race detector, PostgreSQL, faults, browser),"
 	@echo "         make test-deploy (linters, compatibility, packaging), make soak (long forms)."
 
-# Many of these tests wait for leases and restarts, so Go and Node run side by side.
-.PHONY: test-integration integration-go integration-node
+# Many of these tests wait for leases and restarts, so two lanes run side by side.
+.PHONY: test-integration integration-race integration-rest
 test-integration: ## race detector, PostgreSQL, multi-process faults, browser; installs Debian packages
 	@$(MAKE) --no-print-directory services test-binary
-	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-go integration-node
-integration-go:
+	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-race integration-rest
+integration-race:
 	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps go-race
-integration-node:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps ts-integration console-e2e
+integration-rest:
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps ts-integration console-e2e go-process
 
 # Cheapest first.
 GO_CHECKS := fmt-check mod-check api-check gen-check lint darwin-check
@@ -124,11 +124,22 @@ go-test: ## the Go part of make test (ARGS='-run TestClaim ./server')
 	$(GO) test -short -vet=off -timeout 15m $(ARGS)
 quick: go-test
 
+# These packages spend their time driving other processes. The race detector would
+# slow down the harness and see nothing of those processes.
+PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./loadtest/bench ./loadtest/peers \
+  ./loadtest/proof ./sdk/go/outbox/example ./storage/sqlstore/pgtest
+RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list ./...)))
+
+.PHONY: go-process
+go-process: services ## the Go packages that make test-integration runs without the race detector
+	@$(GO) test -vet=off -timeout 30m $(patsubst ./...,$(PROCESS_PACKAGES),$(ARGS))
+
 # -exec: programs that the tests build come from the cache without cgo.
 # -p: one package more than cores, because many tests wait more than they compute.
 .PHONY: go-race
-go-race: services ## the Go part of make test-integration (ARGS as above)
-	CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $(ARGS)
+go-race: services ## all other Go packages, with the race detector (ARGS as above)
+	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
+	  $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
 
 # Node's packages are installed when the lock file changed, and not otherwise.
 $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
