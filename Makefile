@@ -124,8 +124,8 @@ go-test: ## the Go part of make test (ARGS='-run TestClaim ./server')
 	$(GO) test -short -vet=off -timeout 15m $(ARGS)
 quick: go-test
 
-# These packages spend their time driving other processes. The race detector would
-# slow down the harness and see nothing of those processes.
+# These packages mostly drive other processes, and are slow under the race detector.
+# make go-race ARGS=PACKAGE still runs one with it.
 PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./loadtest/bench ./loadtest/peers \
   ./loadtest/proof ./sdk/go/outbox/example ./storage/sqlstore/pgtest
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list ./...)))
@@ -135,11 +135,9 @@ go-process: services ## the Go packages that make test-integration runs without 
 	@$(GO) test -vet=off -timeout 30m $(patsubst ./...,$(PROCESS_PACKAGES),$(ARGS))
 
 # -exec: programs that the tests build come from the cache without cgo.
-# -p: one package more than cores, because many tests wait more than they compute.
 .PHONY: go-race
 go-race: services ## all other Go packages, with the race detector (ARGS as above)
-	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
-	  $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
+	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
 
 # Node's packages are installed when the lock file changed, and not otherwise.
 $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
