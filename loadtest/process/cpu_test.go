@@ -35,7 +35,8 @@ func TestFamily(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
-	const work = `i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done`
+	// Spins until it has used 10 clock ticks (0.1 s) of CPU, whatever the machine's speed.
+	const work = `while read -r stat </proc/self/stat && set -- $stat && [ $((${14} + ${15})) -lt 10 ]; do :; done`
 	for name, script := range map[string]string{
 		"Ended":  "(" + work + "); echo done; exec sleep 600",
 		"Living": "trap 'kill $child; exit' TERM; (" + work + "; echo done; exec sleep 600) & child=$!; wait",

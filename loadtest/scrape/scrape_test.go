@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -100,13 +101,6 @@ func TestGet(t *testing.T) {
 	}{
 		{"good", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) }, ""},
 		{"not there", http.NotFound, "404"},
-		{"huge", func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = io.WriteString(w, text)
-			line := strings.Repeat("# "+strings.Repeat("x", 1021)+"\n", 1024)
-			for range 17 {
-				_, _ = io.WriteString(w, line)
-			}
-		}, "more than 16 MiB"},
 		{"cut off", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100000")
 			_, _ = io.WriteString(w, text)
@@ -122,4 +116,24 @@ func TestGet(t *testing.T) {
 	if _, err := scrape.Get(t.Context(), h.Client(), h.URL); err == nil {
 		t.Error("nobody answers, and no error")
 	}
+}
+
+// fixedBody answers every request in memory.
+type fixedBody string
+
+func (b fixedBody) RoundTrip(*http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(string(b)))}, nil
+}
+
+// The fake clock keeps Get's timeout from expiring on a slow machine.
+func TestGetRejectsOversizedResponse(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		comments := strings.Repeat("# "+strings.Repeat("x", 1021)+"\n", 17*1024)
+		client := &http.Client{Transport: fixedBody(text + comments)}
+		s, err := scrape.Get(t.Context(), client, "http://127.0.0.1/metrics")
+		if !errors.Is(err, scrape.ErrNoMetrics) || !strings.Contains(err.Error(), "more than 16 MiB") {
+			t.Errorf("Get = %+v, %v", s, err)
+		}
+	})
 }

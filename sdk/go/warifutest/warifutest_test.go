@@ -209,7 +209,7 @@ func TestManyEventsAndDuplicatesAtOnce(t *testing.T) {
 	t.Parallel()
 	const events, copies = 200, 8
 	srv := warifutest.NewServer(t)
-	c := srv.Client()
+	c := srv.Client(warifu.WithTimeout(10 * time.Minute)) // so that no claim times out on a slow machine
 	var (
 		wg   sync.WaitGroup
 		runs [events]atomic.Int32
