@@ -44,8 +44,9 @@ func TestDamagedBeforeTheBackup(t *testing.T) {
 			left := fs.CrashClone(vfs.CrashCloneCfg{})
 			rewrite(t, left, "sound/db/"+f.Name, func(b []byte) []byte { b[len(b)/3] ^= 4; return b })
 			again := *m // the sums are of what is there
-			again.Files, err = sumFiles(t.Context(), left, "sound/db", 0)
+			files, err := sumFiles(t.Context(), left, "sound/db", 0)
 			must(t, err)
+			again.Files = files
 			again.Sum = again.sum()
 			must(t, writeManifest(left, "sound", &again))
 			if _, _, err := VerifyBackup(t.Context(), left, "sound"); !errors.Is(err, ErrBackup) {

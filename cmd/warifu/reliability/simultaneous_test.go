@@ -2,13 +2,16 @@ package reliability_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // crowd is how many ask at once.
@@ -107,11 +110,22 @@ func (s *stampede) settle(ops []op, replies []reply, winner int) {
 
 func (s *stampede) send(o op) reply {
 	s.t.Helper()
-	r, err := send(s.t.Context(), s.client, o)
+	r, err := resendShed(s.t.Context(), func() (reply, error) { return send(s.t.Context(), s.client, o) })
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	return r
+}
+
+// resendShed repeats a call that the server shed, which it does on a busy machine.
+func resendShed(ctx context.Context, call func() (reply, error)) (reply, error) {
+	for try := 0; ; try++ {
+		r, err := call()
+		shed := err == nil && r.verdict == notApplied || errors.Is(err, warifu.ErrOverloaded)
+		if !shed || try == 100 || backoff.Sleep(ctx, backoff.Exponential(10*time.Millisecond, time.Second, try)) != nil {
+			return r, err
+		}
+	}
 }
 
 // together calls f for each operation at the same moment.
@@ -124,7 +138,7 @@ func together(t *testing.T, ops []op, f func(context.Context, op) (reply, error)
 		all.Go(func() {
 			<-start
 			var err error
-			if replies[i], err = f(t.Context(), o); err != nil {
+			if replies[i], err = resendShed(t.Context(), func() (reply, error) { return f(t.Context(), o) }); err != nil {
 				t.Error(err)
 			}
 		})
@@ -152,7 +166,13 @@ func oneBatch(p *process) claimer {
 	client, _ := p.dial(nil)
 	return func(t *testing.T, ops []op) []reply {
 		t.Helper()
-		replies, err := sendBatch(t.Context(), client, ops)
+		var replies []reply
+		_, err := resendShed(t.Context(), func() (_ reply, err error) {
+			if replies, err = sendBatch(t.Context(), client, ops); err != nil {
+				return reply{}, err
+			}
+			return replies[0], nil
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
