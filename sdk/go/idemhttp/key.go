@@ -1,6 +1,7 @@
 package idemhttp
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
 // Errors of an [Extractor].
@@ -57,9 +59,9 @@ func Header(name string) Extractor {
 // integer, whose digits are the key. A name on the way that occurs twice makes the
 // request invalid, since it would mean what each reader makes of it.
 func JSONPointer(pointer string) Extractor {
-	path, err := parsePointer(pointer)
+	path, err := jsonptr.Parse(pointer)
 	return Extractor{needsBody: true, err: err, extract: func(_ *http.Request, body []byte) (string, error) {
-		value, found, err := lookUp(body, path)
+		value, found, err := jsonptr.Lookup(body, path)
 		switch {
 		case err != nil:
 			return "", fmt.Errorf("%w: %w", ErrInvalidKey, err)
@@ -163,7 +165,7 @@ func notPrintable(r rune) bool { return r < ' ' || r > '~' }
 
 // keyOf is the key that a JSON value stands for. Its error says what it must be.
 func keyOf(value any) (string, error) {
-	if n, ok := value.(number); ok {
+	if n, ok := value.(json.Number); ok {
 		if n == "-0" || len(n) > keyBytesMax || strings.ContainsAny(string(n), ".eE") {
 			return "", errors.New("a string or an integer written with digits only")
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
 // Delivery is one webhook, or another message that is posted until it is accepted.
@@ -204,14 +205,14 @@ func Accepted(resp *http.Response, id string) (bool, error) {
 	case id == "":
 		return false, fmt.Errorf("%w: the delivery has no ID", ErrNoProof)
 	}
-	about, _, err := lookUp(body, pathID)
+	about, _, err := jsonptr.Lookup(body, pathID)
 	if err != nil {
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)
 	}
 	if text, ok := about.(string); !ok || text != id {
 		return false, fmt.Errorf("%w: status %d, and the ID is not the delivery's", ErrNoProof, resp.StatusCode)
 	}
-	said, _, err := lookUp(body, pathAccepted)
+	said, _, err := jsonptr.Lookup(body, pathAccepted)
 	accepted, ok := said.(bool)
 	switch {
 	case err != nil:

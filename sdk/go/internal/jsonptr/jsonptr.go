@@ -1,4 +1,5 @@
-package idemhttp
+// Package jsonptr evaluates JSON pointers (RFC 6901) and rejects ambiguous documents.
+package jsonptr
 
 import (
 	"bytes"
@@ -10,17 +11,14 @@ import (
 	"unicode/utf8"
 )
 
-// number is a JSON number as it was written.
-type number = json.Number
-
 // Why a body has no answer to a pointer.
 var (
 	errNotJSON = errors.New("the body is not one JSON text")
 	errTwice   = errors.New("a name occurs twice in the body")
 )
 
-// parsePointer reads a JSON pointer (RFC 6901).
-func parsePointer(pointer string) ([]string, error) {
+// Parse reads a JSON pointer (RFC 6901).
+func Parse(pointer string) ([]string, error) {
 	if !strings.HasPrefix(pointer, "/") {
 		return nil, fmt.Errorf("JSON pointer %q must begin with a slash", pointer)
 	}
@@ -41,10 +39,10 @@ func parsePointer(pointer string) ([]string, error) {
 	return path, nil
 }
 
-// lookUp finds what path points to in a JSON text: a string, number, bool, nil for
+// Lookup finds what path points to in a JSON text: a string, json.Number, bool, nil for
 // null, or a map or slice. Names are compared as they are, case included, which
 // encoding/json's structs do not; and those on the way may occur once only.
-func lookUp(body []byte, path []string) (value any, found bool, err error) {
+func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	if !utf8.Valid(body) || !json.Valid(body) {
 		return nil, false, errNotJSON
 	}
