@@ -75,6 +75,7 @@ func TestPlanFields(t *testing.T) {
 	}{
 		{name: "sqs", base: &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Sqs{Sqs: &warifuv1.SqsUpstream{
 			VisibilityTimeout: seconds(31), MaxReceives: 3, MessageRetention: seconds(4 * 86400), Fifo: true, DlqRetention: seconds(86400), Redrives: 2, LongestWait: seconds(60),
+			NackDelayMax: seconds(9),
 		}}}},
 		{name: "rabbitmq", base: &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Rabbitmq{Rabbitmq: &warifuv1.RabbitmqUpstream{
 			DeliveryLimit: 3, ConsumerTimeout: seconds(60), MessageTtl: seconds(86400), QueueTtl: seconds(9), LongestWait: seconds(60),

@@ -1,6 +1,7 @@
 package window_test
 
 import (
+	"cmp"
 	"math/big"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/warifu/warifu/retention/window"
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -126,7 +128,7 @@ func TestSQSPlayedOut(t *testing.T) {
 					first = now
 				}
 				last = now + drawSpan(t, "until claimed", 0, s.VisibilityTimeout)
-				now += s.VisibilityTimeout
+				now += s.VisibilityTimeout + drawSpan(t, "retry delay", 0, warifu.NackDelayMax)
 			}
 			if now += drawSpan(t, "until moved", 0, waitMax); !alive || now >= sent+s.MessageRetention || redrive == s.Redrives {
 				break
@@ -173,7 +175,10 @@ func TestNATSPlayedOut(t *testing.T) {
 			held := drawSpan(t, "held", 0, wait)
 			last = now + held
 			if rapid.Bool().Draw(t, "nak") {
-				now += held + drawSpan(t, "delay", 0, s.NakDelayMax)
+				now += held + drawSpan(t, "delay", 0, cmp.Or(s.NakDelayMax, warifu.NackDelayMax))
+				if len(s.BackOff) > 0 { // as nats-server 2.15 computes it
+					now += max(wait-s.BackOff[0], 0)
+				}
 			} else {
 				now += wait
 			}

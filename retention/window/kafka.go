@@ -67,7 +67,7 @@ func (k Kafka) check(d *draft) {
 		d.within("topic_retention", k.Retention, 0, durationMax)
 	}
 	if k.OffsetReset == ResetUnknown || k.OffsetReset > ResetNone {
-		d.refuse("offset_reset", "missing: earliest, latest or none; Kafka has latest where nobody set it")
+		d.refuse("offset_reset", "missing: earliest, latest or none; the default depends on the client: latest in Java and librdkafka, earliest in franz-go and Warifu's adapters")
 	}
 	if k.ReplayHorizon > 0 && k.LagMax > k.ReplayHorizon {
 		d.refuse("replay_horizon", "%s is shorter than lag_max: a group that lags so far is given older records", Text(k.ReplayHorizon))
@@ -92,6 +92,7 @@ func (k Kafka) log(d *draft) {
 			d.compare(t.Name, t.Value, t.Source, "replay_horizon is shorter than the life of the log")
 		}
 	case k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 && k.LagMax > 0 && k.LagMax < sumOf(life):
+		d.warn("lag_max counts only if the client does not reset to earliest, which franz-go and Warifu's adapters do by default")
 		d.count("lag", k.LagMax, kafkaConsumerAt,
 			"a record is delivered again until the group commits past it, which it does within this of its being written")
 		for _, t := range life {

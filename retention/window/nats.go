@@ -13,8 +13,8 @@ type NATS struct {
 	// BackOff is how long each delivery waits for its acknowledgement; its last
 	// value holds for all further ones.
 	BackOff []time.Duration
-	// NakDelayMax is the longest delay that the consumer asks for when it refuses a
-	// message (NakWithDelay), which BackOff does not bound. 0: it asks for none.
+	// NakDelayMax is the longest delay that the consumer passes to NakWithDelay.
+	// 15 minutes, the SDKs' longest, when 0.
 	NakDelayMax time.Duration
 	// MaxAge is the stream's; 0: without end, as in JetStream.
 	MaxAge time.Duration
@@ -42,14 +42,21 @@ func (n NATS) terms(d *draft) {
 		d.warn("ack_wait is not a term: backoff overrides it")
 	}
 	d.warn("a consumer that reports progress (InProgress) has its time to acknowledge begin anew; give the longest that it takes with all of them")
-	tries, waits := n.intervals(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
 	inHand := n.longest()
 	scheduled := n.MaxDeliver > 0 && n.LongestWait > 0 && !n.Recreated
+	if scheduled {
+		n.NakDelayMax = d.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
+	}
+	tries, waits := n.intervals(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
+	lengthened := n.lengthened()
 	byAge := add(n.MaxAge, inHand)
-	if scheduled && (n.MaxAge == 0 || add(tries, waits) < byAge) {
+	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), lengthened) < byAge) {
 		d.count("deliveries", tries, natsBackOffAt, "%s, the last one in the consumer's hands included", n.words())
 		d.count("waiting", waits, natsConsumersAt, "%d × (at most %s of delay asked for + at most %s until somebody pulls)",
 			n.MaxDeliver, Text(n.NakDelayMax), Text(n.LongestWait))
+		if lengthened > 0 {
+			d.count("backoff on delays", lengthened, natsBackOffAt, "the server adds a delivery's backoff, less the first backoff, to the delay that the consumer asks for")
+		}
 		if n.MaxAge > 0 {
 			d.compare("stream max age", n.MaxAge, natsStreamsAt, "max_deliver ends earlier")
 		}
@@ -57,6 +64,7 @@ func (n NATS) terms(d *draft) {
 		return
 	}
 	d.count("stream max age", n.MaxAge, natsStreamsAt, "the stream removes a message this long after it was stored, acknowledged or not")
+	d.warn("a message with the header Nats-TTL: never outlives max_age and is not covered; keep the stream's allow_msg_ttl off")
 	d.count("in hand", inHand, natsBackOffAt, "the last delivery may claim only when its time to acknowledge is nearly over")
 	switch {
 	case n.MaxDeliver == 0:
@@ -65,7 +73,7 @@ func (n NATS) terms(d *draft) {
 	case n.LongestWait == 0:
 		d.compare("deliveries", tries, natsBackOffAt, "%s end a message only if it never waits; give longest_wait to have them count", n.words())
 	default:
-		d.compare("deliveries", add(tries, waits), natsBackOffAt, "the stream's max age ends earlier")
+		d.compare("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age ends earlier")
 	}
 }
 
@@ -96,6 +104,15 @@ func (n NATS) intervals() time.Duration {
 		return sum(n.BackOff[:n.MaxDeliver])
 	}
 	return add(sum(n.BackOff), times(n.MaxDeliver-len(n.BackOff), n.BackOff[len(n.BackOff)-1]))
+}
+
+// lengthened is how much BackOff adds to the delayed NAKs of MaxDeliver deliveries.
+func (n NATS) lengthened() time.Duration {
+	excess := NATS{MaxDeliver: n.MaxDeliver}
+	for _, b := range n.BackOff {
+		excess.BackOff = append(excess.BackOff, max(b-n.BackOff[0], 0))
+	}
+	return excess.intervals()
 }
 
 func (n NATS) longest() (most time.Duration) {

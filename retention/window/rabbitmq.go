@@ -37,6 +37,7 @@ type RabbitMQ struct {
 const (
 	rabbitDeliveryLimitDefault   = 20
 	rabbitConsumerTimeoutDefault = 30 * time.Minute
+	rabbitConsumerTimeoutMin     = time.Minute
 	rabbitCyclesMax              = 1000
 
 	rabbitLimitAt   = "https://www.rabbitmq.com/docs/quorum-queues#poison-message-handling"
@@ -51,6 +52,11 @@ func (r RabbitMQ) terms(d *draft) {
 		d.Upstream = "RabbitMQ, classic queue"
 	}
 	r.ConsumerTimeout = d.orDefault("consumer_timeout", r.ConsumerTimeout, rabbitConsumerTimeoutDefault)
+	if r.ConsumerTimeout < rabbitConsumerTimeoutMin {
+		d.warn("consumer_timeout: RabbitMQ does not support less than %s, so that is counted (%s)", Text(rabbitConsumerTimeoutMin), rabbitTimeoutAt)
+		r.ConsumerTimeout = rabbitConsumerTimeoutMin
+	}
+	d.warn("a copy that the consumer publishes to delay a message restarts the delivery count and the TTL; give such rounds in cycles and dead_letter_ttls")
 	if r.Classic {
 		d.warn("consumer_timeout: since RabbitMQ 4.3 only quorum queues have it; a consumer of a classic queue has to keep it by itself")
 	}

@@ -23,6 +23,9 @@ type SQS struct {
 	// consumer: backlog, deployments and outages. 0: not known, and then receives
 	// bound nothing.
 	LongestWait time.Duration
+	// NackDelayMax is the longest that a consumer hides a message for a later retry.
+	// 15 minutes, the SDKs' longest, when 0; at most 12 h.
+	NackDelayMax time.Duration
 }
 
 // The limits and the default of SQS.
@@ -64,9 +67,7 @@ func (s SQS) check(d *draft) {
 	d.optional("longest_wait", s.LongestWait, 0, durationMax)
 	d.atMost("max_receives", s.MaxReceives, sqsReceivesMax)
 	d.atMost("redrives", s.Redrives, sqsRedrivesMax)
-	if s.DLQRetention > 0 && s.MaxReceives == 0 {
-		d.refuse("max_receives", "missing: without it nothing reaches the dead-letter queue that dlq_retention is of")
-	}
+	d.optional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
 	if s.Redrives > 0 && s.DLQRetention == 0 {
 		d.refuse("dlq_retention", "missing: messages are moved back for as long as the dead-letter queue keeps them")
 	}
@@ -76,7 +77,10 @@ func (s SQS) check(d *draft) {
 func (s SQS) pass(d *draft) time.Duration {
 	const age, receives = "queue retention", "receives"
 	ageWhy := "SQS deletes a message this long after it was sent, however often it was received"
-	tries := times(s.MaxReceives, add(s.VisibilityTimeout, s.LongestWait))
+	if s.MaxReceives > 0 && s.LongestWait > 0 {
+		s.NackDelayMax = d.orDefault("nack_delay_max", s.NackDelayMax, nackDelayDefault)
+	}
+	tries := times(s.MaxReceives, add(add(s.VisibilityTimeout, s.NackDelayMax), s.LongestWait))
 	switch {
 	case s.MaxReceives == 0:
 		d.count(age, s.MessageRetention, sqsQuotasAt, "%s; no max_receives ends it earlier", ageWhy)
@@ -89,7 +93,8 @@ func (s SQS) pass(d *draft) time.Duration {
 		d.compare(receives, tries, sqsQueuesAt, "the queue's retention ends earlier")
 	default:
 		d.count(receives, tries, sqsQueuesAt,
-			"%d receives × (%s visible to nobody + at most %s until somebody receives)", s.MaxReceives, Text(s.VisibilityTimeout), Text(s.LongestWait))
+			"%d receives × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
+			s.MaxReceives, Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
 		d.compare(age, s.MessageRetention, sqsQuotasAt, "receives end earlier")
 		if !s.FIFO {
 			d.warn("a standard queue can deliver a message again that was deleted: counting on max_receives leaves that out; leave longest_wait out to cover it")
@@ -103,9 +108,7 @@ func (s SQS) pass(d *draft) time.Duration {
 // old one, with a new time of sending, so each begins a pass of its own.
 func (s SQS) redrive(d *draft, pass time.Duration) {
 	if s.DLQRetention == 0 {
-		if s.MaxReceives > 0 {
-			d.warn("dlq_retention is not given: messages that somebody moves back from the dead-letter queue are not covered")
-		}
+		d.warn("dlq_retention is not given: messages that are redriven from a dead-letter queue are not covered")
 		return
 	}
 	n := max(1, s.Redrives)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/window"
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -95,7 +96,14 @@ func TestSQS(t *testing.T) {
 		{"ReceivesAloneBoundNothing", window.SQS{VisibilityTimeout: v, MaxReceives: 5, MessageRetention: 4 * day},
 			want{terms: map[string]time.Duration{"queue retention": 4 * day, "in hand": v}, warns: "dlq_retention is not given"}},
 		{"ReceivesAndWait", window.SQS{VisibilityTimeout: v, MaxReceives: 5, MessageRetention: 4 * day, LongestWait: time.Hour},
-			want{terms: map[string]time.Duration{"receives": 5 * (time.Hour + v), "in hand": v}, warns: "can deliver a message again that was deleted"}},
+			want{terms: map[string]time.Duration{"receives": 5 * (time.Hour + v + warifu.NackDelayMax), "in hand": v}, warns: "can deliver a message again that was deleted"}},
+		{"NackDelay", window.SQS{VisibilityTimeout: v, MaxReceives: 5, MessageRetention: 4 * day, LongestWait: time.Hour, NackDelayMax: time.Second},
+			want{terms: map[string]time.Duration{"receives": 5 * (time.Hour + v + time.Second), "in hand": v}}},
+		{"ProducerResend", window.WithResend{Settings: window.SQS{MessageRetention: day}, Resend: time.Hour},
+			want{terms: map[string]time.Duration{"queue retention": day, "in hand": v, "producer resend": time.Hour}}},
+		{"NoProducerResend", window.WithResend{Settings: window.SQS{MessageRetention: day}},
+			want{terms: map[string]time.Duration{"queue retention": day, "in hand": v}, warns: "producer_resend"}},
+		{"NegativeProducerResend", window.WithResend{Settings: window.SQS{MessageRetention: day}, Resend: -1}, want{refused: []string{"producer_resend"}}},
 		{"RetentionEndsEarlier", window.SQS{VisibilityTimeout: time.Hour, MaxReceives: 24, MessageRetention: 2 * day, LongestWait: time.Hour},
 			want{terms: map[string]time.Duration{"queue retention": 2 * day, "in hand": time.Hour}}},
 		{"StandardRedriveCountsFromSending", window.SQS{VisibilityTimeout: v, MaxReceives: 5, MessageRetention: 4 * day, DLQRetention: 14 * day},
@@ -106,7 +114,7 @@ func TestSQS(t *testing.T) {
 			want{terms: map[string]time.Duration{"queue retention": 4 * day, "dead-letter queue": 42 * day, "in hand": v}, warns: "3 times at most"}},
 		{"DLQNoLonger", window.SQS{VisibilityTimeout: v, MaxReceives: 5, MessageRetention: 4 * day, DLQRetention: 4 * day},
 			want{terms: map[string]time.Duration{"queue retention": 4 * day, "dead-letter queue": 4 * day, "in hand": v}, warns: "deleted as they arrive"}},
-		{"DLQWithoutPolicy", window.SQS{MessageRetention: day, DLQRetention: day}, want{refused: []string{"max_receives"}}},
+		{"DLQWithoutPolicy", window.SQS{MessageRetention: day, DLQRetention: day}, want{terms: map[string]time.Duration{"queue retention": day, "dead-letter queue": day, "in hand": v}}},
 		{"RedrivesWithoutDLQ", window.SQS{MessageRetention: day, MaxReceives: 1, Redrives: 1}, want{refused: []string{"dlq_retention"}}},
 		{"AllTooLarge", window.SQS{VisibilityTimeout: 12*time.Hour + 1, MaxReceives: 1001, MessageRetention: 14*day + 1, DLQRetention: 14*day + 1, Redrives: 101, LongestWait: -1},
 			want{refused: []string{"dlq_retention", "longest_wait", "max_receives", "message_retention", "redrives", "visibility_timeout"}}},
@@ -120,6 +128,8 @@ func TestRabbitMQ(t *testing.T) {
 	t.Parallel()
 	c := 30 * time.Minute
 	check(t, []row{
+		{"UnsupportedTimeout", window.RabbitMQ{MessageTTL: day, ConsumerTimeout: time.Second},
+			want{terms: map[string]time.Duration{"message TTL": day + time.Minute}, warns: "restarts the delivery count"}},
 		{"Nothing", window.RabbitMQ{}, want{refused: []string{"message_ttl"}}},
 		{"TTL", window.RabbitMQ{MessageTTL: day, ConsumerTimeout: c}, want{terms: map[string]time.Duration{"message TTL": day + c}, warns: "delivery_limit is not given: 20"}},
 		{"DefaultTimeout", window.RabbitMQ{MessageTTL: day}, want{terms: map[string]time.Duration{"message TTL": day + c}, warns: "consumer_timeout is not given: 30m"}},
@@ -185,19 +195,19 @@ func TestNATS(t *testing.T) {
 	check(t, []row{
 		{"Nothing", window.NATS{}, want{refused: []string{"max_deliver"}}},
 		{"MaxAge", window.NATS{MaxAge: day}, want{terms: map[string]time.Duration{"stream max age": day, "in hand": 30 * s}, warns: "ack_wait is not given: 30s"}},
-		{"Deliveries", window.NATS{AckWait: 10 * s, MaxDeliver: 4, LongestWait: time.Minute}, want{terms: map[string]time.Duration{"deliveries": 40 * s, "waiting": 4 * time.Minute}}},
+		{"Deliveries", window.NATS{AckWait: 10 * s, MaxDeliver: 4, LongestWait: time.Minute}, want{terms: map[string]time.Duration{"deliveries": 40 * s, "waiting": 4 * (time.Minute + warifu.NackDelayMax)}, warns: "nak_delay_max"}},
 		{"NoWait", window.NATS{AckWait: 10 * s, MaxDeliver: 4}, want{refused: []string{"longest_wait"}}},
-		{"BackOffOverridesAckWait", window.NATS{AckWait: time.Hour, BackOff: []time.Duration{s, 5 * s}, MaxDeliver: 2, LongestWait: s},
-			want{terms: map[string]time.Duration{"deliveries": 6 * s, "waiting": 2 * s}, warns: "backoff overrides it"}},
-		{"LastValueRepeats", window.NATS{BackOff: []time.Duration{s, 5 * s}, MaxDeliver: 5, LongestWait: s},
-			want{terms: map[string]time.Duration{"deliveries": 21 * s, "waiting": 5 * s}}},
+		{"BackOffOverridesAckWait", window.NATS{AckWait: time.Hour, BackOff: []time.Duration{s, 5 * s}, MaxDeliver: 2, LongestWait: s, NakDelayMax: s},
+			want{terms: map[string]time.Duration{"deliveries": 6 * s, "waiting": 4 * s, "backoff on delays": 4 * s}, warns: "backoff overrides it"}},
+		{"LastValueRepeats", window.NATS{BackOff: []time.Duration{s, 5 * s}, MaxDeliver: 5, LongestWait: s, NakDelayMax: s},
+			want{terms: map[string]time.Duration{"deliveries": 21 * s, "waiting": 10 * s, "backoff on delays": 16 * s}}},
 		{"NakDelay", window.NATS{AckWait: s, MaxDeliver: 3, LongestWait: s, NakDelayMax: time.Minute},
 			want{terms: map[string]time.Duration{"deliveries": 3 * s, "waiting": 3 * (time.Minute + s)}}},
 		{"AgeEndsEarlier", window.NATS{AckWait: time.Minute, MaxDeliver: 100, LongestWait: time.Hour, MaxAge: day}, want{terms: map[string]time.Duration{"stream max age": day, "in hand": time.Minute}}},
-		{"DeliveriesEndEarlier", window.NATS{AckWait: time.Minute, MaxDeliver: 2, LongestWait: time.Hour, MaxAge: day}, want{terms: map[string]time.Duration{"deliveries": 2 * time.Minute, "waiting": 2 * time.Hour}}},
+		{"DeliveriesEndEarlier", window.NATS{AckWait: time.Minute, MaxDeliver: 2, LongestWait: time.Hour, MaxAge: day}, want{terms: map[string]time.Duration{"deliveries": 2 * time.Minute, "waiting": 2 * (time.Hour + warifu.NackDelayMax)}}},
 		{"Recreated", window.NATS{AckWait: time.Minute, MaxDeliver: 2, LongestWait: time.Hour, MaxAge: day, Recreated: true}, want{terms: map[string]time.Duration{"stream max age": day, "in hand": time.Minute}}},
 		{"RecreatedWithoutAge", window.NATS{MaxDeliver: 2, LongestWait: time.Hour, Recreated: true}, want{refused: []string{"max_age"}}},
-		{"InHandIsTheLongest", window.NATS{MaxAge: day, BackOff: []time.Duration{time.Hour, s}}, want{terms: map[string]time.Duration{"stream max age": day, "in hand": time.Hour}}},
+		{"InHandIsTheLongest", window.NATS{MaxAge: day, BackOff: []time.Duration{time.Hour, s}}, want{terms: map[string]time.Duration{"stream max age": day, "in hand": time.Hour}, warns: "Nats-TTL"}},
 		{"MoreBackOffThanDeliveries", window.NATS{MaxAge: day, MaxDeliver: 1, BackOff: []time.Duration{s, s}}, want{refused: []string{"max_deliver"}}},
 		{"AllTooLarge", window.NATS{AckWait: 401 * day, MaxDeliver: 1_000_001, BackOff: slices.Repeat([]time.Duration{s}, 101), NakDelayMax: -1, MaxAge: 401 * day, LongestWait: 401 * day},
 			want{refused: []string{"ack_wait", "backoff", "longest_wait", "max_age", "max_deliver", "nak_delay_max"}}},

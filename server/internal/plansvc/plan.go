@@ -92,13 +92,9 @@ func planError(err error, within string) *PlanError {
 
 // Window computes a redelivery window. Its error is a *PlanError.
 func Window(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
-	settings, within := upstream(m)
-	if settings == nil {
-		return nil, &PlanError{[]PlanSetting{{"upstream", "missing: what delivers the events?"}}}
-	}
-	w, err := window.Of(settings)
+	w, err := windowOf(m, "")
 	if err != nil {
-		return nil, planError(err, within)
+		return nil, err
 	}
 	r, err := window.Retain(w.Total, m.GetRetention().AsDuration())
 	if err != nil {
@@ -142,6 +138,25 @@ func Size(m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
 		res.Figures = append(res.Figures, &warifuv1.PlanFigure{Name: f.Name, Value: f.Value, Unit: string(f.Unit), Why: f.Why, Source: f.Source})
 	}
 	return res, nil
+}
+
+// windowOf computes a request's window. prefix is the request's path in its parent message.
+func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, error) {
+	settings, within := upstream(m)
+	if settings == nil {
+		return window.Window{}, &PlanError{[]PlanSetting{{prefix + "upstream", "missing: what delivers the events?"}}}
+	}
+	w, err := window.Of(window.WithResend{Settings: settings, Resend: m.GetProducerResend().AsDuration()})
+	if err == nil {
+		return w, nil
+	}
+	invalid := planError(err, prefix+within)
+	for i, s := range invalid.Settings {
+		if s.Field == prefix+within+"producer_resend" { // a field of the request, not of the upstream
+			invalid.Settings[i].Field = prefix + "producer_resend"
+		}
+	}
+	return w, invalid
 }
 
 // upstream turns the settings of a request into those of a window, and says which

@@ -9,7 +9,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/retention/advise"
-	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
@@ -55,15 +54,8 @@ func upstreamWindow(m *warifuv1.PlanWindowRequest) (time.Duration, error) {
 	if m == nil {
 		return 0, nil
 	}
-	settings, within := upstream(m)
-	if settings == nil {
-		return 0, &PlanError{[]PlanSetting{{"upstream.upstream", "missing: what delivers the events?"}}}
-	}
-	w, err := window.Of(settings)
-	if err != nil {
-		return 0, planError(err, "upstream."+within)
-	}
-	return w.Total, nil
+	w, err := windowOf(m, "upstream.")
+	return w.Total, err
 }
 
 var retentionVerdicts = [...]warifuv1.RetentionVerdict{

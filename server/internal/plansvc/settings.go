@@ -11,6 +11,7 @@ func sqs(m *warifuv1.SqsUpstream) window.SQS {
 		VisibilityTimeout: m.GetVisibilityTimeout().AsDuration(), MaxReceives: int(m.GetMaxReceives()),
 		MessageRetention: m.GetMessageRetention().AsDuration(), FIFO: m.GetFifo(),
 		DLQRetention: m.GetDlqRetention().AsDuration(), Redrives: int(m.GetRedrives()), LongestWait: m.GetLongestWait().AsDuration(),
+		NackDelayMax: m.GetNackDelayMax().AsDuration(),
 	}
 }
 

@@ -588,9 +588,12 @@ type PlanWindowRequest struct {
 	Upstream isPlanWindowRequest_Upstream `protobuf_oneof:"upstream"`
 	// A retention to check. Left out: twice the window is recommended. Shorter than
 	// the window is refused.
-	Retention     *durationpb.Duration `protobuf:"bytes,16,opt,name=retention,proto3" json:"retention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retention *durationpb.Duration `protobuf:"bytes,16,opt,name=retention,proto3" json:"retention,omitempty"`
+	// How long after its first send a producer can send an event again, as an outbox
+	// relay does after an outage. It is added to the window. Left out: never.
+	ProducerResend *durationpb.Duration `protobuf:"bytes,17,opt,name=producer_resend,json=producerResend,proto3" json:"producer_resend,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PlanWindowRequest) Reset() {
@@ -691,6 +694,13 @@ func (x *PlanWindowRequest) GetRetention() *durationpb.Duration {
 	return nil
 }
 
+func (x *PlanWindowRequest) GetProducerResend() *durationpb.Duration {
+	if x != nil {
+		return x.ProducerResend
+	}
+	return nil
+}
+
 type isPlanWindowRequest_Upstream interface {
 	isPlanWindowRequest_Upstream()
 }
@@ -749,7 +759,10 @@ type SqsUpstream struct {
 	Redrives uint32 `protobuf:"varint,6,opt,name=redrives,proto3" json:"redrives,omitempty"`
 	// The longest that a message which may be received waits for a consumer.
 	// Without it max_receives bounds nothing.
-	LongestWait   *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"`
+	LongestWait *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"`
+	// The longest that a consumer hides a message for a later retry, at most 12 h.
+	// Left out: 15 min, the SDKs' longest delay.
+	NackDelayMax  *durationpb.Duration `protobuf:"bytes,8,opt,name=nack_delay_max,json=nackDelayMax,proto3" json:"nack_delay_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -833,6 +846,13 @@ func (x *SqsUpstream) GetLongestWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *SqsUpstream) GetNackDelayMax() *durationpb.Duration {
+	if x != nil {
+		return x.NackDelayMax
+	}
+	return nil
+}
+
 // A RabbitMQ queue, and those that its dead letters pass.
 type RabbitmqUpstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -841,7 +861,7 @@ type RabbitmqUpstream struct {
 	// How often a message is redelivered. 0: 20, as in RabbitMQ since 4.0.
 	DeliveryLimit   uint32               `protobuf:"varint,2,opt,name=delivery_limit,json=deliveryLimit,proto3" json:"delivery_limit,omitempty"`
 	NoDeliveryLimit bool                 `protobuf:"varint,3,opt,name=no_delivery_limit,json=noDeliveryLimit,proto3" json:"no_delivery_limit,omitempty"`
-	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,4,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"` // 30 min
+	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,4,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"` // 30 min; less than 1 min counts as 1 min
 	MessageTtl      *durationpb.Duration `protobuf:"bytes,5,opt,name=message_ttl,json=messageTtl,proto3" json:"message_ttl,omitempty"`                // x-message-ttl; left out: none
 	// x-expires; left out: none. It bounds nothing, and the answer says so.
 	QueueTtl *durationpb.Duration `protobuf:"bytes,6,opt,name=queue_ttl,json=queueTtl,proto3" json:"queue_ttl,omitempty"`
@@ -1056,7 +1076,7 @@ type NatsUpstream struct {
 	// How long each delivery waits for its acknowledgement, at most 100 values; the
 	// last one holds for all further deliveries.
 	Backoff []*durationpb.Duration `protobuf:"bytes,3,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// The longest delay that the consumer asks for when it refuses a message.
+	// The longest delay of the consumer's NAKs. Left out: 15 min, the SDKs' longest delay.
 	NakDelayMax *durationpb.Duration `protobuf:"bytes,4,opt,name=nak_delay_max,json=nakDelayMax,proto3" json:"nak_delay_max,omitempty"`
 	MaxAge      *durationpb.Duration `protobuf:"bytes,5,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"` // the stream's; left out: without end
 	// The longest that a message which is due waits until somebody pulls. Without it
@@ -2231,7 +2251,7 @@ const file_warifu_v1_plan_proto_rawDesc = "" +
 	"\abuckets\x18\f \x03(\v2\x1b.warifu.v1.RedeliveryBucketR\abuckets\"X\n" +
 	"\x10RedeliveryBucket\x12.\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04upTo\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"\x91\x03\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\xd5\x03\n" +
 	"\x11PlanWindowRequest\x12*\n" +
 	"\x03sqs\x18\x01 \x01(\v2\x16.warifu.v1.SqsUpstreamH\x00R\x03sqs\x129\n" +
 	"\brabbitmq\x18\x02 \x01(\v2\x1b.warifu.v1.RabbitmqUpstreamH\x00R\brabbitmq\x120\n" +
@@ -2239,9 +2259,10 @@ const file_warifu_v1_plan_proto_rawDesc = "" +
 	"\x04nats\x18\x04 \x01(\v2\x17.warifu.v1.NatsUpstreamH\x00R\x04nats\x126\n" +
 	"\awebhook\x18\x05 \x01(\v2\x1a.warifu.v1.WebhookUpstreamH\x00R\awebhook\x127\n" +
 	"\bduration\x18\x06 \x01(\v2\x19.google.protobuf.DurationH\x00R\bduration\x127\n" +
-	"\tretention\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\tretentionB\n" +
+	"\tretention\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\tretention\x12B\n" +
+	"\x0fproducer_resend\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\x0eproducerResendB\n" +
 	"\n" +
-	"\bupstream\"\xf0\x02\n" +
+	"\bupstream\"\xb1\x03\n" +
 	"\vSqsUpstream\x12H\n" +
 	"\x12visibility_timeout\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11visibilityTimeout\x12!\n" +
 	"\fmax_receives\x18\x02 \x01(\rR\vmaxReceives\x12F\n" +
@@ -2249,7 +2270,8 @@ const file_warifu_v1_plan_proto_rawDesc = "" +
 	"\x04fifo\x18\x04 \x01(\bR\x04fifo\x12>\n" +
 	"\rdlq_retention\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fdlqRetention\x12\x1a\n" +
 	"\bredrives\x18\x06 \x01(\rR\bredrives\x12<\n" +
-	"\flongest_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\"\xd4\x03\n" +
+	"\flongest_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\x12?\n" +
+	"\x0enack_delay_max\x18\b \x01(\v2\x19.google.protobuf.DurationR\fnackDelayMax\"\xd4\x03\n" +
 	"\x10RabbitmqUpstream\x12\x18\n" +
 	"\aclassic\x18\x01 \x01(\bR\aclassic\x12%\n" +
 	"\x0edelivery_limit\x18\x02 \x01(\rR\rdeliveryLimit\x12*\n" +
@@ -2462,62 +2484,64 @@ var file_warifu_v1_plan_proto_depIdxs = []int32{
 	12, // 19: warifu.v1.PlanWindowRequest.webhook:type_name -> warifu.v1.WebhookUpstream
 	24, // 20: warifu.v1.PlanWindowRequest.duration:type_name -> google.protobuf.Duration
 	24, // 21: warifu.v1.PlanWindowRequest.retention:type_name -> google.protobuf.Duration
-	24, // 22: warifu.v1.SqsUpstream.visibility_timeout:type_name -> google.protobuf.Duration
-	24, // 23: warifu.v1.SqsUpstream.message_retention:type_name -> google.protobuf.Duration
-	24, // 24: warifu.v1.SqsUpstream.dlq_retention:type_name -> google.protobuf.Duration
-	24, // 25: warifu.v1.SqsUpstream.longest_wait:type_name -> google.protobuf.Duration
-	24, // 26: warifu.v1.RabbitmqUpstream.consumer_timeout:type_name -> google.protobuf.Duration
-	24, // 27: warifu.v1.RabbitmqUpstream.message_ttl:type_name -> google.protobuf.Duration
-	24, // 28: warifu.v1.RabbitmqUpstream.queue_ttl:type_name -> google.protobuf.Duration
-	24, // 29: warifu.v1.RabbitmqUpstream.longest_wait:type_name -> google.protobuf.Duration
-	24, // 30: warifu.v1.RabbitmqUpstream.dead_letter_ttls:type_name -> google.protobuf.Duration
-	24, // 31: warifu.v1.KafkaUpstream.topic_retention:type_name -> google.protobuf.Duration
-	24, // 32: warifu.v1.KafkaUpstream.segment:type_name -> google.protobuf.Duration
-	1,  // 33: warifu.v1.KafkaUpstream.offset_reset:type_name -> warifu.v1.KafkaOffsetReset
-	24, // 34: warifu.v1.KafkaUpstream.lag_max:type_name -> google.protobuf.Duration
-	24, // 35: warifu.v1.KafkaUpstream.max_poll_interval:type_name -> google.protobuf.Duration
-	24, // 36: warifu.v1.KafkaUpstream.replay_horizon:type_name -> google.protobuf.Duration
-	24, // 37: warifu.v1.NatsUpstream.ack_wait:type_name -> google.protobuf.Duration
-	24, // 38: warifu.v1.NatsUpstream.backoff:type_name -> google.protobuf.Duration
-	24, // 39: warifu.v1.NatsUpstream.nak_delay_max:type_name -> google.protobuf.Duration
-	24, // 40: warifu.v1.NatsUpstream.max_age:type_name -> google.protobuf.Duration
-	24, // 41: warifu.v1.NatsUpstream.longest_wait:type_name -> google.protobuf.Duration
-	24, // 42: warifu.v1.WebhookUpstream.delays:type_name -> google.protobuf.Duration
-	24, // 43: warifu.v1.WebhookUpstream.initial:type_name -> google.protobuf.Duration
-	24, // 44: warifu.v1.WebhookUpstream.delay_max:type_name -> google.protobuf.Duration
-	24, // 45: warifu.v1.WebhookUpstream.attempt_timeout:type_name -> google.protobuf.Duration
-	24, // 46: warifu.v1.WebhookUpstream.resend:type_name -> google.protobuf.Duration
-	14, // 47: warifu.v1.PlanWindowResponse.terms:type_name -> warifu.v1.PlanTerm
-	24, // 48: warifu.v1.PlanWindowResponse.window:type_name -> google.protobuf.Duration
-	24, // 49: warifu.v1.PlanWindowResponse.retention:type_name -> google.protobuf.Duration
-	24, // 50: warifu.v1.PlanWindowResponse.skew_allowance:type_name -> google.protobuf.Duration
-	24, // 51: warifu.v1.PlanTerm.value:type_name -> google.protobuf.Duration
-	24, // 52: warifu.v1.PlanSizeRequest.retention:type_name -> google.protobuf.Duration
-	24, // 53: warifu.v1.PlanSizeRequest.sweep_grace:type_name -> google.protobuf.Duration
-	2,  // 54: warifu.v1.PlanSizeRequest.store:type_name -> warifu.v1.PlanStore
-	16, // 55: warifu.v1.PlanSizeRequest.backlog:type_name -> warifu.v1.PlanBacklog
-	24, // 56: warifu.v1.PlanBacklog.duration:type_name -> google.protobuf.Duration
-	18, // 57: warifu.v1.PlanSizeResponse.figures:type_name -> warifu.v1.PlanFigure
-	24, // 58: warifu.v1.PlanCapacityRequest.retention:type_name -> google.protobuf.Duration
-	24, // 59: warifu.v1.PlanCapacityRequest.sweep_grace:type_name -> google.protobuf.Duration
-	2,  // 60: warifu.v1.PlanCapacityRequest.store:type_name -> warifu.v1.PlanStore
-	24, // 61: warifu.v1.PlanCapacityRequest.trip_time:type_name -> google.protobuf.Duration
-	21, // 62: warifu.v1.PlanCapacityResponse.summary:type_name -> warifu.v1.PlanLine
-	22, // 63: warifu.v1.PlanCapacityResponse.sections:type_name -> warifu.v1.PlanSection
-	23, // 64: warifu.v1.PlanSection.figures:type_name -> warifu.v1.CapacityFigure
-	7,  // 65: warifu.v1.PlanService.PlanWindow:input_type -> warifu.v1.PlanWindowRequest
-	15, // 66: warifu.v1.PlanService.PlanSize:input_type -> warifu.v1.PlanSizeRequest
-	19, // 67: warifu.v1.PlanService.PlanCapacity:input_type -> warifu.v1.PlanCapacityRequest
-	3,  // 68: warifu.v1.PlanService.PlanRetention:input_type -> warifu.v1.PlanRetentionRequest
-	13, // 69: warifu.v1.PlanService.PlanWindow:output_type -> warifu.v1.PlanWindowResponse
-	17, // 70: warifu.v1.PlanService.PlanSize:output_type -> warifu.v1.PlanSizeResponse
-	20, // 71: warifu.v1.PlanService.PlanCapacity:output_type -> warifu.v1.PlanCapacityResponse
-	4,  // 72: warifu.v1.PlanService.PlanRetention:output_type -> warifu.v1.PlanRetentionResponse
-	69, // [69:73] is the sub-list for method output_type
-	65, // [65:69] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	24, // 22: warifu.v1.PlanWindowRequest.producer_resend:type_name -> google.protobuf.Duration
+	24, // 23: warifu.v1.SqsUpstream.visibility_timeout:type_name -> google.protobuf.Duration
+	24, // 24: warifu.v1.SqsUpstream.message_retention:type_name -> google.protobuf.Duration
+	24, // 25: warifu.v1.SqsUpstream.dlq_retention:type_name -> google.protobuf.Duration
+	24, // 26: warifu.v1.SqsUpstream.longest_wait:type_name -> google.protobuf.Duration
+	24, // 27: warifu.v1.SqsUpstream.nack_delay_max:type_name -> google.protobuf.Duration
+	24, // 28: warifu.v1.RabbitmqUpstream.consumer_timeout:type_name -> google.protobuf.Duration
+	24, // 29: warifu.v1.RabbitmqUpstream.message_ttl:type_name -> google.protobuf.Duration
+	24, // 30: warifu.v1.RabbitmqUpstream.queue_ttl:type_name -> google.protobuf.Duration
+	24, // 31: warifu.v1.RabbitmqUpstream.longest_wait:type_name -> google.protobuf.Duration
+	24, // 32: warifu.v1.RabbitmqUpstream.dead_letter_ttls:type_name -> google.protobuf.Duration
+	24, // 33: warifu.v1.KafkaUpstream.topic_retention:type_name -> google.protobuf.Duration
+	24, // 34: warifu.v1.KafkaUpstream.segment:type_name -> google.protobuf.Duration
+	1,  // 35: warifu.v1.KafkaUpstream.offset_reset:type_name -> warifu.v1.KafkaOffsetReset
+	24, // 36: warifu.v1.KafkaUpstream.lag_max:type_name -> google.protobuf.Duration
+	24, // 37: warifu.v1.KafkaUpstream.max_poll_interval:type_name -> google.protobuf.Duration
+	24, // 38: warifu.v1.KafkaUpstream.replay_horizon:type_name -> google.protobuf.Duration
+	24, // 39: warifu.v1.NatsUpstream.ack_wait:type_name -> google.protobuf.Duration
+	24, // 40: warifu.v1.NatsUpstream.backoff:type_name -> google.protobuf.Duration
+	24, // 41: warifu.v1.NatsUpstream.nak_delay_max:type_name -> google.protobuf.Duration
+	24, // 42: warifu.v1.NatsUpstream.max_age:type_name -> google.protobuf.Duration
+	24, // 43: warifu.v1.NatsUpstream.longest_wait:type_name -> google.protobuf.Duration
+	24, // 44: warifu.v1.WebhookUpstream.delays:type_name -> google.protobuf.Duration
+	24, // 45: warifu.v1.WebhookUpstream.initial:type_name -> google.protobuf.Duration
+	24, // 46: warifu.v1.WebhookUpstream.delay_max:type_name -> google.protobuf.Duration
+	24, // 47: warifu.v1.WebhookUpstream.attempt_timeout:type_name -> google.protobuf.Duration
+	24, // 48: warifu.v1.WebhookUpstream.resend:type_name -> google.protobuf.Duration
+	14, // 49: warifu.v1.PlanWindowResponse.terms:type_name -> warifu.v1.PlanTerm
+	24, // 50: warifu.v1.PlanWindowResponse.window:type_name -> google.protobuf.Duration
+	24, // 51: warifu.v1.PlanWindowResponse.retention:type_name -> google.protobuf.Duration
+	24, // 52: warifu.v1.PlanWindowResponse.skew_allowance:type_name -> google.protobuf.Duration
+	24, // 53: warifu.v1.PlanTerm.value:type_name -> google.protobuf.Duration
+	24, // 54: warifu.v1.PlanSizeRequest.retention:type_name -> google.protobuf.Duration
+	24, // 55: warifu.v1.PlanSizeRequest.sweep_grace:type_name -> google.protobuf.Duration
+	2,  // 56: warifu.v1.PlanSizeRequest.store:type_name -> warifu.v1.PlanStore
+	16, // 57: warifu.v1.PlanSizeRequest.backlog:type_name -> warifu.v1.PlanBacklog
+	24, // 58: warifu.v1.PlanBacklog.duration:type_name -> google.protobuf.Duration
+	18, // 59: warifu.v1.PlanSizeResponse.figures:type_name -> warifu.v1.PlanFigure
+	24, // 60: warifu.v1.PlanCapacityRequest.retention:type_name -> google.protobuf.Duration
+	24, // 61: warifu.v1.PlanCapacityRequest.sweep_grace:type_name -> google.protobuf.Duration
+	2,  // 62: warifu.v1.PlanCapacityRequest.store:type_name -> warifu.v1.PlanStore
+	24, // 63: warifu.v1.PlanCapacityRequest.trip_time:type_name -> google.protobuf.Duration
+	21, // 64: warifu.v1.PlanCapacityResponse.summary:type_name -> warifu.v1.PlanLine
+	22, // 65: warifu.v1.PlanCapacityResponse.sections:type_name -> warifu.v1.PlanSection
+	23, // 66: warifu.v1.PlanSection.figures:type_name -> warifu.v1.CapacityFigure
+	7,  // 67: warifu.v1.PlanService.PlanWindow:input_type -> warifu.v1.PlanWindowRequest
+	15, // 68: warifu.v1.PlanService.PlanSize:input_type -> warifu.v1.PlanSizeRequest
+	19, // 69: warifu.v1.PlanService.PlanCapacity:input_type -> warifu.v1.PlanCapacityRequest
+	3,  // 70: warifu.v1.PlanService.PlanRetention:input_type -> warifu.v1.PlanRetentionRequest
+	13, // 71: warifu.v1.PlanService.PlanWindow:output_type -> warifu.v1.PlanWindowResponse
+	17, // 72: warifu.v1.PlanService.PlanSize:output_type -> warifu.v1.PlanSizeResponse
+	20, // 73: warifu.v1.PlanService.PlanCapacity:output_type -> warifu.v1.PlanCapacityResponse
+	4,  // 74: warifu.v1.PlanService.PlanRetention:output_type -> warifu.v1.PlanRetentionResponse
+	71, // [71:75] is the sub-list for method output_type
+	67, // [67:71] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_plan_proto_init() }

@@ -34,6 +34,7 @@ func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRe
 	var out output.Flag
 	out.Bind(cmd)
 	cmd.Flags().Var(spanFlag{&m.Retention}, "retention", "a retention to check; default: twice the window")
+	cmd.Flags().Var(spanFlag{&m.ProducerResend}, "producer-resend", "how long after its first send a producer, such as an outbox relay, can send an event again; default: never")
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
 	}
@@ -85,6 +86,7 @@ func newPlanSQS(sys *system.System) *cobra.Command {
 	f.Var(spanFlag{&m.VisibilityTimeout}, "visibility-timeout", "of the queue, or the longest that consumers extend it to; default 30s")
 	f.Uint32Var(&m.MaxReceives, "max-receives", 0, "maxReceiveCount of the redrive policy; 0: there is none")
 	f.Var(spanFlag{&m.MessageRetention}, "message-retention", "MessageRetentionPeriod of the queue; required")
+	f.Var(spanFlag{&m.NackDelayMax}, "nack-delay-max", "the longest that a consumer hides a message for a later retry; default 15m")
 	f.BoolVar(&m.Fifo, "fifo", false, "a FIFO queue")
 	f.Var(spanFlag{&m.DlqRetention}, "dlq-retention", "MessageRetentionPeriod of the dead-letter queue; default: nothing is moved back from it")
 	f.Uint32Var(&m.Redrives, "redrives", 0, "how often one message is moved back at most; 0: once")
@@ -116,7 +118,7 @@ func newPlanKafka(sys *system.System) *cobra.Command {
 	f.Var(spanFlag{&m.TopicRetention}, "topic-retention", "retention.ms; required, unless there is --replay-horizon")
 	f.Var(spanFlag{&m.Segment}, "segment", "segment.ms; default 7d")
 	f.BoolVar(&m.Compacted, "compacted", false, "cleanup.policy=compact, without delete")
-	f.StringVar(&reset, "offset-reset", "", "auto.offset.reset: earliest, latest or none; required")
+	f.StringVar(&reset, "offset-reset", "", "auto.offset.reset: earliest, latest or none; required; franz-go and Warifu's adapters default to earliest")
 	f.Var(spanFlag{&m.LagMax}, "lag-max", "how far the group's commits are ever behind; default: not known")
 	f.Var(spanFlag{&m.MaxPollInterval}, "max-poll-interval", "max.poll.interval.ms; default 5m")
 	f.Var(spanFlag{&m.ReplayHorizon}, "replay-horizon", "a promise: no older record is ever delivered to the group")
@@ -141,7 +143,7 @@ func newPlanNATS(sys *system.System) *cobra.Command {
 	f.Var(spanFlag{&m.AckWait}, "ack-wait", "how long an acknowledgement may take; default 30s; --backoff overrides it")
 	f.Uint32Var(&m.MaxDeliver, "max-deliver", 0, "deliveries in all; 0: without end")
 	f.Var(spansFlag{&m.Backoff}, "backoff", "how long each delivery waits for its acknowledgement, the last value repeated: 1s,5s,1m")
-	f.Var(spanFlag{&m.NakDelayMax}, "nak-delay-max", "the longest delay that the consumer asks for when it refuses a message")
+	f.Var(spanFlag{&m.NakDelayMax}, "nak-delay-max", "the longest delay of the consumer's NAKs; default 15m")
 	f.Var(spanFlag{&m.MaxAge}, "max-age", "of the stream; default: without end")
 	f.Var(spanFlag{&m.LongestWait}, "longest-wait", "the longest that a message waits until somebody pulls; without it --max-deliver bounds nothing")
 	f.BoolVar(&m.Recreated, "recreated", false, "the consumer may be made anew from the beginning of the stream")

@@ -19,6 +19,8 @@ const lengths = (name: string, label: string): Setting => ({ name, label, kind: 
 const number = (name: string, label: string, standard = "–"): Setting => ({ name, label, kind: "number", standard });
 const flag = (name: string, label: string): Setting => ({ name, label, kind: "flag", standard: "no" });
 
+const producerResend = length("producerResend", "A producer can resend for", "never");
+
 /** The settings that a window depends on, by their names in the API. */
 export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
   sqs: [
@@ -26,9 +28,11 @@ export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
     length("visibilityTimeout", "Visibility timeout", "30s"),
     number("maxReceives", "Receives at most (maxReceiveCount)", "no redrive policy"),
     length("longestWait", "Longest wait for a consumer"),
+    length("nackDelayMax", "Longest retry delay", "15m"),
     flag("fifo", "FIFO queue"),
     length("dlqRetention", "Retention of the dead-letter queue", "nothing is moved back"),
     number("redrives", "Moves back at most", "1"),
+    producerResend,
   ],
   rabbitmq: [
     flag("classic", "Classic queue"),
@@ -38,6 +42,7 @@ export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
     length("longestWait", "Longest wait for a consumer"),
     lengths("deadLetterTtls", "TTLs of the queues that dead letters pass"),
     number("cycles", "Rounds at most"),
+    producerResend,
   ],
   kafka: [
     length("topicRetention", "Topic retention (retention.ms)", "required"),
@@ -46,15 +51,17 @@ export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
     length("lagMax", "The group is behind at most"),
     length("maxPollInterval", "max.poll.interval.ms", "5m"),
     length("replayHorizon", "Nothing older is ever delivered", "no promise"),
+    producerResend,
   ],
   nats: [
     length("ackWait", "Ack wait", "30s"),
     number("maxDeliver", "Deliveries at most", "without end"),
     lengths("backoff", "Backoff"),
-    length("nakDelayMax", "Longest delay of a refusal"),
+    length("nakDelayMax", "Longest retry delay", "15m"),
     length("maxAge", "Max age of the stream", "without end"),
     length("longestWait", "Longest wait for a pull"),
     flag("recreated", "The consumer may be made anew"),
+    producerResend,
   ],
   webhook: [
     lengths("delays", "Delays between attempts"),
@@ -102,12 +109,12 @@ export function request(
   written: Written,
   offsetReset: KafkaOffsetReset,
 ): MessageInitShape<typeof PlanWindowRequestSchema> {
-  const given = Object.fromEntries(
+  const { producerResend: resend, ...given } = Object.fromEntries(
     settings[upstream].map((s) => [s.name, value(s, written[s.name] ?? "")] as const).filter(([, v]) => v !== undefined),
   );
   const more = upstream === "kafka" ? { offsetReset } : {};
   // The names of the settings are those of the message of that upstream.
-  return create(Schema, { upstream: { case: upstream, value: { ...given, ...more } } } as MessageInitShape<
+  return create(Schema, { producerResend: resend, upstream: { case: upstream, value: { ...given, ...more } } } as MessageInitShape<
     typeof PlanWindowRequestSchema
   >);
 }

@@ -1,0 +1,32 @@
+package window
+
+import "time"
+
+// nackDelayDefault is warifu.NackDelayMax, the longest delay that the SDKs' dispositions
+// ask for.
+const nackDelayDefault = 15 * time.Minute
+
+// WithResend extends a window by the producer's late resends. A resend is a new message
+// with an old event ID, so the broker's whole window follows it.
+type WithResend struct {
+	Settings
+	// Resend is how long after its first send a producer can send an event again.
+	Resend time.Duration
+}
+
+func (r WithResend) check(d *draft) {
+	r.Settings.check(d)
+	d.optional("producer_resend", r.Resend, 0, durationMax)
+}
+
+func (r WithResend) terms(d *draft) {
+	r.Settings.terms(d)
+	if r.Resend > 0 {
+		d.count("producer resend", r.Resend, "declared", "a producer, such as an outbox relay, can send the event again this long after its first send")
+		return
+	}
+	switch r.Settings.(type) {
+	case SQS, RabbitMQ, Kafka, NATS:
+		d.warn("producer_resend is not given: an event that its producer sends again later, as an outbox relay does after an outage, is not covered")
+	}
+}
