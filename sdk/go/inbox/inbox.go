@@ -52,6 +52,9 @@ type Handler func(ctx context.Context) (warifu.Completion, error)
 // insertTries bounds how often Apply looks for a record that comes and goes.
 const insertTries = 3
 
+// Config returns the inbox's configuration, with the defaults filled in.
+func (in *Inbox) Config() Config { return in.cfg }
+
 // ForTenant returns an inbox for the events of one tenant, in the same table. The
 // same event of two tenants is two events; [New] returns the inbox of the tenant
 // "". The name is 1-128 characters of [A-Za-z0-9._/-].

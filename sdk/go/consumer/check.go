@@ -1,0 +1,64 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// Warning is a setting that can lose or repeat events, although the consumer can run.
+type Warning struct {
+	Code string
+	// Message describes the problem and its fix.
+	Message string
+}
+
+// Warning codes.
+const (
+	WarnRetentionTooShort = "RETENTION_TOO_SHORT" // the broker can redeliver an event that Warifu no longer retains
+	WarnParkingTooLong    = "PARKING_TOO_LONG"    // a resolved event can expire before its parked message is due
+	WarnUnboundedWindow   = "UNBOUNDED_WINDOW"    // the broker can redeliver without a time limit
+	WarnDeliveryLimit     = "DELIVERY_LIMIT"      // the broker abandons a message after some deliveries
+)
+
+const checkTimeout = 30 * time.Second
+
+// Check compares the broker's settings with the consumer's policy, without consuming.
+// Run does the same at start and logs the warnings.
+func (c *Consumer) Check(ctx context.Context) ([]Warning, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	settings, err := c.cfg.Broker.Inspect(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inspect the broker: %w", err)
+	}
+	policy, err := c.cfg.Handler.Policy(ctx, c.cfg.Name)
+	switch {
+	case err == nil:
+		return append(settings.Warnings, compare(&settings, &policy, c.cfg.ParkDelay)...), nil
+	case errors.Is(err, warifu.ErrUnauthenticated), errors.Is(err, warifu.ErrPermissionDenied),
+		errors.Is(err, warifu.ErrUnknownConsumer), errors.Is(err, warifu.ErrClosed):
+		return nil, ConfigError("read the policy: %w", err)
+	case policy.OnUnavailable == warifu.FailOpen:
+		return settings.Warnings, nil
+	}
+	return nil, fmt.Errorf("read the policy: %w", err)
+}
+
+func compare(s *Settings, p *warifu.Policy, parkDelay time.Duration) (warnings []Warning) {
+	if s.Window > p.Retention {
+		warnings = append(warnings, Warning{WarnRetentionTooShort, fmt.Sprintf(
+			"the broker can redeliver for %s (%s), but events are retained for %s; raise the redelivery window of %s to %[1]s",
+			s.Window, s.WindowBasis, p.Retention, p.Consumer)})
+	}
+	// Resolving an event retains it for at least one more redelivery window.
+	if p.Window < 2*parkDelay {
+		warnings = append(warnings, Warning{WarnParkingTooLong, fmt.Sprintf(
+			"a resolved event is retained for %s, but its message is parked for %s; raise the redelivery window of %s to %s, or lower ParkDelay",
+			p.Window, parkDelay, p.Consumer, 2*parkDelay)})
+	}
+	return warnings
+}

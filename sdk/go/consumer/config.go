@@ -1,0 +1,88 @@
+package consumer
+
+import (
+	"cmp"
+	"errors"
+	"log/slog"
+	"regexp"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/digest"
+)
+
+// Config configures a [Consumer]. Name, Broker, ID and Handler are required.
+type Config struct {
+	// Name is the Warifu consumer whose policy applies.
+	Name   string
+	Broker Broker
+	ID     IDSource
+	// Handler is usually the result of [Service] or [Inbox].
+	Handler Handler
+
+	// Digests fingerprints the content, to detect a reused ID. Default: the SHA-256
+	// of the body. Use package digest if a resend can serialize the body differently.
+	Digests func(*Message) ([]warifu.Digest, error)
+	// Time returns when the event was created, so that Warifu can detect events older
+	// than its retention. Default: no event time.
+	Time func(*Message) (time.Time, error)
+
+	// Concurrency bounds both running handlers and held messages. Default: 16.
+	Concurrency int
+	// MaxAttempts is how many handler failures dead-letter a message. Default: 5.
+	MaxAttempts int
+	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
+	// Default: 1 s.
+	RetryDelay time.Duration
+	// ParkDelay is the interval between checks of an in-doubt event, at most 15
+	// minutes. Default: 1 minute.
+	ParkDelay time.Duration
+	// DrainTimeout is how long running handlers may continue after Run's context
+	// ends. Then their contexts are cancelled. Default: 25 s.
+	DrainTimeout time.Duration
+	// MaxMissingIDs is how many consecutive messages without a usable ID stop Run.
+	// Default: 3 until a usable ID has been seen, then 100. Negative: no limit.
+	MaxMissingIDs int
+	// Logger defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+const (
+	concurrencyMax = 10_000
+	// parkDelayMax stays below RabbitMQ's 30-minute consumer timeout, because the
+	// loop holds a parked message until it is due.
+	parkDelayMax = 15 * time.Minute
+)
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9._/-]{1,128}$`)
+
+func (c *Config) setDefaults() {
+	c.Concurrency = cmp.Or(c.Concurrency, 16)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, 5)
+	c.RetryDelay = cmp.Or(c.RetryDelay, time.Second)
+	c.ParkDelay = cmp.Or(c.ParkDelay, time.Minute)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, 25*time.Second)
+	c.Logger = cmp.Or(c.Logger, slog.Default()).With("consumer", c.Name)
+	if c.Digests == nil {
+		c.Digests = func(m *Message) ([]warifu.Digest, error) { return []warifu.Digest{digest.Raw(m.Body)}, nil }
+	}
+}
+
+func (c *Config) validate() error {
+	var errs []error
+	require := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, ConfigError(format, args...))
+		}
+	}
+	require(validName.MatchString(c.Name), "Name %q must be 1-128 characters of [A-Za-z0-9._/-]", c.Name)
+	require(c.Broker != nil, "Broker is required")
+	require(c.ID != nil, "ID is required: use MessageID, Header or JSONField")
+	require(c.Handler != nil, "Handler is required: use Service or Inbox")
+	require(c.Concurrency >= 1 && c.Concurrency <= concurrencyMax, "Concurrency must be 1-%d", concurrencyMax)
+	require(c.MaxAttempts >= 1, "MaxAttempts must be positive")
+	require(c.RetryDelay > 0, "RetryDelay must be positive")
+	require(c.ParkDelay >= 100*time.Millisecond && c.ParkDelay <= parkDelayMax, "ParkDelay must be 100ms-%s", parkDelayMax)
+	require(c.DrainTimeout > 0, "DrainTimeout must be positive")
+	return errors.Join(errs...)
+}

@@ -1,0 +1,118 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+// parkedInFlightMax can be small, because parked messages arrive in the order they are due.
+const parkedInFlightMax = 16
+
+// Consumer is a consumer loop.
+type Consumer struct {
+	cfg     Config
+	running atomic.Bool
+	stats   counters
+}
+
+// New validates cfg and returns a consumer. It connects to nothing.
+func New(cfg Config) (*Consumer, error) {
+	cfg.setDefaults()
+	if err := cfg.validate(); err != nil {
+		return nil, fmt.Errorf("consumer: %w", err)
+	}
+	return &Consumer{cfg: cfg}, nil
+}
+
+// Run is [New] followed by [Consumer.Run].
+func Run(ctx context.Context, cfg Config) error {
+	c, err := New(cfg)
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
+}
+
+// Run consumes until ctx ends. It then waits for running handlers, returns the other
+// messages to the broker and returns nil. It retries outages of Warifu and the broker
+// for as long as they last, and stops early only with [ErrConfig].
+func (c *Consumer) Run(ctx context.Context) error {
+	if !c.running.CompareAndSwap(false, true) {
+		return fmt.Errorf("consumer: %w", ConfigError("Run is already running"))
+	}
+	defer c.running.Store(false)
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	l := &loop{Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency), guard: newIDGuard(c.cfg.MaxMissingIDs)}
+	if l.start(ctx) {
+		l.consume(ctx)
+	}
+	if err := context.Cause(ctx); errors.Is(err, ErrConfig) {
+		return fmt.Errorf("consumer %s: %w", c.cfg.Name, err)
+	}
+	return nil
+}
+
+// loop is the state that the subscriptions of one Run share.
+type loop struct {
+	*Consumer
+	stop     context.CancelCauseFunc
+	handlers chan struct{} // semaphore
+	guard    *idGuard
+}
+
+// start repeats the checks until they pass, so that a restart during an outage
+// fetches nothing.
+func (l *loop) start(ctx context.Context) bool {
+	for n := 0; ; n++ {
+		warnings, err := l.Check(ctx)
+		if err == nil {
+			for _, w := range warnings {
+				l.cfg.Logger.WarnContext(ctx, "warifu: unsafe consumer setting", "code", w.Code, "problem", w.Message)
+			}
+			return true
+		}
+		if !l.awaitRetry(ctx, "start", err, n) {
+			return false
+		}
+	}
+}
+
+func (l *loop) consume(ctx context.Context) {
+	work, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	var subscriptions, timeout sync.WaitGroup
+	for _, s := range []Subscription{
+		{MaxInFlight: l.cfg.Concurrency},
+		{MaxInFlight: min(l.cfg.Concurrency, parkedInFlightMax), Parked: true},
+	} {
+		subscriptions.Go(func() { newSubscriber(l, s).run(ctx, work) })
+	}
+	<-ctx.Done()
+	timeout.Go(func() {
+		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once drained
+		abort()
+	})
+	subscriptions.Wait()
+	abort()
+	timeout.Wait()
+}
+
+// awaitRetry backs off after failure n of an operation. It returns false if the
+// loop must stop instead.
+func (l *loop) awaitRetry(ctx context.Context, operation string, err error, n int) bool {
+	if errors.Is(err, ErrConfig) {
+		l.stop(err)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	l.cfg.Logger.WarnContext(ctx, "warifu: retrying", "operation", operation, "error", err)
+	return backoff.Sleep(ctx, delay(pauseDelayMin, pauseDelayMax, n, rand.Float64())) == nil
+}

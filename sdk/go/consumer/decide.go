@@ -1,0 +1,91 @@
+package consumer
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+// Reason is why a message was parked or dead-lettered: the value of [HeaderReason].
+type Reason string
+
+// The reasons.
+const (
+	ReasonNoID          Reason = "NO_ID"          // the message has no usable event ID
+	ReasonInvalid       Reason = "INVALID"        // its content or event time is unusable
+	ReasonMismatch      Reason = "MISMATCH"       // its ID was used for different content
+	ReasonTooOld        Reason = "TOO_OLD"        // it is older than the retention
+	ReasonHandlerFailed Reason = "HANDLER_FAILED" // MaxAttempts failures, or a Permanent error
+	ReasonInDoubt       Reason = "IN_DOUBT"       // parked until an operator resolves the event
+)
+
+type action uint8
+
+const (
+	actionAck action = iota
+	actionDeadLetter
+	actionPark
+	actionRetry // after a handler failure
+	actionWait  // another attempt holds the lease
+	actionPause // Warifu or the inbox database cannot decide
+	actionStop  // every message would fail in the same way
+)
+
+// decide maps an attempt to the next action. last reports whether a handler failure
+// would be the final one.
+func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
+	switch {
+	case a.Result.Accepted:
+		return actionAck, ""
+	case a.Failed: // first: a handler's error can wrap a decision about another event
+		if _, permanent := errors.AsType[permanentError](a.Err); permanent || last {
+			return actionDeadLetter, ReasonHandlerFailed
+		}
+		return actionRetry, ""
+	case errors.Is(a.Err, warifu.ErrClosed):
+		return actionStop, ""
+	case a.Result.Applied: // the completion is pending or stale; the next claim settles it
+		return actionPause, ""
+	case errors.Is(a.Err, warifu.ErrInProgress):
+		return actionWait, ""
+	case errors.Is(a.Err, warifu.ErrInDoubt):
+		return actionPark, ReasonInDoubt
+	case errors.Is(a.Err, warifu.ErrMismatch):
+		return actionDeadLetter, ReasonMismatch
+	case errors.Is(a.Err, warifu.ErrTooOld):
+		return actionDeadLetter, ReasonTooOld
+	case errors.Is(a.Err, warifu.ErrInvalid):
+		// The ID was checked earlier, so only an event time can be the message's fault.
+		if call, ok := errors.AsType[*warifu.Error](a.Err); e.Time.IsZero() || ok && !strings.HasSuffix(call.Field, "event_time") {
+			return actionStop, ""
+		}
+		return actionDeadLetter, ReasonInvalid
+	}
+	return actionPause, ""
+}
+
+// Bounds of the backoff.
+const (
+	pollDelayMin  = 20 * time.Millisecond
+	pollDelayMax  = 2 * time.Second
+	pauseDelayMin = 250 * time.Millisecond
+	pauseDelayMax = 5 * time.Second
+	retryDelayMax = time.Minute
+)
+
+// delay returns the backoff before retry n, counted from 0. random is in [0,1).
+func delay(base, limit time.Duration, n int, random float64) time.Duration {
+	d := backoff.Exponential(base, max(base, limit), n)
+	return backoff.Jitter(d/2, d, random)
+}
+
+// retryAfter is the delay that the server asked for.
+func retryAfter(err error) time.Duration {
+	if call, ok := errors.AsType[*warifu.Error](err); ok {
+		return min(call.RetryAfter, retryDelayMax)
+	}
+	return 0
+}

@@ -1,0 +1,231 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+const ackTimeout = 3 * time.Second
+
+// fakeBroker is a queue in memory that counts what the loop does.
+type fakeBroker struct {
+	source, parking chan consumer.Message
+	fetchErrors     chan error
+	settings        consumer.Settings
+
+	mu sync.Mutex
+	brokerState
+}
+
+type brokerState struct {
+	delivered, acked, released int
+	expired                    int // keep-alives or settlements that came after ackTimeout
+	dead                       []consumer.Message
+	forwardErr                 error
+	revoked                    chan struct{}
+}
+
+func (b *fakeBroker) update(f func(*brokerState)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f(&b.brokerState)
+}
+
+func (b *fakeBroker) state() (s brokerState) {
+	b.update(func(current *brokerState) { s = *current })
+	return s
+}
+
+func (b *fakeBroker) Inspect(context.Context) (consumer.Settings, error) { return b.settings, nil }
+
+func (b *fakeBroker) Connect(_ context.Context, s consumer.Subscription) (consumer.Session, error) {
+	if s.Parked {
+		return &fakeSession{b, b.parking}, nil
+	}
+	return &fakeSession{b, b.source}, nil
+}
+
+type fakeSession struct {
+	*fakeBroker
+	queue chan consumer.Message
+}
+
+func (s *fakeSession) Close(context.Context) error { return nil }
+
+func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.Delivery)) error {
+	select {
+	case m := <-s.queue:
+		s.update(func(s *brokerState) { s.delivered++ })
+		deliver(consumer.Delivery{
+			Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
+			Receipt: &fakeReceipt{s.fakeBroker, m, time.Now()},
+		})
+		return nil
+	case err := <-s.fetchErrors:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+type fakeReceipt struct {
+	*fakeBroker
+	message consumer.Message
+	alive   time.Time
+}
+
+func (r *fakeReceipt) touch(f func(*brokerState)) error {
+	r.update(func(s *brokerState) {
+		if time.Since(r.alive) > ackTimeout {
+			s.expired++
+		}
+		r.alive = time.Now()
+		f(s)
+	})
+	return nil
+}
+
+func (r *fakeReceipt) KeepAlive(context.Context) error { return r.touch(func(*brokerState) {}) }
+
+func (r *fakeReceipt) Ack(context.Context, *warifu.Stored) error {
+	return r.touch(func(s *brokerState) { s.acked++ })
+}
+
+func (r *fakeReceipt) Release(context.Context) error {
+	return r.touch(func(s *brokerState) { s.released++ })
+}
+
+func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
+	if err := r.state().forwardErr; err != nil {
+		return err
+	}
+	m := r.message
+	m.Topic, m.Headers = "copies", maps.Clone(headers)
+	if to == consumer.Parking {
+		r.parking <- m
+	} else {
+		r.update(func(s *brokerState) { s.dead = append(s.dead, m) })
+	}
+	return nil
+}
+
+// rig is a consumer on a fake broker and a real server, under a fake clock.
+type rig struct {
+	*testing.T
+	server   *warifutest.Server
+	client   *warifu.Client
+	broker   *fakeBroker
+	cfg      consumer.Config
+	consumer *consumer.Consumer
+	// before runs ahead of each effect, and an error prevents the effect.
+	before func(context.Context, *consumer.Message) error
+	// stop ends Run and returns its error.
+	stop func() error
+
+	mu      sync.Mutex
+	effects []string
+}
+
+func run(t *testing.T, test func(*rig)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, server: warifutest.NewServer(t), broker: &fakeBroker{
+			source: make(chan consumer.Message, 1000), parking: make(chan consumer.Message, 1000), fetchErrors: make(chan error, 1),
+		}}
+		r.server.Clock.Run()
+		r.client = r.server.Client()
+		r.cfg = consumer.Config{
+			Name: "orders", Broker: r.broker, ID: consumer.MessageID(), Handler: consumer.Service(r.client, r.handle),
+			Logger: slog.New(slog.DiscardHandler),
+		}
+		test(r)
+	})
+}
+
+func (r *rig) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
+	if r.before != nil {
+		if err := r.before(ctx, m); err != nil {
+			return warifu.Completion{}, err
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.effects = append(r.effects, m.ID)
+	return warifu.Completion{}, nil
+}
+
+func (r *rig) start() {
+	r.Helper()
+	var err error
+	if r.consumer, err = consumer.New(r.cfg); err != nil {
+		r.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	result := make(chan error, 1)
+	go func() { result <- r.consumer.Run(ctx) }()
+	r.stop = sync.OnceValue(func() error { cancel(); return <-result })
+	r.Cleanup(func() { _ = r.stop() })
+}
+
+func (r *rig) send(ids ...string) {
+	for _, id := range ids {
+		r.broker.source <- consumer.Message{Topic: "orders", ID: id}
+	}
+}
+
+func (r *rig) sendKeyed(key string, ids ...string) {
+	for _, id := range ids {
+		r.broker.source <- consumer.Message{ID: id, Key: key}
+	}
+}
+
+func (r *rig) ordered() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.effects)
+}
+
+func (r *rig) wantEffects(want ...string) {
+	r.Helper()
+	if got := slices.Sorted(slices.Values(r.ordered())); !slices.Equal(got, want) {
+		r.Fatalf("effects = %v, want %v", got, want)
+	}
+}
+
+func (r *rig) wantBroker(delivered, acked, released int, dead ...consumer.Reason) {
+	r.Helper()
+	s := r.broker.state()
+	var reasons []consumer.Reason
+	for _, m := range s.dead {
+		reasons = append(reasons, consumer.Reason(m.Header(consumer.HeaderReason)))
+	}
+	slices.Sort(reasons)
+	if s.delivered != delivered || s.acked != acked || s.released != released || s.expired != 0 || !slices.Equal(reasons, dead) {
+		r.Fatalf("delivered %d, acked %d, released %d, expired %d, dead %v; want %d, %d, %d, 0, %v",
+			s.delivered, s.acked, s.released, s.expired, reasons, delivered, acked, released, dead)
+	}
+}
+
+func (r *rig) wantConfigError() {
+	r.Helper()
+	if err := r.stop(); !errors.Is(err, consumer.ErrConfig) {
+		r.Fatalf("Run = %v, want ErrConfig", err)
+	}
+}
+
+func elapse(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}

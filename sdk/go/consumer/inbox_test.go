@@ -1,0 +1,57 @@
+package consumer_test
+
+import (
+	"context"
+	"database/sql"
+	"path/filepath"
+	"testing"
+	"time"
+
+	_ "modernc.org/sqlite"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+func TestInbox(t *testing.T) {
+	run(t, func(r *rig) {
+		must := func(_ any, err error) {
+			r.Helper()
+			if err != nil {
+				r.Fatal(err)
+			}
+		}
+		db, err := sql.Open("sqlite", filepath.Join(r.TempDir(), "inbox.db")+"?_pragma=foreign_keys(1)&_pragma=synchronous(0)")
+		must(db, err)
+		r.Cleanup(func() { must(nil, db.Close()) })
+		db.SetMaxOpenConns(1)
+		must(db.Exec(`CREATE TABLE items (id TEXT PRIMARY KEY); INSERT INTO items VALUES ('a');
+			CREATE TABLE effects (id TEXT REFERENCES items DEFERRABLE INITIALLY DEFERRED)`))
+		in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+		must(in, err)
+		r.cfg.Handler = consumer.Inbox(in, sqltx.SQLiteDB(db), func(ctx context.Context, m *consumer.Message, tx *sql.Conn) (warifu.Completion, error) {
+			_, err := tx.ExecContext(ctx, "INSERT INTO effects VALUES (?)", m.ID)
+			return warifu.Completion{}, err
+		})
+		r.send("a", "a", "fails at commit")
+		r.start()
+		elapse(time.Minute)
+		if s := r.broker.state(); s.acked != 0 {
+			r.Fatalf("%d messages were acknowledged without an inbox table", s.acked)
+		}
+
+		ddl, err := inbox.DDL("sqlite", "")
+		must(ddl, err)
+		must(db.Exec(ddl))
+		elapse(time.Minute)
+		r.broker.source <- consumer.Message{ID: "a", Body: []byte("different")}
+		elapse(time.Minute)
+		r.wantBroker(4, 4, 0, consumer.ReasonHandlerFailed, consumer.ReasonMismatch)
+		var effects int
+		if err := db.QueryRow("SELECT count(*) FROM effects").Scan(&effects); err != nil || effects != 1 {
+			r.Errorf("%d effects, %v", effects, err)
+		}
+	})
+}

@@ -1,0 +1,127 @@
+package consumer
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
+)
+
+// Message is one delivery from a broker. Handlers must not modify it.
+type Message struct {
+	// Topic is the topic, subject, routing key, queue or stream that the message
+	// first arrived on.
+	Topic string
+	// ID is the ID that the producer set: AMQP's message-id or Nats-Msg-Id. Kafka,
+	// SQS and Redis have none.
+	ID string
+	// Key is the Kafka record key or the SQS message group.
+	Key     string
+	Headers map[string]string
+	Body    []byte
+	// Raw is the broker client's message. Each adapter documents its type.
+	Raw any
+
+	onGrant func() // lets the loop resume fetching before a long handler has returned
+}
+
+func (m *Message) granted() {
+	if m.onGrant != nil {
+		m.onGrant()
+	}
+}
+
+// Header returns a header's value. An exact match of the name takes precedence
+// over a case-insensitive one.
+func (m *Message) Header(name string) string {
+	if value, ok := m.Headers[name]; ok {
+		return value
+	}
+	var match, value string
+	for k, v := range m.Headers {
+		// The smallest name wins, so that every delivery gets the same value.
+		if strings.EqualFold(k, name) && (match == "" || k < match) {
+			match, value = k, v
+		}
+	}
+	return value
+}
+
+// Headers that Warifu adds to messages.
+const (
+	// HeaderEventID is the event ID, set by the outbox publishers.
+	HeaderEventID = "warifu-event-id"
+	// HeaderReason is the [Reason] on a parked or dead-lettered copy.
+	HeaderReason = "warifu-reason"
+	// HeaderError is the error text on a copy, at most 1 KiB.
+	HeaderError = "warifu-error"
+	// HeaderTopic is the original Message.Topic on a copy.
+	HeaderTopic = "warifu-topic"
+	// HeaderRetryAt is when a parked copy is due, in Unix milliseconds.
+	HeaderRetryAt = "warifu-retry-at"
+)
+
+// IDSource returns a message's event ID: 1-512 bytes of UTF-8 without NUL. The ID
+// must be the same on every delivery and every resend of the event.
+type IDSource func(*Message) (string, error)
+
+// MessageID uses Message.ID as the event ID.
+func MessageID() IDSource {
+	return func(m *Message) (string, error) {
+		if m.ID == "" {
+			return "", errors.New("the producer set no message ID")
+		}
+		return m.ID, nil
+	}
+}
+
+// Header reads the event ID from a header, SQS attribute or Redis field.
+func Header(name string) IDSource {
+	return func(m *Message) (string, error) {
+		id := m.Header(name)
+		if id == "" {
+			return "", fmt.Errorf("header %q is missing or empty", name)
+		}
+		return id, nil
+	}
+}
+
+// JSONField reads the event ID from a JSON body. The pointer (RFC 6901), such as
+// "/order/id", must select a string or an integer. An invalid pointer makes Run
+// return [ErrConfig] at the first message.
+func JSONField(pointer string) IDSource {
+	path, invalid := jsonptr.Parse(pointer)
+	return func(m *Message) (string, error) {
+		if invalid != nil {
+			return "", ConfigError("%v", invalid)
+		}
+		value, _, err := jsonptr.Lookup(m.Body, path)
+		if err != nil {
+			return "", err
+		}
+		switch v := value.(type) {
+		case string:
+			// Decoding turns every lone surrogate into U+FFFD, which would merge IDs.
+			if !strings.ContainsRune(v, utf8.RuneError) {
+				return v, nil
+			}
+		case json.Number:
+			if !strings.ContainsAny(string(v), ".eE") {
+				return string(v), nil
+			}
+		}
+		return "", fmt.Errorf("the body has no valid string or integer at %s", pointer)
+	}
+}
+
+const idBytesMax = 512
+
+func checkID(id string) error {
+	if id == "" || len(id) > idBytesMax || !utf8.ValidString(id) || strings.ContainsRune(id, 0) {
+		return fmt.Errorf("the event ID must be 1-%d bytes of UTF-8 without NUL", idBytesMax)
+	}
+	return nil
+}
