@@ -38,6 +38,18 @@ func TestInstall(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
+	// Users ignore an adapter's replace directive, and get the root version that it requires.
+	t.Run("broker adapters", func(t *testing.T) {
+		dir := t.TempDir()
+		run(t, dir, env, "go", "mod", "init", "example.com/consumer")
+		get, build := []string{"get"}, []string{"build"}
+		for _, name := range []string{"amqp10", "jetstream", "kafka", "rabbitmq", "redisstream", "sqs"} {
+			adapter := module + "/sdk/go/brokers/" + name
+			get, build = append(get, adapter+"@"+commit), append(build, adapter)
+		}
+		run(t, dir, env, "go", get...)
+		run(t, dir, env, "go", build...)
+	})
 }
 
 // publish commits the working tree to a temporary repository. It returns the commit
@@ -64,6 +76,7 @@ func publish(t *testing.T) (commit string, env []string) {
 		return run(t, current.dir, env, "git", append(options, args...)...)
 	}
 	run(t, repo, env, "git", "init", "--quiet", "--bare")
+	git("fetch", "--quiet", "--update-shallow", current.dir, "HEAD:refs/heads/history") // has the root version that adapters require
 	git("add", "--all")
 	git("commit", "--quiet", "--message", "working tree")
 	commit = git("rev-parse", "HEAD")
@@ -79,13 +92,13 @@ func publish(t *testing.T) (commit string, env []string) {
 // would need no cleanup, but its different path would recompile every dependency.
 func evict(cache, commit string) error {
 	version := "v*-" + commit[:12]
+	patterns := []string{"cache/vcs/*.info"}
+	for _, name := range []string{module, module + "/sdk/go/brokers/*"} {
+		patterns = append(patterns, "cache/download/"+name+"/@v/list") // an index that Go regenerates
+		patterns = append(patterns, name+"@"+version, "cache/download/"+name+"/@v/"+version+".*")
+	}
 	var paths []string
-	for _, pattern := range []string{
-		module + "@" + version,
-		"cache/download/" + module + "/@v/" + version + ".*",
-		"cache/download/" + module + "/@v/list", // an index that Go regenerates
-		"cache/vcs/*.info",
-	} {
+	for _, pattern := range patterns {
 		matches, err := filepath.Glob(filepath.Join(cache, pattern))
 		if err != nil {
 			return err

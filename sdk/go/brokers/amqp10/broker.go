@@ -1,0 +1,191 @@
+// Package amqp10 connects package consumer and the outbox to an AMQP 1.0 broker. It is
+// tested against RabbitMQ 4, where a queue's address is "/queues/NAME". It does not
+// renew the message locks of Azure Service Bus. Message.Raw is an *amqp.Message.
+package amqp10
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/Azure/go-amqp"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+// Dial opens a new connection, which the adapter closes.
+type Dial func(context.Context) (*amqp.Conn, error)
+
+// URL returns a Dial for an amqp:// or amqps:// URL.
+func URL(url string) Dial {
+	return func(ctx context.Context) (*amqp.Conn, error) { return amqp.Dial(ctx, url, nil) }
+}
+
+// Config names the addresses. All three must exist.
+type Config struct {
+	Address string
+	// DeadLetter and Parking default to Address + ".dead" and Address + ".parked".
+	DeadLetter, Parking string
+}
+
+// New returns the adapter for an address.
+func New(dial Dial, cfg Config) consumer.Broker {
+	return &broker{dial, adapter.Names{
+		Source: cfg.Address, DeadLetter: cmp.Or(cfg.DeadLetter, cfg.Address+".dead"), Parking: cmp.Or(cfg.Parking, cfg.Address+".parked"),
+	}}
+}
+
+const connectTimeout = 30 * time.Second
+
+type broker struct {
+	dial      Dial
+	addresses adapter.Names
+}
+
+// Inspect reports no window, because AMQP cannot read a queue's TTL or delivery limit.
+func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
+	if b.dial == nil || b.addresses.Source == "" {
+		return consumer.Settings{}, consumer.ConfigError("amqp10: Dial and Address are required")
+	}
+	conn, err := b.dial(ctx)
+	if err != nil {
+		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
+	}
+	defer conn.Close() //nolint:errcheck // nothing was sent
+	errs := []error{b.addresses.Check()}
+	for _, address := range []string{b.addresses.Source, b.addresses.DeadLetter, b.addresses.Parking} {
+		session, err := conn.NewSession(ctx, nil) // a failed attach can end its session
+		switch {
+		case err != nil:
+		case address == b.addresses.Source:
+			_, err = session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
+		default:
+			_, err = session.NewSender(ctx, address, nil)
+		}
+		if condition(err) == amqp.ErrCondNotFound {
+			err = consumer.ConfigError("address %q does not exist; declare it as a durable queue", address)
+		}
+		errs = append(errs, err)
+	}
+	return consumer.Settings{}, errors.Join(errs...)
+}
+
+func condition(err error) amqp.ErrCond {
+	if e, ok := errors.AsType[*amqp.Error](err); ok && e != nil {
+		return e.Condition
+	}
+	return ""
+}
+
+func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := b.dial(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("connect: %w", err)
+	}
+	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}}
+	if s.session, err = conn.NewSession(ctx, nil); err == nil {
+		// With manual credit, the broker sends nothing more while the loop pauses or drains.
+		s.receiver, err = s.session.NewReceiver(ctx, b.addresses.From(sub), &amqp.ReceiverOptions{Credit: -1})
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("consume %s: %w", b.addresses.From(sub), err), conn.Close())
+	}
+	return s, nil
+}
+
+type session struct {
+	*broker
+	conn     *amqp.Conn
+	session  *amqp.Session
+	receiver *amqp.Receiver
+	credit   int // issued and not yet received
+	// copies is separate, so that a blocked publisher does not delay acknowledgements.
+	copies *connection
+}
+
+func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	if limit > s.credit {
+		if err := s.receiver.IssueCredit(uint32(limit - s.credit)); err != nil { //nolint:gosec // positive and at most MaxInFlight
+			return err
+		}
+		s.credit = limit
+	}
+	m, err := s.receiver.Receive(ctx, nil)
+	for m != nil {
+		s.credit--
+		deliver(consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done()})
+		if limit--; limit == 0 {
+			break
+		}
+		m = s.receiver.Prefetched()
+	}
+	return err
+}
+
+func (s *session) message(m *amqp.Message) consumer.Message {
+	message := consumer.Message{
+		Topic: cmp.Or(adapter.Text(m.Annotations["x-routing-key"]), s.receiver.Address()), Headers: adapter.TextHeaders(m.ApplicationProperties), Raw: m,
+	}
+	if m.Properties != nil {
+		message.ID = adapter.Text(m.Properties.MessageID)
+	}
+	switch {
+	case m.Value != nil:
+		message.Body = []byte(adapter.Text(m.Value))
+	case len(m.Sequence) > 0:
+		message.Body = []byte(adapter.Text(m.Sequence))
+	default:
+		message.Body = bytes.Join(m.Data, nil)
+	}
+	return message
+}
+
+// Close requeues every unacknowledged message.
+func (s *session) Close(ctx context.Context) error {
+	s.copies.close()
+	_ = s.session.Close(ctx) // waits for the broker to process the acknowledgements
+	_ = s.conn.Close()       // Fetch has already reported a broken connection
+	return nil
+}
+
+type receipt struct {
+	session *session
+	message *amqp.Message
+}
+
+func (receipt) KeepAlive(context.Context) error { return nil }
+
+func (receipt) Release(context.Context) error { return nil } // Close requeues, in order
+
+func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	return r.session.receiver.AcceptMessage(ctx, r.message)
+}
+
+func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	m := r.message
+	headers := map[string]any{}
+	maps.Copy(headers, m.ApplicationProperties)
+	for name, value := range extra {
+		headers[name] = value
+	}
+	// The new header has no TTL, so the copy stays.
+	copied := &amqp.Message{
+		Header: &amqp.MessageHeader{Durable: true}, Annotations: maps.Clone(m.Annotations), ApplicationProperties: headers,
+		Data: m.Data, Value: m.Value, Sequence: m.Sequence, Footer: m.Footer,
+	}
+	delete(copied.Annotations, "x-cc") // RabbitMQ would route the copy to more queues
+	if m.Properties != nil {
+		properties := *m.Properties
+		properties.UserID, properties.AbsoluteExpiryTime = nil, nil
+		copied.Properties = &properties
+	}
+	return r.session.copies.send(ctx, r.session.addresses.To(to), []*amqp.Message{copied})[0]
+}

@@ -1,0 +1,158 @@
+package amqp10
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/Azure/go-amqp"
+
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+// ErrUnroutable means that no queue received a message.
+var ErrUnroutable = errors.New("amqp10: no queue received the message")
+
+// Publisher is an [outbox.Publisher]. It sends durable messages and waits until the
+// broker accepts them. The topic is the target address, and the event ID is the message-id.
+type Publisher struct{ conn connection }
+
+// NewPublisher returns a publisher that connects on first use and after a failure.
+func NewPublisher(dial Dial) *Publisher { return &Publisher{connection{dial: dial}} }
+
+// Publish implements [outbox.Publisher].
+func (p *Publisher) Publish(ctx context.Context, messages []outbox.Message) []error {
+	byAddress := map[string][]int{}
+	for i := range messages {
+		byAddress[messages[i].Topic] = append(byAddress[messages[i].Topic], i)
+	}
+	errs := make([]error, len(messages))
+	for address, indexes := range byAddress {
+		batch := make([]*amqp.Message, len(indexes))
+		for n, i := range indexes {
+			batch[n] = convert(&messages[i])
+		}
+		for n, err := range p.conn.send(ctx, address, batch) {
+			errs[indexes[n]] = err
+		}
+	}
+	return errs
+}
+
+// Close closes the connection.
+func (p *Publisher) Close() { p.conn.close() }
+
+func convert(m *outbox.Message) *amqp.Message {
+	message := amqp.NewMessage(m.Body)
+	message.Header = &amqp.MessageHeader{Durable: true}
+	message.Properties = &amqp.MessageProperties{MessageID: m.ID}
+	if m.ContentType != "" {
+		message.Properties.ContentType = &m.ContentType
+	}
+	if !m.Time.IsZero() {
+		message.Properties.CreationTime = &m.Time
+	}
+	message.ApplicationProperties = map[string]any{}
+	for name, value := range adapter.Headers(m, false) {
+		message.ApplicationProperties[name] = value
+	}
+	return message
+}
+
+// connection is a sending connection that is opened on demand.
+type connection struct {
+	dial Dial
+	mu   struct {
+		sync.Mutex
+		conn   *amqp.Conn
+		closed bool
+	}
+}
+
+func (c *connection) get(ctx context.Context) (*amqp.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.closed {
+		return nil, errors.New("the connection is closed")
+	}
+	if c.mu.conn != nil {
+		select {
+		case <-c.mu.conn.Done():
+		default:
+			return c.mu.conn, nil
+		}
+	}
+	conn, err := c.dial(ctx)
+	if err == nil {
+		c.mu.conn = conn
+	}
+	return conn, err
+}
+
+func (c *connection) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.closed = true; c.mu.conn != nil {
+		_ = c.mu.conn.Close() // every send has reported its own outcome
+	}
+}
+
+// send returns one error for each message. Each call has a separate session, so a
+// failed link affects no other call.
+func (c *connection) send(ctx context.Context, address string, batch []*amqp.Message) []error {
+	fail := func(err error) []error { return slices.Repeat([]error{classify(err)}, len(batch)) }
+	conn, err := c.get(ctx)
+	if err != nil {
+		return fail(err)
+	}
+	session, err := conn.NewSession(ctx, nil)
+	if err != nil {
+		return fail(err)
+	}
+	defer session.Close(ctx) //nolint:errcheck // every outcome is known by then
+	sender, err := session.NewSender(ctx, address, nil)
+	if err != nil {
+		return fail(err)
+	}
+	errs := make([]error, len(batch))
+	receipts := make([]amqp.SendReceipt, len(batch))
+	for i, m := range batch {
+		receipts[i], errs[i] = sender.SendWithReceipt(ctx, m, nil)
+	}
+	for i := range batch {
+		if errs[i] == nil {
+			errs[i] = outcome(receipts[i].Wait(ctx))
+		}
+		errs[i] = classify(errs[i])
+	}
+	return errs
+}
+
+// outcome is stricter than Sender.Send, which reports a released message as sent.
+func outcome(state amqp.DeliveryState, err error) error {
+	switch state := state.(type) {
+	case *amqp.StateAccepted:
+		return err
+	case *amqp.StateReleased:
+		return ErrUnroutable
+	default:
+		return errors.Join(err, fmt.Errorf("the broker did not accept the message: %+v", state))
+	}
+}
+
+func classify(err error) error {
+	if err == nil || errors.Is(err, ErrUnroutable) {
+		return err
+	}
+	switch condition(err) {
+	case amqp.ErrCondMessageSizeExceeded:
+		return adapter.Poison(err)
+	case amqp.ErrCondNotFound, amqp.ErrCondInvalidField:
+		return fmt.Errorf("%w: %w", ErrUnroutable, err)
+	default:
+		return adapter.Unavailable(err)
+	}
+}

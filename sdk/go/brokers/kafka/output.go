@@ -1,0 +1,82 @@
+package kafka
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// ReasonOutputLost marks the dead letter of a completed event whose [Output] records
+// are not in its stored result, for example because they exceed the result size limit.
+const ReasonOutputLost consumer.Reason = "OUTPUT_LOST"
+
+const outputContentType = "application/vnd.warifu.kafka-output.v1+json"
+
+// storedRecord is an element of the stored JSON array.
+type storedRecord struct {
+	Topic   string         `json:"topic"`
+	Key     []byte         `json:"key"`
+	Value   []byte         `json:"value"`
+	Headers []storedHeader `json:"headers,omitempty"`
+}
+
+type storedHeader struct {
+	Key   string `json:"key"`
+	Value []byte `json:"value"`
+}
+
+// Output returns the completion for a handler that turns m into records. Warifu stores
+// their topics, keys, values and headers as the event's result. The adapter produces
+// them before it commits m's offset, and again from the stored result after an aborted
+// transaction or a crash. A duplicate of the event at another offset produces nothing.
+//
+// With Config.TransactionalID, a read_committed reader sees each record once; without
+// it, at least once. Base64 encoding adds a third to the size of the result.
+func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, error) {
+	var origin string
+	if source, ok := m.Raw.(*kgo.Record); ok && source.Context != nil {
+		origin, _ = source.Context.Value(originKey{}).(string)
+	}
+	if origin == "" {
+		return warifu.Completion{}, errors.New("kafka: Output needs a message from this adapter")
+	}
+	stored := make([]storedRecord, len(records))
+	for i, r := range records {
+		if r.Topic == "" {
+			return warifu.Completion{}, errors.New("kafka: an output record has no topic")
+		}
+		stored[i] = storedRecord{Topic: r.Topic, Key: r.Key, Value: r.Value}
+		for _, h := range r.Headers {
+			stored[i].Headers = append(stored[i].Headers, storedHeader(h))
+		}
+	}
+	body, err := json.Marshal(stored)
+	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: map[string]string{headerOrigin: origin}}, err
+}
+
+// outputs returns what the source record at origin must produce.
+func outputs(result *warifu.Stored, origin string) ([]*kgo.Record, error) {
+	if result.ContentType != outputContentType {
+		return nil, nil
+	}
+	if stored, known := result.Metadata[headerOrigin]; known && stored != origin {
+		return nil, nil
+	}
+	var stored []storedRecord
+	if err := json.Unmarshal(result.Body, &stored); err != nil {
+		return nil, fmt.Errorf("the stored output is unreadable (omitted: %s): %w", result.Omitted, err)
+	}
+	records := make([]*kgo.Record, len(stored))
+	for i, r := range stored {
+		records[i] = &kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value}
+		for _, h := range r.Headers {
+			records[i].Headers = append(records[i].Headers, kgo.RecordHeader(h))
+		}
+	}
+	return records, nil
+}

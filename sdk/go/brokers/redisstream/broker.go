@@ -1,0 +1,223 @@
+// Package redisstream connects package consumer and the outbox to Redis Streams, in
+// Redis 7 or later. Message.Headers holds an entry's fields, and Message.Raw is a
+// redis.XMessage.
+package redisstream
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+// Config names a stream and an existing consumer group.
+type Config struct {
+	Stream, Group string
+	// Consumer is this worker's name in the group. Workers may share it. Default: the
+	// host name.
+	Consumer string
+	// DeadLetter and Parking are streams that the adapter creates. They default to
+	// "STREAM:GROUP:dead" and "STREAM:GROUP:parked".
+	DeadLetter, Parking string
+	// BodyField is the field that becomes Message.Body. Default: "body". For an entry
+	// without it, the body is a JSON object of the other fields.
+	BodyField string
+	// ClaimAfter is how long an entry of a dead worker stays pending before another
+	// worker takes it, at least 1 s. Default: 30 s.
+	ClaimAfter time.Duration
+}
+
+// ReasonTrimmed marks the dead letter for an entry that was deleted from the stream
+// while it was pending. Only its entry ID is left, in the field "entry".
+const ReasonTrimmed consumer.Reason = "TRIMMED"
+
+const (
+	defaultBodyField = "body"
+	readWait         = time.Second
+	scanStart        = "0-0"
+)
+
+// New returns the adapter for a consumer group.
+func New(client redis.UniversalClient, cfg Config) consumer.Broker {
+	host, _ := os.Hostname() // the name only helps operators
+	cfg.Consumer = cmp.Or(cfg.Consumer, host, "warifu")
+	cfg.BodyField = cmp.Or(cfg.BodyField, defaultBodyField)
+	cfg.ClaimAfter = cmp.Or(cfg.ClaimAfter, 30*time.Second)
+	prefix := cfg.Stream + ":" + cfg.Group
+	return &broker{client, cfg, adapter.Names{
+		Source: cfg.Stream, DeadLetter: cmp.Or(cfg.DeadLetter, prefix+":dead"), Parking: cmp.Or(cfg.Parking, prefix+":parked"),
+	}}
+}
+
+type broker struct {
+	client  redis.UniversalClient
+	cfg     Config
+	streams adapter.Names
+}
+
+// Inspect uses the oldest pending entry for the window, because Redis has no setting
+// that expires pending entries.
+func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
+	if b.client == nil || b.cfg.Stream == "" || b.cfg.Group == "" || b.cfg.ClaimAfter < time.Second {
+		return s, consumer.ConfigError("redisstream: the client, Stream and Group are required, and ClaimAfter must be at least 1s")
+	}
+	pending, err := b.client.XPending(ctx, b.cfg.Stream, b.cfg.Group).Result()
+	if redis.HasErrorPrefix(err, "NOGROUP") || redis.HasErrorPrefix(err, "WRONGTYPE") {
+		return s, consumer.ConfigError("%w; create the group: XGROUP CREATE %s %s 0 MKSTREAM", err, b.cfg.Stream, b.cfg.Group)
+	} else if err != nil {
+		return s, err
+	}
+	s.Window, s.WindowBasis = b.cfg.ClaimAfter, "the age of the oldest pending entry + ClaimAfter"
+	added, _, _ := strings.Cut(pending.Lower, "-")
+	if ms, err := strconv.ParseInt(added, 10, 64); err == nil {
+		s.Window += max(time.Since(time.UnixMilli(ms)).Round(time.Second), 0)
+	}
+	errs := []error{b.streams.Check()}
+	for _, key := range []string{b.streams.DeadLetter, b.streams.Parking} {
+		kind, err := b.client.Type(ctx, key).Result()
+		if err == nil && kind != "none" && kind != "stream" {
+			err = consumer.ConfigError("key %q is a %s, not a stream; set DeadLetter or Parking to another key", key, kind)
+		}
+		errs = append(errs, err)
+	}
+	return s, errors.Join(errs...)
+}
+
+func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	if sub.Parked {
+		if err := b.client.XGroupCreateMkStream(ctx, b.streams.Parking, b.cfg.Group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
+			return nil, err
+		}
+	}
+	return &session{broker: b, stream: b.streams.From(sub), cursor: scanStart}, nil
+}
+
+type session struct {
+	*broker
+	stream   string
+	cursor   string // of XAUTOCLAIM
+	nextScan time.Time
+}
+
+func (s *session) Close(context.Context) error { return nil }
+
+func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	read := s.readNew
+	if !time.Now().Before(s.nextScan) {
+		read = s.reclaim
+	}
+	entries, err := read(ctx, int64(limit))
+	for _, entry := range entries {
+		deliver(consumer.Delivery{Message: s.message(entry), Receipt: receipt{s, entry}, AckTimeout: s.cfg.ClaimAfter})
+	}
+	if errors.Is(err, redis.ErrClosed) {
+		return consumer.ConfigError("%w; close it only after Run returns", err)
+	}
+	return err
+}
+
+func (s *session) readNew(ctx context.Context, limit int64) ([]redis.XMessage, error) {
+	streams, err := s.client.XReadGroup(ctx, &redis.XReadGroupArgs{
+		Group: s.cfg.Group, Consumer: s.cfg.Consumer, Streams: []string{s.stream, ">"}, Count: limit, Block: readWait,
+	}).Result()
+	if errors.Is(err, redis.Nil) {
+		return nil, nil
+	} else if err != nil || len(streams) == 0 {
+		return nil, err
+	}
+	return streams[0].Messages, nil
+}
+
+// reclaim takes over the entries of dead workers.
+func (s *session) reclaim(ctx context.Context, limit int64) ([]redis.XMessage, error) {
+	entries, cursor, trimmed, err := s.client.XAutoClaimWithDeleted(ctx, &redis.XAutoClaimArgs{
+		Stream: s.stream, Group: s.cfg.Group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: s.cursor, Count: limit,
+	}).Result()
+	if err != nil {
+		return nil, err
+	}
+	if s.cursor = cursor; cursor == scanStart {
+		s.nextScan = time.Now().Add(s.cfg.ClaimAfter / 2)
+	}
+	for _, id := range trimmed {
+		values := []string{"entry", id, consumer.HeaderTopic, s.stream, consumer.HeaderReason, string(ReasonTrimmed)}
+		if err := s.client.XAdd(ctx, &redis.XAddArgs{Stream: s.streams.DeadLetter, Values: values}).Err(); err != nil {
+			return entries, fmt.Errorf("report the trimmed entries %v: %w", trimmed, err)
+		}
+	}
+	return entries, nil
+}
+
+func (s *session) message(entry redis.XMessage) consumer.Message {
+	m := consumer.Message{Topic: s.stream, Headers: adapter.TextHeaders(entry.Values), Raw: entry}
+	if body, ok := m.Headers[s.cfg.BodyField]; ok {
+		m.Body = []byte(body)
+		delete(m.Headers, s.cfg.BodyField)
+		return m
+	}
+	// Leave out the fields that differ between copies of one event.
+	fields := maps.Clone(m.Headers)
+	maps.DeleteFunc(fields, func(name, _ string) bool {
+		return strings.HasPrefix(name, "warifu-") || name == "traceparent" || name == "tracestate"
+	})
+	m.Body, _ = json.Marshal(fields) //nolint:errchkjson // strings always encode
+	return m
+}
+
+type receipt struct {
+	*session
+	entry redis.XMessage
+}
+
+// KeepAlive resets the idle time. JUSTID leaves the delivery count unchanged.
+func (r receipt) KeepAlive(ctx context.Context) error {
+	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.cfg.Group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
+}
+
+// Release makes the entry look idle, so the next scan takes it.
+func (r receipt) Release(ctx context.Context) error {
+	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.cfg.Group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
+	cmd.SetFirstKeyPos(1)
+	return r.client.Process(ctx, cmd)
+}
+
+func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	if r.stream != r.streams.Parking {
+		return r.client.XAck(ctx, r.stream, r.cfg.Group, r.entry.ID).Err()
+	}
+	// The parking stream gains an entry in every round, and has no other reader.
+	_, err := r.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
+		tx.XAck(ctx, r.stream, r.cfg.Group, r.entry.ID)
+		tx.XDel(ctx, r.stream, r.entry.ID)
+		return nil
+	})
+	return err
+}
+
+func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	fields := adapter.TextHeaders(r.entry.Values)
+	maps.Copy(fields, extra)
+	return r.client.XAdd(ctx, &redis.XAddArgs{Stream: r.streams.To(to), Values: pairs(fields)}).Err()
+}
+
+// pairs sorts the fields, because Redis stores entries with the same field order compactly.
+func pairs(fields map[string]string) []string {
+	values := make([]string, 0, 2*len(fields))
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		values = append(values, name, fields[name])
+	}
+	return values
+}

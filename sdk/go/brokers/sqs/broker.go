@@ -1,0 +1,214 @@
+// Package sqs connects package consumer and the outbox to Amazon SQS standard and FIFO
+// queues. Message.Headers holds the message attributes, and Message.Raw is a *types.Message.
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+// Config names the queues by URL. All three must exist.
+type Config struct {
+	QueueURL string
+	// DeadLetterURL and ParkingURL default to the queue's name with "-dead" and
+	// "-parked" added, before any ".fifo".
+	DeadLetterURL, ParkingURL string
+	// WaitTime is the long-polling time, 1-20 s. Default: 20 s.
+	WaitTime time.Duration
+}
+
+// New returns the adapter for a queue.
+func New(client *awssqs.Client, cfg Config) consumer.Broker {
+	sibling := func(suffix string) string {
+		if name, fifo := strings.CutSuffix(cfg.QueueURL, fifoSuffix); fifo {
+			return name + suffix + fifoSuffix
+		}
+		return cfg.QueueURL + suffix
+	}
+	return &broker{client, cmp.Or(cfg.WaitTime, waitMax), adapter.Names{
+		Source: cfg.QueueURL, DeadLetter: cmp.Or(cfg.DeadLetterURL, sibling("-dead")), Parking: cmp.Or(cfg.ParkingURL, sibling("-parked")),
+	}}
+}
+
+const (
+	fifoSuffix  = ".fifo"
+	waitMax     = 20 * time.Second
+	batchMax    = 10
+	callTimeout = 15 * time.Second
+	// visibilityMin leaves time for a keep-alive. A queue's own timeout can be 0.
+	visibilityMin = 2 * time.Second
+)
+
+type broker struct {
+	client *awssqs.Client
+	wait   time.Duration
+	queues adapter.Names
+}
+
+type queueSettings struct{ retention, visibility time.Duration }
+
+func (b *broker) settings(ctx context.Context, url string) (queueSettings, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	out, err := b.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll}})
+	if err != nil {
+		return queueSettings{}, fmt.Errorf("read queue %s: %w", url, err)
+	}
+	retention, err1 := strconv.Atoi(out.Attributes["MessageRetentionPeriod"])
+	visibility, err2 := strconv.Atoi(out.Attributes["VisibilityTimeout"])
+	return queueSettings{time.Duration(retention) * time.Second, max(time.Duration(visibility)*time.Second, visibilityMin)}, errors.Join(err1, err2)
+}
+
+func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
+	if b.client == nil || b.queues.Source == "" || b.wait < time.Second || b.wait > waitMax {
+		return consumer.Settings{}, consumer.ConfigError("sqs: the client and QueueURL are required, and WaitTime must be 1-20s")
+	}
+	errs := []error{b.queues.Check()}
+	read := func(url string) queueSettings {
+		s, err := b.settings(ctx, url)
+		if _, missing := errors.AsType[*types.QueueDoesNotExist](err); missing {
+			err = consumer.ConfigError("queue %s does not exist; create it with aws sqs create-queue", url)
+		}
+		errs = append(errs, err)
+		return s
+	}
+	source, dead := read(b.queues.Source), read(b.queues.DeadLetter)
+	read(b.queues.Parking)
+	return consumer.Settings{
+		Window:      2*source.retention + dead.retention + source.visibility,
+		WindowBasis: "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout",
+	}, errors.Join(errs...)
+}
+
+func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	url := b.queues.From(sub)
+	s, err := b.settings(ctx, url)
+	if err != nil {
+		return nil, err
+	}
+	return &session{broker: b, url: url, visibility: s.visibility}, nil
+}
+
+type session struct {
+	*broker
+	url        string
+	visibility time.Duration
+	backlog    bool // the last receive was full
+}
+
+func (s *session) Close(context.Context) error { return nil }
+
+// Fetch receives at most ten messages per request. While there is a backlog, it sends
+// several requests at once.
+func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	requests, wait := 1, s.wait
+	if s.backlog && limit >= 2*batchMax {
+		requests, wait = min(limit/batchMax, batchMax), time.Second
+	}
+	s.backlog = true
+	type response struct {
+		messages []types.Message
+		err      error
+	}
+	responses := make(chan response, requests)
+	for range requests {
+		go func() {
+			messages, err := s.receive(ctx, min(limit, batchMax), wait)
+			responses <- response{messages, err}
+		}()
+	}
+	var errs []error
+	for range requests {
+		r := <-responses
+		if errs = append(errs, r.err); len(r.messages) < min(limit, batchMax) {
+			s.backlog = false
+		}
+		for i := range r.messages {
+			deliver(s.delivery(&r.messages[i]))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (s *session) receive(ctx context.Context, limit int, wait time.Duration) ([]types.Message, error) {
+	ctx, cancel := context.WithTimeout(ctx, wait+callTimeout)
+	defer cancel()
+	out, err := s.client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
+		QueueUrl: &s.url, MaxNumberOfMessages: int32(limit), //nolint:gosec // at most batchMax
+		WaitTimeSeconds: seconds(wait), VisibilityTimeout: seconds(s.visibility),
+		MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out.Messages, nil
+}
+
+func seconds(d time.Duration) int32 { return int32((d + time.Second - 1) / time.Second) } //nolint:gosec // at most 12 hours
+
+func (s *session) delivery(m *types.Message) consumer.Delivery {
+	attributes := unpack(m.MessageAttributes)
+	headers := make(map[string]string, len(attributes))
+	for name, a := range attributes {
+		headers[name] = cmp.Or(aws.ToString(a.StringValue), string(a.BinaryValue))
+	}
+	d := consumer.Delivery{
+		Message: consumer.Message{Topic: s.url, Key: m.Attributes["MessageGroupId"], Headers: headers, Body: []byte(aws.ToString(m.Body)), Raw: m},
+		Receipt: receipt{s, m, attributes}, AckTimeout: s.visibility,
+	}
+	if strings.HasSuffix(s.url, fifoSuffix) { // a standard queue's groups are unordered
+		d.OrderKey = d.Message.Key
+	}
+	return d
+}
+
+type receipt struct {
+	session    *session
+	message    *types.Message
+	attributes attributeMap
+}
+
+func (r receipt) KeepAlive(ctx context.Context) error { return r.hide(ctx, r.session.visibility) }
+
+func (r receipt) Release(ctx context.Context) error { return r.hide(ctx, 0) }
+
+func (r receipt) hide(ctx context.Context, d time.Duration) error {
+	_, err := r.session.client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
+		QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle, VisibilityTimeout: seconds(d),
+	})
+	return err
+}
+
+func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	_, err := r.session.client.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle})
+	return err
+}
+
+func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	attributes := attributeMap{}
+	maps.Copy(attributes, r.attributes)
+	attributes.add(extra)
+	in := &awssqs.SendMessageInput{QueueUrl: new(r.session.queues.To(to)), MessageBody: r.message.Body, MessageAttributes: pack(attributes)}
+	if strings.HasSuffix(*in.QueueUrl, fifoSuffix) {
+		// With the original deduplication ID, SQS would drop a message that is parked again.
+		in.MessageDeduplicationId = new(rand.Text())
+		in.MessageGroupId = new(cmp.Or(r.message.Attributes["MessageGroupId"], aws.ToString(r.message.MessageId)))
+	}
+	_, err := r.session.client.SendMessage(ctx, in)
+	return err
+}

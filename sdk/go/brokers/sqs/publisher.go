@@ -1,0 +1,60 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"unicode/utf8"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/aws/smithy-go"
+
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+// NewPublisher returns an outbox publisher. A message's queue URL is urlPrefix followed
+// by its topic. On a FIFO queue, the event ID is the deduplication ID and the key is the
+// message group; either is hashed if SQS would reject it. Bodies must be text.
+func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
+	return outbox.PublisherFunc(func(ctx context.Context, messages []outbox.Message) []error {
+		return adapter.PublishEach(messages, func(m *outbox.Message) error {
+			// The SDK would silently replace invalid bytes.
+			if len(m.Body) == 0 || !utf8.Valid(m.Body) {
+				return adapter.Poison(errors.New("SQS needs a non-empty UTF-8 body"))
+			}
+			attributes := attributeMap{}
+			attributes.add(adapter.Headers(m, true))
+			in := &awssqs.SendMessageInput{QueueUrl: new(urlPrefix + m.Topic), MessageBody: new(string(m.Body)), MessageAttributes: pack(attributes)}
+			if strings.HasSuffix(*in.QueueUrl, fifoSuffix) {
+				in.MessageDeduplicationId, in.MessageGroupId = new(token(m.ID)), new(token(cmp.Or(m.Key, m.ID)))
+			}
+			_, err := client.SendMessage(ctx, in)
+			return classify(err)
+		})
+	})
+}
+
+const tokenMax = 128
+
+func token(s string) string {
+	if len(s) <= tokenMax && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return s
+	}
+	sum := sha256.Sum256([]byte(s))
+	return hex.EncodeToString(sum[:])
+}
+
+func classify(err error) error {
+	if _, missing := errors.AsType[*types.QueueDoesNotExist](err); missing || err == nil {
+		return err
+	}
+	if api, ok := errors.AsType[smithy.APIError](err); ok && (api.ErrorCode() == "InvalidMessageContents" || api.ErrorCode() == "InvalidParameterValue") {
+		return adapter.Poison(err)
+	}
+	return adapter.Unavailable(err)
+}
