@@ -4,10 +4,10 @@ import { builtinModules } from "node:module";
 import tseslint from "typescript-eslint";
 
 /** What only servers have; everything else runs in browsers and workers too. */
-const forServers = ["src/node.ts", "src/node/**", "src/pg.ts", "src/pg/**", "src/http/node*.ts", "src/express.ts", "src/fastify.ts", "src/testing/dev.ts"];
+const forServers = ["src/brokers/**", "src/node.ts", "src/node/**", "src/pg.ts", "src/pg/**", "src/http/node*.ts", "src/express.ts", "src/fastify.ts", "src/testing/dev.ts"];
 
 /** Peers that not everybody installs: their types may be named, but nothing is loaded. */
-const optionalPeers = ["express", "fastify", "hono", "pg", "@connectrpc/connect-node"];
+const optionalPeers = ["amqplib", "express", "fastify", "hono", "pg", "@connectrpc/connect-node"];
 
 const typesOnly = {
   regex: `^(${optionalPeers.join("|")})(/|$)`,

@@ -126,7 +126,7 @@ export class WarifuError extends Error {
   /**
    * With UNAVAILABLE of a claim: the failure policy in force for its consumer, and
    * FAIL_CLOSED where that gave no answer: the journal is full, the server refused, or
-   * the key is known.
+   * the key is known. `policy` sets it too when the server cannot be reached.
    */
   readonly onUnavailable: OnUnavailable | undefined;
   /** This call certainly changed nothing, on none of its tries. See `outcomeUnknown`. */

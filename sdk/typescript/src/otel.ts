@@ -15,7 +15,7 @@
  * @module
  */
 
-import { type TracerProvider, trace } from "@opentelemetry/api";
+import { context, propagation, type TracerProvider, trace } from "@opentelemetry/api";
 import { newTracing } from "./otel/spans.js";
 import type { Tracing } from "./tracing.js";
 
@@ -43,4 +43,13 @@ const scope = "@warifu/client";
  */
 export function tracing(options: TracingOptions = {}): Tracing {
   return newTracing((options.tracerProvider ?? trace).getTracer(scope));
+}
+
+/**
+ * The `around` option of a consumer: runs a message's attempts in the trace that its headers
+ * name. It uses the global propagator and context manager.
+ */
+export function continueTrace<T>(message: { readonly headers: Readonly<Record<string, string>> }, run: () => T): T {
+  const headers = Object.fromEntries(Object.entries(message.headers).map(([name, value]) => [name.toLowerCase(), value]));
+  return context.with(propagation.extract(context.active(), headers), run);
 }

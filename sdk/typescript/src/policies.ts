@@ -133,6 +133,7 @@ export class Policies {
       // Who was told to be closed, and is told nothing any more, stays closed.
       k.policy = { ...none, onUnavailable: effective(none.onUnavailable, onUnavailable) };
       k.failure = answer;
+      if (answer.open) answer.onUnavailable = k.policy.onUnavailable;
     }
     const pauseMs = backoff(askAgainMinMs, refreshDefaultMs, k.failures);
     k.failures++;

@@ -26,6 +26,9 @@ export interface DeliveryOptions {
 
 /** Remembers events in a table of the caller's database. It may be shared; the transactions given to it may not. */
 export interface Inbox {
+  /** How long events are retained. `createInbox` always sets it. */
+  readonly retentionMs?: number;
+
   /**
    * Runs `handler` when the event is new, and stores its outcome with it: both are in the
    * transaction that the caller has begun on `client`, and are committed or rolled back
@@ -121,6 +124,7 @@ export function createInbox(config: InboxConfig): Inbox {
 
 function inboxOf(settings: Settings, tenant: string): Inbox {
   return {
+    retentionMs: settings.retentionMs,
     apply: async (client, event, handler, options) => {
       checkCall(event, handler);
       const a = inTransaction(settings, tenant, client, options?.signal);

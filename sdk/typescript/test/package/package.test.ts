@@ -15,10 +15,15 @@ const read = (path: string): string => readFileSync(join(root, path), "utf8");
 const manifest = manifestOf(root);
 const subpaths = Object.keys(manifest.exports).filter((subpath) => subpath !== "./package.json");
 /** What is of use only on top of a peer, and loads it. */
-const peerOf: Readonly<Record<string, string>> = { "./otel": "@opentelemetry/api" };
+const peerOf: Readonly<Record<string, readonly string[]>> = {
+  "./jetstream": ["@nats-io/jetstream", "@nats-io/transport-node"],
+  "./kafka": ["@platformatic/kafka"],
+  "./otel": ["@opentelemetry/api"],
+  "./sqs": ["@aws-sdk/client-sqs"],
+};
 const specifiers = subpaths.filter((subpath) => !(subpath in peerOf)).map((subpath) => `@warifu/client${subpath.slice(1)}`);
 /** What only servers can load. */
-const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./testing/dev"]);
+const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./sqs", "./testing/dev"]);
 
 let project: Project;
 let server: DevServer;
@@ -76,8 +81,7 @@ function loaded(how: string): string {
 
 describe("built files", () => {
   test.each(subpaths)("%s imports what may be installed and nothing of Node's where that is missing", async (subpath) => {
-    const peer = peerOf[subpath];
-    const allowed = new RegExp(`^(${[...Object.keys(manifest.dependencies), ...(peer === undefined ? [] : [peer])].join("|")})(/|$)`);
+    const allowed = new RegExp(`^(${[...Object.keys(manifest.dependencies), ...(peerOf[subpath] ?? [])].join("|")})(/|$)`);
     for (const format of ["mjs", "cjs"]) {
       const name = subpath === "." ? "index" : subpath.slice(2);
       const foreign = await imports(join(root, `dist/${name}.${format}`));

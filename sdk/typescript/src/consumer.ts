@@ -1,0 +1,28 @@
+/**
+ * A deduplicating consumer loop for message brokers. The adapters are in
+ * `@warifu/client/rabbitmq`, `/kafka`, `/jetstream` and `/sqs`.
+ *
+ * The loop holds a message until its event has an outcome. It retries in place and keeps
+ * the message alive, so waiting uses none of the broker's delivery attempts.
+ *
+ * | Situation | What the loop does |
+ * |---|---|
+ * | completed, or a duplicate | acknowledges the message |
+ * | Warifu is unavailable | stops fetching and retries |
+ * | in progress elsewhere | retries until the other attempt ends |
+ * | the handler throws | backs off; dead-letters after `maxAttempts` |
+ * | in doubt | parks it; checks again every `parkDelayMs` |
+ * | no ID, reused ID, too old | dead-letters it with the reason |
+ *
+ * @module
+ */
+
+export { ConfigError } from "./consumer/broker.js";
+export type { Broker, BrokerSettings, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
+export { createConsumer } from "./consumer/consumer.js";
+export type { Consumer } from "./consumer/consumer.js";
+export { permanent, withInbox, withService } from "./consumer/handler.js";
+export type { Attempt, HandlerCall, MessageHandler } from "./consumer/handler.js";
+export { header, jsonField, messageId } from "./consumer/id.js";
+export type { IdSource } from "./consumer/id.js";
+export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";

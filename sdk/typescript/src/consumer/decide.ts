@@ -1,0 +1,85 @@
+/** The loop's decisions, as pure functions. */
+
+import { backoff } from "../clock.js";
+import { WarifuError } from "../error.js";
+import type { WarifuEvent } from "../event.js";
+import type { BrokerSettings, Destination, Warning } from "./broker.js";
+import { type Attempt, isPermanent } from "./handler.js";
+
+/** Why a message was parked or dead-lettered. */
+export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT";
+
+/**
+ * retry: after a handler failure. wait: another attempt holds the lease. pause: Warifu or the
+ * inbox database cannot decide. stop: every message would fail in the same way.
+ */
+export type Step =
+  | { readonly action: "ack" | "wait" }
+  | { readonly action: "retry" | "pause" | "stop"; readonly cause: unknown }
+  | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
+
+/** `last` says whether a handler failure would be the final one. */
+export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Step {
+  switch (attempt.outcome) {
+    case "GRANTED":
+    case "UNPROTECTED":
+    case "DUPLICATE":
+      return { action: "ack" };
+    case "IN_PROGRESS":
+      return { action: "wait" };
+    case "IN_DOUBT":
+      return { action: "parking", reason: "IN_DOUBT", cause: "the event is in doubt until an operator resolves it" };
+    case "MISMATCH":
+      return { action: "deadLetter", reason: "MISMATCH", cause: "the event ID was used for different content" };
+    case "TOO_OLD":
+      return { action: "deadLetter", reason: "TOO_OLD", cause: "the event is older than the retention" };
+    case "FAILED":
+      return last || isPermanent(attempt.error)
+        ? { action: "deadLetter", reason: "HANDLER_FAILED", cause: attempt.error }
+        : { action: "retry", cause: attempt.error };
+    case "UNDECIDED":
+      return undecided(event, attempt.error);
+  }
+}
+
+function undecided(event: WarifuEvent, cause: unknown): Step {
+  if (!(cause instanceof WarifuError)) return { action: "pause", cause };
+  if (cause.kind === "CLOSED") return { action: "stop", cause };
+  // After the handler ran, the next claim finds the completion.
+  if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };
+  // The ID was checked earlier, so only an event time can be the message's fault.
+  if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };
+  return { action: "stop", cause };
+}
+
+/** The first and the longest backoff. */
+export type Delays = readonly [baseMs: number, maxMs: number];
+export const pollDelays: Delays = [20, 2000];
+export const pauseDelays: Delays = [250, 5000];
+export const retryDelayMaxMs = 60_000;
+
+/** The backoff before retry `n`, counted from 0. `random` is in [0,1). */
+export function delay([baseMs, maxMs]: Delays, n: number, random: number): number {
+  return (backoff(baseMs, Math.max(baseMs, maxMs), n) * (1 + random)) / 2;
+}
+
+/** Compares the broker's redelivery window with the retention. */
+export function compare(broker: BrokerSettings, kept: { retentionMs: number; windowMs: number }, parkDelayMs: number): Warning[] {
+  const warnings: Warning[] = [];
+  const text = (ms: number): string => (ms % 3_600_000 === 0 ? `${ms / 3_600_000}h` : `${Math.ceil(ms / 1000)}s`);
+  if (broker.window !== undefined && broker.window.ms > kept.retentionMs) {
+    const window = text(broker.window.ms);
+    warnings.push({
+      code: "RETENTION_TOO_SHORT",
+      message: `the broker can redeliver for ${window} (${broker.window.basis}), but events are retained for ${text(kept.retentionMs)}; raise the consumer's redelivery window to ${window}`,
+    });
+  }
+  // Resolving an event retains it for at least one more redelivery window.
+  if (kept.windowMs < 2 * parkDelayMs) {
+    warnings.push({
+      code: "PARKING_TOO_LONG",
+      message: `a resolved event is retained for ${text(kept.windowMs)}, but its message is parked for ${text(parkDelayMs)}; raise the consumer's redelivery window to ${text(2 * parkDelayMs)}, or lower parkDelayMs`,
+    });
+  }
+  return warnings;
+}

@@ -1,0 +1,59 @@
+/** The sources of event IDs. */
+
+import { lookUp, parsePointer } from "../http/pointer.js";
+import { bytesOf, wellFormed } from "../text.js";
+import { ConfigError, type Message } from "./broker.js";
+
+/**
+ * Returns a message's event ID, or throws: 1-512 bytes of UTF-8 without NUL. The ID must be
+ * the same on every delivery and every resend of the event.
+ */
+export type IdSource = (message: Message) => string;
+
+/** Uses `message.id` as the event ID. */
+export function messageId(): IdSource {
+  return ({ id }) => {
+    if (id === "") throw new Error("the producer set no message ID");
+    return id;
+  };
+}
+
+/** Reads the event ID from a header or an SQS attribute. An exact match precedes a case-insensitive one. */
+export function header(name: string): IdSource {
+  return ({ headers }) => {
+    const names = Object.keys(headers).sort();
+    const match = names.find((n) => n === name) ?? names.find((n) => n.toLowerCase() === name.toLowerCase());
+    const id = match === undefined ? "" : (headers[match] ?? "");
+    if (id === "") throw new Error(`header ${JSON.stringify(name)} is missing or empty`);
+    return id;
+  };
+}
+
+/**
+ * Reads the event ID from a JSON body.
+ *
+ * @param pointer - A JSON pointer (RFC 6901) to a string or an integer, such as "/order/id".
+ * @throws ConfigError if the pointer is invalid.
+ */
+export function jsonField(pointer: string): IdSource {
+  const path = parsePointer(pointer);
+  if (typeof path === "string") throw new ConfigError(path);
+  return ({ body }) => {
+    const field = lookUp(body, path);
+    if (field.found === "FAULT") throw new Error(field.fault);
+    if (field.found === "VALUE" && typeof field.value === "string") return field.value;
+    // The text, because a number loses digits above 2^53.
+    if (field.found === "VALUE" && /^-?\d+$/.test(field.text)) return field.text;
+    throw new Error(`the body has no string or integer at ${pointer}`);
+  };
+}
+
+const idBytesMax = 512;
+
+export function checkId(id: unknown): string {
+  // Decoding turns every invalid byte into U+FFFD, which would merge different IDs.
+  if (typeof id !== "string" || id === "" || !wellFormed(id) || bytesOf(id) > idBytesMax || /[\0\uFFFD]/.test(id)) {
+    throw new Error(`the event ID must be 1-${idBytesMax} bytes of UTF-8 without NUL`);
+  }
+  return id;
+}

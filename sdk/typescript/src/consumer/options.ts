@@ -1,0 +1,103 @@
+/** A consumer's options and metrics. */
+
+import { raw } from "../digest/scheme.js";
+import type { Digest } from "../event.js";
+import type { Logger } from "../options.js";
+import { type Broker, ConfigError, type Message } from "./broker.js";
+import type { MessageHandler } from "./handler.js";
+import type { IdSource } from "./id.js";
+
+/** Configures a consumer. */
+export interface ConsumerOptions {
+  /** The Warifu consumer whose policy applies. */
+  readonly name: string;
+  readonly broker: Broker;
+  readonly id: IdSource;
+  /** Usually the result of `withService` or `withInbox`. */
+  readonly handler: MessageHandler;
+  /**
+   * Fingerprints the content, to detect a reused ID. Default: the SHA-256 of the body. Use
+   * `@warifu/client/digest` if a resend can serialize the body differently.
+   */
+  readonly digests?: (message: Message) => Promise<readonly Digest[]> | readonly Digest[];
+  /** Returns when the event was created, so that Warifu can detect events older than its retention. */
+  readonly time?: (message: Message) => Date | undefined;
+  /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
+  readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
+  /** Bounds both running handlers and held messages. Default: 16. */
+  readonly concurrency?: number;
+  /** How many handler failures dead-letter a message. Default: 5. */
+  readonly maxAttempts?: number;
+  /** The backoff after the first failure. It doubles up to one minute. Default: 1 s. */
+  readonly retryDelayMs?: number;
+  /** The interval between checks of an in-doubt event, at most 15 minutes. Default: 1 minute. */
+  readonly parkDelayMs?: number;
+  /** How long running handlers may continue after the stop signal. Then their signals abort. Default: 25 s. */
+  readonly drainTimeoutMs?: number;
+  /**
+   * How many consecutive messages without a usable ID stop the consumer. Default: 3 until a
+   * usable ID has been seen, then 100. `Infinity` dead-letters them all.
+   */
+  readonly maxMissingIds?: number;
+  /** Default: `console`. */
+  readonly logger?: Pick<Logger, "warn">;
+}
+
+/** A consumer's metrics. `inFlight` and `paused` are gauges; the others are counters. */
+export interface ConsumerStats {
+  /** Deliveries, including each check of a parked message. */
+  received: number;
+  /** Events that this consumer completed. */
+  applied: number;
+  /** Deliveries answered from a stored result. */
+  duplicates: number;
+  /** Handler errors. */
+  failures: number;
+  deadLettered: number;
+  /** Messages moved from the source to the parking destination. */
+  parked: number;
+  reconnects: number;
+  /** Failed keep-alives, acknowledgements, releases and copies. */
+  brokerErrors: number;
+  /** Messages held now. */
+  inFlight: number;
+  /** Held messages that wait for Warifu or the inbox database. */
+  paused: number;
+}
+
+export type Settings = Required<Omit<ConsumerOptions, "maxMissingIds">> & { readonly maxMissingIds: number | undefined };
+
+/** Stays below RabbitMQ's 30-minute consumer timeout, because the loop holds a parked message until it is due. */
+const parkDelayMaxMs = 900_000;
+
+export function settingsOf(o: ConsumerOptions): Settings {
+  const s: Settings = {
+    ...o,
+    digests: o.digests ?? (async ({ body }) => [await raw(body)]),
+    time: o.time ?? (() => undefined),
+    around: o.around ?? ((_, run) => run()),
+    concurrency: o.concurrency ?? 16,
+    maxAttempts: o.maxAttempts ?? 5,
+    retryDelayMs: o.retryDelayMs ?? 1000,
+    parkDelayMs: o.parkDelayMs ?? 60_000,
+    drainTimeoutMs: o.drainTimeoutMs ?? 25_000,
+    maxMissingIds: o.maxMissingIds,
+    logger: o.logger ?? console,
+  };
+  const given: Partial<ConsumerOptions> = o; // JavaScript callers can omit anything
+  const rules: readonly (readonly [boolean, string])[] = [
+    [/^[A-Za-z0-9._/-]{1,128}$/.test(given.name ?? ""), "name must be 1-128 characters of [A-Za-z0-9._/-]"],
+    [typeof given.broker?.connect === "function", "broker is required"],
+    [typeof given.id === "function", "id is required: use messageId(), header() or jsonField()"],
+    [typeof given.handler?.handle === "function", "handler is required: use withService() or withInbox()"],
+    [Number.isInteger(s.concurrency) && s.concurrency >= 1 && s.concurrency <= 10_000, "concurrency must be 1-10000"],
+    [s.maxAttempts >= 1, "maxAttempts must be at least 1"],
+    [s.retryDelayMs > 0, "retryDelayMs must be positive"],
+    [s.parkDelayMs >= 100 && s.parkDelayMs <= parkDelayMaxMs, `parkDelayMs must be 100-${parkDelayMaxMs}`],
+    [s.drainTimeoutMs > 0, "drainTimeoutMs must be positive"],
+    [(s.maxMissingIds ?? 1) >= 1, "maxMissingIds must be at least 1"],
+  ];
+  const problems = rules.filter(([ok]) => !ok).map(([, problem]) => problem);
+  if (problems.length > 0) throw new ConfigError(problems.join("; "));
+  return s;
+}

@@ -1,0 +1,46 @@
+import type { RecordsBatch } from "@platformatic/kafka";
+import { expect, test } from "vitest";
+import { Partition } from "../../src/brokers/kafka-partition.js";
+
+const transactional = 0x10;
+const marker = 0x30;
+
+function batch(offset: number, attributes = 0): RecordsBatch {
+  const record = { offsetDelta: 0, timestampDelta: 0n, key: null, value: null, headers: [], length: 0, attributes: 0 };
+  const fields = { firstOffset: BigInt(offset), firstTimestamp: 0n, lastOffsetDelta: 0, producerId: 7n, attributes };
+  return { ...fields, records: [record] } as Partial<RecordsBatch> as RecordsBatch;
+}
+
+function deliverAll(partition: Partition) {
+  const all = [];
+  for (let next = partition.next(false); next; next = partition.next(false)) all.push(next);
+  return all;
+}
+
+test("commits the settled prefix, across gaps", () => {
+  const partition = new Partition("t", 0, 100n);
+  partition.add({ records: [99, 100, 101, 102, 110].map((offset) => batch(offset)), abortedTransactions: [] });
+  const delivered = deliverAll(partition);
+  const commits = [0, 2, 1, 3].map((i) => {
+    delivered[i]!.settle();
+    return partition.commit;
+  });
+  expect(commits).toEqual([101n, 101n, 103n, 111n]);
+});
+
+test("skips every aborted transaction, also one without its marker", () => {
+  const partition = new Partition("t", 0, 0n);
+  const records = [0, 1, 2, 3, 4].map((offset) => batch(offset, offset % 2 === 0 ? transactional : marker));
+  partition.add({ records, abortedTransactions: [4n, 0n].map((firstOffset) => ({ producerId: 7n, firstOffset })) });
+  expect(deliverAll(partition).map(({ record }) => record.offset)).toEqual([2n]);
+  expect(partition.position).toBe(5n);
+});
+
+test("delivers one record at a time when the partition is ordered", () => {
+  const partition = new Partition("t", 0, 0n);
+  partition.add({ records: [batch(0), batch(1)], abortedTransactions: [] });
+  const first = partition.next(true)!;
+  expect(partition.next(true)).toBeUndefined();
+  first.settle();
+  expect(partition.next(true)?.record.offset).toBe(1n);
+});
