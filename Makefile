@@ -75,14 +75,15 @@ run: build ## build and start `warifu dev` (LISTEN=127.0.0.1:8080 DATA=./warifu-
 test: ## Go and the TypeScript SDK on the embedded store; needs only Go, Node and make
 	@.ci/steps test-binary ts-test go-test
 	@echo
-	@echo "Not run: make test-integration (race detector, PostgreSQL, faults, browser),"
+	@echo "Not run: make test-integration (race detector, PostgreSQL, brokers, faults, browser),"
 	@echo "         make test-deploy (linters, compatibility, packaging), make soak (long forms)."
 
 # Many of these tests wait for leases and restarts, so two lanes run side by side.
 .PHONY: test-integration integration-race integration-rest
-test-integration: ## race detector, PostgreSQL, multi-process faults, browser; installs Debian packages
+test-integration: ## race detector, PostgreSQL, brokers, multi-process faults, browser; installs Debian packages
 	@$(MAKE) --no-print-directory services test-binary
 	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-race integration-rest
+	@.ci/steps broker-test
 integration-race:
 	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps go-race
 integration-rest:
@@ -138,6 +139,27 @@ go-process: services ## the Go packages that make test-integration runs without 
 .PHONY: go-race
 go-race: services ## all other Go packages, with the race detector (ARGS as above)
 	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
+
+# The adapters and their suite are separate modules, so that other users get no broker client.
+BROKERS := sdk/go/brokers
+BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
+
+# The tests mostly wait for leases and broker timeouts, so many run at once.
+.PHONY: broker-test broker-bench demo-nats brokers
+broker-test: brokers ts-build ## every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
+	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
+	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 12 -timeout 30m $(ARGS)
+
+broker-bench: brokers ## each Go adapter with and without deduplication, and its memory (needs an idle machine)
+	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
+
+brokers: test-binary
+	@.ci/install postgres
+	@.ci/brokers nats rabbitmq moto redis redis8
+
+demo-nats: test-binary ## kill a worker on NATS JetStream, and compare deliveries with effects
+	@.ci/brokers nats
+	@cd $(BROKERS)/conformance && $(GO) run ./demo $(TEST_BINARY) $(CURDIR)/.tools/brokers/nats/nats-server
 
 # Node's packages are installed when the lock file changed, and not otherwise.
 $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
@@ -313,12 +335,12 @@ fmt-check:
 
 .PHONY: mod-check
 mod-check:
-	@$(GO) mod tidy -diff
+	@for module in . $(BROKER_MODULES); do $(GO) -C $$module mod tidy -diff; done
 
 .PHONY: lint
 lint: $(GOLANGCI)
 	@$(GOLANGCI) run ./...
-	@cd deploy/release/compat && $(CURDIR)/$(GOLANGCI) run ./...
+	@for module in deploy/release/compat $(BROKER_MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI) run ./...); done
 
 $(GOLANGCI):
 	@.ci/tool $(CURDIR)/$(@D) github.com/golangci/golangci-lint/v2/cmd/golangci-lint $(GOLANGCI_VERSION) golangci-lint

@@ -1,0 +1,135 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	natsjs "github.com/nats-io/nats.go/jetstream"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+func TestPublisherSetsTheDeduplicationID(t *testing.T) {
+	each(t, goTargets, func(t *testing.T, g target) {
+		q := newQueue(t, g, queueOptions{})
+		m := outbox.Message{Event: outbox.Event{ID: "évent 1", Key: "a key", Body: []byte("body"), ContentType: "text/plain", Headers: map[string]string{"h": "v"}}}
+		q.publish(t, m)
+		q.publish(t, m)
+		want := 2
+		if g.adapter == "jetstream" || g.variant == "fifo" {
+			want = 1
+		}
+		await(t, "the messages", func() bool { return q.backlog() == want })
+		got := fetch(t, q.source, 1)[0]
+		hasID := g.adapter == "jetstream" || g.adapter == "rabbitmq" || g.adapter == "amqp10"
+		if got.Header(consumer.HeaderEventID) != m.ID || got.Header("h") != "v" || string(got.Body) != "body" || hasID && got.ID != m.ID {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestRedis8DeduplicatesPublishes(t *testing.T) {
+	t.Parallel()
+	client := connectRedis(must(redis8Server())(t).url)
+	t.Cleanup(func() { _ = client.Close() })
+	q := &queue{publisher: redisstream.NewPublisher(client, "shop"), topic: uniqueName()}
+	q.publish(t, keyed("", "a", "b")...)
+	q.publish(t, keyed("", "a")...)
+	if n := must(client.XLen(t.Context(), q.topic).Result())(t); n != 2 {
+		t.Errorf("%d entries", n)
+	}
+}
+
+// A bad message must neither count as published, nor pause the relay as an outage would.
+func TestPublisherReportsBadMessages(t *testing.T) {
+	each(t, goTargets, func(t *testing.T, g target) {
+		q := newQueue(t, g, queueOptions{})
+		bad := []outbox.Event{{Topic: q.topic + "-missing", Body: []byte("x")}, {Topic: q.topic, Body: []byte(strings.Repeat("x", 1<<20+1))}}
+		if g.adapter == "redis" {
+			bad = []outbox.Event{{Topic: q.topic, Headers: map[string]string{"body": "x"}}}
+		}
+		for _, e := range bad {
+			e.ID = "bad"
+			batch := []outbox.Message{{Event: e}, {Event: outbox.Event{ID: "good", Topic: q.topic, Body: []byte("x")}}}
+			if errs := q.publisher.Publish(deadline(t), batch); errs[0] == nil || errors.Is(errs[0], outbox.ErrUnavailable) || errs[1] != nil {
+				t.Errorf("%d bytes to %s: %v", len(e.Body), e.Topic, errs)
+			}
+		}
+	})
+}
+
+func TestPublisherReportsAnOutage(t *testing.T) {
+	for _, g := range goTargets { // not parallel: it stops the shared brokers
+		if g.adapter == "rabbitmq" || g.adapter == "amqp10" || g.variant != "" {
+			continue // TestBrokerRestart covers RabbitMQ, which is slow to start
+		}
+		q, server := newQueue(t, g, queueOptions{}), must(adapters[g.adapter].server())(t)
+		server.kill()
+		q.wantUnavailable(t)
+		check(t, server.start())
+	}
+}
+
+func (q *queue) wantUnavailable(t *testing.T) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	errs := q.publisher.Publish(ctx, []outbox.Message{{Event: outbox.Event{ID: "unsent", Topic: q.topic, Body: []byte("{}")}}})
+	if !errors.Is(errs[0], outbox.ErrUnavailable) {
+		t.Errorf("%s: %v", q.target, errs[0])
+	}
+}
+
+// RabbitMQ confirms a message that no queue receives.
+func TestDeletedDeadLetterQueueLosesNothing(t *testing.T) {
+	each(t, []target{{"rabbitmq", "classic", false}, {"rabbitmq", "classic", true}, {"amqp10", "classic", false}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		w := s.start("")
+		s.send(1)
+		s.drain()
+		must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
+			_, err := ch.QueueDelete(s.dead.Name, false, false, false)
+			return amqp.Queue{}, err
+		}))(t)
+		s.sendBad(consumer.ReasonNoID, event{}, nil)
+		s.await("a failed copy", func() bool { return strings.Contains(w.Output(), "forward") })
+		must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
+			return ch.QueueDeclare(s.dead.Name, true, false, false, false, nil)
+		}))(t)
+		s.verify()
+	})
+}
+
+func TestJetStreamRejectsBackOff(t *testing.T) {
+	each(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		js := must(connectNATS(s.URL))(t)
+		defer js.Conn().Close()
+		must(js.UpdateConsumer(t.Context(), s.name, natsjs.ConsumerConfig{Durable: group, MaxDeliver: 5, BackOff: []time.Duration{time.Second, time.Minute}}))(t)
+		s.wantConfigError()
+	})
+}
+
+func TestRedisReportsTrimmedEntries(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{adapter: "redis"}, queueOptions{})
+	client := connectRedis(s.URL)
+	t.Cleanup(func() { _ = client.Close() })
+	id := must(client.XAdd(t.Context(), &redis.XAddArgs{Stream: s.name, Values: []string{"id", "lost"}}).Result())(t)
+	check(t, client.XReadGroup(t.Context(), &redis.XReadGroupArgs{Group: group, Consumer: "dead", Streams: []string{s.name, ">"}}).Err())
+	check(t, client.XTrimMaxLen(t.Context(), s.name, 0).Err())
+	// An entry with flat fields and no body works too.
+	check(t, client.XAdd(t.Context(), &redis.XAddArgs{Stream: s.name, Values: []string{"id", s.name}}).Err())
+	s.start("")
+	if m := fetch(t, s.dead, 1)[0]; m.Header("entry") != id || m.Header(consumer.HeaderReason) != string(redisstream.ReasonTrimmed) {
+		t.Errorf("dead letter: %v", m.Headers)
+	}
+	s.await("the flat entry", func() bool { return len(s.ledger("effect", "")) == 1 })
+}

@@ -1,0 +1,149 @@
+package conformance
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+const (
+	benchInFlight = 256
+	benchHandler  = time.Millisecond
+	benchRounds   = 3
+)
+
+// withoutDeduplication is the baseline: the same loop and handler, with no claim.
+type withoutDeduplication struct{}
+
+func (withoutDeduplication) Policy(context.Context, string) (warifu.Policy, error) {
+	return warifu.Policy{}, nil
+}
+
+func (withoutDeduplication) Handle(context.Context, warifu.Event, *consumer.Message) consumer.Attempt {
+	time.Sleep(benchHandler)
+	return consumer.Attempt{Result: warifu.Result{Applied: true, Accepted: true}}
+}
+
+func withDeduplication(b *testing.B) consumer.Handler {
+	b.Helper()
+	return consumer.Service(newClient(b), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
+		time.Sleep(benchHandler)
+		return warifu.Completion{}, nil
+	})
+}
+
+// benchTargets has one queue type per adapter. kfake runs in this process, so
+// BenchmarkMemory subtracts the heap from before the consumer started.
+var benchTargets = []target{{"rabbitmq", "quorum", false}, {"amqp10", "quorum", false}, {adapter: "kafka"}, {adapter: "jetstream"}, {adapter: "sqs"}, {adapter: "redis"}}
+
+func benchBacklog(g target) int {
+	if g.adapter == "sqs" {
+		return 300 // moto slows down with the length of a queue
+	}
+	return 20_000
+}
+
+func filledQueue(b *testing.B, g target, n, bodyBytes int) *queue {
+	b.Helper()
+	q := newQueue(b, g, queueOptions{ackTimeout: 10 * time.Minute})
+	body := []byte(strings.Repeat("x", bodyBytes))
+	messages := make([]outbox.Message, n)
+	for i := range messages {
+		id := fmt.Sprint(q.name, "-", i)
+		messages[i].Event = outbox.Event{ID: id, Key: id, Body: body}
+	}
+	for batch := range slices.Chunk(messages, 1000) {
+		q.publish(b, batch...)
+	}
+	return q
+}
+
+// consumeSome processes n messages, calls loaded, and returns the rate since the first delivery.
+func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded func()) float64 {
+	b.Helper()
+	var start time.Time
+	var once sync.Once
+	id := consumer.Header(consumer.HeaderEventID)
+	c := must(consumer.New(consumer.Config{
+		Name: "bench", Broker: q.broker(b), Handler: handler, Concurrency: benchInFlight, Logger: slog.New(slog.DiscardHandler),
+		ID: func(m *consumer.Message) (string, error) { once.Do(func() { start = time.Now() }); return id(m) },
+	}))(b)
+	defer background(b, c.Run)()
+	for ctx := deadline(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
+		check(b, ctx.Err())
+	}
+	once.Do(func() { start = time.Now() }) // for n = 0
+	rate := float64(n) / time.Since(start).Seconds()
+	loaded()
+	return rate
+}
+
+// BenchmarkThroughput alternates the two consumers and reports the median rates.
+func BenchmarkThroughput(b *testing.B) {
+	for _, g := range benchTargets {
+		b.Run(g.adapter, func(b *testing.B) {
+			n := benchBacklog(g)
+			var plain, deduplicated []float64
+			for range benchRounds {
+				plain = append(plain, consumeSome(b, filledQueue(b, g, n, 200), withoutDeduplication{}, n, func() {}))
+				deduplicated = append(deduplicated, consumeSome(b, filledQueue(b, g, n, 200), withDeduplication(b), n, func() {}))
+			}
+			slices.Sort(plain)
+			slices.Sort(deduplicated)
+			b.ReportMetric(plain[benchRounds/2], "plain/s")
+			b.ReportMetric(deduplicated[benchRounds/2], "deduplicated/s")
+			b.ReportMetric(deduplicated[benchRounds/2]/plain[benchRounds/2], "ratio")
+		})
+	}
+}
+
+// BenchmarkMemory compares the consumer's live heap behind a backlog and one ten times as
+// long. It measures while all handlers are blocked, so every buffer has filled.
+func BenchmarkMemory(b *testing.B) {
+	liveHeap := func() float64 {
+		runtime.GC()
+		runtime.GC() // the first cycle only demotes pooled buffers
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc) / (1 << 20)
+	}
+	for _, g := range benchTargets {
+		b.Run(g.adapter, func(b *testing.B) {
+			var heap [2]float64
+			for i, n := range []int{benchBacklog(g), 10 * benchBacklog(g)} {
+				q, release := filledQueue(b, g, n, 200), make(chan struct{})
+				var running sync.WaitGroup
+				running.Add(benchInFlight)
+				handler := consumer.Service(newClient(b), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
+					select {
+					case <-release:
+					default:
+						running.Done()
+						<-release
+					}
+					return warifu.Completion{}, nil
+				})
+				before := liveHeap()
+				consumeSome(b, q, handler, 0, func() {
+					running.Wait()
+					time.Sleep(2 * time.Second)
+					heap[i] = liveHeap() - before
+					close(release)
+				})
+			}
+			b.ReportMetric(heap[0], "MiB")
+			b.ReportMetric(heap[1], "MiB-10x")
+			b.ReportMetric(heap[1]/heap[0], "ratio")
+		})
+	}
+}

@@ -1,0 +1,213 @@
+package conformance
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// TestBrokerRestart is not parallel, because it kills the shared brokers.
+func TestBrokerRestart(t *testing.T) {
+	for _, broker := range []string{"rabbitmq", "kafka", "jetstream", "sqs", "redis"} {
+		t.Run(broker, func(t *testing.T) {
+			t.Parallel()
+			var scenes []*scene
+			for _, g := range targets {
+				if g.adapter == broker || g.adapter == "amqp10" && broker == "rabbitmq" {
+					s := newScene(t, g, queueOptions{})
+					s.start("")
+					s.send(1)
+					scenes = append(scenes, s)
+				}
+			}
+			// The workers are connected and hold messages when the broker dies.
+			for _, s := range scenes {
+				s.drain()
+			}
+			var sending sync.WaitGroup
+			for _, s := range scenes {
+				s.slow = 500 * time.Millisecond
+				sending.Go(func() { s.send(2) })
+			}
+			sending.Wait()
+			server := must(adapters[broker].server())(t)
+			server.kill()
+			if broker == "rabbitmq" {
+				for _, s := range scenes {
+					s.wantUnavailable(t)
+				}
+			}
+			time.Sleep(2 * ackTimeout)
+			check(t, server.start())
+			for _, s := range scenes {
+				s.slow = 0
+				s.send(2)
+			}
+			for _, s := range scenes {
+				s.verify()
+			}
+		})
+	}
+}
+
+func TestDuplicatesAndBadMessages(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		w := s.start("")
+		s.send(1)
+		s.drain()
+		// With these headers, a copy exceeds the ten attributes that SQS allows.
+		headers := map[string]string{}
+		for i := range 8 {
+			headers[fmt.Sprint("h", i)] = "välue"
+		}
+		s.sendBad(consumer.ReasonHandlerFailed, event{ID: s.name + "-poison", Poison: true}, headers)
+		s.sendBad(consumer.ReasonNoID, event{}, headers)
+		s.sendBad(consumer.ReasonMismatch, event{ID: s.events[0], SleepMs: 99}, headers)
+		s.send(3)
+		for id, m := range s.verify() {
+			if m.Header("h7") != "välue" || m.Header(consumer.HeaderError) == "" || !strings.Contains(m.Header(consumer.HeaderTopic), s.name) || len(m.Body) == 0 {
+				t.Errorf("dead letter %s = %v %s", id, m.Headers, m.Body)
+			}
+		}
+		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
+		s.stop(w)
+		if n := s.backlog(); n != 0 {
+			t.Errorf("%d messages returned to the broker", n)
+		}
+	})
+}
+
+func TestKillUnderHold(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.crashAtEveryPoint()
+		if len(s.ledger("parked", "")) == 0 {
+			t.Error("no message was parked")
+		}
+	})
+}
+
+func TestKillWithInbox(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.useInbox()
+		s.crashAtEveryPoint()
+	})
+}
+
+func (s *scene) crashAtEveryPoint() {
+	for _, point := range []string{"before-effect", "after-effect", "before-ack"} {
+		s.send(1)
+		w := s.start(point)
+		s.await("a crash "+point, w.Exited)
+		if w.ExitCode() != -1 {
+			s.t.Fatalf("the worker exited with code %d", w.ExitCode())
+		}
+	}
+	s.start("")
+	s.verify()
+}
+
+// The outage outlasts the lease and five broker timeouts. It begins with idle handlers,
+// because a loop whose handlers are all busy fetches nothing anyway.
+func TestWarifuOutage(t *testing.T) {
+	const deliveryLimit = 5
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 3 * time.Second})
+		s.warifu = must(local.StartWarifu(t.Context(), warifuBinary, s.dir))(t)
+		t.Cleanup(s.warifu.Kill)
+		check(t, declareHold(s.warifu))
+		restarted := s.start("")
+		s.start("")
+		s.send(1)
+		s.drain()
+
+		s.warifu.Kill()
+		s.send(3)
+		time.Sleep(s.ackTimeout)
+		restarted.Kill()
+		s.start("")
+		time.Sleep(deliveryLimit * s.ackTimeout)
+		check(t, s.warifu.Restart(t.Context()))
+		s.verify()
+		// Kafka counts no deliveries, and repeats them in every rebalance.
+		if n := len(s.ledger("delivered", "")) - len(s.ledger("parked", "")); g.adapter != "kafka" && n > 2*len(s.messages) {
+			t.Errorf("%d deliveries of %d messages", n, len(s.messages))
+		}
+	})
+}
+
+func TestRebalance(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.slow = 200 * time.Millisecond
+		first := s.start("")
+		s.send(1)
+		s.drain()
+		s.start("")
+		s.await("both workers to get events", func() bool {
+			if len(s.events)-len(s.ledger("effect", "")) < keys {
+				s.send(2)
+			}
+			return len(s.ledger("effect", "1")) > 0
+		})
+		s.send(2)
+		s.stop(first)
+		s.send(1)
+		s.verify()
+	})
+}
+
+func TestEveryIDMissingStopsTheWorker(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		for i := range 2 * keys {
+			s.publish(t, s.message(fmt.Sprint(i%keys), event{}))
+		}
+		s.wantConfigError()
+		s.await("the messages to return", func() bool { return s.backlog() == len(s.messages) })
+		if n := s.deadLetters(); n != 0 {
+			t.Errorf("%d dead letters", n)
+		}
+	})
+}
+
+func TestMissingDestinationStopsTheWorker(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{noDeadLetter: true})
+		s.send(1)
+		s.wantConfigError()
+		if delivered := s.ledger("delivered", ""); len(delivered) > 0 || !strings.Contains(s.workers[0].Output(), "dead") {
+			t.Errorf("the worker fetched %v, or did not name the destination", delivered)
+		}
+	})
+}
+
+func (s *scene) wantConfigError() {
+	w := s.start("")
+	s.await("the worker to stop", w.Exited)
+	if w.ExitCode() != exitConfig {
+		s.t.Fatalf("the worker exited with code %d", w.ExitCode())
+	}
+}
+
+// These brokers keep messages for longer than Warifu's default retention of two days.
+func TestShortRetentionIsReported(t *testing.T) {
+	var readable []target
+	for _, g := range targets {
+		if g.variant == "" && g.adapter != "redis" {
+			readable = append(readable, g)
+		}
+	}
+	each(t, readable, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		w := s.start("")
+		s.await("the warning", func() bool { return strings.Contains(w.Output(), consumer.WarnRetentionTooShort) })
+	})
+}

@@ -1,0 +1,85 @@
+package local
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// lateHandlerGrace is how long the operator lets a handler that outlived its lease finish.
+const lateHandlerGrace = 2 * time.Second
+
+// Operator resolves in-doubt events by looking up whether their effect happened.
+type Operator struct {
+	Warifu           *Warifu
+	Consumer, Prefix string
+	// Open is the number of events in doubt at the last call; Resolved is the total resolved.
+	Open, Resolved int
+
+	firstSeen map[inDoubt]time.Time
+}
+
+type inDoubt struct{ EventID, Fence string }
+
+// Resolve makes one pass. effects returns the IDs of the events that have had their effect.
+func (o *Operator) Resolve(ctx context.Context, effects func() []string) error {
+	var list struct{ Claims []inDoubt }
+	query := map[string]any{"consumer": o.Consumer, "eventIdPrefix": o.Prefix, "states": []string{"STATE_IN_DOUBT"}}
+	if err := o.call(ctx, "ListClaims", query, &list); err != nil {
+		return err
+	}
+	if o.Open = len(list.Claims); o.firstSeen == nil {
+		o.firstSeen = map[inDoubt]time.Time{}
+	}
+	for _, c := range list.Claims {
+		if o.firstSeen[c].IsZero() {
+			o.firstSeen[c] = time.Now()
+		}
+		if time.Since(o.firstSeen[c]) < lateHandlerGrace {
+			continue
+		}
+		request := map[string]any{
+			"consumer": o.Consumer, "eventId": c.EventID, "expectedFence": c.Fence, "expectedState": "STATE_IN_DOUBT",
+			"reason": "checked in the ledger", "resolution": "RESOLUTION_RETRY",
+		}
+		if slices.Contains(effects(), c.EventID) {
+			request["resolution"], request["completion"] = "RESOLUTION_COMPLETE", map[string]any{"outcome": "OUTCOME_SUCCEEDED"}
+		}
+		if err := o.call(ctx, "ResolveClaim", request, new(any)); err != nil {
+			return err
+		}
+		o.Resolved++
+	}
+	return nil
+}
+
+// call ignores the errors that the next pass corrects: a claim that has changed, or a busy server.
+func (o *Operator) call(ctx context.Context, method string, request, response any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, o.Warifu.URL+"/warifu.v1.ClaimAdminService/"+method, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header = http.Header{"Content-Type": {"application/json"}, "Authorization": {"Bearer " + o.Warifu.Key}}
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	var failure struct{ Code, Message string }
+	if res.StatusCode != http.StatusOK {
+		response = &failure
+	}
+	err = errors.Join(json.NewDecoder(res.Body).Decode(response), res.Body.Close())
+	if err != nil || slices.Contains([]string{"", "failed_precondition", "resource_exhausted", "unavailable", "deadline_exceeded"}, failure.Code) {
+		return err
+	}
+	return fmt.Errorf("%s: %s: %s", method, failure.Code, failure.Message)
+}

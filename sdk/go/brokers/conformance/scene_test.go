@@ -1,0 +1,240 @@
+package conformance
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
+)
+
+const (
+	lease = 3 * time.Second
+	keys  = 10
+)
+
+// event is a message's body.
+type event struct {
+	ID      string `json:"id,omitempty"`
+	Poison  bool   `json:"poison,omitempty"`
+	SleepMs int    `json:"sleepMs,omitempty"`
+}
+
+// scene is one queue with its workers and their ledger.
+type scene struct {
+	*queue
+	t        *testing.T
+	warifu   *local.Warifu
+	dir      string
+	database *pgx.Conn // for the inbox
+	workers  []*local.Process
+	slow     time.Duration // added to the handler time of new events
+
+	events   []string          // the good ones, in the order of publication
+	messages []string          // the outbox ID of every message
+	bad      map[string]string // the dead-letter reason of each bad message
+	operator local.Operator
+}
+
+func newScene(t *testing.T, g target, o queueOptions) *scene {
+	t.Helper()
+	s := &scene{queue: newQueue(t, g, o), t: t, warifu: must(sharedWarifu())(t), dir: t.TempDir(), bad: map[string]string{}}
+	s.operator = local.Operator{Consumer: "orders", Prefix: s.name + "-"}
+	check(t, os.WriteFile(filepath.Join(s.dir, "ledger"), nil, 0o600))
+	t.Cleanup(func() {
+		for _, w := range s.workers {
+			if w.Kill(); t.Failed() {
+				t.Logf("%s %s:\n%s", g, filepath.Base(w.Log), w.Output())
+			}
+		}
+	})
+	return s
+}
+
+func declareHold(w *local.Warifu) error {
+	return w.Declare(context.Background(), "orders", "--on-lease-loss", "HOLD", "--lease-default", lease.String())
+}
+
+func (s *scene) useInbox() {
+	s.database = must(pgx.Connect(s.t.Context(), testdb.Schema(s.t)))(s.t)
+	s.t.Cleanup(func() { _ = s.database.Close(context.Background()) })
+	must(s.database.Exec(s.t.Context(), must(inbox.DDL("postgres", ""))(s.t)+"CREATE TABLE effects (n serial, id text)"))(s.t)
+}
+
+func (s *scene) start(crash string) *local.Process {
+	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash}
+	if s.database != nil {
+		config.Database = s.database.Config().ConnString()
+	}
+	if s.variant == "transactional" {
+		// A replacement reuses the ID of the worker that it replaces, which aborts that worker's transaction.
+		replaced := slices.IndexFunc(s.workers, (*local.Process).Exited)
+		if replaced < 0 {
+			replaced = len(s.workers)
+		}
+		config.Source.TransactionalID = fmt.Sprint(s.name, "-", replaced)
+	}
+	w := &local.Process{
+		Args: []string{must(os.Executable())(s.t)}, Log: filepath.Join(s.dir, "worker"+config.Worker),
+		Env: append(s.warifu.ClientEnv(), workerEnv+"="+string(must(json.Marshal(config))(s.t)), "AWS_EC2_METADATA_DISABLED=true"),
+	}
+	if s.typescript {
+		w.Args = []string{"node", filepath.Join(repository, "sdk/typescript/test/consumer/worker.mjs")}
+	}
+	check(s.t, w.Start())
+	s.workers = append(s.workers, w)
+	return w
+}
+
+func (s *scene) message(key string, e event) outbox.Message {
+	id := fmt.Sprint("m", len(s.messages))
+	s.messages = append(s.messages, id)
+	return outbox.Message{Event: outbox.Event{ID: id, Key: key, Body: must(json.Marshal(e))(s.t)}}
+}
+
+// send publishes rounds of one new event per key. Every third event is sent twice.
+func (s *scene) send(rounds int) {
+	for range rounds {
+		var originals, duplicates []outbox.Message
+		for range keys {
+			n := len(s.events)
+			// Handlers take different times, so only ordering keeps a key's events in order.
+			key, e := strconv.Itoa(n%keys), event{ID: fmt.Sprint(s.name, "-", n), SleepMs: n*7%30 + int(s.slow.Milliseconds())}
+			s.events, originals = append(s.events, e.ID), append(originals, s.message(key, e))
+			if n%3 == 0 {
+				duplicates = append(duplicates, s.message(key, e))
+			}
+		}
+		s.publish(s.t, originals...)
+		s.publish(s.t, duplicates...)
+	}
+}
+
+func (s *scene) sendBad(reason consumer.Reason, e event, headers map[string]string) {
+	m := s.message("0", e)
+	m.Headers, s.bad[m.ID] = headers, string(reason)
+	s.publish(s.t, m)
+}
+
+// ledger returns the subjects of one kind of line, written by one worker or, with "", by all.
+func (s *scene) ledger(kind, worker string) (subjects []string) {
+	if kind == "effect" && s.database != nil {
+		return must(pgx.CollectRows(must(s.database.Query(s.t.Context(), "SELECT id FROM effects ORDER BY n"))(s.t), pgx.RowTo[string]))(s.t)
+	}
+	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(s.dir, "ledger")))(s.t))) {
+		if f := strings.Fields(line); len(f) == 3 && f[0] == kind && (worker == "" || f[2] == worker) {
+			subjects = append(subjects, f[1])
+		}
+	}
+	return subjects
+}
+
+func missing(want, got []string) []string {
+	return slices.DeleteFunc(slices.Clone(want), func(id string) bool { return slices.Contains(got, id) })
+}
+
+func (s *scene) await(what string, done func() bool) {
+	s.t.Helper()
+	if local.Await(s.t.Context(), done) != nil {
+		s.t.Fatalf("%s: timed out waiting for %s; no effect: %v; unsettled: %v", s.target, what,
+			missing(s.events, s.ledger("effect", "")), missing(s.messages, s.ledger("settled", "")))
+	}
+}
+
+// drain waits until every message has settled, while an operator resolves in-doubt events.
+func (s *scene) drain() {
+	s.t.Helper()
+	s.await("all messages", func() bool {
+		if last := s.workers[len(s.workers)-1]; last.Exited() {
+			s.t.Fatalf("%s: the worker exited with code %d", s.target, last.ExitCode())
+		}
+		if len(s.ledger("parked", "")) > 0 {
+			s.operator.Warifu = s.warifu
+			check(s.t, s.operator.Resolve(s.t.Context(), func() []string { return s.ledger("effect", "") }))
+		}
+		return len(missing(s.messages, s.ledger("settled", ""))) == 0
+	})
+}
+
+// stop checks that a worker shuts down cleanly.
+func (s *scene) stop(w *local.Process) {
+	s.t.Helper()
+	check(s.t, w.Terminate())
+	s.await("a worker to stop", w.Exited)
+	if w.ExitCode() != 0 {
+		s.t.Errorf("%s: the worker exited with code %d", s.target, w.ExitCode())
+	}
+}
+
+// verify checks the ledger: each event had one effect, and only the bad messages were
+// dead-lettered. It returns the dead letters by outbox ID.
+func (s *scene) verify() map[string]consumer.Message {
+	s.t.Helper()
+	s.drain()
+	effects := s.ledger("effect", "")
+	if lost := missing(s.events, effects); len(lost) > 0 || len(effects) != len(s.events) {
+		s.t.Errorf("%s: %d effects of %d events; lost: %v; effects: %v", s.target, len(effects), len(s.events), lost, effects)
+	}
+	// Parking lets later events of a key go first.
+	if s.ordered() && len(s.ledger("parked", "")) == 0 {
+		last := map[int]int{}
+		for _, id := range effects {
+			n := slices.Index(s.events, id)
+			if n < last[n%keys] {
+				s.t.Errorf("%s: event %d ran after event %d of the same key", s.target, n, last[n%keys])
+			}
+			last[n%keys] = n
+		}
+	}
+	var count int
+	s.await("the dead letters", func() bool { count = s.deadLetters(); return count >= len(s.bad) })
+	dead, reasons := map[string]consumer.Message{}, map[string]string{}
+	for _, m := range fetch(s.t, s.dead, count) {
+		id := m.Header(consumer.HeaderEventID)
+		dead[id], reasons[id] = m, m.Header(consumer.HeaderReason)
+	}
+	if !maps.Equal(reasons, s.bad) {
+		s.t.Errorf("%s: dead letters = %v, want %v", s.target, reasons, s.bad)
+	}
+	return dead
+}
+
+// fetch takes n messages off a source.
+func fetch(t *testing.T, s source, n int) (messages []consumer.Message) {
+	t.Helper()
+	if n == 0 {
+		return nil
+	}
+	ctx := deadline(t)
+	session := must(openBroker(t, s).Connect(ctx, consumer.Subscription{MaxInFlight: n}))(t)
+	defer func() { check(t, session.Close(ctx)) }()
+	for len(messages) < n {
+		check(t, ctx.Err())
+		check(t, session.Fetch(ctx, n-len(messages), func(d consumer.Delivery) {
+			messages = append(messages, d.Message)
+			check(t, d.Receipt.Ack(ctx, nil))
+		}))
+	}
+	return messages
+}
+
+func deadline(t testing.TB) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), local.Timeout)
+	t.Cleanup(cancel)
+	return ctx
+}

@@ -1,0 +1,139 @@
+package conformance
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/nats-io/nats.go"
+	natsjs "github.com/nats-io/nats.go/jetstream"
+	"github.com/redis/go-redis/v9"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
+	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
+	"github.com/warifu/warifu/sdk/go/brokers/kafka"
+	"github.com/warifu/warifu/sdk/go/brokers/rabbitmq"
+	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
+	"github.com/warifu/warifu/sdk/go/brokers/sqs"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+const (
+	// ackTimeout is how soon the brokers redeliver a dead worker's messages.
+	ackTimeout = 2 * time.Second
+	group      = "workers"
+)
+
+// target is one adapter on one kind of queue.
+type target struct {
+	adapter, variant string
+	typescript       bool
+}
+
+var goTargets = []target{
+	{adapter: "rabbitmq", variant: "quorum"}, {adapter: "rabbitmq", variant: "classic"}, {adapter: "amqp10", variant: "quorum"},
+	{adapter: "kafka"}, {adapter: "kafka", variant: "transactional"}, {adapter: "jetstream"},
+	{adapter: "sqs"}, {adapter: "sqs", variant: "fifo"}, {adapter: "redis"},
+}
+
+var targets = append([]target{
+	{"rabbitmq", "quorum", true}, {"rabbitmq", "classic", true}, {"kafka", "", true}, {"jetstream", "", true}, {"sqs", "", true}, {"sqs", "fifo", true},
+}, goTargets...)
+
+func (g target) String() string {
+	language := "go"
+	if g.typescript {
+		language = "ts"
+	}
+	return strings.TrimSuffix(language+"-"+g.adapter+"-"+g.variant, "-")
+}
+
+func (g target) ordered() bool { return g.adapter == "kafka" || g.variant == "fifo" }
+
+var adapters = map[string]struct {
+	server func() (*server, error)
+	create func(testing.TB, *queue)
+}{
+	"rabbitmq": {rabbitServer, createRabbit}, "amqp10": {rabbitServer, createRabbit}, "kafka": {kafkaServer, createKafka},
+	"jetstream": {natsServer, createJetStream}, "sqs": {motoServer, createSQS}, "redis": {redisServer, createRedis},
+}
+
+func each(t *testing.T, targets []target, test func(*testing.T, target)) {
+	t.Helper()
+	t.Parallel()
+	for _, g := range targets {
+		t.Run(g.String(), func(t *testing.T) {
+			t.Parallel()
+			test(t, g)
+		})
+	}
+}
+
+// source is what a worker needs to open its adapter.
+type source struct {
+	Adapter, URL, Name string
+	Group              string
+	TransactionalID    string
+	AckTimeout         time.Duration
+}
+
+func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {
+	switch s.Adapter {
+	case "rabbitmq":
+		return rabbitmq.New(rabbitmq.URL(s.URL), rabbitmq.Config{Queue: s.Name}), func() {}, nil
+	case "amqp10":
+		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: "/queues/" + s.Name}), func() {}, nil
+	case "kafka":
+		return kafka.New(kafka.Config{Topic: s.Name, Group: s.Group, TransactionalID: s.TransactionalID}, kafkaOptions(s.URL, s.AckTimeout)...), func() {}, nil
+	case "jetstream":
+		js, err := connectNATS(s.URL)
+		return jetstream.New(js, jetstream.Config{Stream: s.Name, Consumer: s.Group}), func() { js.Conn().Close() }, err
+	case "sqs":
+		return sqs.New(connectSQS(s.URL), sqs.Config{QueueURL: s.Name, WaitTime: time.Second}), func() {}, nil
+	case "redis":
+		client := connectRedis(s.URL)
+		return redisstream.New(client, redisstream.Config{Stream: s.Name, Group: s.Group, ClaimAfter: s.AckTimeout}), func() { _ = client.Close() }, nil
+	}
+	return nil, nil, fmt.Errorf("unknown adapter %q", s.Adapter)
+}
+
+func amqp10URL(url string) amqp10.Dial {
+	return amqp10.URL(strings.Replace(url, "://", "://guest:guest@", 1))
+}
+
+func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
+	return []kgo.Opt{kgo.SeedBrokers(address), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond), kgo.MetadataMinAge(250 * time.Millisecond)}
+}
+
+func connectNATS(url string) (natsjs.JetStream, error) {
+	conn, err := nats.Connect(url, nats.MaxReconnects(-1), nats.ReconnectWait(200*time.Millisecond), nats.Timeout(time.Minute))
+	if err != nil {
+		return nil, err
+	}
+	return natsjs.New(conn, natsjs.WithDefaultTimeout(time.Minute))
+}
+
+// connectSQS has a fixed endpoint and dummy credentials, so it contacts nothing else.
+func connectSQS(url string) *awssqs.Client {
+	return awssqs.New(awssqs.Options{
+		Region: "us-east-1", BaseEndpoint: &url, HTTPClient: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
+		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
+		}),
+	})
+}
+
+func connectRedis(url string) *redis.Client {
+	return redis.NewClient(&redis.Options{Addr: strings.TrimPrefix(url, "redis://"), ReadTimeout: time.Minute})
+}
+
+var names atomic.Int64
+
+func uniqueName() string { return fmt.Sprint("q", names.Add(1)) }

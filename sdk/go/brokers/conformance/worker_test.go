@@ -1,0 +1,180 @@
+package conformance
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+const (
+	workerEnv = "WARIFU_TEST_WORKER"
+	// exitConfig is a worker's exit code after a configuration error.
+	exitConfig = 78
+	// crashAfter is the pass through its crash point at which a worker kills itself.
+	crashAfter  = 5
+	concurrency = 8
+)
+
+// workerConfig is also read by sdk/typescript/test/consumer/worker.mjs.
+type workerConfig struct {
+	Source   source
+	Worker   string
+	Ledger   string
+	Database string // selects the inbox
+	Crash    string // "before-effect", "after-effect" or "before-ack"
+}
+
+type worker struct {
+	workerConfig
+	ledger *os.File
+	passes atomic.Int32
+}
+
+func runWorker(config string) int {
+	w := &worker{}
+	err := json.Unmarshal([]byte(config), &w.workerConfig)
+	if err == nil {
+		err = w.run()
+	}
+	if err == nil {
+		return 0
+	}
+	fmt.Fprintln(os.Stderr, err)
+	if errors.Is(err, consumer.ErrConfig) {
+		return exitConfig
+	}
+	return 1
+}
+
+func (w *worker) run() (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	if w.ledger, err = os.OpenFile(w.Ledger, os.O_APPEND|os.O_WRONLY, 0); err != nil {
+		return err
+	}
+	broker, _, err := w.Source.open()
+	if err != nil {
+		return err
+	}
+	handler, err := w.handler(ctx)
+	if err != nil {
+		return err
+	}
+	c, err := consumer.New(consumer.Config{
+		Name: "orders", Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
+		Concurrency: concurrency, MaxAttempts: 3, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
+	})
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
+}
+
+func (w *worker) handler(ctx context.Context) (consumer.Handler, error) {
+	if w.Database == "" {
+		client, err := warifu.New("")
+		return consumer.Service(client, func(_ context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			return w.handle(m, func(id string) error {
+				// A worker that was descheduled past its lease must not act.
+				if time.Now().After(g.LeaseUntil) {
+					return errors.New("the lease has expired")
+				}
+				return w.record("effect", id)
+			})
+		}), err
+	}
+	pool, err := pgxpool.New(ctx, w.Database)
+	if err != nil {
+		return nil, err
+	}
+	in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+	return consumer.Inbox(in, sqltx.PostgresDB(pool), func(ctx context.Context, m *consumer.Message, tx pgx.Tx) (warifu.Completion, error) {
+		return w.handle(m, func(id string) error {
+			_, err := tx.Exec(ctx, "INSERT INTO effects (id) VALUES ($1)", id)
+			return err
+		})
+	}), err
+}
+
+func (w *worker) handle(m *consumer.Message, effect func(id string) error) (warifu.Completion, error) {
+	var e event
+	if err := json.Unmarshal(m.Body, &e); err != nil || e.Poison {
+		return warifu.Completion{}, warifu.Retryable(errors.New("poison"))
+	}
+	time.Sleep(time.Duration(e.SleepMs) * time.Millisecond)
+	w.pass("before-effect")
+	err := effect(e.ID)
+	w.pass("after-effect")
+	return warifu.Completion{}, err
+}
+
+func (w *worker) pass(point string) {
+	if point == w.Crash && w.passes.Add(1) >= crashAfter {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		select {}
+	}
+}
+
+// record appends one line. A single write survives kill -9.
+func (w *worker) record(kind, subject string) error {
+	_, err := fmt.Fprintln(w.ledger, kind, subject, w.Worker)
+	return err
+}
+
+// recordingBroker writes deliveries and settlements to the ledger.
+type recordingBroker struct {
+	consumer.Broker
+	worker *worker
+}
+
+func (b recordingBroker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	s, err := b.Broker.Connect(ctx, sub)
+	return recordingSession{s, b.worker}, err
+}
+
+type recordingSession struct {
+	consumer.Session
+	worker *worker
+}
+
+func (s recordingSession) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	return s.Session.Fetch(ctx, limit, func(d consumer.Delivery) {
+		r := &recordingReceipt{Receipt: d.Receipt, worker: s.worker, message: d.Message.Header(consumer.HeaderEventID), outcome: "settled"}
+		_ = s.worker.record("delivered", r.message)
+		d.Receipt = r
+		deliver(d)
+	})
+}
+
+type recordingReceipt struct {
+	consumer.Receipt
+	worker           *worker
+	message, outcome string
+}
+
+func (r *recordingReceipt) Forward(ctx context.Context, to consumer.Destination, headers map[string]string) error {
+	if to == consumer.Parking {
+		r.outcome = "parked"
+	}
+	return r.Receipt.Forward(ctx, to, headers)
+}
+
+// Ack writes first: after a crash between the two steps, the broker would not redeliver.
+func (r *recordingReceipt) Ack(ctx context.Context, result *warifu.Stored) error {
+	r.worker.pass("before-ack")
+	return errors.Join(r.worker.record(r.outcome, r.message), r.Receipt.Ack(ctx, result))
+}

@@ -1,0 +1,113 @@
+// A worker of the suite in sdk/go/brokers/conformance. worker_test.go there is its Go counterpart.
+
+import { openSync, writeSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { createClient, leaseClock, retryable } from "@warifu/client";
+import { ConfigError, createConsumer, jsonField, withInbox, withService } from "@warifu/client/consumer";
+
+const exitConfig = 78;
+const crashAfter = 5;
+const config = JSON.parse(process.env.WARIFU_TEST_WORKER);
+const { URL: url, Name: name, Group: group } = config.Source;
+const ledger = openSync(config.Ledger, "a");
+const record = (kind, subject) => void writeSync(ledger, `${kind} ${subject} ${config.Worker}\n`);
+const closers = [];
+
+let passes = 0;
+function pass(point) {
+  if (point === config.Crash && ++passes >= crashAfter) process.kill(process.pid, "SIGKILL");
+}
+
+const adapters = {
+  async rabbitmq() {
+    const [{ connect }, { rabbitmq }] = await Promise.all([import("amqplib"), import("@warifu/client/rabbitmq")]);
+    return rabbitmq(() => connect(url), { queue: name });
+  },
+  async jetstream() {
+    const [{ connect }, { jetstream }] = await Promise.all([import("@nats-io/transport-node"), import("@warifu/client/jetstream")]);
+    const connection = await connect({ servers: url, maxReconnectAttempts: -1, reconnectTimeWait: 200, timeout: 60_000 });
+    closers.push(() => connection.close());
+    return jetstream(connection, { stream: name, consumer: group });
+  },
+  async sqs() {
+    const [{ SQSClient }, { sqs }] = await Promise.all([import("@aws-sdk/client-sqs"), import("@warifu/client/sqs")]);
+    const credentials = { accessKeyId: "test", secretAccessKey: "test" };
+    const client = new SQSClient({ endpoint: url, region: "us-east-1", credentials, useQueueUrlAsEndpoint: false });
+    closers.push(() => client.destroy());
+    return sqs(client, { queueUrl: name, waitTimeSeconds: 1 });
+  },
+  async kafka() {
+    const { kafka } = await import("@warifu/client/kafka");
+    const sessionTimeout = (2 * config.Source.AckTimeout) / 1e6;
+    const membership = { sessionTimeout, rebalanceTimeout: 2 * sessionTimeout, heartbeatInterval: 300 };
+    return kafka({ clientId: "worker", bootstrapBrokers: [url], retryDelay: 200 }, { topic: name, group, membership });
+  },
+};
+
+async function handle(message, effect) {
+  const event = JSON.parse(new TextDecoder().decode(message.body));
+  if (event.poison) throw retryable(new Error("poison"));
+  await sleep(event.sleepMs ?? 0);
+  pass("before-effect");
+  await effect(event.id);
+  pass("after-effect");
+}
+
+async function handler() {
+  if (config.Database === "") {
+    const client = createClient();
+    closers.push(() => client.close());
+    return withService(client, (message, grant) =>
+      handle(message, (id) => {
+        // A worker that was descheduled past its lease must not act.
+        if (leaseClock() > grant.leaseUntilMs) throw new Error("the lease has expired");
+        record("effect", id);
+      }),
+    );
+  }
+  const [{ default: pg }, { createInbox }] = await Promise.all([import("pg"), import("@warifu/client/pg")]);
+  const schema = new URL(config.Database).searchParams.get("search_path");
+  const pool = new pg.Pool({ connectionString: config.Database, options: `-c search_path=${schema}`, max: 3 });
+  closers.push(() => pool.end());
+  return withInbox(createInbox({ redeliveryWindowMs: 3_600_000 }), pool, (message, tx) =>
+    handle(message, (id) => tx.query("INSERT INTO effects (id) VALUES ($1)", [id])),
+  );
+}
+
+function recording(delivery) {
+  const subject = delivery.message.headers["warifu-event-id"];
+  let outcome = "settled";
+  record("delivered", subject);
+  return {
+    ...delivery,
+    forward(to, headers) {
+      if (to === "parking") outcome = "parked";
+      return delivery.forward(to, headers);
+    },
+    ack() {
+      pass("before-ack");
+      record(outcome, subject);
+      return delivery.ack();
+    },
+  };
+}
+
+const stop = new AbortController();
+process.once("SIGTERM", () => stop.abort());
+const adapter = await adapters[config.Source.Adapter]();
+const broker = {
+  inspect: () => adapter.inspect(),
+  async connect(subscription, signal) {
+    const session = await adapter.connect(subscription, signal);
+    return { fetch: (limit, deliver) => session.fetch(limit, (d) => deliver(recording(d))), close: () => session.close() };
+  },
+};
+try {
+  const tuning = { concurrency: 8, maxAttempts: 3, retryDelayMs: 50, parkDelayMs: 1000 };
+  await createConsumer({ name: "orders", broker, id: jsonField("/id"), handler: await handler(), ...tuning }).run(stop.signal);
+} catch (error) {
+  console.error(error);
+  process.exitCode = error instanceof ConfigError ? exitConfig : 1;
+}
+// The process must end by itself, which shows that the adapter left nothing open.
+for (const close of closers) await close();
