@@ -49,7 +49,7 @@ type Subscription struct {
 // session and connects again.
 type Session interface {
 	// Fetch waits for messages and calls deliver for at most limit of them, in order.
-	// It may return without any.
+	// It may return without any. It calls deliver on its own goroutine.
 	Fetch(ctx context.Context, limit int, deliver func(Delivery)) error
 	Close(ctx context.Context) error
 }

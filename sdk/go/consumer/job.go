@@ -19,6 +19,7 @@ type job struct {
 	*subscriber
 	*Delivery
 	previous <-chan struct{} // closed when the preceding job of the order key ends
+	done     chan struct{}
 	paused   bool
 	result   *warifu.Stored
 }

@@ -14,8 +14,10 @@ const brokerTimeout = 15 * time.Second
 type subscriber struct {
 	*loop
 	Subscription
-	jobs sync.WaitGroup
-	wake chan struct{} // capacity may have changed
+	jobs, workers sync.WaitGroup
+	workerCount   int
+	queue         chan *job
+	wake          chan struct{} // capacity may have changed
 
 	mu struct {
 		sync.Mutex
@@ -26,14 +28,15 @@ type subscriber struct {
 }
 
 func newSubscriber(l *loop, sub Subscription) *subscriber {
-	s := &subscriber{loop: l, Subscription: sub, wake: make(chan struct{}, 1)}
+	s := &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), wake: make(chan struct{}, 1)}
 	s.mu.last = map[string]chan struct{}{}
 	return s
 }
 
 // run fetches until ctx ends. Handlers run under work, which outlives ctx for draining.
 func (s *subscriber) run(ctx, work context.Context) {
-	defer s.jobs.Wait()
+	defer s.workers.Wait()
+	defer close(s.queue)
 	for failures := 0; ; failures++ {
 		session, err := s.cfg.Broker.Connect(ctx, s.Subscription)
 		if err == nil {
@@ -83,29 +86,42 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	s.stats.received.Add(1)
 	s.stats.inFlight.Add(1)
 	j := &job{subscriber: s, Delivery: d}
-	var done chan struct{}
 	s.mu.Lock()
 	s.mu.held++
+	held := s.mu.held
 	if d.OrderKey != "" {
-		done = make(chan struct{})
-		j.previous, s.mu.last[d.OrderKey] = s.mu.last[d.OrderKey], done
+		j.done = make(chan struct{})
+		j.previous, s.mu.last[d.OrderKey] = s.mu.last[d.OrderKey], j.done
 	}
 	s.mu.Unlock()
 
-	s.jobs.Go(func() {
-		j.run(ctx, work)
-		s.mu.Lock()
-		s.mu.held--
-		if done != nil {
-			close(done)
-			if s.mu.last[d.OrderKey] == done {
-				delete(s.mu.last, d.OrderKey)
+	// Every held message has a goroutine. They are reused, because a claim needs a deep stack.
+	if held > s.workerCount {
+		s.workerCount++
+		s.workers.Go(func() {
+			for j := range s.queue {
+				j.run(ctx, work)
+				s.finish(j)
 			}
+		})
+	}
+	s.jobs.Add(1)
+	s.queue <- j
+}
+
+func (s *subscriber) finish(j *job) {
+	defer s.jobs.Done()
+	defer s.notify()
+	s.stats.inFlight.Add(-1)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.held--
+	if j.done != nil {
+		close(j.done)
+		if s.mu.last[j.OrderKey] == j.done {
+			delete(s.mu.last, j.OrderKey)
 		}
-		s.mu.Unlock()
-		s.stats.inFlight.Add(-1)
-		s.notify()
-	})
+	}
 }
 
 // addPaused changes the number of paused jobs and returns the new number.

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -53,14 +54,26 @@ func benchBacklog(g target) int {
 	return 20_000
 }
 
-func filledQueue(b *testing.B, g target, n, bodyBytes int) *queue {
+const bodyBytes = 200
+
+func fixedBody() string { return strings.Repeat("x", bodyBytes) }
+
+// randomBody does not compress. Kafka bounds a fetch by its compressed size, so the
+// shorter backlog would otherwise not fill one.
+func randomBody() (body string) {
+	for len(body) < bodyBytes {
+		body += rand.Text()
+	}
+	return body[:bodyBytes]
+}
+
+func filledQueue(b *testing.B, g target, n int, body func() string) *queue {
 	b.Helper()
-	q := newQueue(b, g, queueOptions{ackTimeout: 10 * time.Minute})
-	body := []byte(strings.Repeat("x", bodyBytes))
+	q := newQueue(b, g, queueOptions{ackTimeout: 2 * time.Minute})
 	messages := make([]outbox.Message, n)
 	for i := range messages {
 		id := fmt.Sprint(q.name, "-", i)
-		messages[i].Event = outbox.Event{ID: id, Key: id, Body: body}
+		messages[i].Event = outbox.Event{ID: id, Key: id, Body: []byte(body())}
 	}
 	for batch := range slices.Chunk(messages, 1000) {
 		q.publish(b, batch...)
@@ -75,12 +88,14 @@ func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded
 	var once sync.Once
 	id := consumer.Header(consumer.HeaderEventID)
 	c := must(consumer.New(consumer.Config{
-		Name: "bench", Broker: q.broker(b), Handler: handler, Concurrency: benchInFlight, Logger: slog.New(slog.DiscardHandler),
+		Name: "bench", Broker: q.broker(b), Handler: handler, Concurrency: benchInFlight, Logger: slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
 		ID: func(m *consumer.Message) (string, error) { once.Do(func() { start = time.Now() }); return id(m) },
 	}))(b)
 	defer background(b, c.Run)()
 	for ctx := deadline(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
-		check(b, ctx.Err())
+		if ctx.Err() != nil {
+			b.Fatalf("stalled: %+v", c.Stats())
+		}
 	}
 	once.Do(func() { start = time.Now() }) // for n = 0
 	rate := float64(n) / time.Since(start).Seconds()
@@ -95,8 +110,8 @@ func BenchmarkThroughput(b *testing.B) {
 			n := benchBacklog(g)
 			var plain, deduplicated []float64
 			for range benchRounds {
-				plain = append(plain, consumeSome(b, filledQueue(b, g, n, 200), withoutDeduplication{}, n, func() {}))
-				deduplicated = append(deduplicated, consumeSome(b, filledQueue(b, g, n, 200), withDeduplication(b), n, func() {}))
+				plain = append(plain, consumeSome(b, filledQueue(b, g, n, fixedBody), withoutDeduplication{}, n, func() {}))
+				deduplicated = append(deduplicated, consumeSome(b, filledQueue(b, g, n, fixedBody), withDeduplication(b), n, func() {}))
 			}
 			slices.Sort(plain)
 			slices.Sort(deduplicated)
@@ -121,7 +136,7 @@ func BenchmarkMemory(b *testing.B) {
 		b.Run(g.adapter, func(b *testing.B) {
 			var heap [2]float64
 			for i, n := range []int{benchBacklog(g), 10 * benchBacklog(g)} {
-				q, release := filledQueue(b, g, n, 200), make(chan struct{})
+				q, release := filledQueue(b, g, n, randomBody), make(chan struct{})
 				var running sync.WaitGroup
 				running.Add(benchInFlight)
 				handler := consumer.Service(newClient(b), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {

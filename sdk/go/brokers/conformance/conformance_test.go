@@ -80,6 +80,9 @@ func TestDuplicatesAndBadMessages(t *testing.T) {
 		if n := s.backlog(); n != 0 {
 			t.Errorf("%d messages returned to the broker", n)
 		}
+		if strings.Contains(w.Output(), "operation=close") {
+			t.Error("the session did not close cleanly")
+		}
 	})
 }
 
@@ -139,6 +142,23 @@ func TestWarifuOutage(t *testing.T) {
 		// Kafka counts no deliveries, and repeats them in every rebalance.
 		if n := len(s.ledger("delivered", "")) - len(s.ledger("parked", "")); g.adapter != "kafka" && n > 2*len(s.messages) {
 			t.Errorf("%d deliveries of %d messages", n, len(s.messages))
+		}
+	})
+}
+
+func TestSlowHandlerKeepsItsMessage(t *testing.T) {
+	timed := []target{{adapter: "jetstream"}, {adapter: "sqs"}, {adapter: "redis"}, {"jetstream", "", true}, {"sqs", "", true}}
+	each(t, timed, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{ackTimeout: 3 * time.Second})
+		s.useInbox()
+		e := event{ID: "slow", SleepMs: int(5 * s.ackTimeout.Milliseconds())}
+		s.events = append(s.events, e.ID)
+		s.publish(t, s.message("0", e))
+		s.start("")
+		s.verify()
+		// A busy machine can delay a keep-alive. Without any, there are four or five deliveries.
+		if n := len(s.ledger("delivered", "")); n > 2 {
+			t.Errorf("%d deliveries", n)
 		}
 	})
 }

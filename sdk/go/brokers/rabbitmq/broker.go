@@ -74,33 +74,44 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { disconnect(conn) })()
-	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}, lost: make(chan struct{})}
+	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}, closing: make(chan struct{}), lost: make(chan struct{})}
 	ch, err := conn.Channel()
 	if err == nil {
 		err = ch.Qos(sub.MaxInFlight, 0, false)
 	}
 	if err == nil {
-		// Ending ctx cancels the subscription, so draining receives nothing new.
-		s.deliveries, err = ch.ConsumeWithContext(ctx, b.queues.From(sub), "", false, false, false, false, nil)
+		s.deliveries, err = ch.Consume(b.queues.From(sub), consumerTag, false, false, false, false, nil)
 	}
 	if err != nil {
 		disconnect(conn)
 		return nil, fmt.Errorf("consume %s: %w", b.queues.From(sub), err)
 	}
-	s.channel = ch
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
+	// One goroutine makes both calls, because concurrent calls on a channel can take each other's reply.
 	go func() {
-		<-closed
-		close(s.lost)
+		defer close(s.lost)
+		select {
+		case <-ctx.Done():
+			_ = ch.Cancel(consumerTag, false) // so that draining receives nothing new
+		case <-s.closing:
+		case <-closed:
+		}
+		select {
+		case <-s.closing:
+			_ = ch.Close() // waits for the broker to process the acknowledgements
+		case <-closed:
+		}
 	}()
 	return s, nil
 }
 
+const consumerTag = "warifu"
+
 type session struct {
 	*broker
 	conn       *amqp.Connection
-	channel    *amqp.Channel
 	deliveries <-chan amqp.Delivery
+	closing    chan struct{}
 	lost       chan struct{}
 	// copies is separate, because a resource alarm blocks every connection that publishes.
 	copies *connection
@@ -125,11 +136,14 @@ func (s *session) Fetch(ctx context.Context, _ int, deliver func(consumer.Delive
 // Close requeues every unacknowledged message.
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
-	defer context.AfterFunc(ctx, func() { disconnect(s.conn) })()
-	_ = s.channel.Close() // waits for the broker to process the acknowledgements
+	close(s.closing)
+	select {
+	case <-s.lost:
+	case <-ctx.Done():
+	}
 	disconnect(s.conn)
 	<-s.lost
-	return nil
+	return ctx.Err()
 }
 
 // disconnect also unblocks the client's calls, which take no context.
