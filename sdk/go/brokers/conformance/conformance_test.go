@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -159,6 +160,24 @@ func TestSlowHandlerKeepsItsMessage(t *testing.T) {
 		// A busy machine can delay a keep-alive. Without any, there are four or five deliveries.
 		if n := len(s.ledger("delivered", "")); n > 2 {
 			t.Errorf("%d deliveries", n)
+		}
+	})
+}
+
+// One fetch returns all events of the key, and each takes less time than the one before.
+func TestOrderWithinAKey(t *testing.T) {
+	each(t, slices.DeleteFunc(slices.Clone(targets), func(g target) bool { return !g.ordered() }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.useInbox() // it parks nothing, which would change the order
+		for i := range concurrency {
+			e := event{ID: fmt.Sprint("e", i), SleepMs: 50 * (concurrency - i)}
+			s.events = append(s.events, e.ID)
+			s.publish(t, s.message("0", e))
+		}
+		s.start("")
+		s.verify()
+		if effects := s.ledger("effect", ""); !slices.Equal(effects, s.events) {
+			t.Errorf("order = %v", effects)
 		}
 	})
 }

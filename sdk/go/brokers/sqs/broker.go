@@ -82,7 +82,7 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	read := func(url string) queueSettings {
 		s, err := b.settings(ctx, url)
 		if _, missing := errors.AsType[*types.QueueDoesNotExist](err); missing {
-			err = consumer.ConfigError("queue %s does not exist; create it with aws sqs create-queue", url)
+			err = consumer.ConfigError("queue %s does not exist; create it with aws sqs create-queue, or set its URL in the Config", url)
 		}
 		errs = append(errs, err)
 		return s

@@ -54,7 +54,7 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
   const existing = (url: string): Promise<Queue> =>
     describe(client, url).catch((cause: unknown) => {
       if (!(cause instanceof Error && cause.name === "QueueDoesNotExist")) throw cause;
-      throw new ConfigError(`queue ${url} does not exist; create it with aws sqs create-queue`, { cause });
+      throw new ConfigError(`queue ${url} does not exist; create it with aws sqs create-queue, or set its URL in the options`, { cause });
     });
   return {
     inspect: async () => {
