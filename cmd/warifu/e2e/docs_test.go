@@ -24,8 +24,8 @@ import (
 // imported is what blocks of Go may name.
 var imported = []string{
 	"context", "crypto/hmac", "crypto/sha256", "database/sql", "encoding/base64", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
-	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/nats-io/nats.go/jetstream", "github.com/redis/go-redis/v9",
-	module + "/sdk/go", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
+	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/redis/go-redis/v9",
+	module + "/sdk/go", module + "/sdk/go/consumer", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
 	module + "/sdk/go/sqltx", module + "/sdk/go/warifutest",
 }
 
@@ -59,7 +59,7 @@ func TestDocumentsCompile(t *testing.T) {
 	checked := 0
 	for file, given := range documents(t) {
 		for _, b := range readBlocks(t, file) {
-			if b.language == "go" && b.reason() == "" {
+			if b.kind() == "go" {
 				checked++
 				b.check(t, fset, imports, given)
 			}

@@ -11,7 +11,6 @@ import (
 
 // guides are documents whose blocks of Go take more as given than the world.
 var guides = map[string]string{
-	"docs/migrating.md": "var msg jetstream.Msg",
 	"sdk/go/README.md": `var msg message
 		type message struct{ Body []byte }
 		func (message) Ack() {}
