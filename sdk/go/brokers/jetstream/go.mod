@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/warifu/warifu v0.0.0-20261226163855-9689873dcf05
+	github.com/warifu/warifu v0.0.0-20261226171014-4187a44e7f95
 )
 
 require (
