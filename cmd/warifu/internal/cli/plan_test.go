@@ -72,7 +72,7 @@ func TestPlanFormats(t *testing.T) {
 		t.Fatal(err)
 	}
 	if fromJSON.Window != "1555230s" || fromJSON.Retention != "3110460s" || fromJSON.SkewAllowance != "300s" ||
-		len(fromJSON.Terms) != 4 || fromJSON.Terms[1].Counted || fromJSON.Terms[2].Value != "1209600s" || len(fromJSON.Warnings) != 2 {
+		len(fromJSON.Terms) != 4 || fromJSON.Terms[1].Counted || fromJSON.Terms[2].Value != "1209600s" || len(fromJSON.Warnings) != 3 {
 		t.Fatalf("%+v", fromJSON)
 	}
 	var fromYAML map[string]any
