@@ -153,6 +153,23 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 	}
 }
 
+func TestKafkaReadsNewPartitions(t *testing.T) {
+	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.start("")
+		s.send(1)
+		s.drain()
+		admin := must(kadm.NewOptClient(kgo.SeedBrokers(s.URL)))(t)
+		defer admin.Close()
+		check(t, must(admin.CreatePartitions(t.Context(), 5, s.name))(t).Error())
+		client := must(kgo.NewClient(kgo.SeedBrokers(s.URL)))(t) // has no cached metadata
+		defer client.Close()
+		s.publisher = kafka.NewPublisher(client)
+		s.send(1)
+		s.verify()
+	})
+}
+
 // Aborted records and transaction markers leave gaps between the offsets.
 func TestKafkaReadsCommitted(t *testing.T) {
 	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {

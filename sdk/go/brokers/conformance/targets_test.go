@@ -109,7 +109,10 @@ func amqp10URL(url string) amqp10.Dial {
 }
 
 func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
-	return []kgo.Opt{kgo.SeedBrokers(address), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond), kgo.MetadataMinAge(250 * time.Millisecond)}
+	return []kgo.Opt{
+		kgo.SeedBrokers(address), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond),
+		kgo.MetadataMinAge(250 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second),
+	}
 }
 
 func connectNATS(url string) (natsjs.JetStream, error) {

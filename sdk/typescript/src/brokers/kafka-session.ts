@@ -31,6 +31,7 @@ export class KafkaSession implements Session {
   /** Changes with every rebalance. */
   #generation = 0;
   #assigned = false;
+  #partitionCount: number | undefined;
   readonly #changed = new Wakeup();
   readonly #ended = new AbortController();
   readonly #background: Promise<unknown>;
@@ -125,6 +126,9 @@ export class KafkaSession implements Session {
     }
     const metadata = (await consumer.metadata({ topics: [topic] })).topics.get(topic);
     if (metadata === undefined) throw new Error(`topic ${topic} has no metadata`);
+    // The client does not rebalance for new partitions. Reconnecting does.
+    this.#partitionCount ??= metadata.partitionsCount;
+    if (metadata.partitionsCount > this.#partitionCount) throw new Error(`topic ${topic} has new partitions`);
     const leaderOf = ({ index }: Partition): number => metadata.partitions[index]?.leader ?? -1;
     const leaders = [...new Set(wanted.map(leaderOf))];
     await Promise.all(leaders.map((node) => this.#fetchFrom(node, metadata.id, wanted.filter((p) => leaderOf(p) === node))));
