@@ -114,9 +114,10 @@ export function request(
   );
   const more = upstream === "kafka" ? { offsetReset } : {};
   // The names of the settings are those of the message of that upstream.
-  return create(Schema, { producerResend: resend, upstream: { case: upstream, value: { ...given, ...more } } } as MessageInitShape<
-    typeof PlanWindowRequestSchema
-  >);
+  return create(Schema, {
+    producerResend: resend,
+    upstream: { case: upstream, value: { ...given, ...more } },
+  } as MessageInitShape<typeof PlanWindowRequestSchema>);
 }
 
 export const resets: readonly (readonly [KafkaOffsetReset, string])[] = [
