@@ -17,6 +17,7 @@ const world = `
   declare const body: Uint8Array;
   declare const message: { ack(): void; nack(delayMs: number): void; deadLetter(): void };
   declare function reserve(fence: bigint, options: { signal: AbortSignal }): Promise<void>;
+  declare function reserveStock(order: Uint8Array, options: { signal: AbortSignal }): Promise<void>;
   declare const soldOut: import("@warifu/client/json").Rejection<RangeError>;
   declare function alertSomebody(eventId: string, findingId: string): void;
   declare const express: typeof import("express");
