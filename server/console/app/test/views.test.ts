@@ -193,6 +193,8 @@ describe("what delivers events", () => {
     });
     const kafka = request("kafka", { topicRetention: "7d" }, KafkaOffsetReset.LATEST);
     expect(kafka.upstream).toMatchObject({ case: "kafka", value: { offsetReset: KafkaOffsetReset.LATEST } });
+    const resent = request("nats", { producerResend: "1m" }, KafkaOffsetReset.EARLIEST);
+    expect(resent.producerResend).toMatchObject({ seconds: 60n });
     const hook = request("webhook", { delays: "10s, 1m 5m", factor: "1.5" }, KafkaOffsetReset.EARLIEST);
     expect(hook.upstream).toMatchObject({
       value: { delays: [{ seconds: 10n }, { seconds: 60n }, { seconds: 300n }], factor: 1.5 },
@@ -207,6 +209,7 @@ describe("what delivers events", () => {
     for (const [upstream, all] of Object.entries(settings)) {
       const known =
         PlanWindowRequestSchema.fields.find((f) => f.localName === upstream)?.message?.fields.map((f) => f.localName) ?? [];
+      known.push(PlanWindowRequestSchema.field.producerResend.localName);
       expect(all.map((s) => s.name).filter((name) => !known.includes(name))).toEqual([]);
     }
   });
