@@ -9,7 +9,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -24,7 +26,7 @@ const Timeout = 4 * time.Minute
 // Process is a child process that can be killed and started again.
 type Process struct {
 	Args []string
-	Env  []string // added to the parent's
+	Env  []string // added to the parent's, without its WARIFU_ variables
 	Log  string   // the file for its output
 
 	cmd    *exec.Cmd
@@ -38,7 +40,7 @@ func (p *Process) Start() error {
 		return err
 	}
 	cmd := exec.Command(p.Args[0], p.Args[1:]...) //nolint:gosec,noctx // the caller's own program; Kill ends it
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(cmd.Environ(), p.Env...), log, log
+	cmd.Env, cmd.Stdout, cmd.Stderr = environ(p.Env), log, log
 	process.DieTogether(cmd)
 	if err := errors.Join(cmd.Start(), log.Close()); err != nil {
 		return err
@@ -50,6 +52,13 @@ func (p *Process) Start() error {
 		close(exited)
 	}()
 	return nil
+}
+
+// environ drops inherited WARIFU_ variables. The server rejects unknown ones, and known
+// ones could point it at the user's own store.
+func environ(extra []string) []string {
+	inherited := slices.DeleteFunc(new(exec.Cmd).Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
+	return append(inherited, extra...)
 }
 
 // Exited reports whether the process has ended.

@@ -56,7 +56,7 @@ func (w *Warifu) ClientEnv() []string {
 func (w *Warifu) Declare(ctx context.Context, consumer string, flags ...string) error {
 	args := append([]string{"consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m"}, flags...)
 	cmd := exec.CommandContext(ctx, w.Args[0], args...) //nolint:gosec // the server's own binary
-	cmd.Env = append(cmd.Environ(), w.ClientEnv()...)
+	cmd.Env = environ(w.ClientEnv())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("declare %s: %w\n%s", consumer, err, out)
 	}
