@@ -341,6 +341,32 @@ func TestShutdownDrains(t *testing.T) {
 	})
 }
 
+func TestSettlementWaitsForARunningKeepAlive(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.keepAliveTime = time.Second // the first runs from 1 s to 2 s
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(1200 * time.Millisecond); return nil }
+		r.send("a")
+		r.start()
+		elapse(1800 * time.Millisecond)
+		r.wantEffects("a")
+		r.wantBroker(1, 0, 0)
+		elapse(time.Second)
+		r.wantBroker(1, 1, 0)
+	})
+}
+
+func TestWrongClockDelaysAParkedMessageByOneRoundAtMost(t *testing.T) {
+	run(t, func(r *rig) {
+		tomorrow := strconv.FormatInt(time.Now().Add(24*time.Hour).UnixMilli(), 10)
+		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderRetryAt: tomorrow}}
+		r.start()
+		elapse(59 * time.Second)
+		r.wantEffects()
+		elapse(2 * time.Second)
+		r.wantEffects("a")
+	})
+}
+
 func TestRevocationStopsQueuedWork(t *testing.T) {
 	run(t, func(r *rig) {
 		r.broker.revoked = make(chan struct{})

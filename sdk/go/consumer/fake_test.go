@@ -23,6 +23,7 @@ type fakeBroker struct {
 	source, parking chan consumer.Message
 	fetchErrors     chan error
 	settings        consumer.Settings
+	keepAliveTime   time.Duration
 
 	mu sync.Mutex
 	brokerState
@@ -96,7 +97,10 @@ func (r *fakeReceipt) touch(f func(*brokerState)) error {
 	return nil
 }
 
-func (r *fakeReceipt) KeepAlive(context.Context) error { return r.touch(func(*brokerState) {}) }
+func (r *fakeReceipt) KeepAlive(context.Context) error {
+	time.Sleep(r.keepAliveTime)
+	return r.touch(func(*brokerState) {})
+}
 
 func (r *fakeReceipt) Ack(context.Context, *warifu.Stored) error {
 	return r.touch(func(s *brokerState) { s.acked++ })

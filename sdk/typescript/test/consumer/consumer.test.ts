@@ -206,6 +206,29 @@ test("shutdown finishes running handlers and releases the rest", async () => {
   r.expectBroker(4, 1, 3);
 });
 
+test("settlement waits for a running keep-alive", async () => {
+  const r = rig(() => sleep(1200));
+  r.broker.keepAliveMs = 1000; // the first runs from 1 s to 2 s
+  r.broker.send(["a"]);
+  r.start();
+  await elapse(1.8);
+  expect(r.effects).toEqual(["a"]);
+  r.expectBroker(1, 0, 0);
+  await elapse(1);
+  r.expectBroker(1, 1, 0);
+});
+
+test("a wrong clock delays a parked message by one round at most", async () => {
+  const r = rig();
+  r.broker.send(["a"], { headers: { "warifu-retry-at": String(Date.now() + 86_400_000) } });
+  r.broker.queues.parking.push(r.broker.queues.source.pop()!);
+  r.start();
+  await elapse(59);
+  expect(r.effects).toEqual([]);
+  await elapse(2);
+  expect(r.effects).toEqual(["a"]);
+});
+
 test("revocation stops queued work", async () => {
   const r = rig(() => sleep(10_000));
   r.broker.send(["running", "queued"], { key: "k" });

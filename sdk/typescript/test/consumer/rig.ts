@@ -1,6 +1,7 @@
 /** A consumer on a fake broker and the in-memory server. It needs fake timers. */
 
 import { expect, onTestFinished, vi } from "vitest";
+import { sleep } from "../../src/clock.js";
 import type { Broker, BrokerSettings, ConsumerOptions, Delivery, Message } from "../../src/consumer.js";
 import { createConsumer, messageId, withService } from "../../src/consumer.js";
 import { Wakeup } from "../../src/consumer/wait.js";
@@ -14,6 +15,7 @@ export class FakeBroker implements Broker {
   readonly counts = { delivered: 0, acked: 0, released: 0, expired: 0 };
   readonly revoke = new AbortController();
   settings: BrokerSettings = { warnings: [] };
+  keepAliveMs = 0;
   failing = { forward: false, fetch: false };
   readonly #wakeups: Wakeup[] = [];
 
@@ -54,7 +56,7 @@ export class FakeBroker implements Broker {
       message,
       orderKey: message.key,
       revoked: this.revoke.signal,
-      keepAlive: { timeoutMs: ackTimeoutMs, extend: touch() },
+      keepAlive: { timeoutMs: ackTimeoutMs, extend: () => sleep(this.keepAliveMs).then(touch()) },
       ack: touch("acked"),
       release: touch("released"),
       forward: (to, headers) => {
