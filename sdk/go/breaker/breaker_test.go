@@ -171,6 +171,62 @@ func TestRacingClaims(t *testing.T) {
 	})
 }
 
+// A caller that sends one claim at a time must not spend the whole outage in probes.
+func TestSequentialCallerIsRefusedBetweenSlowProbes(t *testing.T) {
+	t.Parallel()
+	for _, timeout := range []time.Duration{probeLast, 5 * time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			b := setup(t)
+			silence(b)
+			time.Sleep(probeLast)
+			for i := range 10 {
+				if !b.Admit(1).Probe {
+					t.Fatalf("timeout %v: probe %d is not admitted within %v", timeout, i, probeLast)
+				}
+				probe := b.Begin(1)
+				time.Sleep(timeout)
+				probe.Silent()
+				time.Sleep(probeFirst - 1)
+				if !b.Admit(1).Refused {
+					t.Fatalf("timeout %v: the claim after probe %d is another probe", timeout, i)
+				}
+				time.Sleep(probeLast - probeFirst + 1)
+			}
+		})
+	}
+}
+
+// Any other failure must leave the schedule alone, or it would delay recovery.
+func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := New(Config{Clock: time.Now, Rand: func() float64 { return 0 }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		silence(b)
+		time.Sleep(probeLast)
+		probeAfter := func(failure string) Trip {
+			t.Helper()
+			if !b.Admit(1).Probe {
+				t.Fatalf("%s postponed the probe", failure)
+			}
+			return b.Begin(1)
+		}
+		b.Always().Silent()
+		fast := probeAfter("a failed completion")
+		time.Sleep(probeFirst - 1) // the next probe is due after probeFirst
+		fast.Silent()
+		time.Sleep(1)
+		older := probeAfter("a failure within the interval")
+		time.Sleep(probeLast)
+		probeAfter("a hanging probe").Silent()
+		time.Sleep(probeLast)
+		older.Silent()
+		probeAfter("the failure of an older probe")
+	})
+}
+
 // BenchmarkClosed is what a trip pays while all is well.
 func BenchmarkClosed(b *testing.B) {
 	br, err := New(Config{Clock: time.Now})

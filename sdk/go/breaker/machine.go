@@ -44,6 +44,7 @@ type machine struct {
 
 	// Probes, while open.
 	interval time.Duration // between the last one and the next
+	admitted time.Duration // when the last one was admitted
 	next     time.Duration // when the next one is due
 	owed     bool          // one was let in and its trip has not begun
 	out      int           // their trips that are under way
@@ -70,6 +71,8 @@ const (
 	hastens              // as probes, but for no longer than probeTimeout
 )
 
+func (e entry) isProbe() bool { return e == probes || e == hastens }
+
 // admit decides about a call with claims. One that is refused is told when to
 // come back: when the next probe is due, and up to half an interval later.
 func (m *machine) admit(now time.Duration, jitter float64) (entry, time.Duration) {
@@ -79,7 +82,7 @@ func (m *machine) admit(now time.Duration, jitter float64) (entry, time.Duration
 	case now < m.next:
 		return refused, m.next - now + time.Duration(jitter*float64(m.interval)/2)
 	}
-	m.owed = true
+	m.owed, m.admitted = true, now
 	m.schedule(now, min(2*m.interval, probeLast), jitter)
 	return probes, 0
 }
@@ -109,8 +112,16 @@ func (m *machine) begin() entry {
 
 // ended takes note that a trip that was begun as e is over.
 func (m *machine) ended(e entry) {
-	if e == probes || e == hastens {
+	if e.isProbe() {
 		m.out--
+	}
+}
+
+// probeFailed restarts the interval if the latest probe outlasted it. Otherwise
+// every claim of a sequential caller would be a probe and wait for its timeout.
+func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
+	if m.open && began >= m.admitted && now >= m.next {
+		m.schedule(now, m.interval, jitter)
 	}
 }
 

@@ -32,6 +32,9 @@ func (t Trip) Answered() {
 func (t Trip) Silent() {
 	jitter := t.b.cfg.Rand()
 	t.end(func(m *machine, now time.Duration) {
+		if t.e.isProbe() {
+			m.probeFailed(t.began, now, jitter)
+		}
 		if m.fail(t.began, now, jitter) {
 			t.b.opened.Add(1)
 		}

@@ -93,6 +93,8 @@ export class Breaker {
   // Probes, while open.
   /** Between the last one and the next. */
   #interval = 0;
+  /** When the last one was admitted. */
+  #admitted = 0;
   /** When the next one is due. */
   #next = 0;
   /** One was let in, while open, and its trip has not begun. */
@@ -134,6 +136,7 @@ export class Breaker {
       return { refused: true, afterMs: this.#next - now + (this.#random() * this.#interval) / 2 };
     }
     this.#owed = true;
+    this.#admitted = now;
     this.#schedule(now, Math.min(2 * this.#interval, probeLastMs));
     return { refused: false, probe: true };
   }
@@ -173,6 +176,7 @@ export class Breaker {
       },
       silent: () => {
         end();
+        if (probe) this.#probeFailed(began);
         this.#fail(began);
       },
       left: end,
@@ -182,6 +186,15 @@ export class Breaker {
   #schedule(now: number, interval: number): void {
     this.#interval = interval;
     this.#next = now + (interval * (1 + this.#random())) / 2;
+  }
+
+  /**
+   * Restarts the interval if the latest probe outlasted it. Otherwise every claim of a
+   * sequential caller would be a probe and wait for its timeout.
+   */
+  #probeFailed(began: number): void {
+    const now = this.#clock();
+    if (this.#open && began >= this.#admitted && now >= this.#next) this.#schedule(now, this.#interval);
   }
 
   /**

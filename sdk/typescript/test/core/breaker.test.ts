@@ -130,6 +130,42 @@ it.each([0, 0.5, 0.999])("the time between probes doubles up to its bound, and h
   }
 });
 
+it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between probes that take %d ms", (timeout) => {
+  const b = opened();
+  b.now += probeLast;
+  for (let i = 0; i < 10; i++) {
+    b.draw = i / 10;
+    expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
+    const probe = b.breaker.begin(1);
+    b.now += timeout;
+    probe.silent();
+    const failedAt = b.now;
+    b.now = failedAt + probeFirst - least;
+    expect(b.breaker.admit(1).refused, `after probe ${String(i)}`).toBe(true);
+    b.now = failedAt + probeLast;
+  }
+});
+
+it("other failures do not postpone the next probe", () => {
+  const b = opened();
+  const probeAfter = (failure: string): Trip => {
+    expect(b.breaker.admit(1), failure).toEqual({ refused: false, probe: true });
+    return b.breaker.begin(1);
+  };
+  b.now += probeLast;
+  b.breaker.always().silent();
+  const fast = probeAfter("a failed completion");
+  b.now += probeFirst - 1; // the next probe is due after probeFirst
+  fast.silent();
+  b.now += 1;
+  const older = probeAfter("a failure within the interval");
+  b.now += probeLast;
+  probeAfter("a hanging probe").silent();
+  b.now += probeLast;
+  older.silent();
+  probeAfter("the failure of an older probe");
+});
+
 it("who is back is met within 2 s, and a probe is over when the next is due", () => {
   expect(probeLast).toBeLessThanOrEqual(2 * s - probeTimeout);
   expect(probeTimeout).toBeLessThanOrEqual(probeLast / 2);
