@@ -254,4 +254,7 @@ func outlast(t *testing.T, fail func(context.Context) error, rate int) {
 	if failed := work(5 * time.Second); failed != 0 {
 		t.Errorf("%d failed after", failed)
 	}
+	if n := c.breaker.Opened(); n != 1 {
+		t.Errorf("the circuit breaker opened %d times, want 1", n)
+	}
 }

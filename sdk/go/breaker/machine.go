@@ -34,8 +34,9 @@ const (
 // when. It holds no clock, no lock and no randomness: where it needs a draw,
 // jitter is one from [0, 1). Times are since any instant.
 type machine struct {
-	open  bool
-	heard time.Duration // when the other side answered last
+	open     bool
+	heard    time.Duration // when the other side answered last
+	closedAt time.Duration // when the last outage ended
 
 	// The run of trips without an answer, while closed.
 	failed, answered int
@@ -131,7 +132,7 @@ func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
 func (m *machine) answer(now time.Duration) {
 	m.heard = now
 	if m.open {
-		*m = machine{heard: now, out: m.out}
+		*m = machine{heard: now, closedAt: now, out: m.out}
 		return
 	}
 	if m.failed > 0 {
@@ -145,7 +146,8 @@ func (m *machine) answer(now time.Duration) {
 // fail takes note of a trip that was not answered, and reports whether that opened
 // the machine.
 func (m *machine) fail(began, now time.Duration, jitter float64) bool {
-	if m.open {
+	// A call from the last outage can time out long after recovery.
+	if m.open || began < m.closedAt {
 		return false
 	}
 	if m.failed == 0 || began-m.last > forgetAfter {

@@ -76,6 +76,10 @@ func TestMachine(t *testing.T) {
 		"one answer closes": {
 			{2 * s, many(2, fails(2*s)), Open}, {3 * s, claims, HalfOpen}, {3 * s, answers, Closed}, {3 * s, fails(2 * s), Closed},
 		},
+		"calls from the last outage do not reopen it": {
+			{2 * s, many(2, fails(2*s)), Open}, {3 * s, answers, Closed}, {7 * s, many(2, fails(4*s+1)), Closed},
+			{7 * s, fails(4 * s), Closed}, {7 * s, fails(4 * s), Open},
+		},
 		"a completion closes it too, without a probe": {{2 * s, many(2, fails(2*s)), Open}, {2 * s, answers, Closed}},
 		"what fails while it is open keeps it so":     {{2 * s, many(2, fails(2*s)), Open}, {3 * s, claims, HalfOpen}, {4 * s, fails(s), HalfOpen}},
 	} {

@@ -81,6 +81,8 @@ export class Breaker {
   #open = false;
   /** When the other side answered last. */
   #heard = 0;
+  /** When the last outage ended. */
+  #closedAt = -Infinity;
 
   // The run of trips without an answer, while closed.
   #failed = 0;
@@ -205,6 +207,7 @@ export class Breaker {
     this.#heard = this.#clock();
     if (this.#open) {
       this.#open = false;
+      this.#closedAt = this.#heard;
       this.#failed = this.#answered = 0;
       return;
     }
@@ -213,7 +216,8 @@ export class Breaker {
   }
 
   #fail(began: number): void {
-    if (this.#open) return;
+    // A call from the last outage can time out long after recovery.
+    if (this.#open || began < this.#closedAt) return;
     const now = this.#clock();
     if (this.#failed === 0 || began - this.#last > forgetAfterMs) {
       this.#failed = this.#answered = 0;

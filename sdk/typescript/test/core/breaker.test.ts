@@ -98,11 +98,15 @@ describe("the machine", () => {
       [2 * s + probeFirst / 2, leaves, "open"],
     ],
     "one answer closes": [open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [3 * s, fails(2 * s), "closed"]],
+    "calls from the last outage do not reopen it": [
+      open2, [3 * s, answers, "closed"], [7 * s, many(2, fails(4001)), "closed"],
+      [7 * s, fails(4 * s), "closed"], [7 * s, fails(4 * s), "open"],
+    ],
     "a completion closes it too, without a probe": [open2, [2 * s, answers, "closed"]],
     "what fails while it is open keeps it so": [open2, [3 * s, claims, "half_open"], [4 * s, fails(s), "half_open"]],
     "it opens again as it did at first": [
       open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [4 * s, leaves, "closed"],
-      [4 * s, fails(2 * s), "closed"], [4 * s, fails(2 * s), "open"],
+      [4 * s, fails(s), "closed"], [4 * s, fails(s), "open"],
     ],
   };
   it.each(Object.entries(rows))("%s", (_, events) => {
