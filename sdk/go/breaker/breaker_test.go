@@ -217,7 +217,7 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 		fast := probeAfter("a failed completion")
 		time.Sleep(probeFirst - 1) // the next probe is due after probeFirst
 		fast.Silent()
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		older := probeAfter("a failure within the interval")
 		time.Sleep(probeLast)
 		probeAfter("a hanging probe").Silent()
