@@ -32,7 +32,7 @@ func TestSmokeDo(t *testing.T) {
 		if err != nil || s.Ops == 0 || s.Extra[madeCompletions] < float64(s.Ops) {
 			t.Errorf("Do: %+v, %v", s, err)
 		}
-		count := func(role string, run func(*job) (measure.Sample, error)) float64 {
+		count := func(role string, callers int, run func(*job) (measure.Sample, error)) float64 {
 			j := ours.job(role, callers)
 			j.Keys = keys
 			s, err := run(&j)
@@ -43,8 +43,9 @@ func TestSmokeDo(t *testing.T) {
 		}
 		here := func(j *job) (measure.Sample, error) { return j.do(ctx) } // what others allocate counts too
 		child := func(j *job) (measure.Sample, error) { return j.run(ctx) }
-		count(roleClientLife, here)
-		if one, whole := count(roleClientClaim, child), count(roleClientDo, child); whole < 1.5*one {
+		count(roleClientLife, callers, here)
+		// Concurrent callers share requests, so their allocations depend on scheduling.
+		if one, whole := count(roleClientClaim, 1, child), count(roleClientDo, 1, child); whole < 1.5*one {
 			t.Errorf("%.1f allocations for Do, %.1f for its claim alone", whole, one)
 		}
 		return end()
