@@ -164,22 +164,47 @@ func TestSlowHandlerKeepsItsMessage(t *testing.T) {
 	})
 }
 
-// One fetch returns all events of the key, and each takes less time than the one before.
 func TestOrderWithinAKey(t *testing.T) {
 	each(t, slices.DeleteFunc(slices.Clone(targets), func(g target) bool { return !g.ordered() }), func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
-		s.useInbox() // it parks nothing, which would change the order
-		for i := range concurrency {
-			e := event{ID: fmt.Sprint("e", i), SleepMs: 50 * (concurrency - i)}
-			s.events = append(s.events, e.ID)
-			s.publish(t, s.message("0", e))
-		}
-		s.start("")
-		s.verify()
-		if effects := s.ledger("effect", ""); !slices.Equal(effects, s.events) {
-			t.Errorf("order = %v", effects)
-		}
+		s.publishToOneKey()
+		s.wantPublicationOrder()
 	})
+}
+
+// SQS hides the messages of a response that never reached its worker, and then delivers them again.
+func TestOrderAfterALostResponse(t *testing.T) {
+	each(t, []target{{"sqs", "fifo", false}, {"sqs", "fifo", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.publishToOneKey()
+		ctx, lost := deadline(t), 0
+		session := must(s.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: concurrency}))(t)
+		check(t, session.Fetch(ctx, concurrency, func(consumer.Delivery) { lost++ }))
+		check(t, session.Close(ctx))
+		if lost != concurrency {
+			t.Fatalf("the response had %d messages, want %d", lost, concurrency)
+		}
+		s.wantPublicationOrder()
+	})
+}
+
+// publishToOneKey sends as many events as one fetch returns. Each takes less time than the one before.
+func (s *scene) publishToOneKey() {
+	for i := range concurrency {
+		e := event{ID: fmt.Sprint("e", i), SleepMs: 50 * (concurrency - i)}
+		s.events = append(s.events, e.ID)
+		s.publish(s.t, s.message("0", e))
+	}
+}
+
+func (s *scene) wantPublicationOrder() {
+	s.t.Helper()
+	s.useInbox() // parking would change the order, and the inbox parks nothing
+	s.start("")
+	s.verify()
+	if effects := s.ledger("effect", ""); !slices.Equal(effects, s.events) {
+		s.t.Errorf("order = %v", effects)
+	}
 }
 
 func TestRebalance(t *testing.T) {

@@ -189,11 +189,8 @@ func (s *scene) verify() map[string]consumer.Message {
 	if lost := missing(s.events, effects); len(lost) > 0 || len(effects) != len(s.events) {
 		s.t.Errorf("%s: %d effects of %d events; lost: %v; effects: %v", s.target, len(effects), len(s.events), lost, effects)
 	}
-	// Unlike SQS, moto can deliver a FIFO message while an earlier one of its group is in
-	// flight at another worker, so only Kafka's order is checked across workers.
-	ordered := s.ordered() && (s.adapter != "sqs" || len(s.workers) == 1)
 	// Parking lets later events of a key go first.
-	if ordered && len(s.ledger("parked", "")) == 0 {
+	if s.ordered() && len(s.ledger("parked", "")) == 0 {
 		last := map[int]int{}
 		for _, id := range effects {
 			n := slices.Index(s.events, id)

@@ -136,7 +136,8 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 // motoServer keeps its queues in memory, so a proxy that drops every connection stands
 // in for a restart.
 var motoServer = shared("moto", func(dir, port string) (*server, error) {
-	moto := program("http", dir, port, []string{"AWS_EC2_METADATA_DISABLED=true"}, filepath.Join(tools, "brokers/moto/bin/moto_server"), "-H", "127.0.0.1", "-p", port)
+	moto := program("http", dir, port, []string{"AWS_EC2_METADATA_DISABLED=true"},
+		filepath.Join(tools, "brokers/moto/bin/python"), "testdata/moto_server.py", "-H", "127.0.0.1", "-p", port)
 	atExit(moto.kill)
 	target, _ := url.Parse(moto.url)
 	proxy := httputil.NewSingleHostReverseProxy(target)

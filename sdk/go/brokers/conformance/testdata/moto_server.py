@@ -1,0 +1,48 @@
+"""Starts moto's server with two corrections to its SQS emulation.
+
+SQS delivers a FIFO group in order, up to the first message that is in flight:
+https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/FIFO-queues-understanding-logic.html
+Moto redelivers the last message of an expired batch first, and can give one
+group to two waiting receivers.
+
+Moto also receives and deletes without a lock, so concurrent requests can lose
+a message or restore a deleted one.
+"""
+
+from moto.server import main
+from moto.sqs.models import Queue, SQSBackend
+
+visible_messages = Queue.messages.fget
+
+
+def deliverable_messages(queue):
+    if not queue.fifo_queue:
+        return visible_messages(queue)
+    blocked_groups, messages = set(), []
+    for message in queue._messages:
+        if not message.visible or message.delayed:
+            blocked_groups.add(message.group_id)
+        elif message.group_id not in blocked_groups:
+            messages.append(message)
+    return messages
+
+
+def locked(operation):
+    def run(backend, queue_name, *args, **kwargs):
+        # A long poll releases this condition's lock while it waits.
+        condition = backend.get_queue(queue_name)._messages_lock
+        with condition:
+            result = operation(backend, queue_name, *args, **kwargs)
+            condition.notify_all()
+            return result
+
+    return run
+
+
+Queue.messages = property(deliverable_messages)
+Queue.pending_message_groups = property(lambda _: set())  # moto's own group lock
+Queue.approximate_number_of_messages = property(lambda q: len(visible_messages(q)))
+for name in ("receive_message", "delete_message", "change_message_visibility"):
+    setattr(SQSBackend, name, locked(getattr(SQSBackend, name)))
+
+main()
