@@ -147,6 +147,7 @@ BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
 # The tests mostly wait for leases and broker timeouts, so many run at once.
 .PHONY: broker-test broker-bench demo-nats brokers
 broker-test: brokers ts-build ## every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
+	@.ci/brokers ruff
 	@.tools/brokers/ruff/bin/ruff check --no-cache --quiet $(BROKERS)/conformance/testdata
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 12 -timeout 30m $(ARGS)
@@ -156,7 +157,7 @@ broker-bench: brokers ## each Go adapter with and without deduplication, and its
 
 brokers: test-binary
 	@.ci/install postgres
-	@.ci/brokers nats rabbitmq moto ruff redis redis8
+	@.ci/brokers nats rabbitmq moto redis redis8
 
 demo-nats: test-binary ## kill a worker on NATS JetStream, and compare deliveries with effects
 	@.ci/brokers nats

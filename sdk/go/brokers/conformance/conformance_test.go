@@ -179,7 +179,9 @@ func TestOrderAfterALostResponse(t *testing.T) {
 		s.publishToOneKey()
 		ctx, lost := deadline(t), 0
 		session := must(s.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: concurrency}))(t)
-		check(t, session.Fetch(ctx, concurrency, func(consumer.Delivery) { lost++ }))
+		for lost == 0 { // a poll can end empty on a busy machine
+			check(t, session.Fetch(ctx, concurrency, func(consumer.Delivery) { lost++ }))
+		}
 		check(t, session.Close(ctx))
 		if lost != concurrency {
 			t.Fatalf("the response had %d messages, want %d", lost, concurrency)

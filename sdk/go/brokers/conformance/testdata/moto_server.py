@@ -1,9 +1,10 @@
 """Starts moto's server with two corrections to its SQS emulation.
 
-SQS delivers a FIFO group in order, up to the first message that is in flight:
+SQS delivers a FIFO group in order, and a message in flight blocks the later ones:
 https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/FIFO-queues-understanding-logic.html
 Moto redelivers the last message of an expired batch first, and can give one
-group to two waiting receivers.
+group to two waiting receivers. Here, a message in flight does not block earlier
+ones that are visible again, which is the harder case for a consumer.
 
 Moto also receives and deletes without a lock, so concurrent requests can lose
 a message or restore a deleted one.
@@ -40,7 +41,7 @@ def locked(operation):
 
 
 Queue.messages = property(deliverable_messages)
-Queue.pending_message_groups = property(lambda _: set())  # moto's own group lock
+Queue.pending_message_groups = property(lambda _: set())  # disables moto's group lock
 Queue.approximate_number_of_messages = property(lambda q: len(visible_messages(q)))
 for name in ("receive_message", "delete_message", "change_message_visibility"):
     setattr(SQSBackend, name, locked(getattr(SQSBackend, name)))
