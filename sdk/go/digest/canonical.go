@@ -18,8 +18,8 @@ const integerMax = 1<<53 - 1
 const plainMax = 15
 
 // canonical writes a document in the form of RFC 8785.
-func canonical(root *node) ([]byte, error) {
-	w := writer{}
+func canonical(root *node, lossless bool) ([]byte, error) {
+	w := writer{lossless: lossless}
 	if err := w.node(root); err != nil {
 		return nil, err
 	}
@@ -27,8 +27,9 @@ func canonical(root *node) ([]byte, error) {
 }
 
 type writer struct {
-	text []byte
-	path path
+	text     []byte
+	path     path
+	lossless bool // copy numbers that have no canonical form
 }
 
 func (w *writer) node(n *node) error {
@@ -38,7 +39,10 @@ func (w *writer) node(n *node) error {
 	case number:
 		text, kind := canonicalNumber(n.text)
 		if kind != "" {
-			return &Error{Kind: kind, Pointer: w.path.pointer(), Offset: -1}
+			if !w.lossless {
+				return &Error{Kind: kind, Pointer: w.path.pointer(), Offset: -1}
+			}
+			text = n.text
 		}
 		w.text = append(w.text, text...)
 	case str:

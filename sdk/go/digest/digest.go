@@ -144,19 +144,30 @@ func (s *Scheme) Canonical(document []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.canonical(&root)
+	return s.canonical(&root, false)
 }
 
-func (s *Scheme) canonical(root *node) ([]byte, error) {
+// CanonicalLossless is like Canonical, but it copies a number that Canonical rejects,
+// such as a 64-bit ID, as it is written. The result is then not RFC 8785. For any
+// document that Canonical accepts, both return the same text.
+func (s *Scheme) CanonicalLossless(document []byte) ([]byte, error) {
+	root, err := parse(document, false)
+	if err != nil {
+		return nil, err
+	}
+	return s.canonical(&root, true)
+}
+
+func (s *Scheme) canonical(root *node, lossless bool) ([]byte, error) {
 	chosen, err := s.choice.of(root)
 	if err != nil {
 		return nil, err
 	}
-	return canonical(chosen)
+	return canonical(chosen, lossless)
 }
 
 func (s *Scheme) sum(root *node) (warifu.Digest, error) {
-	text, err := s.canonical(root)
+	text, err := s.canonical(root, false)
 	if err != nil {
 		return warifu.Digest{}, err
 	}

@@ -39,10 +39,14 @@ func Parse(pointer string) ([]string, error) {
 	return path, nil
 }
 
+// TrimBOM removes the UTF-8 byte order mark, which some .NET and Windows clients send.
+func TrimBOM(body []byte) []byte { return bytes.TrimPrefix(body, []byte("\xef\xbb\xbf")) }
+
 // Lookup finds what path points to in a JSON text: a string, json.Number, bool, nil for
 // null, or a map or slice. Names are compared as they are, case included, which
 // encoding/json's structs do not; and those on the way may occur once only.
 func Lookup(body []byte, path []string) (value any, found bool, err error) {
+	body = TrimBOM(body)
 	if !utf8.Valid(body) || !json.Valid(body) {
 		return nil, false, errNotJSON
 	}
