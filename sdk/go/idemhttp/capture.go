@@ -2,6 +2,7 @@ package idemhttp
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"hash"
 	"maps"
@@ -26,6 +27,7 @@ type capture struct {
 	before http.Header                     // of w, when the handler began
 	own    func(h http.Header, status int) // adds the middleware's headers
 	max    int
+	gin    ginWriter // w, if it is Gin's
 
 	mu struct {
 		sync.Mutex
@@ -39,11 +41,14 @@ type capture struct {
 		declared  int64 // Content-Length that was sent, or -1
 		last      []byte
 		closed    bool
+		direct    bool // after close: writes go straight to w; see passThrough
+		late      bool // such a write has happened
 	}
 }
 
 func newCapture(w http.ResponseWriter, before http.Header, limit int, own func(http.Header, int)) *capture {
 	c := &capture{w: w, before: before, max: limit, own: own}
+	c.gin, _ = w.(ginWriter)
 	c.mu.header, c.mu.sum, c.mu.declared = before.Clone(), sha256.New(), -1
 	return c
 }
@@ -57,6 +62,11 @@ func (c *capture) WriteHeader(status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
+	case c.mu.direct:
+		c.mu.late = true
+		c.w.WriteHeader(status)
+	case c.gin != nil:
+		c.setGinStatus(status)
 	case status < 100 || status > 999:
 		panic(fmt.Sprintf("idemhttp: invalid status %d", status)) // as net/http does
 	case c.mu.status != 0 || c.mu.closed:
@@ -75,9 +85,14 @@ func (c *capture) WriteHeader(status int) {
 func (c *capture) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.mu.direct {
+		c.mu.late = true
+		return c.w.Write(p)
+	}
 	if c.mu.closed {
 		return 0, http.ErrHandlerTimeout
 	}
+	c.followGin()
 	if c.mu.status == 0 {
 		c.mu.status = http.StatusOK
 	}
@@ -195,6 +210,7 @@ func (c *capture) close() response {
 	defer c.mu.Unlock()
 	c.mu.closed = true
 	c.mu.header = c.mu.header.Clone()
+	c.closeGin()
 	c.sniff()
 	r := response{
 		status: c.mu.status, written: c.mu.status != 0, body: c.mu.body, tooLarge: c.mu.tooLarge,
@@ -205,6 +221,26 @@ func (c *capture) close() response {
 	}
 	r.header = changed(c.before, c.mu.header)
 	return r
+}
+
+// complete reports whether the response so far is evidently all of it.
+func (c *capture) complete() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch declared := declaredLength(c.mu.header); {
+	case c.mu.status == 0:
+		return false
+	case !bodyAllowed(c.mu.status):
+		return true
+	case declared >= 0:
+		return c.mu.size == declared
+	}
+	return !c.mu.streaming && isJSON(c.mu.header.Get("Content-Type"), c.mu.body)
+}
+
+// isJSON reports whether body is one JSON document, and not the first of a stream.
+func isJSON(contentType string, body []byte) bool {
+	return !strings.Contains(contentType, "ndjson") && !strings.Contains(contentType, "jsonl") && json.Valid(body)
 }
 
 // send sends the response, or what is left of it.

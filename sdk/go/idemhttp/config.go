@@ -44,7 +44,7 @@ const (
 	headerOmitted  = "Idempotent-Body-Omitted"
 )
 
-// Config is what New takes. Backend, Consumer and Principal are required.
+// Config is what New takes. Backend, Consumer, and Principal or Webhook are required.
 type Config struct {
 	Backend Backend
 	// Consumer is the service's name in Warifu, which has the policy.
@@ -54,6 +54,10 @@ type Config struct {
 	// tries changes nothing. It is asked before the body is read, and sees none. An
 	// error, or an empty name, is answered 403; its text goes to the log.
 	Principal func(r *http.Request) (string, error)
+	// Webhook puts a sender's webhook deliveries in front of an existing handler. It
+	// replaces Principal and Key. Content is not compared unless Fingerprint is set, and
+	// only a 2xx response is final, because the sender redelivers after any other.
+	Webhook *Webhook
 
 	// Key finds the key. Default: Header("Idempotency-Key").
 	Key Extractor
@@ -70,7 +74,8 @@ type Config struct {
 	// that a try may come by another name: where hosts are different services, put
 	// it in front.
 	Path func(r *http.Request) string
-	// Fingerprint is what must be the same in every try. Default: RawContent().
+	// Fingerprint is what must be the same in every try. The default is like
+	// RawContent, but it ignores a multipart boundary and the order of form fields.
 	Fingerprint Fingerprint
 	// Time is when the request was made first, the same in every try, where the
 	// request tells (a UUIDv7 key does): with it requests that are older than what
@@ -92,6 +97,10 @@ type Config struct {
 	ResponseBytesMax int
 	// ServerErrors says what a 5xx of the handler means for the key.
 	ServerErrors ServerErrors
+	// FinalStatuses are stored and replayed. RetryStatuses release the key, so that a
+	// retry runs the handler. Both take 300-599 and override ServerErrors and the
+	// default, which releases after 401, 403, 408, 409, 425 and 429.
+	FinalStatuses, RetryStatuses []int
 	// AllowHeaders, unless empty, are the only response headers that are stored.
 	// DenyHeaders are not. Cookies, credentials, challenges and what belongs to one
 	// connection are never stored.
@@ -110,7 +119,7 @@ type Config struct {
 	Stripe bool
 
 	// Logger gets what clients are not told; never keys, names or contents.
-	// Default: nowhere.
+	// By default set-up errors and panics go to slog.Default, and the rest nowhere.
 	Logger *slog.Logger
 	// Clock is the time from which expiry headers are counted. Default: time.Now.
 	Clock func() time.Time
@@ -118,7 +127,13 @@ type Config struct {
 
 // fill sets the defaults.
 func (c *Config) fill() {
-	if c.Key.extract == nil && c.Key.err == nil {
+	if c.Webhook != nil {
+		c.Key = c.Webhook.id
+		if c.Fingerprint.unset() {
+			c.Fingerprint = IDOnly()
+		}
+	}
+	if c.Key.unset() {
 		c.Key = Header(headerKey)
 	}
 	if len(c.Methods) == 0 {
@@ -130,7 +145,7 @@ func (c *Config) fill() {
 	if c.Path == nil {
 		c.Path = requestPath
 	}
-	if c.Fingerprint.Content == nil && c.Fingerprint.Scheme == "" {
+	if c.Fingerprint.unset() {
 		c.Fingerprint = RawContent()
 	}
 	if c.ServerErrors == DefaultServerErrors && c.Stripe {
@@ -164,7 +179,11 @@ func (c *Config) validate() error {
 	}
 	refuse(c.Backend == nil, "Backend is missing")
 	refuse(!validConsumer(c.Consumer), "Consumer must be 1-%d characters of [A-Za-z0-9._/-]", consumerBytesMax)
-	refuse(c.Principal == nil, "Principal is missing: keys of different callers must stay apart")
+	refuse(c.Principal == nil && c.Webhook == nil, "Principal is missing: keys of different callers must stay apart")
+	if c.Webhook != nil {
+		errs = append(errs, c.Webhook.check())
+		refuse(c.Principal != nil || c.Optional, "Webhook cannot be combined with Principal or Optional")
+	}
 	if err := c.Key.check(); err != nil {
 		errs = append(errs, fmt.Errorf("the Key: %w", err))
 	}
@@ -177,6 +196,12 @@ func (c *Config) validate() error {
 	refuse(c.RequestBytesMax < 0, "RequestBytesMax must not be negative")
 	refuse(c.ResponseBytesMax < 0 || c.ResponseBytesMax > responseBytesMax, "ResponseBytesMax must be 0-%d", responseBytesMax)
 	refuse(c.ServerErrors > ReplayServerErrors, "ServerErrors: no such policy")
+	for _, status := range slices.Concat(c.FinalStatuses, c.RetryStatuses) {
+		refuse(status < 300 || status > 599, "FinalStatuses and RetryStatuses: %d is not within 300-599", status)
+	}
+	for _, status := range c.FinalStatuses {
+		refuse(slices.Contains(c.RetryStatuses, status), "%d is in both FinalStatuses and RetryStatuses", status)
+	}
 	for _, name := range slices.Concat(c.AllowHeaders, c.DenyHeaders, []string{c.ReplayedHeader}) {
 		refuse(!isToken(name), "header %q is no header name", name)
 	}
@@ -187,6 +212,8 @@ func (c *Config) validate() error {
 	refuse(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase is no URI")
 	return errors.Join(errs...)
 }
+
+func (f *Fingerprint) unset() bool { return f.Content == nil && f.Scheme == "" }
 
 // check refuses what the store would.
 func (f *Fingerprint) check() error {

@@ -49,8 +49,11 @@
 // A handler that has begun is not ended because its client went away: the client
 // comes back for the answer. Its context ends at the server's own deadline and
 // when the lease is lost. It reads the whole body from memory. A panic leaves the
-// key to the consumer's policy, since nobody knows how far the handler came.
+// key to the consumer's policy, unless it follows a complete response: one with its
+// declared length, a whole JSON document, or a status that has no body.
 // [Release] says that nothing has happened, whatever the status.
+//
+// For Echo and Gin use the modules idemecho, idemecho5 and idemgin below this package.
 //
 // What changes a response for one client only belongs outside of Wrap:
 // authentication, CORS, compression. http.TimeoutHandler may stand on either side;

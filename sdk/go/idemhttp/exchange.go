@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime/debug"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -30,6 +31,9 @@ type exchange struct {
 	// Of the last run:
 	response response
 	verdict  verdict
+	panicked any // after a complete response; raised again once that is sent
+	// awaitsEcho: nothing was written, and Echo's error handler may still respond.
+	awaitsEcho bool
 }
 
 // serve asks the backend and sends what comes of it.
@@ -37,10 +41,12 @@ func (x *exchange) serve() {
 	ctx, begin, end := detached(x.r)
 	defer end()
 	x.begin = begin
-	result, err := x.m.c.Backend.Do(ctx, x.event, x.handle, x.m.opts...)
+	result, err := doRelaxed(ctx, x.m.c.Backend, x.event, new(bool), x.handle, x.m.opts)
 	switch {
 	case result.Replayed:
 		x.replay(&result.Stored)
+	case x.awaitsEcho:
+		x.deferToEcho()
 	case x.ran:
 		x.answer(result.Accepted, err)
 	default:
@@ -49,6 +55,9 @@ func (x *exchange) serve() {
 			x.log(p, err)
 		}
 		x.refuse(p, nil, after)
+	}
+	if x.panicked != nil {
+		panic(x.panicked)
 	}
 }
 
@@ -90,15 +99,16 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 		return warifu.Completion{}, warifu.Retryable(context.Cause(x.r.Context()))
 	}
 	x.ran, x.verdict, x.response = true, left, response{}
-	x.scope = &scope{grant: g}
+	x.scope = &scope{grant: g, outer: scopeOf(ctx)}
 	x.expires = time.Time{}
 	if !g.Unprotected { // nothing is remembered yet
 		x.expires = x.m.expiry(ctx)
 	}
 	x.capture = newCapture(x.w, x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
 	ctx = context.WithValue(ctx, scopeKey{}, x.scope)
-	x.next.ServeHTTP(x.capture, x.request(ctx))
+	x.run(ctx)
 	x.response = x.capture.close()
+	x.awaitsEcho = !x.response.written && ctx.Err() == nil && behindEcho(x.w)
 	x.verdict = x.judge(ctx)
 	switch x.verdict {
 	case released:
@@ -120,16 +130,52 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	return c, nil
 }
 
+// run calls the handler. A panic leaves the key, unless it follows a complete response.
+func (x *exchange) run(ctx context.Context) {
+	returned := false
+	defer func() {
+		if returned {
+			return
+		}
+		// A transaction may be incomplete even if the response is not.
+		if x.capture.complete() && ctx.Value(txKey{}) == nil {
+			if x.panicked = recover(); x.panicked == http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way
+				panic(http.ErrAbortHandler)
+			}
+			x.m.errorLog.ErrorContext(ctx, "idemhttp: the handler panicked after responding", "stack", string(debug.Stack()))
+			return
+		}
+		if behindEcho(x.w) {
+			x.recoverThroughEcho()
+		}
+	}()
+	r := x.request(ctx)
+	restrictEncodings(r)
+	x.next.ServeHTTP(x.capture, r)
+	returned = true
+}
+
+// abort breaks the connection, so that the client cannot take a partial response for a
+// complete one. The deadline does so even if a recovery middleware swallows the panic.
+func (x *exchange) abort() {
+	x.failWrites()
+	panic(http.ErrAbortHandler)
+}
+
+func (x *exchange) failWrites() {
+	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Unix(1, 0)) // not every writer has a connection
+}
+
 // judge: a handler that was told to stop and said nothing has not succeeded, though
 // net/http would send 200 for it.
 func (x *exchange) judge(ctx context.Context) verdict {
 	switch {
 	case x.scope.released.Load():
 		return released
-	case x.scope.failed.Load() != nil, !x.response.written && ctx.Err() != nil:
+	case x.scope.failed.Load() != nil, !x.response.written && ctx.Err() != nil, x.awaitsEcho:
 		return left
 	}
-	return judge(x.response.status, x.m.c.ServerErrors)
+	return x.m.c.judge(x.response.status)
 }
 
 // answer sends the handler's response, if it is stored or not to be stored. A
@@ -144,7 +190,7 @@ func (x *exchange) answer(accepted bool, err error) {
 		x.capture.send()
 	case x.response.streaming:
 		x.log(&outcomeUnknown, err)
-		panic(http.ErrAbortHandler) // the client must not take it for whole
+		x.abort()
 	default:
 		x.log(&outcomeUnknown, err)
 		_, after := refusal(err)
@@ -155,14 +201,15 @@ func (x *exchange) answer(accepted bool, err error) {
 // replay sends what an earlier try left.
 func (x *exchange) replay(s *warifu.Stored) {
 	if x.ran && x.response.streaming {
-		panic(http.ErrAbortHandler) // another's response cannot be put behind this one's head
+		x.abort() // another's response cannot be put behind this one's head
 	}
 	p, err := x.m.readStored(s)
 	if err != nil {
 		x.log(&internal, err)
 	}
 	if p.status == 0 || err != nil { // done, without a word of how it was answered
-		if s.Outcome != warifu.Succeeded || err != nil {
+		// A webhook sender may disable an endpoint that answers 410.
+		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.c.Webhook == nil {
 			x.w.Header().Set(x.m.c.ReplayedHeader, "true")
 			x.refuse(&responseGone, nil, 0)
 			return
@@ -178,6 +225,7 @@ func (x *exchange) replay(s *warifu.Stored) {
 		h.Set("Stripe-Should-Retry", "false") // it would be the same again
 	}
 	x.expires = p.expires
+	p.decodeFor(x.r)
 	p.write(x.w, func() { x.address(h); setExpires(h, x.expires) })
 }
 
@@ -196,7 +244,7 @@ func (x *exchange) refuse(p *problem, why error, after time.Duration) {
 func (x *exchange) own(h http.Header, status int) {
 	h.Del(x.m.c.ReplayedHeader) // on replays only, whoever set it
 	x.address(h)
-	if v := judge(status, x.m.c.ServerErrors); (v == stored || v == rejected) && !x.scope.released.Load() && x.scope.failed.Load() == nil {
+	if v := x.m.c.judge(status); (v == stored || v == rejected) && !x.scope.released.Load() && x.scope.failed.Load() == nil {
 		setExpires(h, x.expires)
 	}
 }
@@ -222,7 +270,11 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 
 // log reports what is not the client's doing.
 func (x *exchange) log(p *problem, err error) {
-	if p == &internal || p == &unavailable || p == &outcomeUnknown {
-		x.m.c.Logger.ErrorContext(x.r.Context(), "idemhttp: answered with a problem", "problem", p.slug, "consumer", x.m.c.Consumer, "error", err)
+	logger := x.m.c.Logger
+	if p == &internal {
+		logger = x.m.errorLog
+	} else if p != &unavailable && p != &outcomeUnknown {
+		return
 	}
+	logger.ErrorContext(x.r.Context(), "idemhttp: answered with a problem", "problem", p.slug, "consumer", x.m.c.Consumer, "error", err)
 }

@@ -10,6 +10,9 @@ import (
 // read finds out whose request it is, and which. What needs no body comes first:
 // who is refused for it, or needs no key, has none taken into memory.
 func (x *exchange) read() (*problem, error) {
+	if x.m.c.Webhook != nil {
+		return x.readWebhook()
+	}
 	inBody := x.m.c.Key.needsBody
 	var key, principal string
 	var p *problem
@@ -40,6 +43,24 @@ func (x *exchange) read() (*problem, error) {
 		}
 	}
 	return x.identify(principal, key)
+}
+
+// readWebhook verifies the signature before it looks at the ID.
+func (x *exchange) readWebhook() (p *problem, err error) {
+	if x.body, p, err = readBody(x.w, x.r, x.m.c.RequestBytesMax); p != nil {
+		x.log(p, err)
+		return p, err
+	}
+	sender, err := x.m.c.Webhook.sender(x.r, x.body)
+	if err != nil {
+		x.m.c.Logger.WarnContext(x.r.Context(), "idemhttp: webhook verification failed", "error", err)
+		return &callerUnknown, nil
+	}
+	key, p, err := x.key()
+	if p != nil {
+		return p, err
+	}
+	return x.identify(sender, key)
 }
 
 // principal asks whose request it is, with a request whose body cannot be used up.
@@ -74,7 +95,12 @@ func (x *exchange) identify(principal, key string) (*problem, error) {
 	if err != nil {
 		return &bodyInvalid, err
 	}
-	x.event = warifu.Event{Consumer: m.c.Consumer, Digests: []warifu.Digest{m.c.Fingerprint.digest(x.r.Method, path, content)}}
+	x.event = warifu.Event{Consumer: m.c.Consumer, Digests: []warifu.Digest{requestDigest(m.c.Fingerprint.Scheme, x.r.Method, path, content)}}
+	if m.forms {
+		if form, ok := canonicalForm(x.r, x.body); ok {
+			x.event.Digests = append(x.event.Digests, requestDigest(schemeForm, x.r.Method, path, form))
+		}
+	}
 	if m.c.Stripe {
 		x.event.ID = EventID(principal, "", "", key)
 	} else {

@@ -120,8 +120,10 @@ func ExtractFunc(f func(r *http.Request, body []byte) (string, error)) Extractor
 	return e
 }
 
+func (e *Extractor) unset() bool { return e.err == nil && e.extract == nil }
+
 func (e *Extractor) check() error {
-	if e.err == nil && e.extract == nil {
+	if e.unset() {
 		return errors.New("the zero Extractor finds no key")
 	}
 	return e.err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -20,15 +21,21 @@ type Middleware struct {
 	allow, deny []string
 	expose      []string
 	opts        []warifu.ClaimOption
+	forms       bool         // the default fingerprint is in use
+	errorLog    *slog.Logger // for what only the developer can fix
 }
 
 // New checks the configuration and reports all that is wrong with it.
 func New(c Config) (*Middleware, error) {
+	if c.Webhook != nil && !c.Key.unset() {
+		return nil, errors.New("idemhttp: Webhook cannot be combined with Key")
+	}
+	m := &Middleware{forms: c.Fingerprint.unset() && c.Webhook == nil, errorLog: or(c.Logger, slog.Default())}
 	c.fill()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
-	m := &Middleware{c: c, expose: []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}}
+	m.c, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))
 	}
@@ -67,8 +74,12 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 // within reports whether the request runs under its key already: then this is a
 // second Wrap around the same handler, which would wait for the first.
 func (x *exchange) within() bool {
-	g, ok := Grant(x.r.Context())
-	return ok && g.Consumer == x.event.Consumer && g.EventID == x.event.ID
+	for s := scopeOf(x.r.Context()); s != nil; s = s.outer {
+		if s.grant.Consumer == x.event.Consumer && s.grant.EventID == x.event.ID {
+			return true
+		}
+	}
+	return false
 }
 
 // expiryWait bounds how long a handler is held up by a policy that is not known yet.
@@ -99,6 +110,10 @@ func setExpires(h http.Header, at time.Time) {
 // expose lets scripts of other origins read headers, beside those it is set for.
 func expose(h http.Header, names []string) {
 	const name = "Access-Control-Expose-Headers"
+	if len(h[name]) == 0 {
+		h[name] = []string{strings.Join(names, ", ")}
+		return
+	}
 	have := strings.ToLower(strings.Join(h.Values(name), ","))
 	for _, n := range names {
 		if !slices.ContainsFunc(strings.Split(have, ","), func(s string) bool { return strings.TrimSpace(s) == strings.ToLower(n) }) {
@@ -119,7 +134,7 @@ var errBodyBroken = errors.New("it did not arrive whole")
 
 // errBodyRead: another middleware read the body and left nothing; its fingerprint
 // would be the same for every request.
-var errBodyRead = errors.New("idemhttp: the body was read before, by something around this middleware")
+var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
 
 // readBody reads all of a body that is not too long.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *problem, error) {
@@ -133,6 +148,11 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
+		if r.ProtoMajor == 1 {
+			// Otherwise net/http reads on before it responds. MaxBytesReader prevents that
+			// only if w is not wrapped.
+			w.Header().Set("Connection", "close")
+		}
 		return nil, &bodyTooLarge, fmt.Errorf("at most %d bytes", limit)
 	case err != nil: // what it says is about the connection
 		return nil, &bodyInvalid, errBodyBroken

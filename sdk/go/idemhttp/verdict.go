@@ -3,6 +3,7 @@ package idemhttp
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -48,18 +49,26 @@ const (
 	rejected                // refused for good; replay it
 )
 
+// transientStatuses depend on the caller or the moment, not on the request.
+var transientStatuses = []int{
+	http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestTimeout,
+	http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests,
+}
+
 // judge decides by the status alone. It is pure.
-func judge(status int, serverErrors ServerErrors) verdict {
+func (c *Config) judge(status int) verdict {
+	final := slices.Contains(c.FinalStatuses, status)
+	retry := slices.Contains(c.RetryStatuses, status) || slices.Contains(transientStatuses, status) ||
+		c.Webhook != nil && status >= http.StatusMultipleChoices && status < http.StatusInternalServerError
 	switch {
-	case status == http.StatusUnauthorized, status == http.StatusForbidden,
-		status == http.StatusConflict, status == http.StatusTooManyRequests:
-		return released // they speak of the caller and the moment, not of the request
+	case retry && !final:
+		return released
 	case status < http.StatusBadRequest:
 		return stored
-	case status < http.StatusInternalServerError:
+	case status < http.StatusInternalServerError, final:
 		return rejected
 	}
-	switch serverErrors {
+	switch c.ServerErrors {
 	case ReplayServerErrors:
 		return rejected
 	case ReleaseServerErrors:
@@ -72,11 +81,17 @@ func judge(status int, serverErrors ServerErrors) verdict {
 // scope is what the context of a request under a key carries.
 type scope struct {
 	grant    warifu.Grant
+	outer    *scope // of another middleware around this one, or nil
 	released atomic.Bool
 	failed   atomic.Pointer[error]
 }
 
 type scopeKey struct{}
+
+func scopeOf(ctx context.Context) *scope {
+	s, _ := ctx.Value(scopeKey{}).(*scope)
+	return s
+}
 
 // Release gives the key of the request back, whose context ctx is: the handler
 // says that nothing has happened, whatever it answers, and the next try runs. For

@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
+// metaBodyVaries marks a delivery that was accepted with another body than its first
+// attempt had. Later attempts will differ too.
+const metaBodyVaries = "http-body-varies"
+
 // Delivery is one webhook, or another message that is posted until it is accepted.
 type Delivery struct {
 	// ID is the sender's, Sender who sent it.
@@ -35,13 +39,17 @@ type ReceiverConfig struct {
 	Sender func(r *http.Request, body []byte) (string, error)
 	// ID finds the delivery's ID, the same on every redelivery.
 	ID Extractor
+	// Webhook replaces Sender and ID with a preset, such as [StripeWebhook].
+	Webhook *Webhook
 	// Handle acts on a delivery, with the meaning of errors that [warifu.Handler]
 	// has: nil and warifu.Reject are accepted, now and when it comes again;
 	// warifu.Retryable runs again; anything else is left to the consumer's policy.
 	Handle func(ctx context.Context, d Delivery) error
 
 	// Fingerprint is what must be the same in every delivery: choose one without
-	// fields that count or date the tries. Default: RawContent().
+	// fields that count or date the tries, or [IDOnly], which a Webhook uses. By default
+	// the body may change until a delivery is accepted. If the first body was accepted,
+	// another one under its ID is rejected as a different event.
 	Fingerprint Fingerprint
 	// RequestBytesMax, ProblemBase, Logger and Lease are as in [Config].
 	RequestBytesMax int64
@@ -54,10 +62,28 @@ type ReceiverConfig struct {
 // may stop, for the first one and each repetition alike, and a problem with the
 // same ID and "accepted":false when it is to try again or to look into it. Senders
 // check it with [Accepted].
-type Receiver struct{ c ReceiverConfig }
+type Receiver struct {
+	c        ReceiverConfig
+	relaxed  bool         // the default fingerprint is in use
+	errorLog *slog.Logger // for what only the developer can fix
+}
 
 // NewReceiver checks the configuration and reports all that is wrong with it.
 func NewReceiver(c ReceiverConfig) (*Receiver, error) {
+	v := &Receiver{errorLog: or(c.Logger, slog.Default())}
+	if c.Webhook != nil {
+		if err := c.Webhook.check(); err != nil {
+			return nil, fmt.Errorf("idemhttp: receiver: %w", err)
+		}
+		if c.Sender != nil || !c.ID.unset() {
+			return nil, errors.New("idemhttp: receiver: Webhook cannot be combined with Sender or ID")
+		}
+		c.Sender, c.ID = c.Webhook.sender, c.Webhook.id
+		if c.Fingerprint.unset() {
+			c.Fingerprint = IDOnly()
+		}
+	}
+	v.relaxed = c.Fingerprint.unset()
 	filled := Config{
 		Backend: c.Backend, Consumer: c.Consumer, Key: c.ID, Fingerprint: c.Fingerprint, Lease: c.Lease,
 		RequestBytesMax: c.RequestBytesMax, ProblemBase: c.ProblemBase, Logger: c.Logger,
@@ -80,7 +106,8 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("idemhttp: receiver: %w", err)
 	}
-	return &Receiver{c: c}, nil
+	v.c = c
+	return v, nil
 }
 
 // ServeHTTP takes one delivery.
@@ -92,24 +119,34 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	d, event, p, err := v.read(w, r)
 	if p != nil {
+		if p == &internal {
+			v.logFailure(r.Context(), p, err)
+		}
 		v.refuse(w, p, d.ID, err, 0)
 		return
 	}
 	ctx, begin, end := detached(r)
 	defer end()
-	ran := false
+	ran, differs := false, false
 	var opts []warifu.ClaimOption
 	if v.c.Lease > 0 {
 		opts = append(opts, warifu.WithLease(v.c.Lease))
 	}
-	result, err := v.c.Backend.Do(ctx, event, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	result, err := doRelaxed(ctx, v.c.Backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if !ran && !begin() {
 			return warifu.Completion{}, warifu.Retryable(context.Cause(r.Context()))
 		}
 		ran = true
 		d.Grant = g
-		return warifu.Completion{}, v.c.Handle(ctx, d)
-	}, opts...)
+		var done warifu.Completion
+		if differs {
+			done.Metadata = map[string]string{metaBodyVaries: "true"}
+		}
+		return done, v.c.Handle(ctx, d)
+	}, opts)
+	if differs && result.Replayed && result.Metadata[metaBodyVaries] == "" {
+		result, err = warifu.Result{}, warifu.ErrMismatch
+	}
 	if result.Accepted {
 		writeAccepted(w, d.ID)
 		return
@@ -120,8 +157,16 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p = &unavailable
 		}
 	}
-	v.c.Logger.WarnContext(ctx, "idemhttp: a delivery was not accepted", "consumer", v.c.Consumer, "problem", p.slug, "error", err)
+	v.logFailure(ctx, p, err)
 	v.refuse(w, p, d.ID, nil, after)
+}
+
+func (v *Receiver) logFailure(ctx context.Context, p *problem, err error) {
+	logger := v.c.Logger
+	if p == &internal {
+		logger = v.errorLog
+	}
+	logger.WarnContext(ctx, "idemhttp: a delivery was not accepted", "consumer", v.c.Consumer, "problem", p.slug, "error", err)
 }
 
 // read finds out which delivery it is.
@@ -144,10 +189,11 @@ func (v *Receiver) read(w http.ResponseWriter, r *http.Request) (Delivery, warif
 	if err != nil {
 		return d, none, &bodyInvalid, err
 	}
-	return d, warifu.Event{
-		Consumer: v.c.Consumer, ID: EventID(d.Sender, "", "", d.ID),
-		Digests: []warifu.Digest{v.c.Fingerprint.digest("", "", content)},
-	}, nil, nil
+	digests := []warifu.Digest{requestDigest(v.c.Fingerprint.Scheme, "", "", content)}
+	if v.relaxed {
+		digests = append(digests, requestDigest(schemeIDOnly, "", "", nil))
+	}
+	return d, warifu.Event{Consumer: v.c.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}, nil, nil
 }
 
 func (v *Receiver) refuse(w http.ResponseWriter, p *problem, id string, why error, after time.Duration) {

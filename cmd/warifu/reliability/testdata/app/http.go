@@ -30,6 +30,9 @@ func deliverRequests(backend idemhttp.Backend) {
 	send("raw", middleware(idemhttp.Config{}))
 	send("json", middleware(idemhttp.Config{Fingerprint: idemhttp.JSONContent(scheme)}))
 	send("stripe", middleware(idemhttp.Config{Stripe: true}))
+	sendBody("form", middleware(idemhttp.Config{}), "application/x-www-form-urlencoded", "total=1.50&item=green+tea")
+	sendBody("multipart", middleware(idemhttp.Config{}), "multipart/form-data; boundary=b",
+		"--b\r\nContent-Disposition: form-data; name=\"item\"\r\n\r\ntea\r\n--b--\r\n")
 	send("webhook", must(idemhttp.NewReceiver(idemhttp.ReceiverConfig{
 		Backend: backend, Consumer: consumer,
 		ID:     idemhttp.Composite(idemhttp.Header("Idempotency-Key"), idemhttp.JSONPointer("/item")),
@@ -42,9 +45,13 @@ func deliverRequests(backend idemhttp.Backend) {
 }
 
 func send(key string, h http.Handler) {
-	req := httptest.NewRequest(http.MethodPost, "/orders/7?express=1", strings.NewReader(`{"item": "tea", "total": 1.50, "try": 1}`))
+	sendBody(key, h, "application/json", `{"item": "tea", "total": 1.50, "try": 1}`)
+}
+
+func sendBody(key string, h http.Handler, contentType, body string) {
+	req := httptest.NewRequest(http.MethodPost, "/orders/7?express=1", strings.NewReader(body))
 	req.Header.Set("Idempotency-Key", key)
-	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Content-Type", contentType)
 	res := httptest.NewRecorder()
 	h.ServeHTTP(res, req)
 	if res.Code >= http.StatusMultipleChoices {

@@ -1,0 +1,107 @@
+package idemhttp
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"reflect"
+	"strings"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// This file supports Wrap behind echo.WrapMiddleware. That adapter hides the handler's
+// error, and Echo writes the error response after Wrap has returned. A handler that
+// wrote nothing has therefore not necessarily succeeded. The idemecho modules see the
+// error and do not use this code.
+
+const (
+	// echoGrace is how long after the request's end Echo may still write an error. The
+	// context also ends early if the client disconnects.
+	echoGrace = 750 * time.Millisecond
+	// lateCompleteTimeout bounds storing an empty 200.
+	lateCompleteTimeout = 10 * time.Second
+	// unwrapMax bounds the search through wrapped writers.
+	unwrapMax = 32
+)
+
+var errEchoTransaction = errors.New("idemhttp: an Echo handler wrote no response, so its transaction was rolled back; " +
+	"use the idemecho module instead of echo.WrapMiddleware")
+
+// completer is a backend that can complete a grant after Do has returned.
+type completer interface {
+	Complete(ctx context.Context, g warifu.Grant, done warifu.Completion) error
+}
+
+// behindEcho reports whether w is Echo's response, without importing Echo.
+func behindEcho(w http.ResponseWriter) bool {
+	for range unwrapMax {
+		if t := reflect.TypeOf(w); t != nil && t.Kind() == reflect.Pointer && strings.Contains(t.Elem().PkgPath(), "github.com/labstack/echo") {
+			return true
+		}
+		wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter })
+		if !ok {
+			break
+		}
+		w = wrapper.Unwrap()
+	}
+	return false
+}
+
+// deferToEcho lets Echo write the response. An error response is not stored, and leaves
+// the key to the consumer's policy. If Echo writes nothing, the client gets an empty 200,
+// which is stored afterwards. No hook runs at that point, so a timer has to do it.
+func (x *exchange) deferToEcho() {
+	backend, ok := x.m.c.Backend.(completer)
+	if !ok && !x.scope.released.Load() {
+		x.m.errorLog.ErrorContext(x.r.Context(), "idemhttp: the outcome is unknown", "error", errEchoTransaction)
+		x.refuse(&outcomeUnknown, nil, 0)
+		return
+	}
+	x.capture.passThrough()
+	x.address(x.w.Header())
+	if x.scope.released.Load() || x.scope.failed.Load() != nil || x.scope.grant.Unprotected {
+		return
+	}
+	ctx := x.r.Context()
+	context.AfterFunc(ctx, func() {
+		time.AfterFunc(echoGrace, func() { x.storeEmptyResponse(context.WithoutCancel(ctx), backend) })
+	})
+}
+
+func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
+	if x.capture.wroteLate() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lateCompleteTimeout)
+	defer cancel()
+	done, _ := x.m.completion(&x.response, x.expires)
+	if err := backend.Complete(ctx, x.scope.grant, done); err != nil {
+		x.log(&outcomeUnknown, err)
+	}
+}
+
+// recoverThroughEcho lets Echo's Recover middleware answer a panic. Recover writes nothing
+// after a partial response, and the client would take the empty 200 for a success.
+func (x *exchange) recoverThroughEcho() {
+	if x.capture.close().written {
+		x.failWrites()
+		return
+	}
+	x.capture.passThrough()
+}
+
+// passThrough connects a closed capture to the real writer.
+func (c *capture) passThrough() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	replaceHeader(c.w.Header(), c.mu.header)
+	c.mu.header, c.mu.direct = c.w.Header(), true
+}
+
+func (c *capture) wroteLate() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.late
+}

@@ -1,0 +1,60 @@
+package idemhttp
+
+import (
+	"maps"
+	"net/http"
+)
+
+// This file supports Wrap behind a generic Gin adapter. Such an adapter lets some calls,
+// including AbortWithStatus, bypass the capture and reach Gin's own writer. The idemgin
+// module has no such gap and does not use this code.
+
+// ginWriter is the part of gin.ResponseWriter that reveals those calls.
+type ginWriter interface {
+	WriteHeaderNow()
+	Status() int
+	Size() int
+	Written() bool
+}
+
+// setGinStatus follows Gin's rule that the last status before the body counts. It also
+// primes Gin's writer, which sends nothing yet, in case the handler commits it directly.
+func (c *capture) setGinStatus(status int) {
+	if status < http.StatusOK || c.mu.closed || c.mu.size > 0 || c.gin.Written() {
+		return
+	}
+	c.mu.status = status
+	replaceHeader(c.w.Header(), c.mu.header)
+	c.own(c.w.Header(), status)
+	c.w.WriteHeader(status)
+}
+
+// followGin switches to streaming once the handler has committed Gin's writer.
+func (c *capture) followGin() {
+	if c.gin == nil || c.mu.streaming || !c.gin.Written() {
+		return
+	}
+	c.mu.status, c.mu.streaming = c.gin.Status(), true
+	if len(c.mu.body) > 0 {
+		c.pass(c.mu.body)
+	}
+}
+
+// closeGin takes over what the handler did to Gin's writer directly.
+func (c *capture) closeGin() {
+	if c.gin == nil {
+		return
+	}
+	if c.mu.status == 0 {
+		maps.Copy(c.mu.header, changed(c.before, c.w.Header()))
+		if c.gin.Status() != http.StatusOK {
+			c.mu.status = c.gin.Status()
+		}
+	}
+	c.followGin()
+	if !c.mu.streaming {
+		replaceHeader(c.w.Header(), c.before)
+	} else if int64(c.gin.Size()) > c.mu.size {
+		c.mu.tooLarge, c.mu.body = true, nil // a replay without a body is better than one with gaps
+	}
+}

@@ -1,0 +1,87 @@
+package idemhttp
+
+import (
+	"bytes"
+	"compress/gzip"
+	"compress/zlib"
+	"io"
+	"maps"
+	"net/http"
+	"strconv"
+	"strings"
+)
+
+// decodedBytesMax bounds a replay that is decompressed. A larger one is sent as stored.
+const decodedBytesMax = 16 << 20
+
+// encodedHeaders describe the encoded bytes of a body.
+var encodedHeaders = []string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag"}
+
+// restrictEncodings offers the handler only the content codings that a replay can
+// decode, in every SDK. r must be a copy, because its Header is replaced.
+func restrictEncodings(r *http.Request) {
+	offered := strings.Join(r.Header["Accept-Encoding"], ", ")
+	if offered == "" {
+		return
+	}
+	var kept []string
+	for item := range strings.SplitSeq(offered, ",") {
+		if coding, _ := parseCoding(item); coding == "gzip" || coding == "deflate" || coding == "identity" {
+			kept = append(kept, strings.TrimSpace(item))
+		}
+	}
+	if restricted := or(strings.Join(kept, ", "), "identity"); restricted != offered {
+		r.Header = maps.Clone(r.Header)
+		r.Header.Set("Accept-Encoding", restricted)
+	}
+}
+
+// parseCoding reads one item of Accept-Encoding.
+func parseCoding(item string) (coding string, acceptable bool) {
+	coding, parameter, _ := strings.Cut(strings.ToLower(item), ";")
+	weight, err := strconv.ParseFloat(strings.TrimPrefix(strings.TrimSpace(parameter), "q="), 64)
+	return strings.TrimSpace(coding), err != nil || weight > 0
+}
+
+// acceptsCoding treats a missing header as identity only, as servers do.
+func acceptsCoding(acceptEncoding, coding string) bool {
+	wildcard := false
+	for item := range strings.SplitSeq(acceptEncoding, ",") {
+		switch name, acceptable := parseCoding(item); name {
+		case coding:
+			return acceptable
+		case "*":
+			wildcard = acceptable
+		}
+	}
+	return wildcard
+}
+
+// decodeFor decompresses the replay if r does not accept its coding.
+func (p *replay) decodeFor(r *http.Request) {
+	coding := strings.ToLower(strings.Join(p.header["Content-Encoding"], ","))
+	if coding == "" || acceptsCoding(strings.Join(r.Header["Accept-Encoding"], ","), coding) {
+		return
+	}
+	var reader io.Reader
+	var err error
+	switch coding {
+	case "gzip":
+		reader, err = gzip.NewReader(bytes.NewReader(p.body))
+	case "deflate":
+		reader, err = zlib.NewReader(bytes.NewReader(p.body))
+	default:
+		return
+	}
+	if err != nil {
+		return
+	}
+	body, err := io.ReadAll(io.LimitReader(reader, decodedBytesMax+1))
+	if err != nil || len(body) > decodedBytesMax {
+		return
+	}
+	p.body = body
+	for _, name := range encodedHeaders {
+		p.header.Del(name)
+	}
+}

@@ -1,0 +1,153 @@
+package idemhttp
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// webhookTolerance is how far a signed timestamp may be from the local clock.
+const webhookTolerance = 5 * time.Minute
+
+var (
+	errSignature = errors.New("no signature matches a configured secret")
+	errTimestamp = errors.New("the signed timestamp is more than 5 minutes from the local clock")
+)
+
+// Webhook is a preset for one sender: it verifies the signature and finds the delivery's
+// ID. Each constructor accepts several secrets, so that you can rotate them.
+type Webhook struct {
+	name  string
+	id    Extractor
+	keys  [][]byte
+	parse func(http.Header) signedHeaders
+	err   error
+}
+
+// signedHeaders is what a request claims about its signature.
+type signedHeaders struct {
+	prefix     string // signed before the body
+	timed      bool
+	timestamp  string // Unix seconds, if timed
+	signatures []string
+	encode     func([]byte) string
+}
+
+// StripeWebhook verifies Stripe-Signature with an endpoint's signing secret. The ID is
+// the event's "id".
+func StripeWebhook(secrets ...string) *Webhook {
+	return newWebhook("stripe", JSONPointer("/id"), secrets, plainKey, func(h http.Header) signedHeaders {
+		s := signedHeaders{timed: true, encode: hex.EncodeToString}
+		for item := range strings.SplitSeq(h.Get("Stripe-Signature"), ",") {
+			switch name, value, _ := strings.Cut(strings.TrimSpace(item), "="); name {
+			case "t":
+				s.timestamp, s.prefix = value, value+"."
+			case "v1":
+				s.signatures = append(s.signatures, value)
+			}
+		}
+		return s
+	})
+}
+
+// GitHubWebhook verifies X-Hub-Signature-256. The ID is X-GitHub-Delivery. GitHub signs
+// only the body, and it does not retry a failed delivery by itself.
+func GitHubWebhook(secrets ...string) *Webhook {
+	return newWebhook("github", Header("X-GitHub-Delivery"), secrets, plainKey, func(h http.Header) signedHeaders {
+		encode := func(sum []byte) string { return "sha256=" + hex.EncodeToString(sum) }
+		return signedHeaders{signatures: h.Values("X-Hub-Signature-256"), encode: encode}
+	})
+}
+
+// ShopifyWebhook verifies X-Shopify-Hmac-Sha256 with the app's client secret. The ID is
+// X-Shopify-Webhook-Id. Shopify signs only the body.
+func ShopifyWebhook(secrets ...string) *Webhook {
+	return newWebhook("shopify", Header("X-Shopify-Webhook-Id"), secrets, plainKey, func(h http.Header) signedHeaders {
+		return signedHeaders{signatures: h.Values("X-Shopify-Hmac-Sha256"), encode: base64.StdEncoding.EncodeToString}
+	})
+}
+
+// StandardWebhook verifies the symmetric (v1) signature of Standard Webhooks. A secret is
+// base64 with an optional "whsec_" prefix. The ID is Webhook-Id.
+func StandardWebhook(secrets ...string) *Webhook {
+	return newWebhook("standard-webhooks", Header("Webhook-Id"), secrets, base64Key, func(h http.Header) signedHeaders {
+		timestamp := h.Get("Webhook-Timestamp")
+		return signedHeaders{
+			prefix: h.Get("Webhook-Id") + "." + timestamp + ".", timed: true, timestamp: timestamp,
+			signatures: strings.Fields(h.Get("Webhook-Signature")),
+			encode:     func(sum []byte) string { return "v1," + base64.StdEncoding.EncodeToString(sum) },
+		}
+	})
+}
+
+func plainKey(secret string) ([]byte, error) { return []byte(secret), nil }
+
+func base64Key(secret string) ([]byte, error) {
+	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))
+	if err != nil {
+		return nil, errors.New(`is not base64 with an optional "whsec_" prefix`)
+	}
+	return key, nil
+}
+
+func newWebhook(name string, id Extractor, secrets []string, keyOf func(string) ([]byte, error), parse func(http.Header) signedHeaders) *Webhook {
+	w := &Webhook{name: name, id: id, parse: parse}
+	for i, secret := range secrets {
+		key, err := keyOf(secret)
+		if err == nil && len(key) == 0 {
+			err = errors.New("is empty")
+		}
+		if err != nil {
+			w.err = errors.Join(w.err, fmt.Errorf("%s webhook secret %d %w", name, i+1, err))
+		}
+		w.keys = append(w.keys, key)
+	}
+	return w
+}
+
+func (w *Webhook) check() error {
+	if len(w.keys) == 0 {
+		return errors.New("the Webhook needs at least one secret")
+	}
+	return w.err
+}
+
+// sender returns the preset's name if the request is authentic.
+func (w *Webhook) sender(r *http.Request, body []byte) (string, error) {
+	signed := w.parse(r.Header)
+	if err := signed.verify(w.keys, body, time.Now()); err != nil {
+		return "", fmt.Errorf("%s webhook: %w", w.name, err)
+	}
+	return w.name, nil
+}
+
+func (s *signedHeaders) verify(keys [][]byte, body []byte, now time.Time) error {
+	valid := false
+	for _, key := range keys {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(s.prefix))
+		mac.Write(body)
+		want := []byte(s.encode(mac.Sum(nil)))
+		for _, signature := range s.signatures {
+			valid = valid || hmac.Equal([]byte(signature), want)
+		}
+	}
+	if !valid {
+		return errSignature
+	}
+	if !s.timed {
+		return nil
+	}
+	seconds, err := strconv.ParseInt(s.timestamp, 10, 64)
+	if err != nil || now.Sub(time.Unix(seconds, 0)).Abs() > webhookTolerance {
+		return errTimestamp
+	}
+	return nil
+}
