@@ -26,6 +26,7 @@ import (
 var elsewhere = map[string]string{
 	"go":                          "TestDocumentsCompile",
 	"ts":                          "sdk/typescript/test/package/readme.test.ts",
+	"docs/proxy.md yaml":          "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
 	"README.md sh":                "TestREADMECommands",
 	"README.md bash":              "TestREADMEOperator",
 	"README.md shell":             "TestREADMEProgram",

@@ -21,6 +21,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/loadcmd"
 	"github.com/warifu/warifu/cmd/warifu/internal/once"
 	"github.com/warifu/warifu/cmd/warifu/internal/plancmd"
+	"github.com/warifu/warifu/cmd/warifu/internal/proxy"
 	"github.com/warifu/warifu/cmd/warifu/internal/storecmd"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -93,7 +94,7 @@ context' keeps both under a name.`,
 	)
 	root.AddCommand(
 		daemon.DevCommand(sys), daemon.ServeCommand(sys), config.Command(sys),
-		once.Command(sys), doctor.Command(sys), plancmd.Command(sys), loadcmd.Command(sys),
+		once.Command(sys), proxy.Command(sys), doctor.Command(sys), plancmd.Command(sys), loadcmd.Command(sys),
 
 		admincmd.ApplyCommand(sys), admincmd.AuditCommand(sys), admincmd.ClaimsCommand(sys), admincmd.ConsumersCommand(sys),
 		admincmd.ContextCommand(sys), admincmd.FindingsCommand(sys), admincmd.JobsCommand(sys), admincmd.ResultsCommand(sys),

@@ -160,12 +160,12 @@ func ReadKey(path string) (string, error) {
 }
 
 // SDK returns a client of the Go SDK. The caller closes it.
-func (f *Flags) SDK() (*warifu.Client, error) {
+func (f *Flags) SDK(options ...warifu.Option) (*warifu.Client, error) {
 	key, err := f.Key()
 	if err != nil {
 		return nil, err
 	}
-	options := []warifu.Option{warifu.WithAPIKey(key), warifu.WithTimeout(f.Timeout)}
+	options = append(options, warifu.WithAPIKey(key), warifu.WithTimeout(f.Timeout))
 	over, err := f.RoundTripper()
 	if err != nil {
 		return nil, err

@@ -1,0 +1,160 @@
+// Package proxy implements `warifu proxy`, a reverse proxy that adds Idempotency-Key
+// support to any HTTP service.
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// options are the flags of one run.
+type options struct {
+	client client.Flags
+	// defaults is the last route, and the base of every route in routesFile.
+	defaults   route
+	routesFile string
+
+	upstream        string
+	upstreamTimeout time.Duration
+	listen          string
+	adminListen     string
+	maxInFlight     int
+	journal         string
+	drainDelay      time.Duration
+	shutdownTimeout time.Duration
+	logFormat       string
+}
+
+// Command returns `warifu proxy`.
+func Command(sys *system.System) *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use: "proxy --upstream URL --consumer NAME --listen ADDR", GroupID: cmdline.GroupClient,
+		Short: "Add Idempotency-Key support to any HTTP service",
+		Long: `Runs a reverse proxy in front of an HTTP service. The proxy forwards a POST or
+PATCH with an idempotency key once, stores the response, and replays it to
+retries. Other requests pass through.
+
+A key belongs to the caller that --principal-header names. The proxy replays
+without asking the service, so that header must be a credential, or a trusted
+gateway must set it.
+
+The service receives the fencing token in the Warifu-Fence header. If Warifu is
+unavailable, the consumer's failure policy applies.
+
+/.warifu/livez and /.warifu/readyz report health. SIGTERM fails readiness, waits
+for --drain-delay, and lets requests in flight finish.
+
+docs/proxy.md describes the --routes file and the webhook presets.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), sys) },
+	}
+	o.client.Bind(sys, cmd)
+	f := cmd.Flags()
+	f.StringVar(&o.upstream, "upstream", "", "URL of the service, such as http://127.0.0.1:8000 (required)")
+	f.StringVar(&o.listen, "listen", "", "address to serve on, such as 127.0.0.1:8081 (required)")
+	f.StringVar(&o.defaults.Consumer, "consumer", "", "the service's consumer name in Warifu (required)")
+	f.StringVar(&o.routesFile, "routes", "", "YAML file with per-route rules")
+	f.StringVar(&o.defaults.PrincipalHeader, "principal-header", "Authorization", "header that identifies the caller")
+	f.BoolVar(&o.defaults.SingleCaller, "single-caller", false, "treat all requests as one caller's; any client can then get any stored response")
+	f.StringVar(&o.defaults.KeyHeader, "key-header", "", "header that holds the key; default: Idempotency-Key")
+	f.StringVar(&o.defaults.KeyPointer, "key-pointer", "", "JSON pointer to the key in the body, such as /order/id")
+	f.BoolVar(&o.defaults.RequireKey, "require-key", false, "reject a POST or PATCH without a key")
+	f.DurationVar(&o.defaults.Wait, "wait", 0, "how long a duplicate waits for the first request before it gets 409, at most 30s")
+	f.DurationVar(&o.defaults.Lease, "lease", 0, "lease duration; default: the consumer's")
+	f.Int64Var(&o.defaults.MaxRequestBytes, "max-request-bytes", 1<<20, "largest body of a request with a key; a larger one gets 413")
+	f.IntVar(&o.maxInFlight, "max-in-flight", 1024, "concurrent requests with a key; further ones get 503")
+	f.DurationVar(&o.upstreamTimeout, "upstream-timeout", 5*time.Minute, "time limit for the service's whole response to a request with a key")
+	f.StringVar(&o.journal, "journal", "", "directory for the journal of fail-open requests; default: in memory")
+	f.StringVar(&o.adminListen, "admin-listen", "", "address for /metrics, /livez and /readyz; default: none")
+	f.DurationVar(&o.drainDelay, "drain-delay", 0, "how long to keep accepting requests after SIGTERM")
+	f.DurationVar(&o.shutdownTimeout, "shutdown-timeout", 30*time.Second, "how long requests in flight may take after that")
+	f.StringVar(&o.logFormat, "log-format", system.LogAuto, "auto, text or json")
+	return cmd
+}
+
+// check returns the upstream URL, or every error in the flags.
+func (o *options) check() (*url.URL, error) {
+	var errs []error
+	reject := func(wrong bool, message string) {
+		if wrong {
+			errs = append(errs, errors.New(message))
+		}
+	}
+	upstream, err := url.Parse(o.upstream)
+	reject(err != nil || upstream.Scheme != "http" && upstream.Scheme != "https" || upstream.Host == "" || upstream.User != nil || upstream.RawQuery != "",
+		"--upstream must be an http or https URL without credentials or a query, such as http://127.0.0.1:8000")
+	reject(o.defaults.Consumer == "", "--consumer is required")
+	reject(o.listen == "", "--listen is required")
+	reject(o.maxInFlight < 1, "--max-in-flight must be at least 1")
+	reject(o.upstreamTimeout <= 0, "--upstream-timeout must be positive")
+	reject(o.drainDelay < 0 || o.shutdownTimeout < 0, "--drain-delay and --shutdown-timeout must not be negative")
+	reject(o.logFormat != system.LogAuto && o.logFormat != system.LogText && o.logFormat != system.LogJSON, "--log-format must be auto, text or json")
+	return upstream, errors.Join(errs...)
+}
+
+func (o *options) run(ctx context.Context, sys *system.System) (err error) {
+	upstream, err := o.check()
+	if err != nil {
+		return exit.With(exit.Usage, err)
+	}
+	routes, err := loadRoutes(o.routesFile, &o.defaults)
+	if err != nil {
+		return exit.With(exit.Usage, err)
+	}
+	log := sys.Logger(o.logFormat, slog.LevelInfo)
+	sdkOptions := []warifu.Option{warifu.WithLogger(log)}
+	if o.journal != "" {
+		sdkOptions = append(sdkOptions, warifu.WithJournal(o.journal, 0))
+	}
+	backend, err := o.client.SDK(sdkOptions...)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, backend.Close()) }()
+	forward := newForwarder(upstream, o.upstreamTimeout, log)
+	defer forward.close() // first, because backend.Close waits for requests in flight
+	handler, err := newHandler(routes, backend, forward, o.maxInFlight, log)
+	if err != nil {
+		return exit.With(exit.Usage, err)
+	}
+	if err := loadPolicies(ctx, backend, routes, log); err != nil {
+		return err
+	}
+	return o.serve(ctx, handler, log)
+}
+
+// loadPolicies rejects a bad API key or consumer at startup. It also caches each failure
+// policy before an outage makes it necessary.
+func loadPolicies(ctx context.Context, backend *warifu.Client, routes []route, log *slog.Logger) error {
+	seen := map[string]bool{}
+	for i := range routes {
+		consumer := routes[i].Consumer
+		if seen[consumer] {
+			continue
+		}
+		seen[consumer] = true
+		switch _, err := backend.Policy(ctx, consumer); {
+		case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
+			return exit.With(exit.Denied, fmt.Errorf("consumer %s: %w", consumer, err))
+		case client.IsAny(err, warifu.ErrUnknownConsumer, warifu.ErrInvalid):
+			return exit.With(exit.Usage, fmt.Errorf("consumer %s: %w", consumer, err))
+		case err != nil:
+			log.WarnContext(ctx, "Warifu is unavailable; requests with a key get 503 until it responds", "error", err)
+			return nil
+		}
+	}
+	return nil
+}

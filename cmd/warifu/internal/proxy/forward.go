@@ -1,0 +1,183 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
+)
+
+// Headers that only the proxy may send to the service.
+const (
+	headerFence       = "Warifu-Fence"
+	headerUnprotected = "Warifu-Unprotected"
+)
+
+const (
+	dialTimeout = 5 * time.Second
+	// idleTimeout is below the keep-alive timeout of common servers (Gunicorn's is 2 s). If
+	// the service closes a connection just as the proxy reuses it, the outcome is unknown.
+	idleTimeout  = time.Second
+	maxIdleConns = 1024
+	bufferBytes  = 32 << 10
+)
+
+// forwarder sends a request to the service at most once.
+type forwarder struct {
+	proxy     httputil.ReverseProxy
+	transport *http.Transport
+	timeout   time.Duration
+	log       *slog.Logger
+	// onClose calls f when the forwarder closes, unless stop is called first.
+	onClose func(f func()) (stop func() bool)
+	cancel  func()
+}
+
+func newForwarder(upstream *url.URL, timeout time.Duration, log *slog.Logger) *forwarder {
+	closed, cancel := context.WithCancel(context.Background())
+	f := &forwarder{
+		timeout: timeout, log: log, cancel: cancel,
+		onClose: func(f func()) func() bool { return context.AfterFunc(closed, f) },
+		// A custom dialer turns off HTTP/2, whose transport has its own rules for resending.
+		transport: &http.Transport{
+			DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext, TLSHandshakeTimeout: dialTimeout,
+			IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: maxIdleConns, DisableCompression: true,
+		},
+	}
+	f.proxy = httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, upstream) },
+		Transport:    f,
+		BufferPool:   &bufferPool{sync.Pool{New: func() any { return new([bufferBytes]byte) }}},
+		ErrorHandler: f.fail,
+		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+	return f
+}
+
+// close cancels the requests in flight.
+func (f *forwarder) close() {
+	f.cancel()
+	f.transport.CloseIdleConnections()
+}
+
+func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	grant, keyed := idemhttp.Grant(r.Context())
+	noteForwarded(r.Context(), keyed, grant.Unprotected)
+	var ctx context.Context
+	var cancel func()
+	if keyed { // a client that disconnects does not end it
+		ctx, cancel = context.WithTimeout(r.Context(), f.timeout)
+	} else {
+		ctx, cancel = context.WithCancel(r.Context())
+	}
+	defer cancel()
+	defer f.onClose(cancel)()
+	r = r.WithContext(ctx)
+	// Any other upgrade, such as h2c, would open a tunnel past the routes.
+	if upgrade := r.Header.Get("Upgrade"); upgrade != "" && (keyed || !strings.EqualFold(upgrade, "websocket")) {
+		r.Header = r.Header.Clone()
+		r.Header.Del("Upgrade")
+	}
+	f.proxy.ServeHTTP(w, r)
+}
+
+// rewrite keeps the request as an unmodified service expects it.
+func rewrite(r *httputil.ProxyRequest, upstream *url.URL) {
+	r.SetURL(upstream)
+	r.Out.Host, r.Out.URL.RawQuery = r.In.Host, r.In.URL.RawQuery
+	h := r.Out.Header
+	h["X-Forwarded-For"] = r.In.Header["X-Forwarded-For"]
+	r.SetXForwarded()
+	for _, name := range []string{"Forwarded", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+		if values, ok := r.In.Header[name]; ok {
+			h[name] = values
+		}
+	}
+	stripReserved(h)
+	stripReserved(r.Out.Trailer)
+	if grant, keyed := idemhttp.Grant(r.In.Context()); grant.Unprotected {
+		h.Set(headerUnprotected, "true")
+	} else if keyed {
+		h.Set(headerFence, strconv.FormatInt(grant.Fence, 10))
+	}
+	// The transport resends a request that has one of these headers if a reused connection
+	// fails. It looks them up by their canonical names, so lower case prevents that.
+	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, ok := h[name]; ok {
+			delete(h, name)
+			h[strings.ToLower(name)] = values
+		}
+	}
+}
+
+// stripReserved also removes spellings with "_", which WSGI and Rack read as the same name.
+func stripReserved(h http.Header) {
+	for name := range h {
+		if dashed := strings.ReplaceAll(name, "_", "-"); strings.EqualFold(dashed, headerFence) || strings.EqualFold(dashed, headerUnprotected) {
+			delete(h, name)
+		}
+	}
+}
+
+// errNotSent marks a failure before the request had a connection.
+var errNotSent = errors.New("the request was not sent")
+
+// RoundTrip adds errNotSent to a failure that the service cannot have seen.
+func (f *forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
+	var connected atomic.Bool
+	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
+		// For a request with a key, the transport asks again only if it wrote nothing.
+		GetConn: func(string) { connected.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	}))
+	if _, keyed := idemhttp.Grant(r.Context()); keyed && r.Body != nil {
+		// The body is already in memory. In this form the transport writes it together with
+		// the header, and can move to a new connection if it could write nothing.
+		body := make([]byte, r.ContentLength)
+		if _, err := io.ReadFull(r.Body, body); err != nil {
+			return nil, errors.Join(errNotSent, err)
+		}
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+		r.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	response, err := f.transport.RoundTrip(r)
+	if err != nil && !connected.Load() {
+		return nil, errors.Join(errNotSent, err)
+	}
+	return response, err
+}
+
+// fail handles a request that got no response from the service.
+func (f *forwarder) fail(w http.ResponseWriter, r *http.Request, err error) {
+	ctx := r.Context()
+	switch {
+	case errors.Is(err, errNotSent):
+		idemhttp.Release(ctx)
+		unreachable.write(w)
+	case idemhttp.Fail(ctx, err):
+		return // the middleware logs it and responds with outcome-unknown
+	default:
+		failed.write(w)
+	}
+	if !errors.Is(err, context.Canceled) {
+		f.log.WarnContext(ctx, "upstream request failed", "error", err)
+	}
+}
+
+type bufferPool struct{ pool sync.Pool }
+
+func (p *bufferPool) Get() []byte  { return p.pool.Get().(*[bufferBytes]byte)[:] }
+func (p *bufferPool) Put(b []byte) { p.pool.Put((*[bufferBytes]byte)(b)) }

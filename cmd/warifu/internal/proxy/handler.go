@@ -1,0 +1,100 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
+)
+
+// bodyTimeout bounds reading a body into memory, so that slow clients free their slots.
+const bodyTimeout = time.Minute
+
+// handler applies the first matching route to each request.
+type handler struct {
+	mounts  []mount
+	forward *forwarder
+	slots   chan struct{} // bounds the requests that hold a body and a response in memory
+	metrics *metrics
+}
+
+// mount is a route that is ready to serve.
+type mount struct {
+	route
+	pattern []string
+	methods []string
+	keyed   http.Handler
+}
+
+func newHandler(routes []route, backend idemhttp.Backend, forward *forwarder, maxInFlight int, log *slog.Logger) (*handler, error) {
+	h := &handler{forward: forward, slots: make(chan struct{}, maxInFlight)}
+	h.metrics = newMetrics(func() int { return len(h.slots) })
+	var errs []error
+	for i := range routes {
+		r := &routes[i]
+		config, err := r.config()
+		config.Backend, config.Logger = backend, log
+		var m *idemhttp.Middleware
+		if err == nil {
+			m, err = idemhttp.New(config)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("route %s: %w", r.Path, err))
+			continue
+		}
+		h.mounts = append(h.mounts, mount{route: *r, pattern: segments(r.Path), methods: config.Methods, keyed: m.Wrap(forward)})
+	}
+	return h, errors.Join(errs...)
+}
+
+func (h *handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+	target := segments(r.URL.Path)
+	m := &h.mounts[slices.IndexFunc(h.mounts, func(m mount) bool { return matches(m.pattern, target) })] // the last one matches all
+	w, r := observe(out, r)
+	defer h.metrics.record(m.Path, cmp.Or(m.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
+	switch {
+	case m.Webhook != "" && !slices.Contains(m.methods, r.Method):
+		w.Header()["Allow"] = slices.Clone(m.methods)
+		w.WriteHeader(http.StatusMethodNotAllowed) // nothing unsigned may reach a webhook's handler
+	case !m.mayClaim(r):
+		h.forward.ServeHTTP(w, r)
+	default:
+		h.serveKeyed(m, w, r)
+	}
+}
+
+// mayClaim reports whether the request needs the middleware.
+func (m *mount) mayClaim(r *http.Request) bool {
+	if m.PassThrough || !slices.Contains(m.methods, r.Method) {
+		return false
+	}
+	if m.Webhook != "" || m.RequireKey {
+		return true
+	}
+	if m.KeyPointer != "" && m.KeyHeader == "" {
+		// Clients often mislabel JSON, so only a body that cannot be JSON has no key.
+		return r.ContentLength != 0 && !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/")
+	}
+	return len(r.Header.Values(m.keyHeader())) > 0
+}
+
+func (h *handler) serveKeyed(m *mount, w http.ResponseWriter, r *http.Request) {
+	select {
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
+	default:
+		overloaded.write(w)
+		return
+	}
+	if r.ContentLength != 0 {
+		// net/http clears the deadline when the body ends.
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
+	}
+	m.keyed.ServeHTTP(w, r)
+}

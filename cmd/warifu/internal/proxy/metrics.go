@@ -1,0 +1,89 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+)
+
+// Values of the label "result".
+const (
+	resultPassed      = "passed"
+	resultExecuted    = "executed"
+	resultUnprotected = "unprotected"
+	resultReplayed    = "replayed"
+	resultRejected    = "rejected"
+)
+
+type metrics struct {
+	registry *prometheus.Registry
+	requests *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+}
+
+func newMetrics(inFlight func() int) *metrics {
+	m := &metrics{
+		registry: prometheus.NewRegistry(),
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "warifu_proxy_requests_total", Help: "Requests by route, result and status code.",
+		}, []string{"route", "result", "code"}),
+		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "warifu_proxy_request_duration_seconds", Help: "Time until the response ended, by route and result.",
+		}, []string{"route", "result"}),
+	}
+	m.registry.MustRegister(m.requests, m.duration,
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "warifu_proxy_keyed_requests_in_flight", Help: "Requests that count against --max-in-flight.",
+		}, func() float64 { return float64(inFlight()) }),
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return m
+}
+
+func (m *metrics) record(route, replayedHeader string, o *observed, start time.Time) {
+	result := o.result
+	if result == resultRejected && o.Header().Get(replayedHeader) == "true" {
+		result = resultReplayed
+	}
+	m.requests.WithLabelValues(route, result, strconv.Itoa(o.status)).Inc()
+	m.duration.WithLabelValues(route, result).Observe(time.Since(start).Seconds())
+}
+
+// observed records what happened to one request.
+type observed struct {
+	http.ResponseWriter
+	status int // 0 after an upgrade, or if no response was sent
+	result string
+}
+
+type observedKey struct{}
+
+func observe(w http.ResponseWriter, r *http.Request) (*observed, *http.Request) {
+	o := &observed{ResponseWriter: w, result: resultRejected}
+	return o, r.WithContext(context.WithValue(r.Context(), observedKey{}, o))
+}
+
+func (o *observed) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+
+func (o *observed) WriteHeader(status int) {
+	if status >= http.StatusOK {
+		o.status = status
+	}
+	o.ResponseWriter.WriteHeader(status)
+}
+
+func noteForwarded(ctx context.Context, keyed, unprotected bool) {
+	o, ok := ctx.Value(observedKey{}).(*observed)
+	switch {
+	case !ok:
+	case unprotected:
+		o.result = resultUnprotected
+	case keyed:
+		o.result = resultExecuted
+	default:
+		o.result = resultPassed
+	}
+}

@@ -1,0 +1,32 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+)
+
+const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"
+
+// problem is a response (RFC 9457) that the proxy adds to those of the middleware.
+type problem struct {
+	slug      string
+	status    int
+	title     string
+	retryable bool
+}
+
+var (
+	overloaded  = problem{"proxy-overloaded", http.StatusServiceUnavailable, "The proxy has too many requests in flight.", true}
+	unreachable = problem{"upstream-unreachable", http.StatusBadGateway, "The request was not sent, because the service is unreachable.", true}
+	failed      = problem{"upstream-failed", http.StatusBadGateway, "The service did not respond.", false}
+)
+
+func (p *problem) write(w http.ResponseWriter) {
+	if p.retryable {
+		w.Header().Set("Retry-After", "1")
+	}
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(p.status)
+	_, _ = fmt.Fprintf(w, `{"type":%q,"title":%q,"status":%d}`, problemBase+p.slug, p.title, p.status)
+}

@@ -1,0 +1,235 @@
+package proxy
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
+)
+
+// waitTimeout ends a test that hangs. It is far above what a busy machine needs.
+const waitTimeout = 2 * time.Minute
+
+// installation is a `warifu dev` server and the environment that reaches it.
+type installation struct {
+	t      testing.TB
+	binary string
+	env    []string
+}
+
+type process struct {
+	cmd      *exec.Cmd
+	log, url string
+}
+
+func newInstallation(t testing.TB) *installation {
+	t.Helper()
+	testbinary.Track(t)
+	binary, err := testbinary.Build()
+	must(t, err)
+	in := &installation{t: t, binary: binary, env: []string{"XDG_CONFIG_HOME=" + t.TempDir()}}
+	data := t.TempDir()
+	dev := in.start(binary, "dev", "--listen", "127.0.0.1:0", "--data", data)
+	in.env = append(in.env, "WARIFU_URL="+in.await(dev, `listens on (http://\S+)`), "WARIFU_API_KEY_FILE="+filepath.Join(data, "dev.key"))
+	return in
+}
+
+func (in *installation) start(program string, args ...string) *process {
+	in.t.Helper()
+	log, err := os.CreateTemp(in.t.TempDir(), "log")
+	must(in.t, err)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
+	p := &process{cmd: exec.CommandContext(ctx, program, args...), log: log.Name()}
+	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = in.env, log, log
+	in.t.Cleanup(func() { cancel(); _ = p.cmd.Wait() })
+	must(in.t, p.cmd.Start())
+	must(in.t, log.Close())
+	return p
+}
+
+func (p *process) exitCode() int {
+	_ = p.cmd.Wait() // the code says it
+	return p.cmd.ProcessState.ExitCode()
+}
+
+func eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(waitTimeout); !holds(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// await returns the first group of pattern once the process has printed it.
+func (in *installation) await(p *process, pattern string) string {
+	in.t.Helper()
+	var match [][]byte
+	eventually(in.t, pattern, func() bool {
+		text, err := os.ReadFile(p.log)
+		must(in.t, err)
+		match = regexp.MustCompile(pattern).FindSubmatch(text)
+		return match != nil
+	})
+	return string(match[1])
+}
+
+func (in *installation) proxy(upstream string, flags ...string) *process {
+	in.t.Helper()
+	p := in.start(in.binary, slices.Concat([]string{"proxy", "--upstream", upstream, "--consumer", "orders", "--listen", "127.0.0.1:0"}, flags)...)
+	p.url = "http://" + in.await(p, `"address":"([^"]+)"`)
+	return p
+}
+
+// call sends one request on a new connection, so that Go's client cannot resend it.
+func call(method, url string) string {
+	request, err := http.NewRequest(method, url, nil)
+	if err != nil {
+		return err.Error()
+	}
+	request.Header = http.Header{"Idempotency-Key": {"k1"}, "Authorization": {"Bearer alice"}}
+	return summary((&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request))
+}
+
+// gatedApp reports each request's fence, and responds when proceed is closed.
+func gatedApp(t *testing.T) (url string, fences chan int64, proceed chan struct{}) {
+	t.Helper()
+	fences, proceed = make(chan int64, 16), make(chan struct{})
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fence, _ := strconv.ParseInt(r.Header.Get(headerFence), 10, 64)
+		fences <- fence
+		select {
+		case <-proceed:
+			_, _ = io.WriteString(w, "paid")
+		case <-r.Context().Done():
+		}
+	}))
+	t.Cleanup(app.Close)
+	return app.URL, fences, proceed
+}
+
+// begin sends a request and returns once the app has it.
+func begin(t *testing.T, p *process, fences chan int64) (fence int64, response chan string) {
+	t.Helper()
+	response = make(chan string, 1)
+	go func() { response <- call(http.MethodPost, p.url+"/pay") }()
+	select {
+	case fence = <-fences:
+	case got := <-response:
+		t.Fatalf("got %q before the app had the request", got)
+	}
+	return fence, response
+}
+
+func wantText(t *testing.T, got, want string) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestKillMidRequest(t *testing.T) {
+	t.Parallel()
+	for policy, want := range map[string]struct {
+		response string
+		reruns   int
+	}{"REGRANT": {"200 paid", 1}, "HOLD": {"409 in-doubt", 0}} {
+		t.Run(policy, func(t *testing.T) {
+			t.Parallel()
+			in := newInstallation(t)
+			put := in.start(in.binary, "consumers", "put", "orders", "--redelivery-window", "1h", "--on-lease-loss", policy, "--reason", "test")
+			if code := put.exitCode(); code != 0 {
+				t.Fatalf("consumers put: exit code %d: %s", code, in.await(put, "(?s)(.*)"))
+			}
+			app, fences, proceed := gatedApp(t)
+			doomed, survivor := in.proxy(app, "--lease", "4s"), in.proxy(app)
+			first, response := begin(t, doomed, fences)
+			wantText(t, call(http.MethodPost, survivor.url+"/pay"), "409 in-flight")
+			must(t, doomed.cmd.Process.Kill())
+			wantText(t, <-response, "cut")
+			close(proceed)
+
+			var got string
+			eventually(t, "the lease to expire", func() bool {
+				got = call(http.MethodPost, survivor.url+"/pay")
+				return got != "409 in-flight"
+			})
+			wantText(t, got, want.response)
+			must(t, survivor.cmd.Process.Kill())
+			wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), want.response)
+			if len(fences) != want.reruns || want.reruns > 0 && <-fences <= first {
+				t.Errorf("want %d more runs, with a fence above %d", want.reruns, first)
+			}
+		})
+	}
+}
+
+func TestShutdownFinishesRequests(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, fences, proceed := gatedApp(t)
+	p := in.proxy(app, "--admin-listen", "127.0.0.1:0", "--shutdown-timeout", "5m")
+	admin := "http://" + in.await(p, `"admin_address":"([^"]+)"`)
+	wantText(t, call(http.MethodGet, p.url+"/.warifu/readyz"), "200 ok\n")
+	_, response := begin(t, p, fences)
+	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
+	eventually(t, "readiness to fail", func() bool { return call(http.MethodGet, admin+"/readyz") == "503 draining\n" })
+	wantText(t, call(http.MethodGet, admin+"/livez"), "200 ok\n")
+	close(proceed)
+	wantText(t, <-response, "200 paid")
+	if code := p.exitCode(); code != 0 {
+		t.Errorf("exit code %d", code)
+	}
+
+	p = in.proxy(app, "--admin-listen", "127.0.0.1:0")
+	admin = "http://" + in.await(p, `"admin_address":"([^"]+)"`)
+	wantText(t, call(http.MethodPost, p.url+"/pay"), "200 paid")
+	wantText(t, call(http.MethodPost, p.url+"/refund"), "200 paid")
+	wantText(t, call(http.MethodGet, p.url+"/pay"), "200 paid")
+	for _, result := range []string{resultReplayed, resultExecuted, resultPassed} {
+		line := `warifu_proxy_requests_total{code="200",result="` + result + `",route="/"} 1`
+		eventually(t, line, func() bool { return strings.Contains(call(http.MethodGet, admin+"/metrics"), line) })
+	}
+}
+
+func TestShutdownTimeoutIsAFailure(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, fences, _ := gatedApp(t)
+	p := in.proxy(app, "--shutdown-timeout", "100ms")
+	_, response := begin(t, p, fences)
+	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
+	wantText(t, <-response, "cut")
+	if code := p.exitCode(); code != 1 {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+func TestStartupErrors(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, _, _ := gatedApp(t)
+	for flags, want := range map[string]int{
+		"--upstream localhost:8000": exit.Usage, "--consumer=": exit.Usage, "--listen=": exit.Usage, "--wait 1h": exit.Usage,
+		"--routes missing.yaml": exit.Usage, "--key-pointer id": exit.Usage, "--max-in-flight 0": exit.Usage,
+		"--api-key-file " + writeFile(t, "wrong"): exit.Denied,
+	} {
+		p := in.start(in.binary, strings.Fields("proxy --consumer orders --listen 127.0.0.1:0 --upstream "+app+" "+flags)...)
+		if code := p.exitCode(); code != want {
+			t.Errorf("%s: exit code %d, want %d", flags, code, want)
+		}
+	}
+}

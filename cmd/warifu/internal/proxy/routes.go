@@ -1,0 +1,257 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
+)
+
+// route is one entry of the routes file. docs/proxy.md describes the fields.
+type route struct {
+	Path        string   `yaml:"path"`
+	Methods     []string `yaml:"methods"`
+	PassThrough bool     `yaml:"pass_through"`
+	Consumer    string   `yaml:"consumer"`
+
+	PrincipalHeader string `yaml:"principal_header"`
+	SingleCaller    bool   `yaml:"single_caller"`
+	KeyHeader       string `yaml:"key_header"`
+	KeyPointer      string `yaml:"key_pointer"`
+	RequireKey      bool   `yaml:"require_key"`
+
+	Webhook     string   `yaml:"webhook"`
+	SecretFiles []string `yaml:"secret_files"`
+
+	Fingerprint      string        `yaml:"fingerprint"`
+	IgnoreFields     []string      `yaml:"ignore_fields"`
+	ServerErrors     string        `yaml:"server_errors"`
+	FinalStatuses    []int         `yaml:"final_statuses"`
+	RetryStatuses    []int         `yaml:"retry_statuses"`
+	Wait             time.Duration `yaml:"wait"`
+	Lease            time.Duration `yaml:"lease"`
+	MaxRequestBytes  int64         `yaml:"max_request_bytes"`
+	MaxResponseBytes int           `yaml:"max_response_bytes"`
+	AllowHeaders     []string      `yaml:"allow_headers"`
+	DenyHeaders      []string      `yaml:"deny_headers"`
+	ReplayedHeader   string        `yaml:"replayed_header"`
+	ProblemBase      string        `yaml:"problem_base"`
+	StripeMode       bool          `yaml:"stripe_mode"`
+}
+
+// loadRoutes returns the file's routes, followed by defaults for every other path.
+func loadRoutes(file string, defaults *route) ([]route, error) {
+	last := *defaults
+	last.Path = "/"
+	if file == "" {
+		return []route{last}, nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("--routes: %w", err)
+	}
+	routes, err := parseRoutes(text, defaults)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return append(routes, last), nil
+}
+
+// routesFile is the file as written.
+type routesFile struct {
+	Routes []route `yaml:"routes"`
+}
+
+func parseRoutes(text []byte, defaults *route) ([]route, error) {
+	// Only a Decoder rejects unknown fields, and only a Node decodes over existing values.
+	strict := yaml.NewDecoder(bytes.NewReader(text))
+	strict.KnownFields(true)
+	if err := strict.Decode(&routesFile{}); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if err := strict.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
+		return nil, errors.New("the file must hold one YAML document")
+	}
+	var file struct{ Routes []yaml.Node }
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return nil, err
+	}
+	if len(file.Routes) == 0 {
+		return nil, errors.New("the file has no routes")
+	}
+	var routes []route
+	for i := range file.Routes {
+		node, r := &file.Routes[i], *defaults
+		r.KeyHeader, r.KeyPointer = "", "" // a route's own key replaces both
+		if err := node.Decode(&r); err != nil {
+			return nil, err
+		}
+		if r.KeyHeader == "" && r.KeyPointer == "" {
+			r.KeyHeader, r.KeyPointer = defaults.KeyHeader, defaults.KeyPointer
+		}
+		if err := checkPath(r.Path, routes); err != nil {
+			return nil, fmt.Errorf("line %d: %w", node.Line, err)
+		}
+		routes = append(routes, r)
+	}
+	return routes, nil
+}
+
+// checkPath rejects a path that would never match, since its rule would silently not apply.
+func checkPath(pattern string, earlier []route) error {
+	partialWildcard := func(s string) bool { return s != "*" && strings.Contains(s, "*") || strings.HasPrefix(s, ":") }
+	if !strings.HasPrefix(pattern, "/") || strings.ContainsAny(pattern, "{}?% ") || slices.ContainsFunc(segments(pattern), partialWildcard) {
+		return fmt.Errorf("path %q must be a prefix such as /orders, with * for one whole segment", pattern)
+	}
+	for i := range earlier {
+		if matches(segments(earlier[i].Path), segments(pattern)) {
+			return fmt.Errorf("path %s is unreachable; put it before %s", pattern, earlier[i].Path)
+		}
+	}
+	return nil
+}
+
+// segments normalizes a path as lenient routers do, so that another spelling of a path
+// gets the same rule.
+func segments(p string) []string {
+	return strings.FieldsFunc(path.Clean("/"+strings.ToLower(p)), func(r rune) bool { return r == '/' })
+}
+
+// matches reports whether pattern is a prefix of the path.
+func matches(pattern, target []string) bool {
+	return len(pattern) <= len(target) && slices.EqualFunc(pattern, target[:len(pattern)], func(want, got string) bool {
+		got, _, _ = strings.Cut(got, ";") // servlet containers ignore path parameters
+		return want == "*" || want == got
+	})
+}
+
+var (
+	webhooks = map[string]func(...string) *idemhttp.Webhook{
+		"stripe": idemhttp.StripeWebhook, "github": idemhttp.GitHubWebhook,
+		"shopify": idemhttp.ShopifyWebhook, "standard": idemhttp.StandardWebhook,
+	}
+	serverErrors = map[string]idemhttp.ServerErrors{
+		"": idemhttp.DefaultServerErrors, "leave": idemhttp.LeaveServerErrors,
+		"release": idemhttp.ReleaseServerErrors, "replay": idemhttp.ReplayServerErrors,
+	}
+	// Go's transport resends these on its own, whatever their headers.
+	safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
+)
+
+// config returns the route's middleware settings, without Backend and Logger.
+func (r *route) config() (idemhttp.Config, error) {
+	c := idemhttp.Config{
+		Consumer: r.Consumer, Wait: r.Wait, Lease: r.Lease, Stripe: r.StripeMode,
+		RequestBytesMax: r.MaxRequestBytes, ResponseBytesMax: r.MaxResponseBytes,
+		FinalStatuses: r.FinalStatuses, RetryStatuses: r.RetryStatuses, AllowHeaders: r.AllowHeaders, DenyHeaders: r.DenyHeaders,
+		ReplayedHeader: r.ReplayedHeader, ProblemBase: r.ProblemBase, Methods: r.methods(),
+	}
+	var errs []error
+	if slices.ContainsFunc(c.Methods, func(m string) bool { return slices.Contains(safeMethods, m) }) {
+		errs = append(errs, errors.New("methods must not include GET, HEAD, OPTIONS or TRACE"))
+	}
+	var known bool
+	if c.ServerErrors, known = serverErrors[strings.ToLower(r.ServerErrors)]; !known {
+		errs = append(errs, errors.New("server_errors must be leave, release or replay"))
+	}
+	var fingerprintErr, callerErr error
+	c.Fingerprint, fingerprintErr = r.fingerprint()
+	if r.Webhook != "" || len(r.SecretFiles) > 0 {
+		c.Webhook, callerErr = r.webhook()
+	} else {
+		c.Key, c.Optional = r.key(), !r.RequireKey
+		c.Principal, callerErr = r.principal()
+	}
+	return c, errors.Join(append(errs, fingerprintErr, callerErr)...)
+}
+
+func (r *route) methods() []string {
+	switch {
+	case len(r.Methods) > 0:
+		return strings.Fields(strings.ToUpper(strings.Join(r.Methods, " ")))
+	case r.Webhook != "" || r.StripeMode:
+		return []string{http.MethodPost}
+	}
+	return []string{http.MethodPost, http.MethodPatch}
+}
+
+func (r *route) keyHeader() string { return cmp.Or(r.KeyHeader, "Idempotency-Key") }
+
+func (r *route) key() idemhttp.Extractor {
+	switch {
+	case r.KeyPointer == "":
+		return idemhttp.Header(r.keyHeader())
+	case r.KeyHeader == "":
+		return idemhttp.JSONPointer(r.KeyPointer)
+	}
+	return idemhttp.Composite(idemhttp.Header(r.KeyHeader), idemhttp.JSONPointer(r.KeyPointer))
+}
+
+func (r *route) principal() (func(*http.Request) (string, error), error) {
+	if r.SingleCaller {
+		return func(*http.Request) (string, error) { return "single-caller", nil }, nil
+	}
+	name := r.PrincipalHeader
+	if name == "" || strings.ContainsAny(name, " :,") {
+		return nil, fmt.Errorf("the principal header %q is not a header name", name)
+	}
+	return func(request *http.Request) (string, error) {
+		// With two lines, the service might authenticate the other one.
+		if values := request.Header.Values(name); len(values) == 1 && values[0] != "" {
+			return values[0], nil
+		}
+		return "", fmt.Errorf("a request with a key needs exactly one %s header; see --principal-header and --single-caller", name)
+	}, nil
+}
+
+func (r *route) webhook() (*idemhttp.Webhook, error) {
+	preset, known := webhooks[strings.ToLower(r.Webhook)]
+	switch {
+	case !known:
+		return nil, errors.New("webhook must be stripe, github, shopify or standard")
+	case len(r.SecretFiles) == 0:
+		return nil, errors.New("a webhook needs secret_files")
+	case r.PassThrough:
+		return nil, errors.New("a webhook cannot be pass_through")
+	}
+	var secrets []string
+	for _, file := range r.SecretFiles {
+		secret, err := system.ReadSecretFile(file)
+		if err != nil {
+			return nil, err
+		}
+		secrets = append(secrets, strings.TrimPrefix(secret, "\ufeff"))
+	}
+	return preset(secrets...), nil
+}
+
+func (r *route) fingerprint() (idemhttp.Fingerprint, error) {
+	name := strings.ToLower(r.Fingerprint)
+	switch {
+	case name == "json":
+		scheme, err := digest.New(digest.Config{Schema: "proxy", Version: 1, Exclude: r.IgnoreFields})
+		return idemhttp.JSONContent(scheme), err
+	case len(r.IgnoreFields) > 0:
+		return idemhttp.Fingerprint{}, errors.New("ignore_fields needs fingerprint: json")
+	case name == "raw":
+		return idemhttp.RawContent(), nil
+	case name == "id_only":
+		return idemhttp.IDOnly(), nil
+	case name != "":
+		return idemhttp.Fingerprint{}, errors.New("fingerprint must be raw, json or id_only")
+	}
+	return idemhttp.Fingerprint{}, nil
+}

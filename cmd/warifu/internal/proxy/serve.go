@@ -1,0 +1,127 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os/signal"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+const (
+	// healthPrefix keeps the probes from hiding a path of the service.
+	healthPrefix      = "/.warifu"
+	readHeaderTimeout = 10 * time.Second
+	// keepAliveTimeout is above that of common load balancers, so that they close first.
+	keepAliveTimeout = 11 * time.Minute
+)
+
+// serve runs until ctx ends or a signal arrives, and then drains.
+func (o *options) serve(ctx context.Context, h *handler, log *slog.Logger) error {
+	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stopSignals()
+	var draining atomic.Bool
+	servers := group{log: log, failed: make(chan error, 2)}
+	defer servers.close()
+
+	var adminAddress string
+	if o.adminListen != "" {
+		admin := healthHandler(&draining)
+		admin.Handle("GET /metrics", promhttp.HandlerFor(h.metrics.registry, promhttp.HandlerOpts{}))
+		server, err := servers.start(ctx, o.adminListen, admin)
+		if err != nil {
+			return fmt.Errorf("--admin-listen: %w", err)
+		}
+		adminAddress = server.Addr
+	}
+	health := http.StripPrefix(healthPrefix, healthHandler(&draining))
+	server, err := servers.start(ctx, o.listen, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, healthPrefix+"/") {
+			health.ServeHTTP(w, r)
+			return
+		}
+		h.ServeHTTP(w, r)
+	}))
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	log.InfoContext(ctx, "proxy listening", "address", server.Addr, "admin_address", adminAddress, "upstream", o.upstream)
+
+	select {
+	case err := <-servers.failed:
+		return err
+	case <-ctx.Done():
+	}
+	stopSignals() // a second signal ends the process at once
+	ctx = context.WithoutCancel(ctx)
+	draining.Store(true)
+	log.InfoContext(ctx, "proxy draining")
+	_ = backoff.Sleep(ctx, o.drainDelay) // ctx has no end
+	ctx, cancel := context.WithTimeout(ctx, o.shutdownTimeout)
+	defer cancel()
+	// An open event stream outlasts any timeout, and is no failure.
+	if err := server.Shutdown(ctx); err != nil && len(h.slots) > 0 {
+		return fmt.Errorf("--shutdown-timeout: %d requests with a key were still in flight, and their outcome is unknown", len(h.slots))
+	}
+	return nil
+}
+
+// healthHandler does not depend on Warifu or the service. Removing every proxy during a
+// Warifu outage would also stop the requests that need no key.
+func healthHandler(draining *atomic.Bool) *http.ServeMux {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if draining.Load() {
+			http.Error(w, "draining", http.StatusServiceUnavailable)
+			return
+		}
+		_, _ = io.WriteString(w, "ok\n")
+	})
+	return mux
+}
+
+// group owns HTTP servers and their goroutines.
+type group struct {
+	log     *slog.Logger
+	failed  chan error
+	servers []*http.Server
+	running sync.WaitGroup
+}
+
+func (g *group) start(ctx context.Context, address string, h http.Handler) (*http.Server, error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	server := &http.Server{
+		Addr: listener.Addr().String(), Handler: h, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: keepAliveTimeout,
+		ErrorLog: slog.NewLogLogger(g.log.Handler(), slog.LevelWarn),
+	}
+	g.servers = append(g.servers, server)
+	g.running.Go(func() {
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			g.failed <- err
+		}
+	})
+	return server, nil
+}
+
+func (g *group) close() {
+	for _, server := range g.servers {
+		_ = server.Close() // the listener may be closed already
+	}
+	g.running.Wait()
+}
