@@ -8,7 +8,7 @@
  *
  * A request that comes again with the same `Idempotency-Key` gets the first one's
  * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, or an event stream, is sent as it is made, without
+ * is larger than `responseBytesMax`, or a stream, is sent as it is made, without
  * its end until it is stored, and the connection is cut when it is not.
  *
  * It is for all routes of the instance that it is registered in, and for those declared
@@ -22,6 +22,7 @@
  * @module
  */
 
+import type { Readable } from "node:stream";
 import type { FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
 import { Exchange, type Found } from "./http/exchange.js";
 import { fromNode } from "./http/headers.js";
@@ -52,8 +53,8 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
     return;
   }
   const begun = new WeakMap<FastifyRequest, Begun>();
-  app.addHook("preParsing", (request, reply, _payload, next) => {
-    look(settings, request, reply).then((b) => {
+  app.addHook("preParsing", (request, reply, payload, next) => {
+    look(settings, request, reply, payload).then((b) => {
       if (b.found.found === "REFUSED") {
         answer(reply, b.found.reply, next);
         return;
@@ -84,10 +85,15 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
 // The hooks are for the instance that registers the plugin, and not for one of its own.
 Object.defineProperty(idempotency, Symbol.for("skip-override"), { value: true });
 
-async function look(settings: Reading<FastifyRequest>, request: FastifyRequest, reply: FastifyReply): Promise<Begun> {
+async function look(
+  settings: Reading<FastifyRequest>,
+  request: FastifyRequest,
+  reply: FastifyReply,
+  payload: Readable,
+): Promise<Begun> {
   const view = nodeView(request.raw, request.originalUrl);
   const exchange = new Exchange(settings, view, request, headersOf(reply));
-  const found = await exchange.find((max) => readNodeBody(request.raw, max), request, request.raw);
+  const found = await exchange.find((max) => readNodeBody(request.raw, max, payload), request, request.raw);
   return { exchange, found };
 }
 

@@ -9,7 +9,7 @@
  *
  * A request that comes again with the same `Idempotency-Key` gets the first one's
  * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, or an event stream, is sent as it is made, without
+ * is larger than `responseBytesMax`, or a stream, is sent as it is made, without
  * its end until it is stored. Headers of an outer framework belong outside: all of the
  * response's are stored, but for those that never are.
  *

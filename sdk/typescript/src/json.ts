@@ -37,6 +37,14 @@ export interface Rejection<E extends Error> {
   decode(value: unknown): E;
 }
 
+/** Converts a value that JSON does not preserve, such as a Date, Map or bigint, to one that it does, and back. */
+export interface Codec<T> {
+  /** Returns what `JSON.stringify` is given. If it throws, the event completes without a result. */
+  encode(value: T): unknown;
+  /** Rebuilds the value from what `JSON.parse` returned. If it throws, the duplicate gets NO_RESULT. */
+  decode(stored: unknown): T;
+}
+
 /** What `doJSON` takes beside the event and the handler. */
 export interface JSONOptions<T, E extends Error> extends ClaimOptions {
   /**
@@ -44,6 +52,8 @@ export interface JSONOptions<T, E extends Error> extends ClaimOptions {
    * is no T. By default it is believed.
    */
   readonly decode?: (value: unknown) => T;
+  /** Gives duplicates the same type as the first caller. It takes precedence over `decode`. */
+  readonly codec?: Codec<T>;
   /** The errors of the handler that reject the event for good, and are given back to duplicates. */
   readonly rejections?: readonly Rejection<E>[];
 }
@@ -71,6 +81,10 @@ export type JSONResult<T, E extends Error> =
  * `do` for handlers that return a value. It throws as `do`. A value that JSON cannot write
  * comes to NO_RESULT: since the effect has happened the event is completed all the same,
  * without a body.
+ *
+ * The first caller gets the handler's own value. Without a `codec`, a duplicate gets that value
+ * after a JSON round trip: a Date becomes a string, a Map or Set becomes `{}`, and a class
+ * instance becomes a plain object.
  */
 export async function doJSON<T, E extends Error = never>(
   client: Doer,
@@ -86,7 +100,7 @@ export async function doJSON<T, E extends Error = never>(
     async (grant, signal) => {
       try {
         const value = await handler(grant, signal);
-        const [completion, fault] = encoded(() => value);
+        const [completion, fault] = encoded(() => (options.codec === undefined ? value : options.codec.encode(value)));
         made = { value, fault };
         return completion;
       } catch (error) {
@@ -134,6 +148,7 @@ function stored<T, E extends Error>(result: Done, options: JSONOptions<T, E>): J
   if (s.outcome === "REJECTED") return { is: "REJECTED", rejection: rejectionOf(s, options.rejections ?? []), result };
   try {
     const value: unknown = read(s);
+    if (options.codec !== undefined) return { is: "VALUE", value: options.codec.decode(value), result };
     // Whoever gives no decode says that it is a T.
     return { is: "VALUE", value: options.decode === undefined ? (value as T) : options.decode(value), result };
   } catch (error) {

@@ -6,7 +6,7 @@
  */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { Grant } from "./event.js";
+import type { Grant, Result } from "./event.js";
 import { type BodyRead, unread } from "./http/unread.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
@@ -15,13 +15,18 @@ import { nodeView, readNodeBody } from "./http/node-request.js";
 import { hasMethod, type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";
 import { lookUp } from "./http/pointer.js";
 import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply, whole } from "./http/problem.js";
-import { digestOf, eventId, queryOf } from "./http/scope.js";
-import { readStream, readWebBody, toResponse, webStatusMax, webView } from "./http/web.js";
+import { digestOf, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/scope.js";
+import { readStream } from "./http/read-stream.js";
+import { readWebBody, toResponse, webStatusMax, webView } from "./http/web.js";
 import { messageOf, utf8, wellFormed } from "./text.js";
 import { isRetryable, retryable } from "./verdict.js";
 
 export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, pointerKey, type RequestView } from "./http/key.js";
-export { eventId, type Fingerprint, jsonContent, rawContent } from "./http/scope.js";
+export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/scope.js";
+export { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/presets.js";
+
+/** Marks a delivery that was accepted with another body than its first attempt had. Later attempts will differ too. */
+const metaBodyVaries = "http-body-varies";
 
 /** One webhook, or another message that is posted until it is accepted. */
 export interface Delivery {
@@ -35,7 +40,13 @@ export interface Delivery {
   readonly grant: Grant;
 }
 
-/** All but what has a default is required. */
+/**
+ * All but what has a default is required. A preset, such as `...stripeWebhook(secret)`, supplies
+ * `sender`, `id` and `fingerprint`.
+ *
+ * Without a `fingerprint`, the body may change until a delivery is accepted. If the first body
+ * was accepted, another one under its ID is rejected as a different event; `idOnly()` accepts it.
+ */
 export interface ReceiverOptions
   extends Pick<
     IdempotencyOptions<RequestView>,
@@ -122,25 +133,22 @@ class Taker {
     if (client.aborted) leave();
     client.addEventListener("abort", leave, { once: true });
     const run = { begun: false };
-    const event = {
-      consumer: this.s.consumer,
-      id: await eventId(d.sender, "", "", d.id),
-      digests: [await digestOf(this.s.fingerprint.scheme, "", "", d.content)],
-    };
+    const digests = [await digestOf(this.s.fingerprint.scheme, "", "", d.content)];
+    if (this.s.defaultFingerprint) digests.push(await digestOf(schemeIdOnly, "", "", new Uint8Array()));
+    const first = { consumer: this.s.consumer, id: await eventId(d.sender, "", "", d.id), digests };
     try {
-      const result = await this.s.backend.do(
+      const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.backend.do(
         event,
         async (grant, signal) => {
           client.removeEventListener("abort", leave); // the client's leaving ends nothing that has begun
           if (!run.begun && call.signal.aborted) throw retryable(new Error("the client has left"));
           run.begun = true;
           await this.o.handle({ id: d.id, sender: d.sender, request: view, body: d.body, grant }, signal);
+          return differs ? { metadata: { [metaBodyVaries]: "true" } } : undefined;
         },
         { ...this.s.claim, signal: call.signal },
-      );
-      if (result.accepted) return acceptedReply(d.id);
-      const { problem, afterMs } = "stored" in result ? failureOf(undefined) : refusalOf(result); // nobody leaves a result unaccepted
-      return this.denied(problem, d.id, afterMs, undefined);
+      ));
+      return this.conclude(d.id, result, relaxed);
     } catch (error) {
       const { problem, afterMs } = failureOf(error);
       // Whatever the handler's error says of other events.
@@ -149,6 +157,15 @@ class Taker {
     } finally {
       client.removeEventListener("abort", leave);
     }
+  }
+
+  private conclude(id: string, result: Result, differs: boolean): Reply {
+    if (differs && result.decision === "DUPLICATE" && !(metaBodyVaries in result.stored.metadata)) {
+      return this.denied(problems.keyReused, id, 0, undefined);
+    }
+    if (result.accepted) return acceptedReply(id);
+    const { problem, afterMs } = "stored" in result ? failureOf(undefined) : refusalOf(result); // nobody leaves a result unaccepted
+    return this.denied(problem, id, afterMs, undefined);
   }
 
   /** Finds out which delivery it is. */
@@ -184,7 +201,8 @@ class Taker {
   }
 
   private denied(p: Problem, id: string, afterMs: number, error: unknown): Reply {
-    this.s.logger.warn("warifu: a delivery was not accepted", { consumer: this.s.consumer, problem: p.slug, error });
+    const logger = p === problems.internal ? this.s.errorLogger : this.s.logger;
+    logger.warn("warifu: a delivery was not accepted", { consumer: this.s.consumer, problem: p.slug, error });
     return this.refuse(p, id, "", afterMs);
   }
 

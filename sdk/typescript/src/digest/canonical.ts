@@ -5,29 +5,30 @@ import { isArray, isObject, type Node } from "./node.js";
  * Writes a document in the form of RFC 8785, which writes strings and numbers as
  * ECMAScript does, and sorts names by their UTF-16 code units, as it compares strings.
  */
-export function canonicalText(root: Node): string {
-  return write(root, []);
+export function canonicalText(root: Node, lossless = false): string {
+  return write(root, [], lossless);
 }
 
-function write(node: Node, path: (string | number)[]): string {
+function write(node: Node, path: (string | number)[], lossless: boolean): string {
   if (node === null || typeof node === "boolean") return String(node);
   if (typeof node === "string") return JSON.stringify(node);
-  if (isArray(node)) return `[${node.map((value, i) => within(value, i, path)).join(",")}]`;
+  if (isArray(node)) return `[${node.map((value, i) => within(value, i, path, lossless)).join(",")}]`;
   if (isObject(node)) {
     const members: string[] = [];
     for (const [name, value] of [...node].sort(byName)) {
-      members.push(`${JSON.stringify(name)}:${within(value, name, path)}`);
+      members.push(`${JSON.stringify(name)}:${within(value, name, path, lossless)}`);
     }
     return `{${members.join(",")}}`;
   }
   const written = canonicalNumber(node.number);
-  if (written.kind !== "") throw new DigestError({ kind: written.kind, pointer: pointerTo(path) });
-  return written.text;
+  if (written.kind === "") return written.text;
+  if (lossless) return node.number;
+  throw new DigestError({ kind: written.kind, pointer: pointerTo(path) });
 }
 
-function within(value: Node, step: string | number, path: (string | number)[]): string {
+function within(value: Node, step: string | number, path: (string | number)[], lossless: boolean): string {
   path.push(step);
-  const text = write(value, path);
+  const text = write(value, path, lossless);
   path.pop();
   return text;
 }

@@ -58,11 +58,12 @@ export interface Scheme {
    */
   value(value: unknown): Promise<Digest>;
   /**
-   * The text whose SHA-256, in UTF-8, is the digest.
+   * The text whose SHA-256, in UTF-8, is the digest. With `lossless`, a number that would be
+   * rejected, such as a 64-bit ID, is copied as written; the result is then not RFC 8785.
    *
    * @throws {@link DigestError} for a document that has none
    */
-  canonical(document: Uint8Array | string): string;
+  canonical(document: Uint8Array | string, options?: { readonly lossless?: boolean }): string;
 }
 
 /**
@@ -89,8 +90,8 @@ class JSONScheme implements Scheme {
     return this.sum(fromValue(value));
   }
 
-  canonical(document: Uint8Array | string): string {
-    return this.write(parse(document));
+  canonical(document: Uint8Array | string, options?: { readonly lossless?: boolean }): string {
+    return canonicalText(this.choice.from(parse(document)), options?.lossless === true);
   }
 
   private sum(root: Node): Promise<Digest> {

@@ -23,7 +23,16 @@ export function concat(parts: readonly Uint8Array[]): Bytes {
 
 /** The bytes that the characters of a text stand for. */
 export function latin1(text: string): Bytes {
-  return Uint8Array.from(text, (c) => c.charCodeAt(0));
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
+  return bytes;
+}
+
+/** The reverse of `latin1`. TextDecoder's "latin1" is windows-1252, so it does not fit. */
+export function latin1Text(bytes: Uint8Array): string {
+  let text = "";
+  for (let i = 0; i < bytes.length; i += 4096) text += String.fromCharCode(...bytes.subarray(i, i + 4096));
+  return text;
 }
 
 /** Joins parts as `key` of `@warifu/client/digest` does, of any bytes. */

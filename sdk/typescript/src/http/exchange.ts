@@ -4,13 +4,15 @@ import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
 import { reject, retryable, verdictOf } from "../verdict.js";
 import { messageOf, wellFormed } from "../text.js";
 import { type Bytes, copyOf } from "./bytes.js";
+import { canonicalForm } from "./canonical-form.js";
+import { decodeFor } from "./encoding.js";
 import { expose, type HeaderLines, set } from "./headers.js";
-import { type Judgement, judge, Run, runOf } from "./judge.js";
+import { holds, type Judgement, judge, Run } from "./judge.js";
 import type { KeyFound, RequestView } from "./key.js";
 import { type BodyRead, report, unread, type Unread } from "./unread.js";
 import { headerExpires, type Reading } from "./options.js";
 import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply } from "./problem.js";
-import { digestOf, eventId, pathOf, queryOf } from "./scope.js";
+import { digestOf, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
 import { completionOf, readStored, replayReply, type Response } from "./stored.js";
 
 /** What is to be done with a request. */
@@ -128,19 +130,22 @@ export class Exchange<R> {
     } catch (error) {
       return this.refused(problems.bodyInvalid, messageOf(error));
     }
+    const form = s.defaultFingerprint ? canonicalForm(view, body) : undefined;
+    const digests = [await digestOf(s.fingerprint.scheme, view.method, path, content)];
+    if (form !== undefined) digests.push(await digestOf(schemeForm, view.method, path, form));
     const time = s.time?.(this.request, key);
     this.event = {
       consumer: s.consumer,
       id: s.stripe ? await eventId(principal, "", "", key) : await eventId(principal, view.method, path, key),
-      digests: [await digestOf(s.fingerprint.scheme, view.method, path, content)],
+      digests,
       ...(time === undefined ? {} : { time }),
     };
-    // A second middleware around the same handler would wait for the first.
-    const within = known.some((request) => {
-      const grant = runOf(request)?.grant;
-      return grant?.consumer === this.event.consumer && grant.eventId === this.event.id;
-    });
-    return within ? { found: "PASS" } : { found: "EVENT" };
+    return this.alreadyHeld(known) ? { found: "PASS" } : { found: "EVENT" };
+  }
+
+  /** Whether the middleware is mounted twice, and the outer one has claimed the key. */
+  alreadyHeld(known: readonly object[]): boolean {
+    return known.some((request) => holds(request, this.event));
   }
 
   /** Asks the backend, and says what is to be sent. */
@@ -159,8 +164,9 @@ export class Exchange<R> {
     };
     try {
       const options = { ...this.s.claim, signal: call.signal };
-      const result = await this.s.backend.do(this.event, (grant, signal) => this.handle(host, begin, grant, signal), options);
-      return this.answer(result);
+      const { result } = await doRelaxed(this.event, (event) =>
+        this.s.backend.do(event, (grant, signal) => this.handle(host, begin, grant, signal), options));
+      return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.answer(result);
     } catch (error) {
       return this.failed(error, host.client.aborted);
     } finally {
@@ -188,7 +194,7 @@ export class Exchange<R> {
       throw left(error);
     }
     last.response = response;
-    last.judgement = run.judge(response.status, this.s.serverErrors);
+    last.judgement = run.judge(response.status, this.s);
     if (last.judgement === "RELEASED") throw retryable(new Error("warifu: the handler did nothing"));
     if (last.judgement === "LEFT") throw left(run.failed?.error);
     const { completion, left: lost } = completionOf(this.s, response, this.expires);
@@ -209,8 +215,7 @@ export class Exchange<R> {
     }
   }
 
-  private answer(result: Result): Answer {
-    if (result.decision === "DUPLICATE") return this.replay(result.stored);
+  private answer(result: Exclude<Result, { decision: "DUPLICATE" }>): Answer {
     if (result.decision !== "GRANTED" && result.decision !== "UNPROTECTED") {
       const { problem, afterMs } = refusalOf(result);
       return { send: "REPLY", reply: this.refuse(problem, "", afterMs) };
@@ -242,7 +247,7 @@ export class Exchange<R> {
   }
 
   /** What an earlier try left. */
-  private replay(stored: Parameters<typeof readStored>[1]): Answer {
+  private async replay(stored: Parameters<typeof readStored>[1]): Promise<Answer> {
     if (this.last?.response?.streaming === true) return { send: "CUT" }; // it cannot be put behind this one's head
     const headers = this.head();
     set(headers, this.s.replayedHeader, "true");
@@ -257,7 +262,7 @@ export class Exchange<R> {
       p = { ...p, status: 200, headers: type };
     }
     if (this.s.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // it would be the same again
-    const reply = replayReply(p, headers, (h) => {
+    const reply = replayReply(await decodeFor(this.view, p), headers, (h) => {
       this.address(h);
       setExpires(h, p.expires);
     });
@@ -277,7 +282,7 @@ export class Exchange<R> {
   own(headers: HeaderLines, status: number): void {
     headers.delete(this.s.replayedHeader); // on replays only, whoever set it
     this.address(headers);
-    const judgement = this.last?.run.judge(status, this.s.serverErrors) ?? judge(status, this.s.serverErrors);
+    const judgement = this.last?.run.judge(status, this.s) ?? judge(status, this.s);
     if (judgement === "STORED" || judgement === "REJECTED") setExpires(headers, this.expires);
   }
 

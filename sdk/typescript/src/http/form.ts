@@ -28,7 +28,8 @@ function escape(text: string): string {
   return text.replace(/[^A-Za-z0-9\-_.~]/g, (c) => (c === " " ? "+" : percent(c)));
 }
 
-function unescape(text: string): string {
+/** Decodes one name or value whose escapes are valid. */
+export function unescape(text: string): string {
   return text.replace(/\+/g, " ").replace(/%(..)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
 }
 

@@ -83,7 +83,10 @@ export function declaredLength(line: string): number {
   return /^\d{1,15}$/.test(line) ? Number(line) : -1;
 }
 
-/** A body that was begun may say at once that it cannot be held back. */
-export function isEventStream(contentType: string): boolean {
-  return /^text\/event-stream\s*(;|$)/i.test(contentType);
+/** Media types whose readers act on each record as it arrives. */
+export function isStreamType(contentType: string): boolean {
+  return /^(text\/event-stream|application\/(x-)?(ndjson|jsonl|jsonlines|json-seq|stream\+json))\s*(;|$)/i.test(contentType);
 }
+
+/** Any other body without a declared length is streamed if it has not ended this long after its first bytes. */
+export const holdMs = 250;

@@ -1,6 +1,6 @@
 /** What a response means for its key, and what a handler may say of it. */
 
-import type { Grant } from "../event.js";
+import type { Grant, WarifuEvent } from "../event.js";
 
 /**
  * What becomes of a key whose handler answered 5xx.
@@ -19,14 +19,22 @@ export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
 /** Nobody knows; nothing happened; it happened; it is refused for good. The last two are replayed. */
 export type Judgement = "LEFT" | "RELEASED" | "STORED" | "REJECTED";
 
-/** They speak of the caller and the moment, not of the request. */
-const passing: ReadonlySet<number> = new Set([401, 403, 409, 429]);
+/** The settings that say what a status means. */
+export interface StatusRules {
+  readonly serverErrors: ServerErrors;
+  readonly finalStatuses: readonly number[];
+  readonly retryStatuses: readonly number[];
+}
+
+/** These depend on the caller or the moment, not on the request. */
+const transientStatuses: ReadonlySet<number> = new Set([401, 403, 408, 409, 425, 429]);
 
 /** Decides by the status alone. */
-export function judge(status: number, serverErrors: ServerErrors): Judgement {
-  if (passing.has(status)) return "RELEASED";
+export function judge(status: number, { serverErrors, finalStatuses, retryStatuses }: StatusRules): Judgement {
+  const final = finalStatuses.includes(status);
+  if (!final && (transientStatuses.has(status) || retryStatuses.includes(status))) return "RELEASED";
   if (status < 400) return "STORED";
-  if (status < 500) return "REJECTED";
+  if (status < 500 || final) return "REJECTED";
   return serverErrors === "REPLAY" ? "REJECTED" : serverErrors === "RELEASE" ? "RELEASED" : "LEFT";
 }
 
@@ -34,15 +42,17 @@ export function judge(status: number, serverErrors: ServerErrors): Judgement {
 export class Run {
   released = false;
   failed: { readonly error: unknown } | undefined;
+  /** The run of another middleware around this one. */
+  outer: Run | undefined;
 
   constructor(
     readonly grant: Grant,
     readonly signal: AbortSignal,
   ) {}
 
-  judge(status: number, serverErrors: ServerErrors): Judgement {
+  judge(status: number, rules: StatusRules): Judgement {
     if (this.released) return "RELEASED";
-    return this.failed === undefined ? judge(status, serverErrors) : "LEFT";
+    return this.failed === undefined ? judge(status, rules) : "LEFT";
   }
 }
 
@@ -50,12 +60,21 @@ const runs = new WeakMap<object, Run>();
 
 /** Lets the handler of these objects speak of its run. */
 export function runsUnder(run: Run, ...requests: readonly object[]): void {
+  run.outer = requests.map((request) => runs.get(request)).find((outer) => outer !== undefined);
   for (const request of requests) runs.set(request, run);
 }
 
 /** The run that a request is in. */
 export function runOf(request: object): Run | undefined {
   return runs.get(request);
+}
+
+/** Whether the request already runs under this event, so that claiming it again would conflict. */
+export function holds(request: object, event: WarifuEvent): boolean {
+  for (let run = runs.get(request); run !== undefined; run = run.outer) {
+    if (run.grant.consumer === event.consumer && run.grant.eventId === event.id) return true;
+  }
+  return false;
 }
 
 /**

@@ -15,18 +15,19 @@ export interface ParsedMessage extends IncomingMessage {
 
 /** The view of a request; `target` is the request line's, which routers rewrite. */
 export function nodeView(request: IncomingMessage, target: string): RequestView {
+  const raw = request.rawHeaders;
   return {
     method: request.method ?? "",
     target,
-    joinsLines: false,
+    joinsLines: raw.length === 0 || !("complete" in request), // not from a socket
     lines: (name) => {
       const lower = name.toLowerCase();
       const lines: string[] = [];
-      const raw = request.rawHeaders;
       for (let i = 0; i + 1 < raw.length; i += 2) {
         if (raw[i]?.toLowerCase() === lower) lines.push(raw[i + 1] ?? "");
       }
-      return lines;
+      // Lambda adapters, and middleware that supplies a header, set only `headers`.
+      return lines.length > 0 ? lines : [request.headers[lower] ?? []].flat();
     },
   };
 }
@@ -37,20 +38,33 @@ const bodies = new WeakMap<IncomingMessage, Uint8Array>();
 /**
  * Reads a body that is not too long, and puts it back for whoever reads next. What a
  * parser kept as bytes (`rawBody`, or a `body` of bytes) is taken as it is; what was read
- * without a trace is READ_BEFORE.
+ * without a trace is READ_BEFORE. `source` is the stream that the parser will read.
  */
-export async function readNodeBody(request: ParsedMessage, max: number): Promise<BodyRead> {
+export async function readNodeBody(request: ParsedMessage, max: number, source: Readable = request): Promise<BodyRead> {
   const kept = [bodies.get(request), request.rawBody, request.body].find((b): b is Uint8Array => b instanceof Uint8Array);
   const declared = Number(request.headers["content-length"] ?? Number.NaN);
   if (declared > max || (kept !== undefined && kept.length > max)) return { read: "TOO_LARGE" };
   if (kept !== undefined) return { read: "BODY", body: copyOf(kept) };
   const none = declared === 0 || (Number.isNaN(declared) && request.headers["transfer-encoding"] === undefined);
-  if (none && request.httpVersionMajor < 2) return { read: "BODY", body: new Uint8Array() };
-  if (request.readableDidRead || request.readableEnded) return { read: "READ_BEFORE" };
-  const read = await readAll(request, max);
+  // Only HTTP/1 on a socket announces every body. An injected request has no `complete`.
+  const announced = request.httpVersionMajor < 2 && "complete" in request;
+  if (none && announced) return { read: "BODY", body: new Uint8Array() };
+  if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
+  const read = await readAll(source, max);
   if (read.read === "BODY") bodies.set(request, read.body);
   if (hasBody(request)) outlive(request);
   return read;
+}
+
+/**
+ * serverless-express marks a request unreadable after the first `await`, and body parsers then skip
+ * it. The returned function undoes that, as long as the body is still there.
+ */
+export function keepReadable(request: IncomingMessage): () => void {
+  const { readable } = request;
+  return () => {
+    if (readable && !request.readable && !request.readableEnded) request.readable = true;
+  };
 }
 
 /** The body was put back. */
@@ -74,7 +88,7 @@ function outlive(request: IncomingMessage): void {
  * Reads all, and puts it back before the stream says that it has ended: a parser behind
  * this one finds it as if it had just come.
  */
-function readAll(request: IncomingMessage, max: number): Promise<BodyRead> {
+function readAll(request: Readable, max: number): Promise<BodyRead> {
   return new Promise((resolve) => {
     const parts: Uint8Array[] = [];
     let size = 0;
@@ -86,7 +100,10 @@ function readAll(request: IncomingMessage, max: number): Promise<BodyRead> {
       finish({ read: "BROKEN" });
     };
     const more = (): void => {
-      for (let part: unknown = request.read(); part instanceof Uint8Array; part = request.read()) {
+      // Reading an empty stream would end it, and a parser would then wait for its "end" forever.
+      while (request.readableLength > 0) {
+        const part: unknown = request.read();
+        if (!(part instanceof Uint8Array)) break;
         parts.push(part);
         size += part.length;
         if (size > max) {
@@ -100,12 +117,19 @@ function readAll(request: IncomingMessage, max: number): Promise<BodyRead> {
       if (size > 0) request.unshift(body);
       finish({ read: "BODY", body });
     };
+    if (arrived(request) && request.readableLength === 0) {
+      more();
+      return;
+    }
     request.on("readable", more).on("end", more).on("error", broken).on("aborted", broken).on("close", broken);
     if (request.destroyed) broken();
   });
 }
 
-/** All of it is here, read or not. Of HTTP/2 the stream knows it, and the request when it was read. */
-function arrived(request: IncomingMessage & { readonly stream?: Readable }): boolean {
-  return request.httpVersionMajor < 2 ? request.complete : request.stream?.readableEnded === true;
+/**
+ * Whether the whole body has arrived, read or not. A plain stream, such as Fastify's injected
+ * request, has no public flag for that before "end", which is too late to put the body back.
+ */
+function arrived(request: Readable & { readonly _readableState?: { readonly ended: boolean } }): boolean {
+  return request._readableState?.ended === true;
 }

@@ -3,8 +3,9 @@
 import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
 import { bodyAllowed, changed, fromNode, type HeaderLines, joined, set } from "./headers.js";
-import { declaredLength, Held, isEventStream } from "./held.js";
+import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
 import { type Done, doneIn, encodingIn, headerPairs, later, type Methods, methodsOf } from "./node-methods.js";
+import { deferDestroy } from "./node-socket.js";
 import type { Reply } from "./problem.js";
 import type { Response } from "./stored.js";
 
@@ -23,7 +24,8 @@ export function clientOf(response: ServerResponse): AbortSignal {
     client.abort(new Error("the client has left"));
   };
   response.once("close", leave); // also behind its end
-  if (response.destroyed || response.req.socket.destroyed) leave();
+  const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
+  if (response.destroyed || request.socket?.destroyed === true) leave();
   return client.signal;
 }
 
@@ -50,6 +52,10 @@ export class NodeCapture {
   private whenEnded: Done | undefined;
   /** The head as it was when the handler ended its response: what is set behind that was not stored. */
   private head: Head | undefined;
+  /** The headers when streaming began, before outer middleware such as compression changed them. */
+  private streamed: HeaderLines | undefined;
+  private holdTimer: NodeJS.Timeout | undefined;
+  private restoreSocket: () => void = () => undefined;
 
   /** `outer` are headers that others set; `own` adds the middleware's. */
   constructor(
@@ -78,8 +84,7 @@ export class NodeCapture {
     response.writeHead = (status: number, ...rest: unknown[]) =>
       this.settled || this.held.streaming ? server.writeHead(status, ...rest) : this.writeHead(status, rest);
     response.flushHeaders = () => {
-      if (!this.settled && !this.held.streaming && !this.ended) this.stream();
-      else if (!this.gone) server.flushHeaders();
+      if (!this.streamIfOpen() && !this.gone) server.flushHeaders();
     };
     response.addTrailers = (trailers) => {
       this.trailers = true;
@@ -144,8 +149,24 @@ export class NodeCapture {
       return true;
     }
     if (typeof taken !== "string") return this.pass(taken, done);
-    if (taken === "OVER" || isEventStream(String(response.getHeader("content-type") ?? ""))) this.stream();
+    if (taken === "OVER" || isStreamType(String(response.getHeader("content-type") ?? ""))) this.stream();
+    else if (!response.hasHeader("content-length")) this.holdTimer ??= setTimeout(() => { this.stopHolding(); }, holdMs);
     return later(done);
+  }
+
+  private stopHolding(): void {
+    // An outer timeout may have responded, and a throw in a timer would end the process.
+    try {
+      this.streamIfOpen();
+    } catch (error) {
+      this.breakOff(new Error("the response could not be streamed", { cause: error }));
+    }
+  }
+
+  private streamIfOpen(): boolean {
+    const open = !this.settled && !this.held.streaming && !this.ended;
+    if (open) this.stream();
+    return open;
   }
 
   /** Sends the head, and what was held back of the body. */
@@ -153,6 +174,7 @@ export class NodeCapture {
     const { response, held, server } = this;
     this.status();
     const headers = this.now();
+    this.streamed = new Map(headers);
     const { first, declared } = held.stream(declaredLength(joined(headers, "Content-Length")));
     headers.delete(declared < 0 ? "Content-Length" : "Transfer-Encoding");
     this.begun = true;
@@ -177,7 +199,9 @@ export class NodeCapture {
       return response;
     }
     if (chunk !== undefined && chunk !== null) this.write(chunk, encodingIn(rest), undefined);
-    const head: Head = { status: this.status(), message: reasonOf(response), headers: this.now() };
+    const head: Head = { status: this.status(), message: reasonOf(response), headers: this.streamed ?? this.now() };
+    clearTimeout(this.holdTimer);
+    this.restoreSocket = deferDestroy(response);
     this.begun = this.ended = true;
     this.whenEnded = done;
     this.head = head;
@@ -260,6 +284,7 @@ export class NodeCapture {
 
   /** Tells what was held back of a client that is gone. */
   private closed(): boolean {
+    this.restoreSocket();
     if (this.gone) {
       later(this.whenEnded);
       this.server.emit("close");

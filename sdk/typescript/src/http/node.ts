@@ -1,6 +1,7 @@
 /** What the adapters for Node's server share. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { restrictEncodings } from "./encoding.js";
 import type { Answer, Exchange } from "./exchange.js";
 import type { HeaderLines } from "./headers.js";
 import { runsUnder } from "./judge.js";
@@ -37,6 +38,10 @@ function bodyLost(request: IncomingMessage, status: number): boolean {
 
 /** Serves an exchange over Node's response. It settles when all is sent, or the error is the framework's. */
 export async function serveNode<R>(exchange: Exchange<R>, host: NodeHost): Promise<void> {
+  if (exchange.alreadyHeld(host.known)) {
+    host.begin();
+    return;
+  }
   let capture: NodeCapture | undefined;
   const answer = await exchange.serve({
     client: clientOf(host.response),
@@ -47,8 +52,12 @@ export async function serveNode<R>(exchange: Exchange<R>, host: NodeHost): Promi
         exchange.own(headers, status);
       });
       const { made } = capture;
+      const { headers } = host.response.req;
+      const offered = headers["accept-encoding"];
+      if (offered !== undefined) headers["accept-encoding"] = restrictEncodings(offered);
       host.begin();
       return made.then((response) => {
+        if (offered !== undefined) headers["accept-encoding"] = offered; // for outer compression
         if (capture?.gone === true && bodyLost(host.response.req, response.status)) run.failed ??= { error: new Error(lost) };
         return response;
       });

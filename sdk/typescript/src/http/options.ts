@@ -4,7 +4,7 @@ import type { ClaimOptions, Doer } from "../call.js";
 import type { Logger } from "../options.js";
 import type { Policy } from "../policy.js";
 import { canonicalName, isToken } from "./headers.js";
-import type { ServerErrors } from "./judge.js";
+import type { ServerErrors, StatusRules } from "./judge.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
 import { type Fingerprint, fingerprintFaults, rawContent } from "./scope.js";
@@ -66,7 +66,10 @@ export interface IdempotencyOptions<R> {
    * where hosts are different services, put it in front.
    */
   readonly path?: (request: R) => string;
-  /** What must be the same in every try. Default: `rawContent()`. */
+  /**
+   * What must be the same in every try. The default is like `rawContent()`, but it ignores
+   * a multipart boundary and the order of form fields.
+   */
   readonly fingerprint?: Fingerprint<R>;
   /**
    * When the request was made first, the same in every try, where the request tells (a
@@ -91,6 +94,10 @@ export interface IdempotencyOptions<R> {
   readonly responseBytesMax?: number;
   /** What a 5xx of the handler means for the key. Default: LEAVE; in Stripe's mode REPLAY. */
   readonly serverErrors?: ServerErrors;
+  /** Statuses (300-599) that are stored and replayed, whatever the default and `serverErrors` say. */
+  readonly finalStatuses?: readonly number[];
+  /** Statuses (300-599) that release the key, in addition to 401, 403, 408, 409, 425 and 429. */
+  readonly retryStatuses?: readonly number[];
   /** Unless empty, the only response headers that are stored. */
   readonly allowHeaders?: readonly string[];
   /** Not stored. Cookies, credentials, challenges and what belongs to one connection never are. */
@@ -106,12 +113,12 @@ export interface IdempotencyOptions<R> {
    * what to do.
    */
   readonly stripe?: boolean;
-  /** Gets what clients are not told; never keys, names or contents. Default: nowhere. */
+  /** Gets what clients are not told; never keys, names or contents. Default: set-up errors go to the console. */
   readonly logger?: Logger;
 }
 
 /** The options with their defaults, as far as they do not depend on the framework. */
-export interface Settings {
+export interface Settings extends StatusRules {
   readonly backend: Backend;
   readonly consumer: string;
   readonly methods: readonly string[];
@@ -120,13 +127,15 @@ export interface Settings {
   readonly claim: ClaimOptions;
   readonly requestBytesMax: number;
   readonly responseBytesMax: number;
-  readonly serverErrors: ServerErrors;
   readonly allow: readonly string[];
   readonly deny: readonly string[];
   readonly expose: readonly string[];
   readonly replayedHeader: string;
   readonly problemBase: string;
   readonly logger: Logger;
+  /** Gets what only the developer can fix. */
+  readonly errorLogger: Pick<Logger, "warn">;
+  readonly defaultFingerprint: boolean;
   /** The largest status that the framework can send. */
   readonly statusMax: number;
 }
@@ -166,6 +175,8 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who =
     requestBytesMax: o.requestBytesMax ?? 1 << 20,
     responseBytesMax: o.responseBytesMax ?? 256 << 10, // as many as a consumer keeps by default
     serverErrors: o.serverErrors ?? (stripe ? "REPLAY" : "LEAVE"),
+    finalStatuses: o.finalStatuses ?? [],
+    retryStatuses: o.retryStatuses ?? [],
     allow: (o.allowHeaders ?? []).map(canonicalName),
     deny: [...(o.denyHeaders ?? []), ...expose.slice(0, 3)].map(canonicalName),
     expose,
@@ -173,6 +184,8 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who =
     problemBase: o.problemBase ?? problemPage,
     stripe,
     logger: o.logger ?? { debug: () => undefined, warn: () => undefined },
+    errorLogger: o.logger ?? console,
+    defaultFingerprint: o.fingerprint === undefined,
     statusMax,
   };
   const faults = faultsOf(o, s);
@@ -197,6 +210,11 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
     [!within(s.requestBytesMax, 0, Number.MAX_SAFE_INTEGER), "requestBytesMax must not be negative"],
     [!within(s.responseBytesMax, 0, responseBytesMax), `responseBytesMax must be 0-${String(responseBytesMax)}`],
     [!["LEAVE", "RELEASE", "REPLAY"].includes(s.serverErrors), "serverErrors: no such policy"],
+    [
+      ![...s.finalStatuses, ...s.retryStatuses].every((status) => Number.isInteger(status) && within(status, 300, 599)),
+      "finalStatuses and retryStatuses must be integers within 300-599",
+    ],
+    [s.finalStatuses.some((status) => s.retryStatuses.includes(status)), "a status is in both finalStatuses and retryStatuses"],
     ...headers
       .filter((name) => !isToken(name))
       .map((name): readonly [boolean, string] => [true, `header ${JSON.stringify(name)} is no header name`]),

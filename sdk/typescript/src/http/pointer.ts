@@ -22,7 +22,7 @@ export function parsePointer(pointer: string): readonly string[] | string {
 export function lookUp(body: Uint8Array, path: readonly string[]): Found {
   let text: string;
   try {
-    text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(body);
+    text = new TextDecoder("utf-8", { fatal: true }).decode(body); // drops a byte order mark
     JSON.parse(text); // so that what follows need not look for faults
   } catch {
     return { found: "FAULT", fault: "the body is not one JSON text" };

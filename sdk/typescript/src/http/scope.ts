@@ -1,14 +1,16 @@
 /** What a key belongs to, and what must be the same in every try. */
 
 import type { Scheme } from "../digest/index.js";
-import type { Digest } from "../event.js";
+import type { Digest, Result, WarifuEvent } from "../event.js";
 import { hex, messageOf, utf8 } from "../text.js";
 import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
 import { percent } from "./form.js";
 import type { RequestView } from "./key.js";
 
-/** The name of the default fingerprint; its number changes with what it covers. */
+// Scheme names are stored. Change a name's version when the content it covers changes.
 const schemeRaw = "http-raw-sha256/v1";
+export const schemeForm = "http-form-sha256/v1";
+export const schemeIdOnly = "http-id-only/v1";
 
 /** Bounds a scheme's name, in bytes. */
 const schemeBytesMax = 64;
@@ -32,16 +34,22 @@ export interface Fingerprint<R> {
   readonly content: (body: Uint8Array, query: Uint8Array, request: R) => Uint8Array | Promise<Uint8Array>;
 }
 
-/** The query and the body as they came. It is the default. */
+/** Compares the query and the body byte for byte, even for forms. */
 export function rawContent(): Fingerprint<unknown> {
   return { scheme: schemeRaw, content: (body, query) => joinKey(query, body) };
+}
+
+/** Matches any content, for senders that change the body between attempts. */
+export function idOnly(): Fingerprint<unknown> {
+  return { scheme: schemeIdOnly, content: () => new Uint8Array() };
 }
 
 /**
  * Compares JSON bodies by their canonical form, so that the order of members and the
  * space between them do not matter, and by the fields that the scheme selects, where
  * tries differ in others. A body that is not JSON, or ambiguous, is refused; an empty one
- * is only like an empty one.
+ * is only like an empty one. Integers of any size are compared exactly, and a leading byte
+ * order mark is ignored.
  */
 export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
   return {
@@ -49,7 +57,8 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
     content: (body, query) => {
       if (body.length === 0) return joinKey(query);
       try {
-        return joinKey(query, scheme.canonical(body));
+        const marked = body[0] === 0xef && body[1] === 0xbb && body[2] === 0xbf;
+        return joinKey(query, scheme.canonical(body.subarray(marked ? 3 : 0), { lossless: true }));
       } catch (error) {
         throw new Error(`the body: ${messageOf(error)}`, { cause: error });
       }
@@ -77,6 +86,21 @@ export async function eventId(principal: string, method: string, path: string, k
 /** The fingerprint of one request. */
 export async function digestOf(scheme: string, method: string, path: string, content: Uint8Array): Promise<Digest> {
   return { scheme, value: await sha256(concat([joinKey(method, path), content])) };
+}
+
+/**
+ * Claims an event whose digests are the raw one and, optionally, a relaxed one. Records keep
+ * the raw digest because earlier releases know no other. A difference in any shared scheme is
+ * a mismatch, so after one this claims again with the relaxed digest alone.
+ */
+export async function doRelaxed(
+  event: WarifuEvent,
+  claim: (event: WarifuEvent, relaxed: boolean) => Promise<Result>,
+): Promise<{ readonly result: Result; readonly relaxed: boolean }> {
+  const result = await claim(event, false);
+  const digests = event.digests?.slice(1) ?? [];
+  if (result.decision !== "MISMATCH" || digests.length === 0) return { result, relaxed: false };
+  return { result: await claim({ ...event, digests }, true), relaxed: true };
 }
 
 /** The query as the client wrote it, without its question mark. */

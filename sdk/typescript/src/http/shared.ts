@@ -3,5 +3,5 @@
 export type { Backend, IdempotencyOptions } from "./options.js";
 export { fail, grantOf, release, type ServerErrors, signalOf } from "./judge.js";
 export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, pointerKey, type RequestView } from "./key.js";
-export { eventId, type Fingerprint, jsonContent, rawContent } from "./scope.js";
+export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./scope.js";
 export { transactional, type Transactional, type TransactionalOptions } from "./tx.js";

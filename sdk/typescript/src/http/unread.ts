@@ -11,12 +11,16 @@ export type BodyRead =
 export type Unread = "TOO_LARGE" | "BROKEN" | "READ_BEFORE";
 
 /** The body was read before: its fingerprint would be the same for every request. */
-const bodyReadBefore = "warifu: the body was read before, by something around this middleware";
+const bodyReadBefore =
+  "warifu: a body parser consumed the request before the idempotency middleware. Mount the middleware first, or keep " +
+  "the bytes: NestFactory.create(AppModule, { rawBody: true }) in NestJS, or " +
+  "express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } }) in Express.";
 
 /** Reports what is not the client's doing. */
 export function report(s: Settings, p: Problem, error: unknown): void {
   if (p !== problems.internal && p !== problems.unavailable && p !== problems.outcomeUnknown) return;
-  s.logger.warn("warifu: answered with a problem", { problem: p.slug, consumer: s.consumer, error });
+  const logger = p === problems.internal ? s.errorLogger : s.logger;
+  logger.warn("warifu: answered with a problem", { problem: p.slug, consumer: s.consumer, error });
 }
 
 /** What a request is told whose body cannot be had; who does not know why finds it in the log. */

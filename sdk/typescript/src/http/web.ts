@@ -1,13 +1,15 @@
 /** A response of a fetch handler, held back until it is stored. */
 
 import { copyOf } from "./bytes.js";
+import { restrictEncodings } from "./encoding.js";
 import type { Answer, Exchange } from "./exchange.js";
 import type { BodyRead } from "./unread.js";
 import { changed, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed } from "./headers.js";
-import { declaredLength, Held, isEventStream } from "./held.js";
+import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
 import type { Run } from "./judge.js";
 import type { RequestView } from "./key.js";
 import type { Reply } from "./problem.js";
+import { readStream } from "./read-stream.js";
 import type { Response as Made } from "./stored.js";
 
 /** The largest status that a Response can have. */
@@ -35,28 +37,14 @@ export async function readWebBody(request: Request, max: number): Promise<BodyRe
   return read.read === "BODY" && declared >= 0 && declared !== read.body.length ? { read: "READ_BEFORE" } : read;
 }
 
-/** Reads all, unless it is too long. */
-export async function readStream(body: ReadableStream<Uint8Array> | null, max: number): Promise<BodyRead> {
-  if (body === null) return { read: "BODY", body: new Uint8Array() };
-  const held = new Held(max);
-  try {
-    const reader = body.getReader();
-    for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      if (held.take(part.value) !== "OVER") continue;
-      void reader.cancel().catch(() => undefined);
-      return { read: "TOO_LARGE" };
-    }
-  } catch {
-    return { read: "BROKEN" };
-  }
-  return { read: "BODY", body: held.response(0, new Map()).body };
-}
-
 /** The request with its body from memory, if it is there, and the signal of its run. */
 export function requestWith<R>(request: Request, exchange: Exchange<R>, signal?: AbortSignal): Request {
   const body = exchange.bodyCopy();
   if (body === undefined) return request;
-  return new Request(request, { ...(signal ? { signal } : {}), ...(request.body === null ? {} : { body }) });
+  const copy = new Request(request, { ...(signal ? { signal } : {}), ...(request.body === null ? {} : { body }) });
+  const offered = copy.headers.get("accept-encoding");
+  if (signal !== undefined && offered !== null) copy.headers.set("accept-encoding", restrictEncodings(offered));
+  return copy;
 }
 
 /** A reply as a fetch handler returns it. */
@@ -139,15 +127,24 @@ class WebCapture {
   /** Reads the response to its end. Where that is more than is held, `send` gets what goes out meanwhile. */
   async made(send: (response: Response) => void): Promise<Made> {
     const { reader, held } = this;
-    if (reader !== undefined && isEventStream(joined(this.headers, "Content-Type"))) send(this.stream());
-    for (;;) {
-      const part = await reader?.read();
-      if (part === undefined || part.done) break;
-      const value: unknown = part.value; // whatever a stream's source puts there
-      if (!(value instanceof Uint8Array)) throw new TypeError("a response's stream has parts that are no bytes");
-      const taken = held.take(value);
-      if (taken === "OVER") send(this.stream());
-      else if (typeof taken !== "string") await this.pass(taken);
+    if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.stream());
+    const streamIfHeld = (): void => {
+      if (!held.streaming) send(this.stream());
+    };
+    let holdTimer: ReturnType<typeof setTimeout> | undefined;
+    try {
+      for (;;) {
+        const part = await reader?.read();
+        if (part === undefined || part.done) break;
+        const value: unknown = part.value; // whatever a stream's source puts there
+        if (!(value instanceof Uint8Array)) throw new TypeError("a response's stream has parts that are no bytes");
+        const taken = held.take(value);
+        if (taken === "OVER") streamIfHeld();
+        else if (typeof taken !== "string") await this.pass(taken);
+        else if (!this.headers.has("Content-Length")) holdTimer ??= setTimeout(streamIfHeld, holdMs);
+      }
+    } finally {
+      clearTimeout(holdTimer);
     }
     return held.response(this.response.status, changed(this.host.before, this.headers));
   }

@@ -45,7 +45,7 @@ describe("bodies", () => {
     const got = await post(url, { body: "{}", headers: { "content-type": "application/json" } });
     expect([got.status, slug(got.text), got.text.includes("detail")]).toStrictEqual([500, "internal", false]);
     const told = warn.mock.calls.at(-1)?.[1] as { error: Error }; // cast: the fields of a log line
-    expect(told.error.message).toBe("warifu: the body was read before, by something around this middleware");
+    expect(told.error.message).toContain("rawBody");
     expect(handler).not.toHaveBeenCalled();
   });
 

@@ -5,8 +5,8 @@ import { utf8 } from "../../src/text.js";
 import { joinKey } from "../../src/http/bytes.js";
 import { decodeForm, encodeForm } from "../../src/http/form.js";
 import { canonicalName, changed, expose } from "../../src/http/headers.js";
-import { declaredLength, Held, isEventStream } from "../../src/http/held.js";
-import { judge } from "../../src/http/judge.js";
+import { declaredLength, Held, isStreamType } from "../../src/http/held.js";
+import { judge, type ServerErrors } from "../../src/http/judge.js";
 import { compositeKey, customKey, headerKey, parseKey, pointerKey, type RequestView } from "../../src/http/key.js";
 import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/scope.js";
@@ -162,10 +162,11 @@ it.each(["text/plain\r\nx", "text/\x00", "text/\x7f", "text/\xff", "t".repeat(25
 });
 
 it("a status means what it means in Go", () => {
-  for (const status of [401, 403, 409, 429]) expect(judge(status, "REPLAY")).toBe("RELEASED");
-  for (const status of [200, 204, 303, 399]) expect(judge(status, "LEAVE")).toBe("STORED");
-  for (const status of [400, 402, 404, 422, 499]) expect(judge(status, "LEAVE")).toBe("REJECTED");
-  expect(["LEAVE", "RELEASE", "REPLAY"].map((p) => judge(500, p as "LEAVE"))).toStrictEqual(["LEFT", "RELEASED", "REJECTED"]); // cast: all three
+  const rules = (serverErrors: ServerErrors) => ({ serverErrors, finalStatuses: [], retryStatuses: [] });
+  for (const status of [401, 403, 408, 409, 425, 429]) expect(judge(status, rules("REPLAY"))).toBe("RELEASED");
+  for (const status of [200, 204, 303, 399]) expect(judge(status, rules("LEAVE"))).toBe("STORED");
+  for (const status of [400, 402, 404, 422, 499]) expect(judge(status, rules("LEAVE"))).toBe("REJECTED");
+  expect((["LEAVE", "RELEASE", "REPLAY"] as const).map((p) => judge(500, rules(p)))).toStrictEqual(["LEFT", "RELEASED", "REJECTED"]);
 });
 
 describe("held", () => {
@@ -195,7 +196,7 @@ describe("held", () => {
   });
   it("reads what headers say", () => {
     expect(["7", "", "7, 7", "-1", "x"].map(declaredLength)).toStrictEqual([7, -1, -1, -1, -1]);
-    expect(["text/event-stream; charset=utf-8", "TEXT/event-stream", "text/event-streams"].map(isEventStream)).toStrictEqual([true, true, false]);
+    expect(["text/event-stream; charset=utf-8", "TEXT/event-stream", "text/event-streams"].map(isStreamType)).toStrictEqual([true, true, false]);
   });
 });
 

@@ -1,0 +1,67 @@
+/**
+ * The canonical form of a form body. It is a stored format, and Go's idemhttp must produce the
+ * same bytes; sdk/vectors/README.md defines it. Every string here holds one byte per character.
+ */
+
+import { type Bytes, latin1, latin1Text } from "./bytes.js";
+import { unescape } from "./form.js";
+import type { RequestView } from "./key.js";
+import { queryOf } from "./scope.js";
+
+/** Bounds the memory that a form of tiny fields can take. */
+const fieldsMax = 10_000;
+
+/** `content` identifies a field, and `name` decides its position. */
+interface Field {
+  readonly name: string;
+  readonly content: string;
+}
+
+/** The query and the body without the multipart boundary and field order; undefined unless it is a well-formed form. */
+export function canonicalForm(view: RequestView, body: Uint8Array): Bytes | undefined {
+  if (view.lines("Content-Encoding")[0]) return undefined;
+  const contentType = view.lines("Content-Type")[0] ?? "";
+  const mediaType = contentType.replace(/;.*/s, "").trim().toLowerCase();
+  let fields: Field[] = [];
+  if (mediaType === "application/x-www-form-urlencoded") fields = sorted(urlencodedFields(latin1Text(body)));
+  else if (mediaType.startsWith("multipart/")) fields = multipartFields(contentType, latin1Text(body));
+  if (mediaType === "multipart/form-data") fields = sorted(fields);
+  if (fields.length === 0) return undefined;
+  return latin1(withLengths([latin1Text(queryOf(view)), mediaType, ...fields.map((field) => field.content)]));
+}
+
+function withLengths(parts: readonly string[]): string {
+  return parts.map((part) => `${String(part.length)}:${part}`).join("");
+}
+
+/** Keeps the order within one list: the same name, or the same prefix before "[]", which Rails and PHP read by position. */
+function sorted(fields: readonly Field[]): Field[] {
+  const keyed = fields.map(({ name, content }) => ({ name: name.split("[]", 1)[0] ?? "", content }));
+  return keyed.sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name));
+}
+
+function urlencodedFields(body: string): Field[] {
+  // curl labels JSON and XML as a form by default, and some parsers split at ";".
+  if (/[{"<;]|%(?![0-9A-Fa-f]{2})/.test(body)) return [];
+  const pairs = body.split("&", fieldsMax + 1);
+  if (pairs.length > fieldsMax) return [];
+  return pairs.filter((pair) => pair !== "").map((pair) => {
+    const at = pair.indexOf("=");
+    const parts = (at < 0 ? [pair] : [pair.slice(0, at), pair.slice(at + 1)]).map(unescape);
+    return { name: parts[0] ?? "", content: withLengths(parts) };
+  });
+}
+
+function multipartFields(contentType: string, body: string): Field[] {
+  const [, quoted, bare] = /;[ \t]*[bB]oundary=(?:"([ !#-~]+)"|([!#-:<-~]+))/.exec(contentType) ?? [];
+  const boundary = quoted ?? bare;
+  if (boundary === undefined) return [];
+  const [preamble = "", ...parts] = `\r\n${body}`.split(`\r\n--${boundary}`, fieldsMax + 3);
+  const end = parts.pop() ?? "";
+  if (parts.length > fieldsMax || /[^\r\n]/.test(preamble) || !/^--[\r\n]*$/.test(end)) return [];
+  if (!parts.every((part) => part.startsWith("\r\n"))) return [];
+  return parts.map((content) => ({
+    name: /;[ \t]*name="?([^";\r\n]*)/.exec(content.split("\r\n\r\n", 1)[0] ?? "")?.[1] ?? "",
+    content,
+  }));
+}

@@ -1,0 +1,25 @@
+import type { ServerResponse } from "node:http";
+
+/**
+ * Postpones the app's `socket.destroy()` until an ended response has been sent. Express calls it
+ * when a handler throws after responding. Without the middleware the response would be on its
+ * way by then. Call the returned function just before sending.
+ */
+export function deferDestroy(response: ServerResponse): () => void {
+  const { socket } = response;
+  if (socket === null || response.req.httpVersionMajor >= 2) return () => undefined;
+  const original: unknown = Reflect.get(socket, "destroy");
+  const destroy = socket.destroy.bind(socket);
+  let requested = false;
+  socket.destroy = (error) => {
+    if (error !== undefined || socket.readableEnded) return destroy(error); // the client is gone
+    requested = true;
+    return socket;
+  };
+  return () => {
+    Reflect.set(socket, "destroy", original);
+    if (!requested) return;
+    response.shouldKeepAlive = false;
+    response.once("finish", () => destroy());
+  };
+}

@@ -1,0 +1,120 @@
+/** Webhook presets: how each sender signs a delivery, and where its ID is. */
+
+import { hex, utf8 } from "../text.js";
+import { type Bytes, concat, latin1, latin1Text } from "./bytes.js";
+import { headerKey, type KeySource, pointerKey, type RequestView } from "./key.js";
+import { type Fingerprint, idOnly } from "./scope.js";
+
+/** How far a signed timestamp may be from the local clock. */
+const toleranceMs = 5 * 60_000;
+
+/**
+ * Options to spread into `createReceiver`. Each preset accepts several secrets, so that you can
+ * rotate them, and throws a TypeError if one is missing or malformed.
+ */
+export interface WebhookPreset {
+  /** Verifies the signature and returns the preset's name. */
+  readonly sender: (request: RequestView, body: Uint8Array) => Promise<string>;
+  /** Finds the delivery's ID. */
+  readonly id: KeySource<unknown>;
+  /** Accepts any content, because the sender guarantees that IDs are unique. */
+  readonly fingerprint: Fingerprint<unknown>;
+}
+
+/** What a request claims about its signature. */
+interface SignedHeaders {
+  /** Signed before the body. */
+  readonly prefix?: string;
+  /** Unix seconds, if the sender signs a time. */
+  readonly timestamp?: string;
+  readonly signatures: readonly string[];
+  readonly encode: (mac: Uint8Array) => string;
+}
+
+/** Verifies Stripe-Signature with an endpoint's signing secret. The ID is the event's `id`. */
+export function stripeWebhook(...secrets: readonly string[]): WebhookPreset {
+  return preset("stripe", pointerKey("/id"), keysOf(secrets, utf8), (header) => {
+    const items = header("Stripe-Signature").split(",").map((item) => item.trim());
+    const values = (name: string): string[] => items.flatMap((item) => (item.startsWith(name) ? [item.slice(name.length)] : []));
+    const timestamp = values("t=").at(-1) ?? "";
+    return { prefix: `${timestamp}.`, timestamp, signatures: values("v1="), encode: hex };
+  });
+}
+
+/** Verifies X-Hub-Signature-256. The ID is X-GitHub-Delivery. GitHub signs only the body, and does not retry by itself. */
+export function githubWebhook(...secrets: readonly string[]): WebhookPreset {
+  return preset("github", headerKey("X-GitHub-Delivery"), keysOf(secrets, utf8), (header) => ({
+    signatures: [header("X-Hub-Signature-256")],
+    encode: (mac) => `sha256=${hex(mac)}`,
+  }));
+}
+
+/** Verifies X-Shopify-Hmac-Sha256 with the app's client secret. The ID is X-Shopify-Webhook-Id. Shopify signs only the body. */
+export function shopifyWebhook(...secrets: readonly string[]): WebhookPreset {
+  return preset("shopify", headerKey("X-Shopify-Webhook-Id"), keysOf(secrets, utf8), (header) => ({
+    signatures: [header("X-Shopify-Hmac-Sha256")],
+    encode: base64,
+  }));
+}
+
+/** Verifies the symmetric (v1) signature of Standard Webhooks. A secret is base64 after "whsec_". The ID is Webhook-Id. */
+export function standardWebhook(...secrets: readonly string[]): WebhookPreset {
+  return preset("standard-webhooks", headerKey("Webhook-Id"), keysOf(secrets, base64Key), (header) => ({
+    prefix: `${header("Webhook-Id")}.${header("Webhook-Timestamp")}.`,
+    timestamp: header("Webhook-Timestamp"),
+    signatures: header("Webhook-Signature").split(" "),
+    encode: (mac) => `v1,${base64(mac)}`,
+  }));
+}
+
+function base64(bytes: Uint8Array): string {
+  return btoa(latin1Text(bytes));
+}
+
+function base64Key(secret: string): Bytes {
+  try {
+    return latin1(atob(secret.replace(/^whsec_/, "")));
+  } catch {
+    throw new TypeError('warifu: a Standard Webhooks secret must be base64 with an optional "whsec_" prefix');
+  }
+}
+
+/** An unset environment variable must not become a key that anyone can sign with. */
+function keysOf(secrets: readonly unknown[], decode: (secret: string) => Bytes): Bytes[] {
+  const keys = secrets.map((secret) => (typeof secret === "string" ? decode(secret) : new Uint8Array()));
+  if (keys.length === 0 || keys.some((key) => key.length === 0)) throw new TypeError("warifu: a webhook secret is missing or empty");
+  return keys;
+}
+
+function preset(
+  name: string,
+  id: KeySource<unknown>,
+  keys: readonly Bytes[],
+  parse: (header: (name: string) => string) => SignedHeaders,
+): WebhookPreset {
+  const sender = async (request: RequestView, body: Uint8Array): Promise<string> => {
+    const { prefix = "", timestamp, signatures, encode } = parse((header) => request.lines(header)[0] ?? "");
+    const content = concat([latin1(prefix), body]);
+    const expected = await Promise.all(keys.map(async (key) => encode(await hmac(key, content))));
+    if (!expected.some((mac) => signatures.some((signature) => constantTimeEqual(mac, signature)))) {
+      throw new Error(`${name} webhook: no signature matches a configured secret`);
+    }
+    if (timestamp !== undefined && !(Math.abs(Date.now() - Number(timestamp) * 1000) <= toleranceMs)) {
+      throw new Error(`${name} webhook: the signed timestamp is more than 5 minutes from the local clock`);
+    }
+    return name;
+  };
+  return { sender, id, fingerprint: idOnly() };
+}
+
+async function hmac(secret: Bytes, content: Bytes): Promise<Uint8Array> {
+  const key = await crypto.subtle.importKey("raw", secret, { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
+  return new Uint8Array(await crypto.subtle.sign("HMAC", key, content));
+}
+
+/** `crypto.subtle.verify` would hash the body again for each signature that a request lists. */
+function constantTimeEqual(expected: string, given: string): boolean {
+  let difference = expected.length ^ given.length;
+  for (let i = 0; i < expected.length; i++) difference |= expected.charCodeAt(i) ^ given.charCodeAt(i);
+  return difference === 0;
+}
