@@ -1,0 +1,58 @@
+// Package idemgin adds Idempotency-Key support to Gin.
+//
+//	router.Use(authenticate, idemgin.Middleware(idempotent))
+package idemgin
+
+import (
+	"maps"
+	"net/http"
+
+	"github.com/gin-gonic/gin"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
+)
+
+// Middleware runs the rest of the chain under m.
+//
+// Register middleware that renders c.Errors after this one, so that its response is
+// stored. If it comes first, the client still gets its response, but the outcome counts
+// as unknown and the key follows the consumer's policy.
+//
+// Config.Principal receives the request, so put the account in the request's context.
+// Pass c.Request.Context() to idemhttp.Grant, Release and Fail.
+func Middleware(m *idemhttp.Middleware) gin.HandlerFunc {
+	return func(c *gin.Context) {
+		if c.FullPath() == "" { // no route: Gin writes the 404 or 405 after the chain
+			return
+		}
+		request, writer := c.Request, c.Writer
+		defer func() { c.Request, c.Writer = request, writer }()
+		out := &output{ResponseWriter: writer}
+		m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c.Request = r
+			if w == http.ResponseWriter(out) { // m passed the request through
+				c.Next()
+				return
+			}
+			runCaptured(c, &captured{ResponseWriter: writer, capture: w, size: -1}, out)
+		})).ServeHTTP(out, request)
+		c.Abort() // m may have responded without running the chain
+	}
+}
+
+func runCaptured(c *gin.Context, w *captured, out *output) {
+	ctx, errorsBefore := c.Request.Context(), len(c.Errors)
+	c.Writer = w
+	c.Next()
+	failed := len(c.Errors) > errorsBefore
+	if failed && w.status == 0 && !w.Written() {
+		idemhttp.Fail(ctx, c.Errors.Last().Err)
+		maps.Copy(out.Header(), w.Header())
+		out.discarded = http.Header{}
+		return
+	}
+	out.keepOpen = failed && w.size <= 0
+	if w.status != 0 {
+		w.WriteHeaderNow()
+	}
+}
