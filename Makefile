@@ -87,7 +87,7 @@ test-integration: ## race detector, PostgreSQL, brokers, multi-process faults, b
 integration-race:
 	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps go-race
 integration-rest:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps ts-integration console-e2e go-process
+	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps framework-test ts-integration console-e2e go-process
 
 # Cheapest first.
 GO_CHECKS := fmt-check mod-check api-check gen-check lint darwin-check
@@ -143,6 +143,16 @@ go-race: services ## all other Go packages, with the race detector (ARGS as abov
 # The adapters and their suite are separate modules, so that other users get no broker client.
 BROKERS := sdk/go/brokers
 BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
+
+# Echo and Gin have separate modules for the same reason.
+FRAMEWORK_MODULES := $(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod))
+
+.PHONY: framework-test proxy-bench
+framework-test: ## the HTTP middleware under Echo and Gin, natively and through generic adapters
+	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 16 $(ARGS)
+
+proxy-bench: ## warifu proxy relative to a bare reverse proxy, and its memory (needs an idle Linux machine)
+	@$(GO) test -vet=off -run '^$$' -bench . -benchtime 1x ./cmd/warifu/internal/proxy
 
 # The tests mostly wait for leases and broker timeouts, so many run at once.
 .PHONY: broker-test broker-bench demo-nats brokers
@@ -337,12 +347,12 @@ fmt-check:
 
 .PHONY: mod-check
 mod-check:
-	@for module in . $(BROKER_MODULES); do $(GO) -C $$module mod tidy -diff; done
+	@for module in . $(BROKER_MODULES) $(FRAMEWORK_MODULES); do $(GO) -C $$module mod tidy -diff; done
 
 .PHONY: lint
 lint: $(GOLANGCI)
 	@$(GOLANGCI) run ./...
-	@for module in deploy/release/compat $(BROKER_MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI) run ./...); done
+	@for module in deploy/release/compat $(BROKER_MODULES) $(FRAMEWORK_MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI) run ./...); done
 
 $(GOLANGCI):
 	@.ci/tool $(CURDIR)/$(@D) github.com/golangci/golangci-lint/v2/cmd/golangci-lint $(GOLANGCI_VERSION) golangci-lint

@@ -98,6 +98,11 @@ export default tseslint.config(
     },
   },
   {
+    // NestJS declares its options as a class, and documents object literals for them.
+    files: ["examples/nestjs.ts", "test/http/servers.ts", "test/http/stacks.test.ts"],
+    rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" },
+  },
+  {
     files: ["**/*.js", "**/*.mjs", "**/*.cjs"],
     ...tseslint.configs.disableTypeChecked,
   },

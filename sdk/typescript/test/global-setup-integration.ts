@@ -1,6 +1,7 @@
-import { buildPrograms, peerPackages } from "./programs.js";
+import { buildPrograms, httpModule, peerPackages } from "./programs.js";
 
 /** Builds the Go programs that the cross-language tests run. */
 export default function setup(): void {
   buildPrograms(peerPackages);
+  buildPrograms([httpModule], httpModule);
 }

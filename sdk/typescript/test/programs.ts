@@ -9,14 +9,16 @@ import { fileURLToPath } from "node:url";
 export const serverPackage = "./cmd/warifu";
 /** The Go counterparts that the integration tier compares the SDK with. */
 export const peerPackages = [
-  "./sdk/go/idemhttp/conformance",
   "./sdk/typescript/test/pg/goworker",
   "./sdk/vectors/run",
   "./sdk/vectors/worker",
 ] as const;
 
+/** The Go server for the HTTP cases. It is a separate module, because it imports Echo and Gin. */
+export const httpModule = "./sdk/go/idemhttp/conformance";
+
 type NameOf<P extends string> = P extends `${string}/${infer Rest}` ? NameOf<Rest> : P;
-type Package = typeof serverPackage | (typeof peerPackages)[number];
+type Package = typeof serverPackage | typeof httpModule | (typeof peerPackages)[number];
 export type ProgramName = NameOf<Package>;
 
 /** Where the Go module is. */
@@ -28,7 +30,7 @@ const cache = fileURLToPath(new URL("../node_modules/.cache/warifu/", import.met
  * the files that are there, so the build begins with links to them. It replaces files and
  * writes into none, so runs at the same time do not disturb each other.
  */
-export function buildPrograms(packages: readonly Package[]): void {
+export function buildPrograms(packages: readonly Package[], module = "."): void {
   const next = join(cache, `next-${String(process.pid)}`);
   mkdirSync(next, { recursive: true });
   const names = packages.map((p) => basename(p));
@@ -36,8 +38,8 @@ export function buildPrograms(packages: readonly Package[]): void {
     for (const name of names) {
       if (existsSync(join(cache, name))) linkSync(join(cache, name), join(next, name));
     }
-    const args = ["build", "-buildvcs=false", "-o", `${next}/`, ...packages];
-    execFileSync("go", args, { cwd: moduleFolder, stdio: ["ignore", "inherit", "inherit"] });
+    const args = ["build", "-buildvcs=false", "-o", `${next}/`, ...packages.map((p) => join(moduleFolder, p))];
+    execFileSync("go", args, { cwd: join(moduleFolder, module), stdio: ["ignore", "inherit", "inherit"] });
     for (const name of names) renameSync(join(next, name), join(cache, name));
   } finally {
     rmSync(next, { recursive: true, force: true });

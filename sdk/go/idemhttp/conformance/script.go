@@ -1,6 +1,7 @@
 package main
 
 import (
+	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,7 +23,8 @@ type script struct {
 }
 
 // orders are a request's. In what it answers "{run}" stands for how often this process
-// ran a handler of the account on the path, "{body}" for the request's body.
+// ran a handler of the account on the path, "{body}" for the request's body and
+// "{encodings}" for its Accept-Encoding.
 type orders struct {
 	Status  int                 `json:"status"`
 	Headers map[string][]string `json:"headers"`
@@ -38,9 +40,14 @@ type orders struct {
 	Gate    string `json:"gate"`
 	Release bool   `json:"release"`
 	Fail    bool   `json:"fail"`
-	// Throw is the word for what a receiver's handler returns.
+	// Throw is what a receiver's handler returns. "after" panics after the response.
 	Throw string `json:"throw"`
+	// Error is a status to raise as an error, in place of a response.
+	Error int  `json:"error"`
+	Gzip  bool `json:"gzip"`
 }
+
+const panicAfterResponse = "after the response"
 
 func read(header http.Header) (orders, error) {
 	var o orders
@@ -59,12 +66,13 @@ func read(header http.Header) (orders, error) {
 	return o, nil
 }
 
-func (h *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// serve responds, or returns the status of an error to raise.
+func (h *script) serve(w http.ResponseWriter, r *http.Request) int {
 	o, err := read(r.Header)
 	body, readErr := io.ReadAll(r.Body)
 	if err = errors.Join(err, readErr); err != nil {
 		http.Error(w, err.Error(), http.StatusNotImplemented)
-		return
+		return 0
 	}
 	run := h.count(r.Header.Get("X-Account") + " " + r.URL.Path)
 	if !o.Flush {
@@ -76,17 +84,36 @@ func (h *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if o.Fail {
 		idemhttp.Fail(r.Context(), errors.New("told to"))
 	}
+	if o.Error != 0 {
+		return o.Error
+	}
 	parts := o.Parts
 	if o.Body != "" {
 		parts = append(parts, strings.Repeat(o.Body, max(o.Repeat, 1)))
 	}
-	h.write(w, &o, parts, strings.NewReplacer("{run}", strconv.Itoa(run), "{body}", string(body)))
+	h.write(w, &o, parts, strings.NewReplacer("{run}", strconv.Itoa(run), "{body}", string(body), "{encodings}", r.Header.Get("Accept-Encoding")))
+	if o.Throw == "after" {
+		panic(panicAfterResponse)
+	}
+	return 0
+}
+
+func compress(text string) string {
+	var b strings.Builder
+	w := gzip.NewWriter(&b)
+	_, _ = io.WriteString(w, text) // a strings.Builder does not fail
+	_ = w.Close()
+	return b.String()
 }
 
 func (h *script) write(w http.ResponseWriter, o *orders, parts []string, fill *strings.Replacer) {
 	length := 0
 	for i := range parts {
 		parts[i] = fill.Replace(parts[i])
+		if o.Gzip {
+			parts[i] = compress(parts[i])
+			w.Header().Set("Content-Encoding", "gzip")
+		}
 		length += len(parts[i])
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

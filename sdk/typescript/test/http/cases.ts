@@ -2,8 +2,10 @@
 
 import { readFileSync } from "node:fs";
 import { Agent, type IncomingMessage, request } from "node:http";
+import { gunzipSync } from "node:zlib";
 import { expect } from "vitest";
 import { vectorsFolder } from "../vectors.js";
+import { type Signing, signatureHeaders } from "./senders.js";
 
 interface Problem {
   readonly slug: string;
@@ -43,6 +45,8 @@ interface Step {
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string;
   readonly chunked?: boolean;
+  /** Signs the request as a webhook sender does. "{id}" anywhere in the step is the delivery's ID. */
+  readonly sign?: Signing;
   readonly script?: Readonly<Record<string, unknown>>;
   readonly want?: Want;
   /** Sends the request and goes on when its handler waits at its gate, and `first` has come. */
@@ -52,7 +56,7 @@ interface Step {
   readonly finish?: string;
   /** Breaks off what was begun, and then opens its gate. */
   readonly leave?: string;
-  /** Servers for which the step is not, or alone. */
+  /** Tags of servers that leave the step out, or that alone run it. */
   readonly except?: readonly string[];
   readonly only?: readonly string[];
 }
@@ -61,14 +65,16 @@ interface Step {
 export interface Case {
   readonly name: string;
   readonly across?: boolean;
+  /** Tags of servers that lack what the case needs. */
+  readonly except?: readonly string[];
   readonly steps: readonly Step[];
 }
 
 const words = {
-  case: ["name", "across", "steps"],
+  case: ["name", "across", "except", "steps"],
   step: [
     "at", "path", "method", "key", "account", "shop", "headers", "body", "chunked", "script", "want", "begin", "first",
-    "finish", "leave", "except", "only",
+    "finish", "leave", "except", "only", "sign",
   ],
   want: [
     "status", "body", "length", "replayed", "expires", "headers", "absent", "problem", "problem_status", "detail", "base",
@@ -118,6 +124,21 @@ interface Begun {
   leave(): void;
 }
 
+const extraTags: Readonly<Record<string, readonly string[]>> = {
+  echo: ["go"],
+  echo5: ["go"],
+  gin: ["go"],
+  proxy: ["go"],
+  fetch: ["joined-headers"],
+  "serverless-http": ["lambda", "joined-headers"],
+  "fastify-lambda": ["lambda", "joined-headers"],
+};
+
+/** Whether one of the servers has one of the tags. A server's name is a tag too. */
+export function tagged(names: readonly string[], tags: readonly string[] = []): boolean {
+  return names.some((name) => [name, ...(extraTags[name] ?? [])].some((tag) => tags.includes(tag)));
+}
+
 const agent = new Agent({ keepAlive: true });
 
 /** Closes what is kept open. */
@@ -132,11 +153,18 @@ export async function run(c: Case, here: Subject, there: Subject): Promise<void>
   for (const [i, step] of c.steps.entries()) {
     const subject = step.at === "other" ? there : here;
     const involved = c.across === true ? [here.name, there.name] : [here.name];
-    if (step.except?.some((name) => involved.includes(name))) continue;
-    if (step.only !== undefined && !step.only.includes(subject.name)) continue;
+    if (tagged(involved, step.except)) continue;
+    if (step.only !== undefined && !tagged([subject.name], step.only)) continue;
     const where = `${here.name} to ${there.name}: ${c.name}, step ${String(i)}`;
-    await one(step, subject, unique, begun, where);
+    await one(await signed(step, unique), subject, unique, begun, where);
   }
+}
+
+async function signed(template: Step, id: string): Promise<Step> {
+  if (template.sign === undefined) return template;
+  const step = JSON.parse(JSON.stringify(template).replaceAll("{id}", id)) as Step;
+  const body = step.body ?? "";
+  return { ...step, headers: await signatureHeaders(template.sign, id, body), body: template.sign.tamper ? `${body} ` : body };
 }
 
 async function one(step: Step, subject: Subject, unique: string, begun: Map<string, Begun>, where: string): Promise<void> {
@@ -179,12 +207,14 @@ function send(step: Step, subject: Subject, unique: string): { got: Promise<Got>
   const got = new Promise<Got>((resolve) => {
     r.once("error", (error) => { resolve({ status: 0, headers: {}, body: error.message, whole: false }); });
     r.once("response", (message) => {
-      let text = "";
-      message.setEncoding("utf8").on("data", (part: string) => {
-        text += part;
-        told(text);
+      const parts: Buffer[] = [];
+      message.on("data", (part: Buffer) => {
+        parts.push(part);
+        told(part.toString());
       });
       message.once("error", () => undefined).once("close", () => {
+        const bytes = Buffer.concat(parts);
+        const text = (message.headers["content-encoding"] === "gzip" ? gunzipSync(bytes) : bytes).toString();
         resolve({ status: message.statusCode ?? 0, headers: message.headersDistinct, body: text, whole: message.complete });
       });
     });
@@ -216,7 +246,9 @@ function judge(want: Want, got: Got, where: string): void {
   expect(header("idempotent-replayed"), `${where}: replayed`).toBe(want.replayed === true ? "true" : undefined);
   const expires = Date.parse(header("idempotency-expires") ?? "");
   expect(expires > Date.now(), `${where}: expires ${String(header("idempotency-expires"))}`).toBe(want.expires ?? false);
-  for (const [name, value] of Object.entries(want.headers ?? {})) expect(header(name), `${where}: ${name}`).toBe(value);
+  for (const [name, value] of Object.entries(want.headers ?? {})) {
+    expect(header(name)?.replace(/,(?! )/g, ", "), `${where}: ${name}`).toBe(value); // Lambda adapters join lines without a space
+  }
   for (const name of want.absent ?? []) expect(header(name), `${where}: ${name}`).toBeUndefined();
 }
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { cases, run } from "./cases.js";
 import { conformanceTests } from "./conformance.js";
 
-const subject = conformanceTests(["go"]);
+const subject = conformanceTests(["go", "echo", "echo5", "gin", "proxy"]);
 
 // And each knows what another did: replicas of one service need not be of one language.
 describe("across", { concurrent: true }, () => {

@@ -1,13 +1,14 @@
 import { afterAll, beforeAll, describe, it, vi } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
-import { cases, close, run, type Subject } from "./cases.js";
+import { cases, close, run, type Subject, tagged } from "./cases.js";
 import { type Running, start } from "./listen.js";
-import { frameworks, startGo } from "./servers.js";
+import { startGo, startProxy } from "./processes.js";
+import { frameworks } from "./servers.js";
 
 /**
- * Declares the cases for each named server: "go" or a key of `frameworks`. All frameworks are
- * started, over one Warifu server. The returned function finds a started server by name.
+ * Declares the cases for each named server: a Go framework, "proxy", or a key of `frameworks`.
+ * All of `frameworks` are started, over one Warifu server. The returned function finds a server by name.
  */
 export function conformanceTests(names: readonly string[]): (name: string) => Subject {
   const servers = new Map<string, Running>();
@@ -22,7 +23,10 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
     });
     dev = await startDev();
     client = createClient({ url: dev.url, apiKey: dev.apiKey });
-    if (names.includes("go")) servers.set("go", await startGo({ WARIFU_URL: dev.url, WARIFU_API_KEY: dev.apiKey }));
+    const env = { WARIFU_URL: dev.url, WARIFU_API_KEY: dev.apiKey };
+    for (const name of names.filter((n) => !(n in frameworks))) {
+      servers.set(name, await (name === "proxy" ? startProxy(env) : startGo(name, env)));
+    }
     for (const [name, listener] of Object.entries(frameworks)) servers.set(name, await start(await listener(client)));
   });
 
@@ -42,7 +46,7 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
 
   // Every server answers alike, whatever its language and framework.
   describe.each(names)("%s", { concurrent: true }, (name) => {
-    it.each(cases.filter((c) => c.across !== true))("$name", async (c) => {
+    it.each(cases.filter((c) => c.across !== true && !tagged([name], c.except)))("$name", async (c) => {
       await run(c, subject(name), subject(name));
     });
   });

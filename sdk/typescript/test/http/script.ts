@@ -1,11 +1,13 @@
 /** What a server of the cases does, whatever its framework: see sdk/go/idemhttp/conformance. */
 
+import { gzipSync } from "node:zlib";
 import type { Client } from "../../src/client.js";
 import { createScheme } from "../../src/digest/index.js";
 import type { IdempotencyOptions } from "../../src/http/options.js";
-import { compositeKey, headerKey, jsonContent, pointerKey } from "../../src/http/shared.js";
+import { compositeKey, headerKey, idOnly, jsonContent, pointerKey, rawContent, type RequestView } from "../../src/http/shared.js";
 import { reject, retryable } from "../../src/verdict.js";
-import { createReceiver, type Receiver } from "../../src/webhook.js";
+import { createReceiver, githubWebhook, type Receiver, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
+import { secrets } from "./senders.js";
 
 /** What a request tells the handler by its header X-Script. */
 interface Orders {
@@ -20,14 +22,19 @@ interface Orders {
   readonly release?: boolean;
   readonly fail?: boolean;
   readonly throw?: string;
+  readonly error?: number;
+  readonly gzip?: boolean;
 }
 
 /** What the handler does. */
 export interface Plan {
   readonly status: number;
   readonly headers: Readonly<Record<string, readonly string[]>>;
-  readonly parts: readonly string[];
+  readonly parts: readonly Buffer[];
   readonly flush: boolean;
+  /** To throw in place of the response. */
+  readonly error: (Error & { readonly statusCode: number }) | undefined;
+  readonly throwAfter: boolean;
   readonly release: boolean;
   readonly fail: boolean;
   /** Waits at the gate behind the first part. */
@@ -49,19 +56,26 @@ function deferred(): [promise: Promise<void>, resolve: () => void] {
   return [promise, resolve];
 }
 
+export const text = (value: unknown): string => (typeof value === "string" ? value : "");
+
 /** The handlers' memory. */
 export class Script {
   private readonly runs = new Map<string, number>();
   private readonly gates = new Map<string, Gate>();
 
   /** Reads a request's orders. */
-  async plan(script: string | undefined, account: string, path: string, body: string): Promise<Plan> {
-    const o = JSON.parse(script ?? "{}") as Orders; // cast: the Go server refuses unknown fields
+  async plan(header: (name: string) => unknown, path: string, body: string): Promise<Plan> {
+    const account = text(header("x-account"));
+    const o = JSON.parse(text(header("x-script")) || "{}") as Orders; // cast: the Go server refuses unknown fields
     const run = (this.runs.get(`${account} ${path}`) ?? 0) + 1;
     this.runs.set(`${account} ${path}`, run);
     const gate = (): Promise<void> => this.pass(o.gate);
     if (o.flush !== true) await gate();
-    const fill = (text: string): string => text.replaceAll("{run}", String(run)).replaceAll("{body}", body);
+    const fill = (part: string): Buffer => {
+      const filled = part.replaceAll("{run}", String(run)).replaceAll("{body}", body);
+      const bytes = Buffer.from(filled.replaceAll("{encodings}", text(header("accept-encoding"))));
+      return o.gzip === true ? gzipSync(bytes) : bytes;
+    };
     const parts = [...(o.parts ?? []), ...(o.body ? [o.body.repeat(o.repeat ?? 1)] : [])].map(fill);
     const length = parts.reduce((n, part) => n + Buffer.byteLength(part), 0);
     return {
@@ -69,9 +83,12 @@ export class Script {
       headers: {
         "Content-Type": ["text/plain; charset=utf-8"],
         ...o.headers,
+        ...(o.gzip === true ? { "Content-Encoding": ["gzip"] } : {}),
         ...(o.declare === true ? { "Content-Length": [String(length)] } : {}),
       },
       parts,
+      error: o.error === undefined ? undefined : Object.assign(new Error("failed"), { statusCode: o.error }),
+      throwAfter: o.throw === "after",
       flush: o.flush ?? false,
       release: o.release ?? false,
       fail: o.fail ?? false,
@@ -107,10 +124,17 @@ export class Script {
 const order = createScheme({ schema: "order", version: 1, exclude: ["/sent_at"] });
 
 /** The configurations, by the first segment of the path. */
-export function mounts<R>(client: Client, account: (request: R) => string): Readonly<Record<string, IdempotencyOptions<R>>> {
+export function mounts<R>(
+  client: Client,
+  account: (request: R) => string,
+  url: (request: R) => string,
+): (readonly [name: string, options: IdempotencyOptions<R>])[] {
   const base: IdempotencyOptions<R> = { backend: client, consumer: "conformance", principal: account };
-  return {
+  const all: Record<string, IdempotencyOptions<R>> = {
     plain: base,
+    twice: base,
+    raw: { ...base, fingerprint: rawContent(), path: (request) => url(request).replace(/^.*\/raw\//, "/plain/") },
+    statuses: { ...base, finalStatuses: [409, 501], retryStatuses: [404, 503] },
     optional: { ...base, optional: true },
     release: { ...base, serverErrors: "RELEASE" },
     replay: { ...base, serverErrors: "REPLAY" },
@@ -125,15 +149,24 @@ export function mounts<R>(client: Client, account: (request: R) => string): Read
     stripe: { ...base, stripe: true },
     old: { ...base, time: () => new Date(1_000_000_000_000) },
   };
+  return [...Object.entries(all), ["twice", base]];
 }
 
-/** The receiver of the cases. */
-export function receiver(client: Client, script: Script): Receiver {
-  return createReceiver({
+/** The receivers, by the first segment of the path. */
+export function receivers(client: Client, script: Script): (readonly [name: string, receiver: Receiver])[] {
+  const byShop = { id: pointerKey("/id"), sender: (request: RequestView) => request.lines("X-Shop")[0] ?? "" };
+  const all = {
+    hooks: byShop,
+    idonly: { ...byShop, fingerprint: idOnly() },
+    "signed-stripe": stripeWebhook(secrets.current, secrets.previous),
+    "signed-github": githubWebhook(secrets.current, secrets.previous),
+    "signed-shopify": shopifyWebhook(secrets.current, secrets.previous),
+    "signed-standard": standardWebhook(secrets.current, secrets.previous),
+  };
+  return Object.entries(all).map(([name, options]) => [name, createReceiver({
+    ...options,
     backend: client,
     consumer: "conformance-hooks",
-    id: pointerKey("/id"),
-    sender: (request) => request.lines("X-Shop")[0] ?? "",
     handle: (delivery) => script.deliver(delivery.request.lines("X-Script")[0]),
-  });
+  })]);
 }

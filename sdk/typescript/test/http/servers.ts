@@ -1,52 +1,38 @@
-/** The servers that the cases are run against. */
+/** The TypeScript servers that the cases are run against. */
 
-import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { RequestListener, ServerResponse } from "node:http";
-import { createInterface } from "node:readline";
-import type { Readable, Writable } from "node:stream";
+import awsLambdaFastify from "@fastify/aws-lambda";
 import { getRequestListener } from "@hono/node-server";
+import { All, Controller, HttpException, type MiddlewareConsumer, Module, Req, Res } from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import type { NestExpressApplication } from "@nestjs/platform-express";
 import express from "express";
-import fastify from "fastify";
+import fastify, { type FastifyInstance } from "fastify";
 import { type Context, Hono } from "hono";
+import serverless from "serverless-http";
 import type { Client } from "../../src/client.js";
 import { idempotent as expressIdempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { idempotent as fetchIdempotent } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
 import { fail, release } from "../../src/http/shared.js";
-import { programOf } from "../programs.js";
-import type { Running } from "./listen.js";
-import { mounts, type Plan, receiver, Script } from "./script.js";
+import { apiGateway } from "./api-gateway.js";
+import { mounts, type Plan, receivers, Script, text } from "./script.js";
 
 /** The servers of this language, by the framework's name. */
 export const frameworks: Readonly<Record<string, (client: Client) => RequestListener | Promise<RequestListener>>> = {
-  express: serveExpress,
-  fastify: serveFastify,
+  express: expressApp,
+  fastify: async (client) => {
+    const app = await fastifyApp(client);
+    await app.ready();
+    return (req, res) => { app.routing(req, res); };
+  },
   hono: serveHono,
   fetch: serveFetch,
+  nestjs: serveNest,
+  "serverless-http": (client) => apiGateway(serverless(expressApp(client), { binary: true })),
+  "fastify-lambda": async (client) => apiGateway(awsLambdaFastify(await fastifyApp(client), { enforceBase64: () => true })),
 };
-
-/** Starts the server in Go. */
-export async function startGo(env: Readonly<Record<string, string>>): Promise<Running> {
-  const child: ChildProcessByStdio<Writable, Readable, null> = spawn(programOf("conformance"), {
-    env: { ...process.env, ...env },
-    stdio: ["pipe", "pipe", "inherit"],
-  });
-  const ended = new Promise<void>((resolve) => child.once("close", () => { resolve(); }));
-  const url = await new Promise<string>((resolve, reject) => {
-    createInterface(child.stdout).once("line", resolve);
-    child.once("error", reject).once("exit", () => { reject(new Error("the Go server ended before it told its URL")); });
-  });
-  return {
-    url,
-    close: async () => {
-      child.stdin.end();
-      await ended;
-    },
-  };
-}
-
-const text = (value: unknown): string => (typeof value === "string" ? value : "");
 
 /** Sends a plan by Node's response. */
 async function send(response: ServerResponse, plan: Plan): Promise<void> {
@@ -55,48 +41,79 @@ async function send(response: ServerResponse, plan: Plan): Promise<void> {
   for (const [i, part] of plan.parts.entries()) {
     response.write(part);
     if (i > 0 || !plan.flush) continue;
-    response.flushHeaders();
     await plan.afterFirst();
   }
   response.end();
 }
 
-function serveExpress(client: Client): RequestListener {
-  const app = express();
+const expressMounts = (client: Client) =>
+  mounts<express.Request>(client, (r) => r.get("x-account") ?? "", (r) => r.originalUrl);
+
+/** Adds the routes that need no key. */
+function addControls(app: express.Express, client: Client, script: Script): void {
   app.disable("x-powered-by");
-  const script = new Script();
-  for (const [name, options] of Object.entries(mounts<express.Request>(client, (r) => r.get("x-account") ?? ""))) {
-    app.use(`/${name}`, expressIdempotent(options));
-  }
-  const hooks = receiver(client, script);
-  app.use("/hooks", (req, res, next) => { hooks.node(req, res).catch(next); });
+  for (const [name, hooks] of receivers(client, script)) app.use(`/${name}`, (req, res, next) => { hooks.node(req, res).catch(next); });
   app.get("/entered", async (req, res) => { await script.gate(text(req.query["gate"])).entered; res.end(); });
   app.get("/open", (req, res) => { script.gate(text(req.query["gate"])).open(); res.end(); });
+}
+
+async function handleExpress(script: Script, req: express.Request, res: express.Response, raise = (e: Error) => e) {
+  const plan = await script.plan((name) => req.get(name), req.path, text(req.body));
+  if (plan.release) release(req);
+  if (plan.fail) fail(req, new Error("told to"));
+  if (plan.error) throw raise(plan.error);
+  await send(res, plan);
+  if (plan.throwAfter) throw new Error("after the response");
+}
+
+function expressApp(client: Client): express.Express {
+  const app = express().set("env", "test");
+  const script = new Script();
+  for (const [name, options] of expressMounts(client)) app.use(`/${name}`, expressIdempotent(options));
+  addControls(app, client, script);
   app.use(express.text({ type: () => true })); // it finds the body as if nobody had read it
-  app.use(async (req, res) => {
-    const body: unknown = req.body;
-    const plan = await script.plan(req.get("x-script"), req.get("x-account") ?? "", req.path, text(body));
-    if (plan.release) release(req);
-    if (plan.fail) fail(req, new Error("told to"));
-    await send(res, plan);
-  });
+  app.use((req, res) => handleExpress(script, req, res));
   return app;
 }
 
-async function serveFastify(client: Client): Promise<RequestListener> {
+/** Nest's parsers run before the middleware, so `rawBody` has to keep the bytes. */
+async function serveNest(client: Client): Promise<RequestListener> {
+  const script = new Script();
+  @Controller()
+  class ScriptController {
+    @All("{*path}")
+    handle(@Req() req: express.Request, @Res() res: express.Response): Promise<void> {
+      return handleExpress(script, req, res, (e) => new HttpException(e.message, Number(Reflect.get(e, "statusCode"))));
+    }
+  }
+  @Module({ controllers: [ScriptController] })
+  class AppModule {
+    configure(consumer: MiddlewareConsumer): void {
+      for (const [name, options] of expressMounts(client)) consumer.apply(expressIdempotent(options)).forRoutes(`${name}/*path`);
+    }
+  }
+  const app = await NestFactory.create<NestExpressApplication>(AppModule, { rawBody: true, logger: false });
+  app.useBodyParser("text");
+  const instance = app.getHttpAdapter().getInstance();
+  addControls(instance, client, script);
+  await app.init();
+  return instance;
+}
+
+async function fastifyApp(client: Client): Promise<FastifyInstance> {
   const app = fastify();
   const script = new Script();
   app.removeAllContentTypeParsers();
   app.addContentTypeParser("*", { parseAs: "string" }, (_request, body, done) => { done(null, body); });
-  for (const [name, options] of Object.entries(mounts<fastify.FastifyRequest>(client, (r) => text(r.headers["x-account"])))) {
+  const all = mounts<fastify.FastifyRequest>(client, (r) => text(r.headers["x-account"]), (r) => r.url);
+  for (const name of new Set(all.map(([name]) => name))) {
     await app.register(async (scope) => {
-      await scope.register(idempotency, options);
+      for (const [other, options] of all) if (other === name) await scope.register(idempotency, options);
       scope.all(`/${name}/*`, async (request, reply) => {
-        const { headers } = request;
-        const path = request.raw.url ?? "";
-        const plan = await script.plan(headers["x-script"] as string | undefined, text(headers["x-account"]), path.split("?")[0] ?? "", text(request.body));
+        const plan = await script.plan((header) => request.headers[header], request.url.split("?")[0] ?? "", text(request.body));
         if (plan.release) release(request);
         if (plan.fail) fail(request.raw, new Error("told to"));
+        if (plan.error) throw plan.error;
         if (plan.flush || plan.parts.length > 1) {
           reply.hijack();
           await send(reply.raw, plan);
@@ -104,24 +121,26 @@ async function serveFastify(client: Client): Promise<RequestListener> {
         }
         reply.code(plan.status);
         for (const [h, values] of Object.entries(plan.headers)) reply.header(h, values.length === 1 ? values[0] : values);
-        return reply.send(plan.parts[0]);
+        void reply.send(plan.parts[0]);
+        if (plan.throwAfter) throw new Error("after the response");
+        return reply;
       });
     });
   }
-  const hooks = receiver(client, script);
   await app.register((scope, _options, next) => {
     scope.removeAllContentTypeParsers();
     scope.addContentTypeParser("*", (_request, _payload, done) => { done(null); });
-    scope.all("/hooks/*", async (request, reply) => {
-      reply.hijack();
-      await hooks.node(request.raw, reply.raw);
-    });
+    for (const [name, hooks] of receivers(client, script)) {
+      scope.all(`/${name}/*`, async (request, reply) => {
+        reply.hijack();
+        await hooks.node(request.raw, reply.raw);
+      });
+    }
     next();
   });
   app.get("/entered", async (request) => { await script.gate(text((request.query as Record<string, unknown>)["gate"])).entered; return ""; });
   app.get("/open", (request, reply) => { script.gate(text((request.query as Record<string, unknown>)["gate"])).open(); return reply.send(""); });
-  await app.ready();
-  return (req, res) => { app.routing(req, res); };
+  return app;
 }
 
 /** Node's listener of a fetch handler; what is broken off on purpose is not reported. */
@@ -134,11 +153,10 @@ function listenerOf(handler: (request: Request, env: object) => Response | Promi
 function responseOf(plan: Plan): Response {
   const headers = new Headers();
   for (const [name, values] of Object.entries(plan.headers)) for (const value of values) headers.append(name, value);
-  const encoder = new TextEncoder();
   const body = new ReadableStream<Uint8Array>({
     start: async (out) => {
       for (const [i, part] of plan.parts.entries()) {
-        out.enqueue(encoder.encode(part));
+        out.enqueue(part);
         if (i === 0) await plan.afterFirst();
       }
       out.close();
@@ -151,17 +169,18 @@ function responseOf(plan: Plan): Response {
 function serveHono(client: Client): RequestListener {
   const app = new Hono();
   const script = new Script();
-  for (const [name, options] of Object.entries(mounts<Context>(client, (c) => c.req.header("x-account") ?? ""))) {
+  for (const [name, options] of mounts<Context>(client, (c) => c.req.header("x-account") ?? "", (c) => c.req.path)) {
     app.use(`/${name}/*`, honoIdempotent(options));
   }
-  const hooks = receiver(client, script);
-  app.all("/hooks/*", (c) => hooks.fetch(c.req.raw));
+  for (const [name, hooks] of receivers(client, script)) app.all(`/${name}/*`, (c) => hooks.fetch(c.req.raw));
+  app.onError((error) => new Response(error.message, { status: Number(Reflect.get(error, "statusCode")) }));
   app.get("/entered", async (c) => { await script.gate(c.req.query("gate") ?? "").entered; return c.text(""); });
   app.get("/open", (c) => { script.gate(c.req.query("gate") ?? "").open(); return c.text(""); });
   app.all("*", async (c) => {
-    const plan = await script.plan(c.req.header("x-script"), c.req.header("x-account") ?? "", c.req.path, await c.req.text());
+    const plan = await script.plan((name) => c.req.header(name), c.req.path, await c.req.text());
     if (plan.release) release(c);
     if (plan.fail) fail(c.req.raw, new Error("told to"));
+    if (plan.error) throw plan.error;
     return responseOf(plan);
   });
   return listenerOf((request, env) => app.fetch(request, env));
@@ -171,16 +190,15 @@ function serveFetch(client: Client): RequestListener {
   const script = new Script();
   const handler = async (request: Request): Promise<Response> => {
     const { pathname } = new URL(request.url);
-    const { headers } = request;
-    const plan = await script.plan(headers.get("x-script") ?? undefined, headers.get("x-account") ?? "", pathname, await request.text());
+    const plan = await script.plan((name) => request.headers.get(name), pathname, await request.text());
     if (plan.release) release(request);
     if (plan.fail) fail(request, new Error("told to"));
-    return responseOf(plan);
+    return plan.error ? new Response("failed", { status: plan.error.statusCode }) : responseOf(plan);
   };
-  const hooks = receiver(client, script);
-  const routes = new Map<string, (request: Request) => Promise<Response>>([["hooks", (request) => hooks.fetch(request)]]);
-  for (const [name, options] of Object.entries(mounts<Request>(client, (r) => r.headers.get("x-account") ?? ""))) {
-    routes.set(name, fetchIdempotent(options, handler));
+  const routes = new Map<string, (request: Request) => Promise<Response>>();
+  for (const [name, hooks] of receivers(client, script)) routes.set(name, (request) => hooks.fetch(request));
+  for (const [name, options] of mounts<Request>(client, (r) => r.headers.get("x-account") ?? "", (r) => r.url)) {
+    routes.set(name, fetchIdempotent(options, routes.get(name) ?? handler));
   }
   return listenerOf(async (request) => {
     const { pathname, searchParams } = new URL(request.url);

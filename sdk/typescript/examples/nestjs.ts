@@ -1,0 +1,31 @@
+/** Idempotency keys in NestJS, on its default Express platform. */
+
+import {
+  Body, Controller, type INestApplication, type MiddlewareConsumer, Module, type NestModule, Post,
+} from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import type { Client } from "@warifu/client";
+import { idempotent } from "@warifu/client/express";
+import type { Request } from "express";
+
+@Controller("orders")
+class OrdersController {
+  private count = 0;
+
+  @Post()
+  create(@Body() order: unknown): { id: number; order: unknown } {
+    return { id: ++this.count, order };
+  }
+}
+
+/** `authenticate` returns the caller's account. Guards run after middleware, so a replay never reaches them. */
+export function createApp(client: Client, authenticate: (request: Request) => string): Promise<INestApplication> {
+  @Module({ controllers: [OrdersController] })
+  class AppModule implements NestModule {
+    configure(consumer: MiddlewareConsumer): void {
+      consumer.apply(idempotent({ backend: client, consumer: "orders-api", principal: authenticate })).forRoutes(OrdersController);
+    }
+  }
+  // Nest parses the body before any module's middleware. `rawBody` keeps the bytes for the fingerprint.
+  return NestFactory.create(AppModule, { rawBody: true, logger: ["error"] });
+}
