@@ -39,12 +39,15 @@ func TestInstall(t *testing.T) {
 		}
 	})
 	// Users ignore an adapter's replace directive, and get the root version that it requires.
-	t.Run("broker adapters", func(t *testing.T) {
+	t.Run("adapters", func(t *testing.T) {
 		dir := t.TempDir()
 		run(t, dir, env, "go", "mod", "init", "example.com/consumer")
 		get, build := []string{"get"}, []string{"build"}
-		for _, name := range []string{"amqp10", "jetstream", "kafka", "rabbitmq", "redisstream", "sqs"} {
-			adapter := module + "/sdk/go/brokers/" + name
+		for _, name := range []string{
+			"brokers/amqp10", "brokers/jetstream", "brokers/kafka", "brokers/rabbitmq", "brokers/redisstream", "brokers/sqs",
+			"idemhttp/idemecho", "idemhttp/idemecho5", "idemhttp/idemgin",
+		} {
+			adapter := module + "/sdk/go/" + name
 			get, build = append(get, adapter+"@"+commit), append(build, adapter)
 		}
 		run(t, dir, env, "go", get...)
@@ -93,7 +96,7 @@ func publish(t *testing.T) (commit string, env []string) {
 func evict(cache, commit string) error {
 	version := "v*-" + commit[:12]
 	patterns := []string{"cache/vcs/*.info"}
-	for _, name := range []string{module, module + "/sdk/go/brokers/*"} {
+	for _, name := range []string{module, module + "/sdk/go/brokers/*", module + "/sdk/go/idemhttp/*"} {
 		patterns = append(patterns, "cache/download/"+name+"/@v/list") // an index that Go regenerates
 		patterns = append(patterns, name+"@"+version, "cache/download/"+name+"/@v/"+version+".*")
 	}
