@@ -29,6 +29,9 @@ func (x *exchange) read() (*problem, error) {
 		}
 	}
 	if x.body, p, err = readBody(x.w, x.r, x.m.c.RequestBytesMax); p != nil {
+		if errors.Is(err, errBodyRead) && x.holds(x.eventID(principal, x.m.c.Path(x.r), key)) {
+			return nil, nil // mounted twice, and the outer one has compared the body
+		}
 		x.log(p, err)
 		return p, err
 	}
@@ -87,6 +90,13 @@ func (x *exchange) key() (string, *problem, error) {
 	return "", keyProblem(err), err
 }
 
+func (x *exchange) eventID(principal, path, key string) string {
+	if x.m.c.Stripe {
+		return EventID(principal, "", "", key)
+	}
+	return EventID(principal, x.r.Method, path, key)
+}
+
 // identify makes the event of the key.
 func (x *exchange) identify(principal, key string) (*problem, error) {
 	m := x.m
@@ -101,11 +111,7 @@ func (x *exchange) identify(principal, key string) (*problem, error) {
 			x.event.Digests = append(x.event.Digests, requestDigest(schemeForm, x.r.Method, path, form))
 		}
 	}
-	if m.c.Stripe {
-		x.event.ID = EventID(principal, "", "", key)
-	} else {
-		x.event.ID = EventID(principal, x.r.Method, path, key)
-	}
+	x.event.ID = x.eventID(principal, path, key)
 	if m.c.Time != nil {
 		x.event.Time = m.c.Time(x.r, key)
 	}

@@ -63,7 +63,7 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 			x.refuse(p, err, 0)
 			return
 		}
-		if x.event.ID == "" || x.within() { // no key, and none needed; or wrapped twice
+		if x.event.ID == "" || x.holds(x.event.ID) { // no key, and none needed; or wrapped twice
 			next.ServeHTTP(w, x.request(r.Context()))
 			return
 		}
@@ -71,11 +71,11 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// within reports whether the request runs under its key already: then this is a
+// holds reports whether the request runs under its key already: then this is a
 // second Wrap around the same handler, which would wait for the first.
-func (x *exchange) within() bool {
+func (x *exchange) holds(eventID string) bool {
 	for s := scopeOf(x.r.Context()); s != nil; s = s.outer {
-		if s.grant.Consumer == x.event.Consumer && s.grant.EventID == x.event.ID {
+		if s.grant.Consumer == x.m.c.Consumer && s.grant.EventID == eventID {
 			return true
 		}
 	}
@@ -154,6 +154,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 			w.Header().Set("Connection", "close")
 		}
 		return nil, &bodyTooLarge, fmt.Errorf("at most %d bytes", limit)
+	case errors.Is(err, http.ErrBodyReadAfterClose):
+		return nil, &internal, errBodyRead
 	case err != nil: // what it says is about the connection
 		return nil, &bodyInvalid, errBodyBroken
 	case r.ContentLength >= 0 && int64(len(body)) != r.ContentLength:

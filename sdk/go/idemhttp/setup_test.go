@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
@@ -61,11 +62,32 @@ func TestConsumedBodyIsLoggedByDefault(t *testing.T) { // not parallel: it repla
 	}
 }
 
+func TestClosedBodyIsASetUpError(t *testing.T) {
+	t.Parallel()
+	m := over(t, lost(nil), func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) })
+	closed := func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(http.ErrBodyReadAfterClose)) }
+	wantProblem(t, post(m.Wrap(created()), "/orders", "x", closed), &internal)
+}
+
 func TestKeyIsClaimedOnceAroundAnotherConsumer(t *testing.T) {
 	t.Parallel()
 	outer, srv := setup(t, nil)
 	between := over(t, srv.Client(), func(c *Config) { c.Consumer = "other" })
 	wantStatus(t, post(outer.Wrap(between.Wrap(outer.Wrap(created()))), "/orders", "x"), http.StatusCreated)
+}
+
+func TestMountedTwiceAroundABodyReader(t *testing.T) {
+	t.Parallel()
+	m, _ := setup(t, nil)
+	h := created()
+	app := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		m.Wrap(h).ServeHTTP(w, r)
+	}))
+	for range 2 {
+		wantStatus(t, post(app, "/orders", "x"), http.StatusCreated)
+	}
+	wantRuns(t, h, 1)
 }
 
 func TestPanicAfterResponding(t *testing.T) {

@@ -24,7 +24,8 @@
 
 import type { Readable } from "node:stream";
 import type { FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
-import { Exchange, type Found } from "./http/exchange.js";
+import { Exchange } from "./http/exchange.js";
+import type { Found } from "./http/host.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";

@@ -7,6 +7,7 @@ import { type Bytes, copyOf } from "./bytes.js";
 import { canonicalForm } from "./canonical-form.js";
 import { decodeFor } from "./encoding.js";
 import { expose, type HeaderLines, set } from "./headers.js";
+import type { Answer, Found, Host } from "./host.js";
 import { holds, type Judgement, judge, Run } from "./judge.js";
 import type { KeyFound, RequestView } from "./key.js";
 import { type BodyRead, report, unread, type Unread } from "./unread.js";
@@ -14,34 +15,6 @@ import { headerExpires, type Reading } from "./options.js";
 import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply } from "./problem.js";
 import { digestOf, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
 import { completionOf, readStored, replayReply, type Response } from "./stored.js";
-
-/** What is to be done with a request. */
-export type Found =
-  /** It needs no key, or runs under it already. */
-  | { readonly found: "PASS" }
-  | { readonly found: "REFUSED"; readonly reply: Reply }
-  | { readonly found: "EVENT" };
-
-/** What is to be sent. */
-export type Answer =
-  /** This, and nothing of the handler's. */
-  | { readonly send: "REPLY"; readonly reply: Reply }
-  /** The handler's own response. */
-  | { readonly send: "OWN" }
-  /** Nothing more: the client must not take what it has for whole. */
-  | { readonly send: "CUT" }
-  /** What the handler threw is its framework's to answer. */
-  | { readonly send: "THROW"; readonly error: unknown };
-
-/** What a framework does for an exchange. */
-export interface Host {
-  /** Aborted when the client leaves. */
-  readonly client: AbortSignal;
-  /** The handler can be run once more, as long as nothing of its response has been sent. */
-  readonly repeats: boolean;
-  /** Runs the handler and holds its response back; throws what the handler throws. */
-  run(run: Run): Promise<Response>;
-}
 
 /** How long a handler is held up by a policy that is not known yet, in milliseconds. */
 const expiryWaitMs = 1000;
@@ -84,6 +57,10 @@ export class Exchange<R> {
     let principal = perhaps ? "" : await this.principal();
     if (!perhaps && principal === "") return this.refused(problems.callerUnknown);
     const body = await readBody(requestBytesMax);
+    if (body.read === "READ_BEFORE" && key !== undefined) {
+      this.event = await this.eventOf(principal, key.key);
+      if (this.alreadyHeld(known)) return { found: "PASS" }; // the outer middleware has compared the body
+    }
     if (body.read !== "BODY") return this.withoutBody(body.read);
     this.body = body.body;
     key ??= await source.extract(this.view, this.request, body.body);
@@ -123,7 +100,7 @@ export class Exchange<R> {
   /** Makes the event of the key. */
   private async identify(principal: string, key: string, body: Uint8Array, known: readonly object[]): Promise<Found> {
     const { s, view } = this;
-    const path = s.path?.(this.request) ?? pathOf(view);
+    const path = this.path();
     let content: Uint8Array;
     try {
       content = await s.fingerprint.content(body, queryOf(view), this.request);
@@ -134,13 +111,17 @@ export class Exchange<R> {
     const digests = [await digestOf(s.fingerprint.scheme, view.method, path, content)];
     if (form !== undefined) digests.push(await digestOf(schemeForm, view.method, path, form));
     const time = s.time?.(this.request, key);
-    this.event = {
-      consumer: s.consumer,
-      id: s.stripe ? await eventId(principal, "", "", key) : await eventId(principal, view.method, path, key),
-      digests,
-      ...(time === undefined ? {} : { time }),
-    };
+    this.event = { ...(await this.eventOf(principal, key, path)), digests, ...(time === undefined ? {} : { time }) };
     return this.alreadyHeld(known) ? { found: "PASS" } : { found: "EVENT" };
+  }
+
+  private path(): string {
+    return this.s.path?.(this.request) ?? pathOf(this.view);
+  }
+
+  private async eventOf(principal: string, key: string, path = this.path()): Promise<WarifuEvent> {
+    const { consumer, stripe } = this.s;
+    return { consumer, id: await (stripe ? eventId(principal, "", "", key) : eventId(principal, this.view.method, path, key)) };
   }
 
   /** Whether the middleware is mounted twice, and the outer one has claimed the key. */

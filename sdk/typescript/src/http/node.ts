@@ -2,7 +2,8 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { restrictEncodings } from "./encoding.js";
-import type { Answer, Exchange } from "./exchange.js";
+import type { Exchange } from "./exchange.js";
+import type { Answer } from "./host.js";
 import type { HeaderLines } from "./headers.js";
 import { runsUnder } from "./judge.js";
 import { hasBody } from "./node-request.js";

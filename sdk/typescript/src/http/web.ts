@@ -2,7 +2,8 @@
 
 import { copyOf } from "./bytes.js";
 import { restrictEncodings } from "./encoding.js";
-import type { Answer, Exchange } from "./exchange.js";
+import type { Exchange } from "./exchange.js";
+import type { Answer } from "./host.js";
 import type { BodyRead } from "./unread.js";
 import { changed, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed } from "./headers.js";
 import { declaredLength, Held, holdMs, isStreamType } from "./held.js";

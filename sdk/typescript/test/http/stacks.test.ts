@@ -9,12 +9,15 @@ import { type Client, createClient } from "@warifu/client";
 import compression from "compression";
 import express from "express";
 import fastify from "fastify";
+import { Hono } from "hono";
+import { validator } from "hono/validator";
 import multer from "multer";
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import { createHandler } from "../../examples/lambda.js";
 import { createApp } from "../../examples/nestjs.js";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
+import { idempotent as honoIdempotent } from "../../src/hono.js";
 import { doJSON } from "../../src/json.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
 import { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
@@ -158,6 +161,15 @@ it("a key is claimed once, even with another consumer's middleware in between", 
   const stack = [outer, { ...outer, consumer: "other" }, outer].map((o) => idempotent(o));
   const url = await serve(express().use(stack).use((_req, res) => res.send("done")));
   expect((await post(url)).text).toBe("done");
+});
+
+it("Hono with the middleware on both sides of a validator runs once", async () => {
+  const once = honoIdempotent(options());
+  let count = 0;
+  const app = new Hono().use(once).post("/orders", validator("json", (order: unknown) => order), once, (c) => c.json(++count));
+  for (let i = 0; i < 2; i++) {
+    expect(await (await app.request("/orders", { method: "POST", body: "{}", headers: keyed })).json()).toBe(1);
+  }
 });
 
 it("status lists and webhook secrets are checked at set-up", () => {
