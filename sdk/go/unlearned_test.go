@@ -63,6 +63,7 @@ func TestDoneBeforeThePolicyIsKnown(t *testing.T) {
 					t.Fatalf("%+v, %v", held, err)
 				}
 				time.Sleep(time.Second)
+				synctest.Wait() // the policy arrives at this same instant
 				f.down()
 				if !tt.kept {
 					if _, err := c.Do(t.Context(), event("done"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) {
