@@ -303,3 +303,40 @@ func TestGinErrorsRenderedByOuterMiddleware(t *testing.T) {
 		})
 	}
 }
+
+func TestGinNoRoute(t *testing.T) {
+	t.Parallel()
+	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	t.Run("handler", func(t *testing.T) {
+		t.Parallel()
+		compare(t, m, replayed, func(m *idemhttp.Middleware, ran func()) http.Handler {
+			app := gin.New()
+			if m != nil {
+				app.Use(idemgin.Middleware(m))
+			}
+			app.NoRoute(func(c *gin.Context) { ran(); c.String(http.StatusCreated, "made") })
+			return app
+		})
+	})
+	t.Run("no handler", func(t *testing.T) {
+		t.Parallel()
+		app := gin.New()
+		app.Use(idemgin.Middleware(m))
+		if got, _ := post(t, serve(t, app)); got.status != http.StatusNotFound {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestGinAbortsOnlyWhenTheHandlerDidNotRun(t *testing.T) {
+	t.Parallel()
+	aborted := make(chan bool, 2)
+	outer := func(c *gin.Context) { c.Next(); aborted <- c.IsAborted() }
+	url := serve(t, ginWith(newMiddleware(t, warifutest.NewServer(t).Client()), true, outer, func(*gin.Context) {}))
+	for _, want := range []bool{false, true} {
+		post(t, url)
+		if got := <-aborted; got != want {
+			t.Errorf("aborted: %t, want %t", got, want)
+		}
+	}
+}

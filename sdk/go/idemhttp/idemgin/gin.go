@@ -22,21 +22,20 @@ import (
 // Pass c.Request.Context() to idemhttp.Grant, Release and Fail.
 func Middleware(m *idemhttp.Middleware) gin.HandlerFunc {
 	return func(c *gin.Context) {
-		if c.FullPath() == "" { // no route: Gin writes the 404 or 405 after the chain
-			return
-		}
 		request, writer := c.Request, c.Writer
 		defer func() { c.Request, c.Writer = request, writer }()
-		out := &output{ResponseWriter: writer}
+		out, ran := &output{ResponseWriter: writer}, false
 		m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			c.Request = r
+			c.Request, ran = r, true
 			if w == http.ResponseWriter(out) { // m passed the request through
 				c.Next()
 				return
 			}
 			runCaptured(c, &captured{ResponseWriter: writer, capture: w, size: -1}, out)
 		})).ServeHTTP(out, request)
-		c.Abort() // m may have responded without running the chain
+		if !ran { // m has responded
+			c.Abort()
+		}
 	}
 }
 
@@ -52,7 +51,7 @@ func runCaptured(c *gin.Context, w *captured, out *output) {
 		return
 	}
 	out.keepOpen = failed && w.size <= 0
-	if w.status != 0 {
+	if w.status != 0 || w.Status() != http.StatusOK { // Gin presets 404 or 405 if no route matches
 		w.WriteHeaderNow()
 	}
 }
