@@ -1,7 +1,7 @@
 /** Webhook presets: how each sender signs a delivery, and where its ID is. */
 
-import { hex, utf8 } from "../text.js";
-import { type Bytes, concat, latin1, latin1Text } from "./bytes.js";
+import { base64Decode, hex, utf8 } from "../text.js";
+import { type Bytes, concat, copyOf, latin1, latin1Text } from "./bytes.js";
 import { headerKey, type KeySource, pointerKey, type RequestView } from "./key.js";
 import { type Fingerprint, idOnly } from "./scope.js";
 
@@ -73,7 +73,7 @@ function base64(bytes: Uint8Array): string {
 
 function base64Key(secret: string): Bytes {
   try {
-    return latin1(atob(secret.replace(/^whsec_/, "")));
+    return copyOf(base64Decode(secret.replace(/^whsec_/, "")));
   } catch {
     throw new TypeError('warifu: a Standard Webhooks secret must be base64 with an optional "whsec_" prefix');
   }
