@@ -14,7 +14,7 @@ import (
 // This file supports Wrap behind echo.WrapMiddleware. That adapter hides the handler's
 // error, and Echo writes the error response after Wrap has returned. A handler that
 // wrote nothing has therefore not necessarily succeeded. The idemecho modules see the
-// error and do not use this code.
+// error, and need this code only after a panic or an error that Echo leaves unanswered.
 
 const (
 	// echoGrace is how long after the request's end Echo may still write an error. The
@@ -26,7 +26,7 @@ const (
 	unwrapMax = 32
 )
 
-var errEchoTransaction = errors.New("idemhttp: an Echo handler wrote no response, so its transaction was rolled back; " +
+var errEchoNoResponse = errors.New("idemhttp: an Echo handler wrote no response, and this backend cannot store one later; " +
 	"use the idemecho module instead of echo.WrapMiddleware")
 
 // completer is a backend that can complete a grant after Do has returned.
@@ -55,7 +55,7 @@ func behindEcho(w http.ResponseWriter) bool {
 func (x *exchange) deferToEcho() {
 	backend, ok := x.m.c.Backend.(completer)
 	if !ok && !x.scope.released.Load() {
-		x.m.errorLog.ErrorContext(x.r.Context(), "idemhttp: the outcome is unknown", "error", errEchoTransaction)
+		x.m.errorLog.ErrorContext(x.r.Context(), "idemhttp: the outcome is unknown", "error", errEchoNoResponse)
 		x.refuse(&outcomeUnknown, nil, 0)
 		return
 	}

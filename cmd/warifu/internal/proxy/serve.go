@@ -73,7 +73,8 @@ func (o *options) serve(ctx context.Context, h *handler, log *slog.Logger) error
 	defer cancel()
 	// An open event stream outlasts any timeout, and is no failure.
 	if err := server.Shutdown(ctx); err != nil && len(h.slots) > 0 {
-		return fmt.Errorf("--shutdown-timeout: %d requests with a key were still in flight, and their outcome is unknown", len(h.slots))
+		return fmt.Errorf("%d requests with a key were canceled, and their outcome is unknown; "+
+			"find them with 'warifu claims list', and consider a longer --shutdown-timeout", len(h.slots))
 	}
 	return nil
 }
