@@ -39,13 +39,13 @@ func TestUpgradesNameFormats(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		fmt.Sprintf("the database's schema (version %d)", steps[len(steps)-1].Version),
-		fmt.Sprintf("the API (`protocol_version` %d)", system.ProtocolVersion),
-		fmt.Sprintf("the embedded store (format %s, records %s, registry %s, engine `%s`)", constant("storage/pebble/open.go", "identityFormat"),
+		fmt.Sprintf("Database schema (version %d)", steps[len(steps)-1].Version),
+		fmt.Sprintf("`protocol_version` %d)", system.ProtocolVersion),
+		fmt.Sprintf("Embedded store (format %s, records %s, registry %s, engine `%s`)", constant("storage/pebble/open.go", "identityFormat"),
 			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_keys.go", "adminFormat"),
 			constant("storage/pebble/open.go", "formatVersion")),
-		fmt.Sprintf("backups (manifest %s)", constant("storage/pebble/backup.go", "manifestFormat")),
-		fmt.Sprintf("journals of unprotected runs, the server's and the SDK's (format %s)", constant("sdk/go/filelog/frame.go", "formatVersion")),
+		fmt.Sprintf("Backups (manifest %s)", constant("storage/pebble/backup.go", "manifestFormat")),
+		fmt.Sprintf("Server and SDK journals (format %s)", constant("sdk/go/filelog/frame.go", "formatVersion")),
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("docs/upgrades.md does not say %q", want)
