@@ -93,12 +93,12 @@ func (s *Store) register(registry prometheus.Registerer) error {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
-	calls := counter("warifu_store_operations_total", "Calls of the store that ended, by operation and how.", "operation", "outcome")
-	failed := counter("warifu_store_failed_items_total", "Items of batches that failed alone, by operation and how; calls that failed as a whole are not in it.", "operation", "outcome")
-	items := counter("warifu_store_operation_items_total", "Items that the store was asked about, or looked at: what was served.", "operation")
-	applied := counter("warifu_store_applied_items_total", "Items that were written or deleted: what was changed.", "operation")
+	calls := counter("warifu_store_operations_total", "Finished store calls, by operation and outcome.", "operation", "outcome")
+	failed := counter("warifu_store_failed_items_total", "Batch items that failed individually, by operation and outcome. Excludes calls that failed as a whole.", "operation", "outcome")
+	items := counter("warifu_store_operation_items_total", "Items requested from or scanned by the store.", "operation")
+	applied := counter("warifu_store_applied_items_total", "Items written or deleted by the store.", "operation")
 	duration := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "warifu_store_operation_duration_seconds", Help: "How long calls of the store took, failed ones included.", Buckets: durationBuckets,
+		Name: "warifu_store_operation_duration_seconds", Help: "Latency of store calls, including failed ones.", Buckets: durationBuckets,
 	}, []string{"operation"})
 	for op := range operations {
 		label := operationLabels[op]

@@ -8,11 +8,11 @@ import (
 
 func arbiterGauges() []gauge {
 	out := []gauge{
-		level("warifu_ready", "Whether this server would take claims, draining considered.", func(s *snapshot) float64 { return flag(s.src.Ready()) }),
-		level("warifu_waiters", "Claims that wait for another attempt to end.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
-		level("warifu_watched_keys", "Keys that claims wait for.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
-		counter("warifu_waiters_refused_total", "Claims answered without waiting: too many wait.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),
-		counter("warifu_polls_total", "Looks at watched keys.", func(s *snapshot) float64 { return float64(s.arbiter.Polls) }),
+		level("warifu_ready", "1 if this server is running and not draining.", func(s *snapshot) float64 { return flag(s.src.Ready()) }),
+		level("warifu_waiters", "Claims waiting for another attempt to finish.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
+		level("warifu_watched_keys", "Keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
+		counter("warifu_waiters_refused_total", "Claims that returned without waiting because too many were already waiting.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),
+		counter("warifu_polls_total", "Store polls for keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.Polls) }),
 	}
 	out = append(out, lane("claim", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Claims })...)
 	out = append(out, lane("transition", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Transitions })...)
@@ -27,12 +27,12 @@ func lane(name string, read func(*arbiter.Stats) *arbiter.LaneStats) []gauge {
 			func(s *snapshot) float64 { return float64(of(read(&s.arbiter))) }}
 	}
 	return []gauge{
-		one("batches_total", "Batches taken.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Batches }),
-		one("items_total", "Items in batches.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Items }),
-		one("folded_items_total", "Items answered behind another of the same key.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Folded }),
-		one("store_trips_total", "Store calls.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Trips }),
-		one("overloaded_items_total", "Items refused by a full queue.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Overloaded }),
-		one("dropped_items_total", "Items whose caller left before they were sent.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Dropped }),
-		one("queued_items", "Items that wait for a sender.", prometheus.GaugeValue, func(l *arbiter.LaneStats) int64 { return l.Queued }),
+		one("batches_total", "Batches processed.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Batches }),
+		one("items_total", "Items processed in batches.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Items }),
+		one("folded_items_total", "Items handled together with another item for the same key.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Folded }),
+		one("store_trips_total", "Round trips to the store.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Trips }),
+		one("overloaded_items_total", "Items rejected because the queue was full.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Overloaded }),
+		one("dropped_items_total", "Items canceled by the caller before they were sent to the store.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Dropped }),
+		one("queued_items", "Items waiting to be sent to the store.", prometheus.GaugeValue, func(l *arbiter.LaneStats) int64 { return l.Queued }),
 	}
 }

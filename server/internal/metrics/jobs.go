@@ -19,14 +19,14 @@ func RegisterBackups(registry prometheus.Registerer, k *backup.Keeper) error {
 		}))
 	}
 	return errors.Join(
-		gauge("warifu_backup_last_timestamp_seconds", "When the last whole backup in this server's folder was begun; 0: there is none.", func(s *backup.Stats) float64 {
+		gauge("warifu_backup_last_timestamp_seconds", "Start time of this server's last complete backup; 0 if there is none.", func(s *backup.Stats) float64 {
 			if s.Last.IsZero() {
 				return 0
 			}
 			return float64(s.Last.Unix())
 		}),
-		gauge("warifu_backup_every_seconds", "How often a backup is made without being asked for; 0: never.", func(s *backup.Stats) float64 { return s.Every.Seconds() }),
-		registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "warifu_backup_failures_total", Help: "Backups of this server that failed."}, func() float64 {
+		gauge("warifu_backup_every_seconds", "Interval between scheduled backups; 0 if they are disabled.", func(s *backup.Stats) float64 { return s.Every.Seconds() }),
+		registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "warifu_backup_failures_total", Help: "Failed backups on this server."}, func() float64 {
 			return float64(k.Stats().Failures)
 		})),
 	)
@@ -45,14 +45,14 @@ func RegisterSweeps(registry prometheus.Registerer, sw *sweep.Sweeper) error {
 		}))
 	}
 	return errors.Join(
-		counter("warifu_sweep_looked_total", "Records that sweeps of this server have looked at.", func(c *sweep.Counters) int64 { return c.Looked }),
-		counter("warifu_sweep_deleted_total", "Records that sweeps of this server have deleted.", func(c *sweep.Counters) int64 { return c.Deleted }),
-		counter("warifu_sweep_steps_total", "Steps that sweeps of this server have made.", func(c *sweep.Counters) int64 { return c.Steps }),
-		counter("warifu_sweep_failures_total", "Steps that failed and were made again.", func(c *sweep.Counters) int64 { return c.Failures }),
-		gauge("warifu_sweep_lag_seconds", "For how long, at most, a record of any shard has been due and is there still.", func(c *sweep.Counters) float64 { return c.Lag.Seconds() }),
-		gauge("warifu_sweep_backlog", "About how many records of all shards are due.", func(c *sweep.Counters) float64 { return float64(c.Backlog) }),
-		gauge("warifu_sweep_paused", "Whether sweeps are paused.", func(c *sweep.Counters) float64 { return flag(c.Paused) }),
-		gauge("warifu_sweep_clock_suspect", "Whether nothing is deleted because the store's clock jumped.", func(c *sweep.Counters) float64 { return flag(c.ClockSuspect) }),
+		counter("warifu_sweep_looked_total", "Records examined by this server's sweeps.", func(c *sweep.Counters) int64 { return c.Looked }),
+		counter("warifu_sweep_deleted_total", "Records deleted by this server's sweeps.", func(c *sweep.Counters) int64 { return c.Deleted }),
+		counter("warifu_sweep_steps_total", "Sweep steps run by this server.", func(c *sweep.Counters) int64 { return c.Steps }),
+		counter("warifu_sweep_failures_total", "Sweep steps that failed and were retried.", func(c *sweep.Counters) int64 { return c.Failures }),
+		gauge("warifu_sweep_lag_seconds", "Upper bound on how long a record in any shard has been due for deletion.", func(c *sweep.Counters) float64 { return c.Lag.Seconds() }),
+		gauge("warifu_sweep_backlog", "Estimated number of records due for deletion, across all shards.", func(c *sweep.Counters) float64 { return float64(c.Backlog) }),
+		gauge("warifu_sweep_paused", "1 if sweeps are paused.", func(c *sweep.Counters) float64 { return flag(c.Paused) }),
+		gauge("warifu_sweep_clock_suspect", "1 if sweeps are stopped because the store's clock jumped.", func(c *sweep.Counters) float64 { return flag(c.ClockSuspect) }),
 	)
 }
 
@@ -64,14 +64,14 @@ func RegisterRedeliveries(to prometheus.Registerer, m *redelivery.Meter) error {
 	}
 	return errors.Join(
 		to.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "warifu_redelivery_consumers", Help: "Consumers whose redeliveries this server measures.",
+			Name: "warifu_redelivery_consumers", Help: "Consumers whose redelivery delays this server tracks.",
 		}, func() float64 { return float64(m.Stats().Consumers) })),
-		counter("warifu_redelivery_late_total", "Duplicates that came after their consumer's redelivery window.", func(s redelivery.Stats) int64 { return s.Late }),
-		counter("warifu_redelivery_unmeasured_total", "Duplicates and claims that were TOO_OLD of consumers beyond those that a server measures.", func(s redelivery.Stats) int64 { return s.Unmeasured }),
-		counter("warifu_redelivery_additions_total", "Additions to what all servers have measured of a tenant.", func(s redelivery.Stats) int64 { return s.Additions }),
-		counter("warifu_redelivery_failures_total", "Additions and findings that failed.", func(s redelivery.Stats) int64 { return s.Failures }),
-		counter("warifu_redelivery_findings_total", "Findings that a window is outgrown, raised or brought up to date.", func(s redelivery.Stats) int64 { return s.Findings }),
-		counter("warifu_redelivery_evicted_total", "Consumers that were left out of a tenant's rows for others.", func(s redelivery.Stats) int64 { return s.Evicted }),
+		counter("warifu_redelivery_late_total", "Duplicates that arrived after their consumer's redelivery window.", func(s redelivery.Stats) int64 { return s.Late }),
+		counter("warifu_redelivery_unmeasured_total", "Duplicate and TOO_OLD claims left out of redelivery statistics because the server tracks too many consumers.", func(s redelivery.Stats) int64 { return s.Unmeasured }),
+		counter("warifu_redelivery_additions_total", "Writes of this server's redelivery statistics to a tenant's shared totals.", func(s redelivery.Stats) int64 { return s.Additions }),
+		counter("warifu_redelivery_failures_total", "Failed reads and writes of redelivery statistics and findings.", func(s redelivery.Stats) int64 { return s.Failures }),
+		counter("warifu_redelivery_findings_total", "Findings raised or updated because a redelivery window is too short.", func(s redelivery.Stats) int64 { return s.Findings }),
+		counter("warifu_redelivery_evicted_total", "Consumers evicted from a tenant's stored redelivery statistics to make space for others.", func(s redelivery.Stats) int64 { return s.Evicted }),
 	)
 }
 

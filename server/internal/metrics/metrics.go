@@ -83,25 +83,25 @@ type Metrics struct {
 func New(registry prometheus.Registerer, sources *Sources, version string) (*Metrics, error) {
 	claims := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_total",
-		Help: "Claims answered, by decision (\"failed\" had none) and by whether their consumer is declared and what it does when a lease is lost.",
+		Help: "Claims by decision (\"failed\" means an error), by whether the consumer is declared, and by its lease loss policy.",
 	}, []string{"decision", "consumer", "on_lease_loss"})
 	transitions := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_transitions_total", Help: "Completions, extensions and releases, by status.",
 	}, []string{"kind", "status"})
 	beyond := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_beyond_horizon_total",
-		Help: "Claims granted as new though their events may have been handled and forgotten, because their consumers have on_too_old GRANT.",
+		Help: "Claims granted under on_too_old GRANT although an earlier record of the event may have expired.",
 	}, []string{"consumer", "on_lease_loss"})
 	m := &Metrics{lost: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "warifu_lost_completions_total",
-		Help: "Completions that met no record: the effect happened and nothing remembers it.",
+		Help: "Completions whose record no longer existed. A redelivery of the event would run again.",
 	})}
 	m.unknownFields = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_rpc_unknown_field_requests_total",
 		Help: "JSON requests with unknown fields that were ignored, by method. The Warifu-Unknown-Fields response header names the fields.",
 	}, []string{"method"})
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "warifu_build_info", Help: "1, with the version of the program.",
+		Name: "warifu_build_info", Help: "Always 1. The labels give the Warifu and Go versions.",
 		ConstLabels: prometheus.Labels{"version": version, "go_version": runtime.Version()},
 	})
 	build.Set(1)
@@ -153,7 +153,7 @@ func Handler(registry *prometheus.Registry) http.Handler {
 func newReconciled(to prometheus.Registerer) (n [len(evidenceLabels)][claim.Settlements]prometheus.Counter, err error) {
 	all := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_reconciled_runs_total",
-		Help: "Runs that clients made unprotected and sent to be reconciled, by what they know of them and by what became of them.",
+		Help: "Unprotected runs that clients submitted for reconciliation, by the client's evidence and the outcome.",
 	}, []string{"evidence", "settlement"})
 	for e, evidence := range evidenceLabels {
 		for s := range n[e] {

@@ -14,23 +14,23 @@ import (
 // are. No tenant is a label.
 func platformGauges() []gauge {
 	refused := func(cause string, read func(*snapshot) float64) gauge {
-		return labelled("warifu_journal_refused_total", "Appends to the journal that were refused; their claims were not opened.",
+		return labelled("warifu_journal_refused_total", "Journal writes that were rejected. The affected claims failed closed.",
 			prometheus.Labels{"cause": cause}, prometheus.CounterValue, read)
 	}
 	out := []gauge{
-		counter("warifu_unprotected_runs_total", "Claims that were answered UNPROTECTED, or may have been: entries the journal took.", func(s *snapshot) float64 { return float64(s.journal.Appended) }),
-		level("warifu_journal_up", "Whether the journal takes entries; without it FAIL_OPEN consumers fail closed.", func(s *snapshot) float64 { return flag(!s.journal.Broken) }),
-		level("warifu_journal_entries", "Unprotected runs that wait to be looked at.", func(s *snapshot) float64 { return float64(s.journal.Entries) }),
+		counter("warifu_unprotected_runs_total", "Unprotected runs written to the journal. Each claim got, or may have got, an UNPROTECTED decision.", func(s *snapshot) float64 { return float64(s.journal.Appended) }),
+		level("warifu_journal_up", "1 if the journal is writable. Otherwise FAIL_OPEN consumers fail closed.", func(s *snapshot) float64 { return flag(!s.journal.Broken) }),
+		level("warifu_journal_entries", "Unprotected runs waiting for reconciliation.", func(s *snapshot) float64 { return float64(s.journal.Entries) }),
 		level("warifu_journal_bytes", "Size of the journal.", func(s *snapshot) float64 { return float64(s.journal.Bytes) }),
-		level("warifu_journal_limit_bytes", "Size that the journal may have.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
-		level("warifu_journal_oldest_timestamp_seconds", "When the oldest entry was made; absent where there is none.", oldestEntry),
-		counter("warifu_journal_removed_total", "Entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
-		level("warifu_restore_open", "Whether a restore is marked and not accepted: claims without event_time on keys that are not stored, or unfinished in the backup, are refused.", func(s *snapshot) float64 { return flag(s.src.Directory.Table().Restored().Open) }),
+		level("warifu_journal_limit_bytes", "Maximum size of the journal.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
+		level("warifu_journal_oldest_timestamp_seconds", "Time of the oldest journal entry; absent if the journal is empty.", oldestEntry),
+		counter("warifu_journal_removed_total", "Journal entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
+		level("warifu_restore_open", "1 if a restore is marked but not accepted. Claims without event_time are not granted for keys that are unknown or were unfinished in the backup.", func(s *snapshot) float64 { return flag(s.src.Directory.Table().Restored().Open) }),
 		refused("full", func(s *snapshot) float64 { return float64(s.journal.Full) }),
 		refused("broken", func(s *snapshot) float64 { return float64(s.journal.Failed) }),
 	}
 	for i, state := range tenantStates {
-		out = append(out, labelled("warifu_tenants", "Tenants in force; those that are deleting are being purged.",
+		out = append(out, labelled("warifu_tenants", "Tenants by state. Those in the deleting state are being purged.",
 			prometheus.Labels{"state": state.label}, prometheus.GaugeValue, func(s *snapshot) float64 { return float64(s.tenants[i]) }))
 	}
 	return out
@@ -46,13 +46,13 @@ func oldestEntry(s *snapshot) float64 {
 // directoryGauges show how well the directory is kept up to date.
 func directoryGauges() []gauge {
 	return []gauge{
-		level("warifu_directory_age_seconds", "How old the knowledge of tenants and keys is: a revoked key may work as long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),
-		level("warifu_directory_revision", "Revision of the registry that is in force.", func(s *snapshot) float64 { return float64(s.synced.Revision) }),
-		level("warifu_directory_faulty_rows", "Stored rows that cannot be followed and are left out.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
-		counter("warifu_directory_loads_total", "Looks at the registry, failed ones included.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),
-		counter("warifu_directory_load_failures_total", "Looks at the registry that failed.", func(s *snapshot) float64 { return float64(s.synced.LoadFailures) }),
-		counter("warifu_registry_restored_total", "How often the registry went back, as after a restore from a backup; each wants 'warifu restore mark'.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
-		counter("warifu_directory_seen_failures_total", "Notes of when keys were last used that were not stored.", func(s *snapshot) float64 { return float64(s.synced.SeenFailures) }),
+		level("warifu_directory_age_seconds", "Age of this server's tenant and key cache. A revoked key may keep working for this long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),
+		level("warifu_directory_revision", "Registry revision in this server's tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.Revision) }),
+		level("warifu_directory_faulty_rows", "Invalid registry rows that this server skips.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
+		counter("warifu_directory_loads_total", "Reloads of the tenant and key cache, including failed ones.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),
+		counter("warifu_directory_load_failures_total", "Failed reloads of the tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.LoadFailures) }),
+		counter("warifu_registry_restored_total", "Times the registry reverted to an earlier state, as after a restore. Run 'warifu restore mark' after each.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
+		counter("warifu_directory_seen_failures_total", "Failed writes of API key last-used times.", func(s *snapshot) float64 { return float64(s.synced.SeenFailures) }),
 	}
 }
 

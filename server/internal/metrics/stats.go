@@ -72,7 +72,7 @@ func newStatsCollector(s *Sources) *statsCollector {
 	}
 	return &statsCollector{
 		src: s, always: always, stored: storeGauges(),
-		up: prometheus.NewDesc("warifu_store_up", "Whether the store answered this scrape.", nil, nil),
+		up: prometheus.NewDesc("warifu_store_up", "1 if the store responded during this scrape.", nil, nil),
 	}
 }
 

@@ -2,20 +2,20 @@ package metrics
 
 func storeGauges() []gauge {
 	return []gauge{
-		level("warifu_store_records", "Estimated number of records; absent where the engine cannot say.", func(s *snapshot) float64 { return float64(s.store.RecordsEstimate) }),
-		level("warifu_store_disk_bytes", "Estimated bytes on disk; absent where the engine cannot say.", func(s *snapshot) float64 { return float64(s.store.DiskBytes) }),
-		level("warifu_store_log_bytes", "What of the bytes on disk the store's own log takes; 0 where there is none.", func(s *snapshot) float64 { return float64(s.store.LogBytes) }),
-		level("warifu_store_free_bytes", "What is free on the store's disk; absent where the store cannot say. Below 1 GiB new claims are refused.", func(s *snapshot) float64 { return float64(s.store.FreeBytes) }),
-		level("warifu_store_clock_suspect", "Whether the store's clock jumped and is not confirmed.", func(s *snapshot) float64 { return flag(s.store.ClockSuspect) }),
-		level("warifu_filter_ready", "Whether the filter lets fresh keys skip the read.", func(s *snapshot) float64 { return flag(s.store.Filter.Ready) }),
+		level("warifu_store_records", "Estimated number of records; absent if the store does not report it.", func(s *snapshot) float64 { return float64(s.store.RecordsEstimate) }),
+		level("warifu_store_disk_bytes", "Estimated size of the store on disk; absent if the store does not report it.", func(s *snapshot) float64 { return float64(s.store.DiskBytes) }),
+		level("warifu_store_log_bytes", "Disk space used by the store's log, included in warifu_store_disk_bytes; 0 if there is no log.", func(s *snapshot) float64 { return float64(s.store.LogBytes) }),
+		level("warifu_store_free_bytes", "Free space on the store's disk; absent if the store does not report it. Below 1 GiB, new claims are rejected.", func(s *snapshot) float64 { return float64(s.store.FreeBytes) }),
+		level("warifu_store_clock_suspect", "1 if the store's clock jumped and the new time is not yet accepted.", func(s *snapshot) float64 { return flag(s.store.ClockSuspect) }),
+		level("warifu_filter_ready", "1 if the key filter is ready, so that new keys can skip the store read.", func(s *snapshot) float64 { return flag(s.store.Filter.Ready) }),
 		level("warifu_filter_keys", "Keys in the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Keys) }),
-		level("warifu_filter_bytes", "Memory of the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Bytes) }),
-		level("warifu_filter_fill_ratio", "Share of the filter's bits that are set.", func(s *snapshot) float64 { return s.store.Filter.Fill }),
-		counter("warifu_filter_skipped_reads_total", "Reads that the filter made unnecessary.", func(s *snapshot) float64 { return float64(s.store.Filter.Skipped) }),
-		counter("warifu_filter_passed_reads_total", "Reads that were made because the filter said maybe.", func(s *snapshot) float64 { return float64(s.store.Filter.Passed) }),
-		counter("warifu_filter_false_positives_total", "Reads that found nothing after a maybe.", func(s *snapshot) float64 { return float64(s.store.Filter.FalsePositives) }),
-		counter("warifu_filter_audited_total", "Negatives that were read all the same.", func(s *snapshot) float64 { return float64(s.store.Filter.Audited) }),
-		counter("warifu_filter_audit_hits_total", "Negatives that were wrong: corruption.", func(s *snapshot) float64 { return float64(s.store.Filter.AuditHits) }),
+		level("warifu_filter_bytes", "Memory used by the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Bytes) }),
+		level("warifu_filter_fill_ratio", "Fraction of the filter's bits that are set.", func(s *snapshot) float64 { return s.store.Filter.Fill }),
+		counter("warifu_filter_skipped_reads_total", "Store reads skipped because the filter reported the key as absent.", func(s *snapshot) float64 { return float64(s.store.Filter.Skipped) }),
+		counter("warifu_filter_passed_reads_total", "Store reads for keys that the filter reported as possibly present.", func(s *snapshot) float64 { return float64(s.store.Filter.Passed) }),
+		counter("warifu_filter_false_positives_total", "Store reads that found no record for a key that the filter reported as possibly present.", func(s *snapshot) float64 { return float64(s.store.Filter.FalsePositives) }),
+		counter("warifu_filter_audited_total", "Store reads that spot-checked a key that the filter reported as absent.", func(s *snapshot) float64 { return float64(s.store.Filter.Audited) }),
+		counter("warifu_filter_audit_hits_total", "Spot checks that found a key that the filter reported as absent. This indicates corruption.", func(s *snapshot) float64 { return float64(s.store.Filter.AuditHits) }),
 		counter("warifu_filter_rebuilds_total", "Rebuilds of the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Rebuilds) }),
 	}
 }

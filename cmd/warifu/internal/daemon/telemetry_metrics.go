@@ -36,31 +36,31 @@ func (t *telemetry) counter(name, help string, read func() int64) error {
 func (t *telemetry) watchCensus(p *platform) error {
 	c := p.census
 	return errors.Join(
-		t.counter("warifu_census_rounds_total", "Rounds in which this process counted what all tenants have.", func() int64 { return c.Stats().Rounds }),
-		t.counter("warifu_census_tenants_total", "Tenants that were counted, in all rounds.", func() int64 { return c.Stats().Tenants }),
-		t.counter("warifu_census_steps_total", "Calls of the store that counted.", func() int64 { return c.Stats().Steps }),
-		t.counter("warifu_census_findings_total", "Findings that a tenant is near a quota.", func() int64 { return c.Stats().Findings }),
-		t.counter("warifu_census_failures_total", "Looks, tenants and publications that failed.", func() int64 { return c.Stats().Failures }),
+		t.counter("warifu_census_rounds_total", "Usage scans of all tenants run by this server.", func() int64 { return c.Stats().Rounds }),
+		t.counter("warifu_census_tenants_total", "Tenants counted, summed over all usage scans.", func() int64 { return c.Stats().Tenants }),
+		t.counter("warifu_census_steps_total", "Store calls made by usage scans.", func() int64 { return c.Stats().Steps }),
+		t.counter("warifu_census_findings_total", "Findings raised because a tenant is near a quota.", func() int64 { return c.Stats().Findings }),
+		t.counter("warifu_census_failures_total", "Failed usage scan operations, such as counting a tenant or saving the results.", func() int64 { return c.Stats().Failures }),
 	)
 }
 
 func (t *telemetry) watchSealed(s *sealed.Store) error {
 	return errors.Join(
-		t.counter("warifu_sealed_results_total", "Results that were sealed on their way into the store.", func() int64 { return s.SealStats().Sealed }),
-		t.counter("warifu_sealed_opened_total", "Sealed results that were opened.", func() int64 { return s.SealStats().Opened }),
-		t.counter("warifu_sealed_plain_bytes_total", "Size of results before they were sealed.", func() int64 { return s.SealStats().PlainBytes }),
-		t.counter("warifu_sealed_stored_bytes_total", "Size of the same results as they are stored.", func() int64 { return s.SealStats().StoredBytes }),
-		t.counter("warifu_sealed_shredded_total", "Results that were answered without their bytes, because their key was destroyed.", func() int64 { return s.SealStats().Shredded }),
-		t.counter("warifu_sealed_unavailable_total", "Results that were not opened because a key could not be had.", func() int64 { return s.SealStats().Unavailable }),
-		t.counter("warifu_sealed_unkept_total", "Completions that were stored without their result because no key could be had.", func() int64 { return s.SealStats().Unkept }),
-		t.counter("warifu_sealed_damaged_total", "Results that do not open although the key is there.", func() int64 { return s.SealStats().Damaged }),
+		t.counter("warifu_sealed_results_total", "Results encrypted before storage.", func() int64 { return s.SealStats().Sealed }),
+		t.counter("warifu_sealed_opened_total", "Results decrypted.", func() int64 { return s.SealStats().Opened }),
+		t.counter("warifu_sealed_plain_bytes_total", "Total size of results before encryption.", func() int64 { return s.SealStats().PlainBytes }),
+		t.counter("warifu_sealed_stored_bytes_total", "Total stored size of results after encryption.", func() int64 { return s.SealStats().StoredBytes }),
+		t.counter("warifu_sealed_shredded_total", "Results omitted from a response because their data key was destroyed.", func() int64 { return s.SealStats().Shredded }),
+		t.counter("warifu_sealed_unavailable_total", "Results not decrypted because an encryption key was unavailable.", func() int64 { return s.SealStats().Unavailable }),
+		t.counter("warifu_sealed_unkept_total", "Completions stored without their result because an encryption key was unavailable.", func() int64 { return s.SealStats().Unkept }),
+		t.counter("warifu_sealed_damaged_total", "Corrupt results that failed to decrypt although the key was available.", func() int64 { return s.SealStats().Damaged }),
 	)
 }
 
 // certificate shows when the certificate in force ends, once there is one.
 type certificate struct{ t *telemetry }
 
-var certificateDesc = prometheus.NewDesc("warifu_tls_certificate_expiry_timestamp_seconds", "When the TLS certificate in force ends; absent without TLS.", nil, nil)
+var certificateDesc = prometheus.NewDesc("warifu_tls_certificate_expiry_timestamp_seconds", "Expiry time of the active TLS certificate; absent without TLS.", nil, nil)
 
 // Describe implements prometheus.Collector.
 func (certificate) Describe(out chan<- *prometheus.Desc) { out <- certificateDesc }
@@ -82,13 +82,13 @@ func poolDesc(name, help string, more ...string) *prometheus.Desc {
 }
 
 var (
-	poolConns    = poolDesc("connections", "Connections to the database, by what they do.", "state")
-	poolMax      = poolDesc("limit_connections", "Connections that there may be.")
-	poolAcquired = poolDesc("acquired_total", "Calls that got a connection.")
-	poolWaited   = poolDesc("waited_total", "Calls that found no idle connection.")
-	poolLeft     = poolDesc("left_total", "Calls that gave up waiting for a connection.")
-	poolWait     = poolDesc("wait_seconds_total", "How long calls have waited for connections, all together.")
-	poolMade     = poolDesc("connections_made_total", "Connections that were made.")
+	poolConns    = poolDesc("connections", "Database connections, by state.", "state")
+	poolMax      = poolDesc("limit_connections", "Maximum number of database connections.")
+	poolAcquired = poolDesc("acquired_total", "Calls that acquired a database connection.")
+	poolWaited   = poolDesc("waited_total", "Calls that waited because no database connection was idle.")
+	poolLeft     = poolDesc("left_total", "Calls canceled while waiting for a database connection.")
+	poolWait     = poolDesc("wait_seconds_total", "Total time that calls have waited for a database connection.")
+	poolMade     = poolDesc("connections_made_total", "Database connections opened.")
 )
 
 // Describe implements prometheus.Collector.
