@@ -1,18 +1,18 @@
-# Three nodes of CockroachDB and two replicas of Warifu, on one machine, for
-# trying things out: no certificates, no passwords, nothing to be exposed.
+# Three CockroachDB nodes and two Warifu servers on one machine, for evaluation.
+# There are no certificates or passwords, so do not expose it to a network.
 #
 #   docker compose -f deploy/compose/cockroach.yaml up --build
 #
 # CockroachDB throttles an unlicensed cluster after 7 days. Set
 # COCKROACH_LICENSE_FILE to the absolute path of a file with your licence key.
 #
-# The replicas listen on 127.0.0.1:8081 and :8082. Not run in our CI, which has
-# neither a container engine nor a CockroachDB: tell us what does not work.
+# The servers listen on 127.0.0.1:8081 and :8082. CI does not run this file,
+# because it has no container engine or CockroachDB.
 name: warifu-cockroach
 
 x-node: &node
   image: cockroachdb/cockroach:v25.2.19
-  stop_grace_period: 60s # a node drains before it goes
+  stop_grace_period: 60s # time for the node to drain
 
 x-warifu: &warifu
   build:
@@ -23,14 +23,14 @@ x-warifu: &warifu
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: on-failure
-  stop_grace_period: 60s # longer than drain_delay and shutdown_timeout together
+  stop_grace_period: 60s # must exceed drain_delay plus shutdown_timeout
 
 services:
   node1:
     <<: *node
     command: start --insecure --advertise-addr=node1 --join=node1,node2,node3 --cache=.25 --max-sql-memory=.25
     volumes: [node1:/cockroach/cockroach-data]
-    ports: ["127.0.0.1:8090:8080"] # the database's own console
+    ports: ["127.0.0.1:8090:8080"] # CockroachDB console
   node2:
     <<: *node
     command: start --insecure --advertise-addr=node2 --join=node1,node2,node3 --cache=.25 --max-sql-memory=.25
@@ -40,10 +40,10 @@ services:
     command: start --insecure --advertise-addr=node3 --join=node1,node2,node3 --cache=.25 --max-sql-memory=.25
     volumes: [node3:/cockroach/cockroach-data]
 
-  # Makes a cluster of the nodes, once, and the database in it.
+  # Initializes the cluster, installs the licence key and creates the database.
   init:
     image: cockroachdb/cockroach:v25.2.19
-    restart: on-failure # until the nodes can be reached
+    restart: on-failure # retry until the nodes are reachable
     depends_on:
       node1: { condition: service_started }
       node2: { condition: service_started }
@@ -77,7 +77,7 @@ services:
     healthcheck: { disable: true }
     command: ["migrate", "up", "--store", "cockroach://root@node1:26257,node2:26257,node3:26257/warifu?sslmode=disable"]
 
-  # Each replica prefers another node and goes to the next when that is gone.
+  # Each server prefers a different node and fails over to the next in its list.
   replica1:
     <<: *warifu
     depends_on:

@@ -1,11 +1,11 @@
-# One server with its own store, on one machine. No TLS: what reaches it from elsewhere
-# has to end TLS before it.
+# One server with the embedded store. It does not use TLS, so put a proxy that
+# terminates TLS in front of it for remote clients.
 #
 #   docker compose -f deploy/compose/embedded.yaml run --rm first-key   # once
 #   docker compose -f deploy/compose/embedded.yaml up --build
 #
-# It answers on 127.0.0.1:8080, the console is at /console/, metrics are on 9090. Not run
-# in our CI, which has no container engine; the image is built and run there.
+# The server listens on 127.0.0.1:8080, with the console at /console/ and metrics on
+# port 9090. CI tests the image but does not run this file.
 name: warifu
 
 x-warifu: &warifu
@@ -13,7 +13,7 @@ x-warifu: &warifu
     context: ../..
     dockerfile: deploy/compose/Containerfile
   image: warifu:local
-  read_only: true # the volume excepted
+  read_only: true # only the volume is writable
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   volumes: ["data:/data"]
@@ -24,9 +24,9 @@ services:
     command: ["serve", "--data", "/data/store", "--listen", "0.0.0.0:8080", "--insecure-listen", "--metrics-listen", "0.0.0.0:9090", "--console"]
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:9090:9090"]
     restart: unless-stopped
-    stop_grace_period: 60s # longer than drain_delay and shutdown_timeout together
+    stop_grace_period: 60s # must exceed drain_delay plus shutdown_timeout
 
-  # The first key of a new store, while no server runs on it.
+  # Creates the platform admin key. Run it while the server is stopped.
   first-key:
     <<: *warifu
     profiles: [setup]

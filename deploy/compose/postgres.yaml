@@ -1,12 +1,12 @@
-# Two servers on a PostgreSQL, on one machine. No TLS, no replica of the database: for
-# trying things out.
+# Two servers and PostgreSQL on one machine, for evaluation. There is no TLS and
+# no database standby.
 #
 #   echo "WARIFU_DB_PASSWORD=$(openssl rand -hex 24)" > deploy/compose/.env
 #   docker compose -f deploy/compose/postgres.yaml run --rm first-key   # once
 #   docker compose -f deploy/compose/postgres.yaml up --build
 #
-# The servers answer on 127.0.0.1:8081 and :8082. Not run in our CI, which has no
-# container engine; servers and PostgreSQL 15 are, without containers.
+# The servers listen on 127.0.0.1:8081 and :8082. CI tests Warifu on PostgreSQL 15
+# but does not run this file.
 name: warifu-postgres
 
 x-warifu: &warifu
@@ -18,7 +18,7 @@ x-warifu: &warifu
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   environment: &store
-    # Both containers are on one machine: nothing of this crosses a network.
+    # sslmode=disable is acceptable only because the traffic stays on this machine.
     WARIFU_STORE: "postgres://warifu:${WARIFU_DB_PASSWORD:?is missing; see the top of the file}@database/warifu?sslmode=disable"
 
 x-server: &server
@@ -26,7 +26,7 @@ x-server: &server
   depends_on:
     migrate: { condition: service_completed_successfully }
   restart: unless-stopped
-  stop_grace_period: 60s # longer than drain_delay and shutdown_timeout together
+  stop_grace_period: 60s # must exceed drain_delay plus shutdown_timeout
   environment:
     <<: *store
     WARIFU_LISTEN: "0.0.0.0:8080"
@@ -36,7 +36,7 @@ x-server: &server
 services:
   database:
     image: postgres:15
-    # Acknowledged means on disk: these are the defaults, and have to stay so.
+    # Keep these defaults. They ensure that acknowledged writes are on disk.
     command: ["postgres", "-c", "fsync=on", "-c", "synchronous_commit=on", "-c", "full_page_writes=on"]
     environment:
       POSTGRES_USER: warifu
@@ -52,7 +52,7 @@ services:
       timeout: 3s
       retries: 30
 
-  # Servers never change the schema: this does, before they start, each time.
+  # Migrates the schema before the servers start. Servers never change it.
   migrate:
     <<: *warifu
     depends_on:
@@ -60,7 +60,7 @@ services:
     command: ["migrate", "up"]
     healthcheck: { disable: true }
 
-  # The first key of a new installation.
+  # Creates the platform admin key of a new installation.
   first-key:
     <<: *warifu
     profiles: [setup]

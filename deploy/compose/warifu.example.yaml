@@ -1,8 +1,8 @@
-# Copy this to warifu.yaml and give the tenant a key of its own:
+# Copy this file to warifu.yaml, then generate an API key for the tenant:
 #
 #   docker compose -f deploy/compose/cockroach.yaml run --rm --no-deps migrate keys new
 #
-# prints the key for clients and the two lines that belong below.
+# The command prints the key for your clients, and the id and secret_sha256 to paste below.
 tenants:
   - id: 1
     name: shop

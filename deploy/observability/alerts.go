@@ -56,9 +56,9 @@ func burning(name string, factor float64, long, short window, severity string) a
 	return alert{
 		name: name, wait: "2m", severity: severity, runbook: "errors",
 		expr:    fmt.Sprintf("%s > %g and %s > %g", errorRatio(long), factor*budget, errorRatio(short), factor*budget),
-		summary: fmt.Sprintf("calls fail %g times as often as %g %% over %s allow", factor, 100*budget, "30 days"),
-		description: fmt.Sprintf(`{{ $value | humanizePercentage }} of the calls that claims are made of failed over %s. `+
-			`Clients that are FAIL_CLOSED do not run their events meanwhile.`, long),
+		summary: fmt.Sprintf("the error budget (%g%% over 30 days) is burning at %gx or more", 100*budget, factor),
+		description: fmt.Sprintf(`{{ $value | humanizePercentage }} of claim, complete, extend and release requests failed in the last %s. `+
+			`FAIL_CLOSED consumers do not process the affected events.`, long),
 	}
 }
 
@@ -69,71 +69,87 @@ func alerts() []alert {
 		burning("WarifuErrorBudgetLeaks", 1, "3d", "6h", ticket),
 		{
 			name: "WarifuNotReady", expr: "warifu_ready == 0", wait: "5m", severity: page, runbook: "not-ready",
-			summary: "a server takes no claims", description: "{{ $labels.instance }} has not been ready for five minutes.",
+			summary:     "a server is not ready",
+			description: "{{ $labels.instance }} has not been ready for five minutes.",
 		},
 		{
 			name: "WarifuStoreDown", expr: `warifu_store_up == 0 or warifu_breaker_state{state="open"} == 1`, wait: "1m", severity: page, runbook: "store-down",
-			summary: "the store does not answer", description: "{{ $labels.instance }} cannot ask its store. Consumers get their failure policy.",
+			summary:     "the store is unavailable",
+			description: "{{ $labels.instance }} cannot reach its store. Each consumer's failure policy applies.",
 		},
 		{
 			name: "WarifuUnprotectedRuns", expr: "increase(warifu_unprotected_runs_total[10m]) > 0", severity: page, runbook: "unprotected-runs",
-			summary: "events run without protection", description: "{{ $value | humanize }} claims were answered UNPROTECTED in ten minutes: their events may run twice.",
+			summary:     "events are running without deduplication",
+			description: "{{ $value | humanize }} claims got UNPROTECTED in the last ten minutes. These events may run twice.",
 		},
 		{
 			name: "WarifuJournalDown", expr: "warifu_journal_up == 0", wait: "10m", severity: ticket, runbook: "unprotected-runs",
-			summary: "the journal takes no entries", description: "Consumers that are FAIL_OPEN fail closed on {{ $labels.instance }}.",
+			summary:     "the journal is not writable",
+			description: "FAIL_OPEN consumers are failing closed on {{ $labels.instance }}.",
 		},
 		{
 			name: "WarifuJournalUnsettled", expr: "min_over_time(warifu_journal_entries[30m]) > 0", severity: ticket, runbook: "unprotected-runs",
-			summary: "unprotected runs are not reconciled", description: "{{ $value | humanize }} runs have waited on {{ $labels.instance }} for half an hour.",
+			summary:     "unprotected runs are not being reconciled",
+			description: "{{ $value | humanize }} runs have waited for reconciliation on {{ $labels.instance }} for 30 minutes.",
 		},
 		{
 			name: "WarifuInDoubt", expr: "increase(warifu_in_doubt_put_total[15m]) > 0", severity: ticket, runbook: "in-doubt",
-			summary: "claims are in doubt", description: "Of {{ $value | humanize }} events nobody knows whether their effect happened: somebody has to decide.",
+			summary:     "claims are in doubt",
+			description: "{{ $value | humanize }} events may or may not have had their effect. An operator must resolve or retry them.",
 		},
 		{
 			name: "WarifuInDoubtLags", expr: "warifu_in_doubt_lag_seconds > 300", wait: "10m", severity: ticket, runbook: "in-doubt",
-			summary: "lapsed leases are not looked at", description: "A lease under HOLD has been over for {{ $value | humanizeDuration }}, and its claim is not put in doubt.",
+			summary:     "the lease monitor is behind",
+			description: "Leases that expired under HOLD up to {{ $value | humanizeDuration }} ago are not yet marked in doubt.",
 		},
 		{
 			name: "WarifuInDoubtUntold", expr: "increase(warifu_in_doubt_untold_total[30m]) > 0", severity: ticket, runbook: "in-doubt",
-			summary: "the webhook was not told", description: "{{ $value | humanize }} claims in doubt are unknown to whoever listens to the webhook.",
+			summary:     "webhook notifications are failing",
+			description: "{{ $value | humanize }} in-doubt claims were not delivered to the webhook.",
 		},
 		{
 			name: "WarifuBackupStale", severity: ticket, wait: "30m", runbook: "backups",
-			expr:    "warifu_backup_every_seconds > 0 and time() - warifu_backup_last_timestamp_seconds > 2 * warifu_backup_every_seconds",
-			summary: "backups are not made", description: "{{ $labels.instance }} is to make a backup every {{ $value | humanizeDuration }}, and the last one is twice as old.",
+			expr:        "warifu_backup_every_seconds > 0 and time() - warifu_backup_last_timestamp_seconds > 2 * warifu_backup_every_seconds",
+			summary:     "a backup is overdue",
+			description: "{{ $labels.instance }} should back up every {{ $value | humanizeDuration }}, but its last backup is more than twice that old.",
 		},
 		{
 			name: "WarifuSweepLags", expr: "warifu_sweep_lag_seconds > 7200", wait: "30m", severity: ticket, runbook: "sweep-lag",
-			summary: "expired records are not deleted", description: "A record has been due for {{ $value | humanizeDuration }}. Disk and filter grow.",
+			summary:     "expired records are not being deleted",
+			description: "Deletion is up to {{ $value | humanizeDuration }} behind. Disk and filter usage are growing.",
 		},
 		{
 			name: "WarifuSweepPaused", expr: "warifu_sweep_paused == 1", wait: "4h", severity: ticket, runbook: "sweep-lag",
-			summary: "sweeps were paused and left", description: "Somebody paused the sweeps more than four hours ago.",
+			summary:     "sweeps are still paused",
+			description: "Sweeps have been paused for more than four hours, so expired records are not being deleted.",
 		},
 		{
 			name: "WarifuClockSuspect", expr: "warifu_store_clock_suspect == 1 or warifu_sweep_clock_suspect == 1 or warifu_in_doubt_clock_suspect == 1", wait: "5m",
 			severity: page, runbook: "clock",
-			summary: "the store's clock jumped", description: "Leases are not taken over and nothing is deleted until it is confirmed.",
+			summary:     "the store's clock jumped",
+			description: "Expired leases are not taken over and no records are deleted until the new time is accepted.",
 		},
 		{
 			name: "WarifuFilterSaturated", severity: ticket, wait: "1h", runbook: "filter-saturated",
-			expr:    "rate(warifu_filter_false_positives_total[30m]) / (rate(warifu_filter_false_positives_total[30m]) + rate(warifu_filter_skipped_reads_total[30m]) > 1) > 0.05",
-			summary: "the filter spares few reads", description: "{{ $value | humanizePercentage }} of fresh keys are read all the same. Answers are right; claims are slower.",
+			expr:        "rate(warifu_filter_false_positives_total[30m]) / (rate(warifu_filter_false_positives_total[30m]) + rate(warifu_filter_skipped_reads_total[30m]) > 1) > 0.05",
+			summary:     "the key filter is saturated",
+			description: "{{ $value | humanizePercentage }} of new keys need a store read. Claims are slower but still correct.",
 		},
 		{
 			name: "WarifuFilterWrong", expr: "increase(warifu_filter_audit_hits_total[10m]) > 0", severity: page, runbook: "filter-saturated",
-			summary: "the filter denied a key that is stored", description: "Memory or disk is corrupt on {{ $labels.instance }}: take the server out now.",
+			summary:     "the key filter reported a stored key as absent",
+			description: "Memory or disk is corrupt on {{ $labels.instance }}. Stop the server now.",
 		},
 		{
 			name: "WarifuDiskFull", severity: page, wait: "5m", runbook: "disk-full",
-			expr:    "warifu_store_free_bytes < 5e9 or predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9",
-			summary: "the store's disk is full, or will be within a day", description: "Below 1 GiB new claims are refused, below 256 MiB results are dropped.",
+			expr:        "warifu_store_free_bytes < 5e9 or predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9",
+			summary:     "the store's disk is almost full or will be within a day",
+			description: "Below 1 GiB of free space, new claims are rejected. Below 256 MiB, results are not stored.",
 		},
 		{
 			name: "WarifuRestored", expr: "increase(warifu_registry_restored_total[10m]) > 0", severity: page, runbook: "restore",
-			summary: "the store went back in time", description: "What was handled since would be granted as new: mark the restore now.",
+			summary:     "the store reverted to an earlier state",
+			description: "Events processed since that state would be granted again. Run 'warifu restore mark' now.",
 		},
 		{
 			name: "WarifuHistoryLost", severity: page, runbook: "failover",
@@ -144,39 +160,48 @@ func alerts() []alert {
 		},
 		{
 			name: "WarifuRestoreOpen", expr: "warifu_restore_open == 1", wait: "1h", severity: ticket, runbook: "restore",
-			summary: "a restore is marked and not accepted", description: "Claims without event_time on keys that are not stored, or unfinished in the backup, are refused.",
+			summary:     "a restore is marked but not accepted",
+			description: "Claims without event_time are not granted for keys that are unknown or were unfinished in the backup.",
 		},
 		{
 			name: "WarifuDirectoryStale", expr: "warifu_directory_age_seconds > 30", wait: "2m", severity: ticket, runbook: "directory",
-			summary: "revoked keys still work", description: "{{ $labels.instance }} last heard of tenants and keys {{ $value | humanizeDuration }} ago.",
+			summary:     "the tenant and key cache is stale",
+			description: "{{ $labels.instance }} last reloaded tenants and API keys {{ $value | humanizeDuration }} ago. Keys revoked since then still work there.",
 		},
 		{
 			name: "WarifuDirectoryFaulty", expr: "warifu_directory_faulty_rows > 0", wait: "5m", severity: ticket, runbook: "directory",
-			summary: "rows of the registry cannot be read", description: "{{ $value | humanize }} tenants, consumers or keys are left out.",
+			summary:     "registry rows are invalid",
+			description: "The server cannot load {{ $value | humanize }} tenants, consumers or API keys.",
 		},
 		{
 			name: "WarifuGuessing", expr: "rate(warifu_auth_throttled_total[10m]) > 0.1", wait: "10m", severity: ticket, runbook: "key-compromise",
-			summary: "somebody tries keys", description: "Addresses that send keys which are not valid are told to stop, {{ $value | humanize }} times a second.",
+			summary:     "clients are sending invalid API keys",
+			description: "{{ $value | humanize }} requests per second are rate limited because their address sent too many invalid keys.",
 		},
 		{
 			name: "WarifuSheds", expr: "rate(warifu_rpc_shed_total[5m]) > 0", wait: "5m", severity: ticket, runbook: "overload",
-			summary: "calls are refused because too many are in flight", description: "{{ $value | humanize }} a second on {{ $labels.instance }}. Claims are shed last.",
+			summary:     "a server is shedding load",
+			description: "{{ $labels.instance }} is rejecting {{ $value | humanize }} requests per second because too many are in flight. Completions are shed last.",
 		},
 		{
 			name: "WarifuQuotaRefuses", expr: "sum by (quota) (increase(warifu_quota_refused_total[15m])) > 100", wait: "15m", severity: ticket, runbook: "overload",
-			summary: "a tenant is over its quota", description: "{{ $value | humanize }} calls and items were refused for {{ $labels.quota }} in a quarter of an hour.",
+			summary:     "a tenant is over its quota",
+			description: "The {{ $labels.quota }} quota rejected {{ $value | humanize }} requests and batch items in the last 15 minutes.",
 		},
 		{
 			name: "WarifuLostCompletions", expr: "increase(warifu_lost_completions_total[15m]) > 0", severity: ticket, runbook: "lost-completions",
-			summary: "completions met no record", description: "{{ $value | humanize }} effects happened and nothing remembers them: they run again if their events come again.",
+			summary:     "completed events have no record",
+			description: "{{ $value | humanize }} events were completed after their records were gone. They will run again if redelivered.",
 		},
 		{
 			name: "WarifuLateRedeliveries", expr: "increase(warifu_redelivery_late_total[1h]) > 0", severity: ticket, runbook: "windows-outgrown",
-			summary: "events come again after their window", description: "{{ $value | humanize }} duplicates came later than their consumer's redelivery window.",
+			summary:     "redeliveries are arriving late",
+			description: "{{ $value | humanize }} duplicates arrived after their consumer's redelivery window.",
 		},
 		{
 			name: "WarifuSealedUnreadable", expr: "increase(warifu_sealed_damaged_total[15m]) > 0 or increase(warifu_sealed_unavailable_total[15m]) > 0", severity: page, runbook: "sealed-results",
-			summary: "sealed results do not open", description: "Duplicates are answered without their results on {{ $labels.instance }}.",
+			summary:     "stored results cannot be decrypted",
+			description: "{{ $labels.instance }} is returning DUPLICATE without the stored result.",
 		},
 	}
 }

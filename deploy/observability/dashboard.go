@@ -44,58 +44,58 @@ func now(metric string) string { return fmt.Sprintf("%s{%s}", metric, instance) 
 func sections() []section {
 	return []section{
 		{"Claims", []panel{
-			{"Claims by decision", "How claims were answered.", "reqps", []query{{sumBy("decision", rate("warifu_claims_total", "")), "{{decision}}"}}},
-			{"Share of duplicates", "Of the claims that were decided.", "percentunit", []query{{
+			{"Claims by decision", "Claims per second, by the decision that the server returned.", "reqps", []query{{sumBy("decision", rate("warifu_claims_total", "")), "{{decision}}"}}},
+			{"Duplicate rate", "Duplicates as a percentage of claims that got a decision.", "percentunit", []query{{
 				fmt.Sprintf(`sum(%s) / (sum(%s) > 0)`, rate("warifu_claims_total", `,decision="duplicate"`), rate("warifu_claims_total", `,decision!="failed"`)), "duplicates",
 			}}},
-			{"How long calls took", "Claims that may wait for another attempt are ClaimWait, and not here.", "s", []query{
-				{quantile(0.5, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} half"},
-				{quantile(0.99, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} 99 %"},
+			{"Request latency", "Excludes claims that may wait for another attempt (method ClaimWait).", "s", []query{
+				{quantile(0.5, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} p50"},
+				{quantile(0.99, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} p99"},
 			}},
-			{"Calls that failed", "By code; what callers did wrong too.", "reqps", []query{{sumBy("code", rate("warifu_rpc_requests_total", `,code!="ok"`)), "{{code}}"}}},
-			{"Error budget, spent how fast", "1: as fast as 0.1 % in 30 days allows.", "none", []query{
-				{errorRatio("1h") + fmt.Sprintf(" / %g", budget), "over 1 h"}, {errorRatio("6h") + fmt.Sprintf(" / %g", budget), "over 6 h"},
+			{"Failed requests", "By status code, including client errors.", "reqps", []query{{sumBy("code", rate("warifu_rpc_requests_total", `,code!="ok"`)), "{{code}}"}}},
+			{"Error budget burn rate", "A rate of 1 uses exactly the budget of 0.1% over 30 days.", "none", []query{
+				{errorRatio("1h") + fmt.Sprintf(" / %g", budget), "last 1h"}, {errorRatio("6h") + fmt.Sprintf(" / %g", budget), "last 6h"},
 			}},
-			{"Unprotected, in doubt, lost", "What people have to look at.", "none", []query{
+			{"Events that need attention", "Unprotected runs, new in-doubt claims and lost completions per second.", "none", []query{
 				{sumBy("instance", rate("warifu_unprotected_runs_total", "")), "unprotected {{instance}}"},
-				{sumBy("instance", rate("warifu_in_doubt_put_total", "")), "put in doubt {{instance}}"},
+				{sumBy("instance", rate("warifu_in_doubt_put_total", "")), "in doubt {{instance}}"},
 				{sumBy("instance", rate("warifu_lost_completions_total", "")), "lost completions {{instance}}"},
 			}},
 		}},
 		{"Load", []panel{
-			{"Places", "Calls that may ask the store at once, and those that do.", "none", []query{{now("warifu_rpc_slots"), "there are {{instance}}"}, {now("warifu_rpc_slots_used"), "taken {{instance}}"}}},
-			{"Waiting and refused", "For a place; refused because too many were in flight.", "none", []query{
-				{now("warifu_rpc_queued"), "waiting {{instance}}"}, {sumBy("instance", rate("warifu_rpc_shed_total", "")), "refused a second {{instance}}"},
+			{"Concurrency limit", "How many requests may call the store at once, and how many do.", "none", []query{{now("warifu_rpc_slots"), "limit {{instance}}"}, {now("warifu_rpc_slots_used"), "in use {{instance}}"}}},
+			{"Queued and shed requests", "Requests waiting for a concurrency slot, and requests rejected because of overload.", "none", []query{
+				{now("warifu_rpc_queued"), "queued {{instance}}"}, {sumBy("instance", rate("warifu_rpc_shed_total", "")), "shed per second {{instance}}"},
 			}},
-			{"Items in a batch", "The fuller, the cheaper.", "none", []query{{
+			{"Batch size", "Average items per batch. Larger batches cost less per item.", "none", []query{{
 				fmt.Sprintf("sum by (lane) (%s) / (sum by (lane) (%s) > 0)", rate("warifu_arbiter_items_total", ""), rate("warifu_arbiter_batches_total", "")), "{{lane}}",
 			}}},
-			{"Refused for quotas", "Calls, and items of batches.", "reqps", []query{{sumBy("quota", rate("warifu_quota_refused_total", "")), "{{quota}}"}}},
+			{"Quota rejections", "Requests and batch items rejected by a tenant quota.", "reqps", []query{{sumBy("quota", rate("warifu_quota_refused_total", "")), "{{quota}}"}}},
 			{"CPU", "Cores in use.", "none", []query{{rate("process_cpu_seconds_total", ""), "{{instance}}"}}},
-			{"Memory", "Of the process, and of the filter in it.", "bytes", []query{{now("process_resident_memory_bytes"), "process {{instance}}"}, {now("warifu_filter_bytes"), "filter {{instance}}"}}},
+			{"Memory", "Resident memory of the process, and the part used by the key filter.", "bytes", []query{{now("process_resident_memory_bytes"), "process {{instance}}"}, {now("warifu_filter_bytes"), "filter {{instance}}"}}},
 		}},
 		{"Store", []panel{
-			{"How long the store took", "99 % of calls, by operation.", "s", []query{{quantile(0.99, "warifu_store_operation_duration_seconds", "operation", ""), "{{operation}}"}}},
-			{"Calls of the store", "By how they ended.", "reqps", []query{{sumBy("outcome", rate("warifu_store_operations_total", "")), "{{outcome}}"}}},
-			{"Records", "An estimate.", "none", []query{{now("warifu_store_records"), "{{instance}}"}}},
-			{"Disk", "What the store takes, and what is free beside it.", "bytes", []query{
-				{now("warifu_store_disk_bytes"), "store {{instance}}"}, {now("warifu_store_log_bytes"), "of it the log {{instance}}"}, {now("warifu_store_free_bytes"), "free {{instance}}"},
+			{"Store latency", "99th percentile, by operation.", "s", []query{{quantile(0.99, "warifu_store_operation_duration_seconds", "operation", ""), "{{operation}}"}}},
+			{"Store calls", "Calls per second, by outcome.", "reqps", []query{{sumBy("outcome", rate("warifu_store_operations_total", "")), "{{outcome}}"}}},
+			{"Records", "Estimated number of stored records.", "none", []query{{now("warifu_store_records"), "{{instance}}"}}},
+			{"Disk", "Size of the store, including its log, and free disk space.", "bytes", []query{
+				{now("warifu_store_disk_bytes"), "store {{instance}}"}, {now("warifu_store_log_bytes"), "log {{instance}}"}, {now("warifu_store_free_bytes"), "free {{instance}}"},
 			}},
-			{"Filter", "How full, and which share of fresh keys it did not spare a read.", "percentunit", []query{
+			{"Filter", "Fill ratio of the key filter, and the percentage of new keys that still need a store read.", "percentunit", []query{
 				{now("warifu_filter_fill_ratio"), "fill {{instance}}"},
 				{fmt.Sprintf("%[1]s / (%[1]s + %[2]s > 0)", rate("warifu_filter_false_positives_total", ""), rate("warifu_filter_skipped_reads_total", "")), "false positives {{instance}}"},
 			}},
-			{"Breaker and readiness", "1: yes.", "none", []query{
-				{now("warifu_ready"), "ready {{instance}}"}, {now("warifu_store_up"), "store answers {{instance}}"}, {fmt.Sprintf(`warifu_breaker_state{%s,state="open"}`, instance), "breaker open {{instance}}"},
+			{"Circuit breaker and readiness", "Each series is 1 when true and 0 when false.", "none", []query{
+				{now("warifu_ready"), "ready {{instance}}"}, {now("warifu_store_up"), "store up {{instance}}"}, {fmt.Sprintf(`warifu_breaker_state{%s,state="open"}`, instance), "breaker open {{instance}}"},
 			}},
 		}},
 		{"Retention and tenants", []panel{
-			{"Sweep lag", "For how long a record has been due.", "s", []query{{now("warifu_sweep_lag_seconds"), "{{instance}}"}}},
-			{"Sweeps", "Records deleted a second, and about how many are due.", "none", []query{
-				{sumBy("instance", rate("warifu_sweep_deleted_total", "")), "deleted {{instance}}"}, {now("warifu_sweep_backlog"), "due {{instance}}"},
+			{"Sweep lag", "How long records have been due for deletion, at most.", "s", []query{{now("warifu_sweep_lag_seconds"), "{{instance}}"}}},
+			{"Sweeps", "Records deleted per second, and the estimated backlog.", "none", []query{
+				{sumBy("instance", rate("warifu_sweep_deleted_total", "")), "deleted {{instance}}"}, {now("warifu_sweep_backlog"), "backlog {{instance}}"},
 			}},
-			{"Redeliveries after their window", "Each wants a longer window.", "none", []query{{sumBy("instance", rate("warifu_redelivery_late_total", "")), "{{instance}}"}}},
-			{"Knowledge of tenants and keys", "How old it is: a revoked key works as long.", "s", []query{{now("warifu_directory_age_seconds"), "{{instance}}"}}},
+			{"Late redeliveries", "Duplicates per second that arrived after the redelivery window. If any appear, increase the window.", "none", []query{{sumBy("instance", rate("warifu_redelivery_late_total", "")), "{{instance}}"}}},
+			{"Tenant and key cache age", "A revoked API key may keep working for this long.", "s", []query{{now("warifu_directory_age_seconds"), "{{instance}}"}}},
 		}},
 	}
 }

@@ -16,7 +16,7 @@ func files() (map[string][]byte, error) {
 }
 
 func main() {
-	out := flag.String("out", ".", "the folder to write into")
+	out := flag.String("out", ".", "output directory")
 	flag.Parse()
 	if err := write(*out); err != nil {
 		fmt.Fprintln(os.Stderr, "observability:", err)

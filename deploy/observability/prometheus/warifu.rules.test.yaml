@@ -46,8 +46,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: calls fail 14.4 times as often as 0.1 % over 30 days allow
-              description: 15.25% of the calls that claims are made of failed over 1h. Clients that are FAIL_CLOSED do not run their events meanwhile.
+              summary: the error budget (0.1% over 30 days) is burning at 14.4x or more
+              description: 15.25% of claim, complete, extend and release requests failed in the last 1h. FAIL_CLOSED consumers do not process the affected events.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/errors.md
       # It ends with the trouble, not an hour later.
       - {eval_time: 2h30m, alertname: WarifuErrorBudgetBurnsFast, exp_alerts: []}
@@ -64,8 +64,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
-              summary: the store does not answer
-              description: a cannot ask its store. Consumers get their failure policy.
+              summary: the store is unavailable
+              description: a cannot reach its store. Each consumer's failure policy applies.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/store-down.md
 
   - name: the disk fills
@@ -79,8 +79,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
-              summary: the store's disk is full, or will be within a day
-              description: Below 1 GiB new claims are refused, below 256 MiB results are dropped.
+              summary: the store's disk is almost full or will be within a day
+              description: Below 1 GiB of free space, new claims are rejected. Below 256 MiB, results are not stored.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/disk-full.md
 
   - name: a filter of which nobody asks anything is not full
@@ -96,8 +96,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: full}
             exp_annotations:
-              summary: the filter spares few reads
-              description: 10% of fresh keys are read all the same. Answers are right; claims are slower.
+              summary: the key filter is saturated
+              description: 10% of new keys need a store read. Claims are slower but still correct.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/filter-saturated.md
 
   - name: backups stop
@@ -114,8 +114,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: daily}
             exp_annotations:
-              summary: backups are not made
-              description: daily is to make a backup every 1d 0h 0m 0s, and the last one is twice as old.
+              summary: a backup is overdue
+              description: daily should back up every 1d 0h 0m 0s, but its last backup is more than twice that old.
               runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/backups.md
 
   - name: a failover loses commits

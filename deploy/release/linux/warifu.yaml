@@ -1,5 +1,5 @@
-# The server that `systemctl start warifu` starts; `warifu serve --help` has every setting.
-# A new store needs its first key, once, before the first start:
+# Configuration of the warifu systemd service. `warifu serve --help` lists every setting.
+# Before the first start, create the platform admin key:
 #
 #   sudo -u warifu warifu keys bootstrap --data /var/lib/warifu --reason 'new installation'
 listen: 127.0.0.1:8080

@@ -27,7 +27,7 @@ const (
 var errNoTables = errors.New("no place for the tables")
 
 func main() {
-	modules := flag.String("modules", "../modules", "the folder of the modules")
+	modules := flag.String("modules", "../modules", "directory that contains the modules")
 	flag.Parse()
 	if err := write(*modules); err != nil {
 		fmt.Fprintln(os.Stderr, "check:", err)
@@ -70,10 +70,10 @@ func withTables(readme, folder string) (string, error) {
 		return "", faults.Err()
 	}
 	var b strings.Builder
-	b.WriteString(before + begin + "\n## Variables\n\n| name | type | default | meaning |\n|---|---|---|---|\n")
+	b.WriteString(before + begin + "\n## Variables\n\n| Name | Type | Default | Description |\n|---|---|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(module.Variables)) {
 		v := module.Variables[name]
-		given := "**needed**"
+		given := "**required**"
 		if !v.Required {
 			text, err := json.Marshal(v.Default)
 			if err != nil {
@@ -83,7 +83,7 @@ func withTables(readme, folder string) (string, error) {
 		}
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s | %s |\n", name, kind(v.Type), given, cell(v.Description))
 	}
-	b.WriteString("\n## Outputs\n\n| name | meaning |\n|---|---|\n")
+	b.WriteString("\n## Outputs\n\n| Name | Description |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(module.Outputs)) {
 		o := module.Outputs[name]
 		meaning := cell(o.Description)

@@ -1,5 +1,5 @@
-# Servers on a CockroachDB of three nodes, both in one cluster. Where somebody else runs
-# the database (CockroachDB Cloud), leave its module out: see the README of modules/database.
+# Warifu servers and a three-node CockroachDB cluster in one Kubernetes cluster. For a
+# managed database such as CockroachDB Cloud, see modules/database/README.md.
 terraform {
   required_version = ">= 1.9"
 
@@ -15,22 +15,22 @@ terraform {
   }
 }
 
-# The cluster is the one that KUBE_CONFIG_PATH leads to.
+# Set KUBE_CONFIG_PATH to select the cluster.
 provider "kubernetes" {}
 
 variable "image" {
-  description = "Image of Warifu, with its tag or digest, from where your cluster finds it."
+  description = "Warifu image with a tag or digest, in a registry that your cluster can reach."
   type        = string
 }
 
 variable "namespace" {
-  description = "Namespace that is made."
+  description = "Namespace to create."
   type        = string
   default     = "warifu"
 }
 
 variable "monitoring_namespace" {
-  description = "Namespace of Grafana and Prometheus, which is there already."
+  description = "Existing namespace of Grafana and Prometheus."
   type        = string
   default     = "monitoring"
 }
@@ -77,11 +77,11 @@ module "observability" {
 }
 
 output "url" {
-  description = "Address of the API in the cluster."
+  description = "In-cluster URL of the API."
   value       = module.warifu.url
 }
 
 output "ca_certificate" {
-  description = "Authority of the server's certificate, for clients."
+  description = "CA certificate that clients use to verify the servers."
   value       = module.warifu.ca_certificate
 }

@@ -1,6 +1,6 @@
-# Servers in three regions, each a Kubernetes cluster, on one CockroachDB that spans them
-# and that somebody runs already: its nodes of a region are that region's gateways. Which
-# rows are where is the operator's DDL: placement.sql.
+# Warifu servers in three Kubernetes clusters, one per region, on an existing CockroachDB
+# cluster that spans those regions. Servers connect to the database nodes in their own
+# region. Apply placement.sql yourself to set row placement.
 terraform {
   required_version = ">= 1.9"
 
@@ -17,35 +17,35 @@ terraform {
 }
 
 variable "kubeconfig" {
-  description = "File with a context for each region."
+  description = "Path of a kubeconfig file with a context for each region."
   type        = string
 }
 
 variable "image" {
-  description = "Image of Warifu, with its tag or digest, from where the clusters find it."
+  description = "Warifu image with a tag or digest, in a registry that every cluster can reach."
   type        = string
 }
 
 variable "namespace" {
-  description = "Namespace that is made in each cluster."
+  description = "Namespace to create in each cluster."
   type        = string
   default     = "warifu"
 }
 
-# A module cannot be given providers by a loop, so the regions are written out below.
+# Terraform cannot pass providers to modules in a loop, so each region is listed below.
 variable "contexts" {
-  description = "The context of each region's cluster."
+  description = "Name of the kubeconfig context for each region."
   type        = object({ primary = string, second = string, third = string })
 }
 
 variable "store_urls" {
-  description = "URL of the database for each region, by way of that region's gateways, such as cockroach://warifu:…@eu-west.db.example:26257/warifu?sslmode=verify-full. Give it by TF_VAR_store_urls; Terraform's state holds it."
+  description = "Database URL for each region, pointing to that region's nodes, such as cockroach://warifu:…@eu-west.db.example:26257/warifu?sslmode=verify-full. Set it with TF_VAR_store_urls. It is stored in the Terraform state."
   type        = object({ primary = string, second = string, third = string })
   sensitive   = true
 
   validation {
     condition     = alltrue([for url in values(var.store_urls) : startswith(url, "cockroach://")])
-    error_message = "The URLs begin with cockroach://."
+    error_message = "Every URL in store_urls must start with cockroach://."
   }
 }
 
@@ -67,8 +67,8 @@ provider "kubernetes" {
   config_context = var.contexts.third
 }
 
-# One store has one set of keys: servers of all regions take each other's page tokens,
-# and hash an event's ID to the same word. See keys.tf of modules/service.
+# All regions share these keys, so that servers accept each other's page tokens and log
+# the same hash for an event ID. See modules/service/keys.tf.
 resource "tls_private_key" "shared" {
   for_each  = toset(["page-token", "log-hash"])
   algorithm = "ED25519"
@@ -78,7 +78,7 @@ locals {
   keys = { for name, key in tls_private_key.shared : name => sha256(key.private_key_pem) }
 }
 
-# The primary region migrates first. The others' Jobs find nothing to do.
+# The primary region migrates first. The other regions' Jobs then have nothing to do.
 module "primary" {
   source    = "./region"
   providers = { kubernetes = kubernetes.primary }
@@ -112,7 +112,7 @@ module "third" {
 }
 
 output "ca_certificates" {
-  description = "Authority of the servers' certificates in each region, for clients."
+  description = "CA certificate of each region, which clients use to verify the servers."
   value = {
     primary = module.primary.ca_certificate
     second  = module.second.ca_certificate

@@ -1,14 +1,12 @@
--- Where rows are. For the operator of the database, once, before `warifu migrate up`
--- makes the tables; not run in our CI, which has no CockroachDB. Put your regions in, as
--- SHOW REGIONS FROM CLUSTER names them. What never to do, and why, is in
--- docs/runbooks/cockroach.md.
+-- Row placement. Run this once, before `warifu migrate up` creates the tables. Replace
+-- the region names with yours from SHOW REGIONS FROM CLUSTER. This file has not been run,
+-- because CI has no CockroachDB. docs/runbooks/cockroach.md lists unsafe settings.
 --
--- Tables made after this are REGIONAL BY TABLE IN PRIMARY REGION, which is CockroachDB's
--- default for a database with a primary region and what Warifu wants: a claim waits for
--- one region. Servers elsewhere wait for the way there and back.
+-- Tables created afterwards default to REGIONAL BY TABLE IN PRIMARY REGION, which suits
+-- Warifu. Servers in other regions add a cross-region round trip to each claim.
 ALTER DATABASE warifu SET PRIMARY REGION "eu-west";
 ALTER DATABASE warifu ADD REGION "eu-central";
 ALTER DATABASE warifu ADD REGION "eu-north";
 
--- A region may be lost. Each write waits for the nearest other region from now on.
+-- Survive the loss of a region. Each write then waits for the nearest other region.
 ALTER DATABASE warifu SURVIVE REGION FAILURE;

@@ -1,4 +1,4 @@
-# Servers on a PostgreSQL that there is already, sized by a capacity plan.
+# Warifu servers on an existing PostgreSQL database, sized by a capacity plan.
 terraform {
   required_version = ">= 1.9"
 
@@ -14,39 +14,39 @@ terraform {
   }
 }
 
-# The cluster is the one that KUBE_CONFIG_PATH leads to.
+# Set KUBE_CONFIG_PATH to select the cluster.
 provider "kubernetes" {}
 
 variable "image" {
-  description = "Image of Warifu, with its tag or digest, from where your cluster finds it."
+  description = "Warifu image with a tag or digest, in a registry that your cluster can reach."
   type        = string
 }
 
 variable "namespace" {
-  description = "Namespace that is made."
+  description = "Namespace to create."
   type        = string
   default     = "warifu"
 }
 
 variable "store_url" {
-  description = "URL of the database, such as postgres://warifu:…@db.internal/warifu?sslmode=verify-full&sslrootcert=system. Give it by TF_VAR_store_url; Terraform's state holds it."
+  description = "Database URL, such as postgres://warifu:…@db.internal/warifu?sslmode=verify-full&sslrootcert=system. Set it with TF_VAR_store_url. It is stored in the Terraform state."
   type        = string
   sensitive   = true
 
   validation {
     condition     = startswith(var.store_url, "postgres://")
-    error_message = "The URL begins with postgres://."
+    error_message = "store_url must start with postgres://."
   }
 }
 
 variable "plan_file" {
-  description = "What `warifu plan capacity --store postgresql -o json` wrote, from a load test of yours; null: two servers of one CPU, which is a guess."
+  description = "File with the output of `warifu plan capacity --store postgresql -o json`. If null, you get two servers with one CPU each."
   type        = string
   default     = null
 }
 
 variable "host" {
-  description = "Name that clients reach the API by, at an Ingress; null: from inside the cluster only."
+  description = "Host name of the API's Ingress. If null, the API is reachable only inside the cluster."
   type        = string
   default     = null
 }
@@ -95,16 +95,16 @@ module "observability" {
 }
 
 output "url" {
-  description = "Address of the API in the cluster."
+  description = "In-cluster URL of the API."
   value       = module.warifu.url
 }
 
 output "ca_certificate" {
-  description = "Authority of the server's certificate, for clients."
+  description = "CA certificate that clients use to verify the servers."
   value       = module.warifu.ca_certificate
 }
 
 output "replicas" {
-  description = "Servers at least."
+  description = "Minimum number of servers."
   value       = module.warifu.replicas
 }

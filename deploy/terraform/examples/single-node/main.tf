@@ -1,5 +1,5 @@
-# One server with its own disk: no database to look after, and a pause at each upgrade
-# (docs/upgrades.md).
+# One server with the embedded store. It needs no database, but each upgrade causes a
+# short outage (docs/upgrades.md).
 terraform {
   required_version = ">= 1.9"
 
@@ -15,22 +15,22 @@ terraform {
   }
 }
 
-# The cluster is the one that KUBE_CONFIG_PATH leads to.
+# Set KUBE_CONFIG_PATH to select the cluster.
 provider "kubernetes" {}
 
 variable "image" {
-  description = "Image of Warifu, with its tag or digest, from where your cluster finds it."
+  description = "Warifu image with a tag or digest, in a registry that your cluster can reach."
   type        = string
 }
 
 variable "namespace" {
-  description = "Namespace that is made."
+  description = "Namespace to create."
   type        = string
   default     = "warifu"
 }
 
 variable "storage_class" {
-  description = "Class of the volume; null: the cluster's default."
+  description = "Storage class of the volume. If null, the cluster's default is used."
   type        = string
   default     = null
 }
@@ -53,16 +53,16 @@ module "warifu" {
 }
 
 output "url" {
-  description = "Address of the API in the cluster."
+  description = "In-cluster URL of the API."
   value       = module.warifu.url
 }
 
 output "ca_certificate" {
-  description = "Authority of the server's certificate, for clients."
+  description = "CA certificate that clients use to verify the servers."
   value       = module.warifu.ca_certificate
 }
 
 output "first_key_pod" {
-  description = "A pod that makes the first key, for kubectl create: see deploy/terraform/README.md."
+  description = "Manifest of a pod that creates the platform admin key. See deploy/terraform/README.md."
   value       = module.warifu.first_key_pod
 }

@@ -1,48 +1,48 @@
 variable "name" {
-  description = "Name of the cluster; everything that is made has it, or begins with it."
+  description = "Cluster name, used as the prefix of all resource names."
   type        = string
   default     = "cockroach"
 
   validation {
     condition     = can(regex("^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$", var.name))
-    error_message = "The name has 1-40 small letters, digits and hyphens, begins with a letter and ends with no hyphen."
+    error_message = "name must be 1-40 lowercase letters, digits or hyphens. It must start with a letter and must not end with a hyphen."
   }
 }
 
 variable "namespace" {
-  description = "Namespace, which is there already; the servers' too, since they mount the certificates."
+  description = "Existing namespace. The Warifu servers must use the same one, because they mount its certificates."
   type        = string
 
   validation {
     condition     = can(regex("^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$", var.namespace))
-    error_message = "The namespace is not one: 1-63 small letters, digits and hyphens."
+    error_message = "namespace must be 1-63 lowercase letters, digits or hyphens, and must not start or end with a hyphen."
   }
 }
 
 variable "image" {
-  description = "Image of CockroachDB with its tag or digest. Warifu needs 25.2 or newer. Read the makers' page on upgrades before you change it: they go by one major version at a time."
+  description = "CockroachDB image with a tag or digest. Warifu needs 25.2.17 or later. Read CockroachDB's upgrade guide before you change it, and upgrade one major version at a time."
   type        = string
   default     = "cockroachdb/cockroach:v25.2.19"
 
   validation {
     condition     = can(regex("[^/](:[A-Za-z0-9_][A-Za-z0-9_.-]*|@sha256:[0-9a-f]{64})$", var.image)) && !can(regex(":latest", var.image))
-    error_message = "The image has no tag or digest, or a tag that moves: a database is upgraded on purpose."
+    error_message = "image must have a fixed tag or a digest. A latest tag could upgrade the database unexpectedly."
   }
 }
 
 variable "nodes" {
-  description = "Nodes, each on a Kubernetes node of its own. Three survive the loss of one."
+  description = "Number of database nodes, each on a separate Kubernetes node. Three survive the loss of one."
   type        = number
   default     = 3
 
   validation {
     condition     = var.nodes >= 3 && var.nodes <= 99 && var.nodes == floor(var.nodes)
-    error_message = "A cluster has 3-99 nodes: with fewer, what was acknowledged would be lost with one of them."
+    error_message = "nodes must be a whole number from 3 to 99. A smaller cluster cannot survive the loss of a node."
   }
 }
 
 variable "resources" {
-  description = "CPU and memory of a node; the makers advise 4 vCPU or more, and 4 GiB for each vCPU."
+  description = "CPU and memory per node. Cockroach Labs recommends at least 4 vCPUs, and 4 GiB per vCPU."
   type = object({
     cpu    = string
     memory = string
@@ -51,7 +51,7 @@ variable "resources" {
 }
 
 variable "storage" {
-  description = "Volume of each node. class null: the cluster's default. A size that is changed later changes nothing: a volume is made larger by hand. It stays when the nodes are destroyed, but not when its namespace is."
+  description = "Volume of each node. class defaults to the cluster's default storage class. Changing size does not resize an existing volume. The volume is deleted only with its namespace."
   type = object({
     size  = optional(string, "100Gi")
     class = optional(string)
@@ -60,57 +60,57 @@ variable "storage" {
 
   validation {
     condition     = can(regex("^[1-9][0-9]*(Gi|Ti)$", var.storage.size))
-    error_message = "storage.size is like 100Gi or 2Ti."
+    error_message = "storage.size must be a whole number of Gi or Ti, such as 100Gi."
   }
 }
 
 variable "locality" {
-  description = "Where the nodes are, such as region=eu-west-1, by which the database places copies; null: it knows nothing of it."
+  description = "Location of the nodes, such as region=eu-west-1. CockroachDB uses it to place replicas."
   type        = string
   default     = null
 
   validation {
     condition     = var.locality == null ? true : can(regex("^[a-z-]+=[A-Za-z0-9_-]+(,[a-z-]+=[A-Za-z0-9_-]+)*$", var.locality))
-    error_message = "A locality is like region=eu-west-1,zone=a, from the large to the small."
+    error_message = "locality must be key=value pairs from broadest to narrowest, such as region=eu-west-1,zone=a."
   }
 }
 
 variable "database" {
-  description = "The database that is made for Warifu."
+  description = "Name of the database to create for Warifu."
   type        = string
   default     = "warifu"
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9_]{0,62}$", var.database))
-    error_message = "The database's name has small letters, digits and underscores, and begins with a letter."
+    error_message = "database must be 1-63 lowercase letters, digits or underscores, and must start with a letter."
   }
 }
 
 variable "user" {
-  description = "The user that Warifu is there, who has the database, and a certificate in the place of a password."
+  description = "SQL user to create for Warifu. It owns the database and authenticates with a client certificate."
   type        = string
   default     = "warifu"
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9_]{0,62}$", var.user)) && !contains(["root", "node", "admin", "public"], var.user)
-    error_message = "The user's name has small letters, digits and underscores, begins with a letter, and is none of the database's own."
+    error_message = "user must be 1-63 lowercase letters, digits or underscores, and must start with a letter. It cannot be root, node, admin or public."
   }
 }
 
 variable "metrics_from" {
-  description = "Namespaces whose pods may reach the database's console and metrics. Its SQL port is open to pods of its own namespace alone."
+  description = "Namespaces whose pods may reach the database's console and metrics. Only pods in the database's namespace may reach the SQL port."
   type        = list(string)
   default     = ["monitoring"]
 }
 
 variable "labels" {
-  description = "Further labels of everything."
+  description = "Additional labels for all resources."
   type        = map(string)
   default     = {}
 
   validation {
     condition     = alltrue([for key in keys(var.labels) : !startswith(key, "app.kubernetes.io/")])
-    error_message = "Labels of app.kubernetes.io/ are the module's: selectors rest on them."
+    error_message = "Label keys must not start with app.kubernetes.io/, because the module uses those in selectors."
   }
 }
 

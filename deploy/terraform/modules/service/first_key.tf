@@ -38,6 +38,6 @@ locals {
 }
 
 output "first_key_pod" {
-  description = "Embedded store: a pod, in JSON for kubectl create, that makes the first key and prints it to its log; the README says how to use it. null on a database."
+  description = "JSON manifest for kubectl create. The pod creates the embedded store's platform admin key and prints it to its log. null on a database."
   value       = local.first_key_pod == null ? null : jsonencode(local.first_key_pod)
 }

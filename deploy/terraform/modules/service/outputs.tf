@@ -4,36 +4,36 @@ output "service_name" {
 }
 
 output "url" {
-  description = "Address of the API in the cluster, for WARIFU_URL."
+  description = "In-cluster URL of the API, for WARIFU_URL."
   value       = "${lower(local.scheme)}://${var.name}.${var.namespace}.svc:${local.api_port}"
 }
 
 output "ca_certificate" {
-  description = "The authority of the generated certificate, in PEM, for clients; null where there is none."
+  description = "PEM CA certificate that clients use to verify the servers, or null unless tls is generated."
   value       = one(tls_self_signed_cert.ca[*].cert_pem)
 }
 
 output "replicas" {
-  description = "Servers, or the least of them where they are scaled."
+  description = "Number of servers, or the minimum with autoscaling."
   value       = local.replicas
 }
 
 output "resources" {
-  description = "CPU and memory of a server."
+  description = "CPU and memory per server."
   value       = local.resources
 }
 
 output "settings" {
-  description = "What the server is configured with. It has names of files with secrets, and no secret."
+  description = "Server configuration. It contains the paths of secret files, but no secrets."
   value       = local.settings
 }
 
 output "termination_grace_seconds" {
-  description = "How long a pod has to end."
+  description = "Termination grace period of the server pods."
   value       = local.grace
 }
 
 output "migrate_job" {
-  description = "Name of the Job that migrated the schema; null where the store is embedded."
+  description = "Name of the schema migration Job, or null with the embedded store."
   value       = one([for job in kubernetes_job_v1.migrate : job.metadata[0].name])
 }

@@ -50,7 +50,7 @@ resource "kubernetes_horizontal_pod_autoscaler_v2" "servers" {
   lifecycle {
     precondition {
       condition     = var.autoscaling.max >= local.replicas
-      error_message = "autoscaling.max is less than the replicas that there are at least."
+      error_message = "autoscaling.max must be at least the number of replicas."
     }
   }
 }

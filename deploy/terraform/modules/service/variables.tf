@@ -1,52 +1,52 @@
 variable "name" {
-  description = "Name of the installation; everything that is made has it, or begins with it."
+  description = "Installation name, used as the prefix of all resource names."
   type        = string
   default     = "warifu"
 
   validation {
     condition     = can(regex("^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$", var.name))
-    error_message = "The name has 1-40 small letters, digits and hyphens, begins with a letter and ends with no hyphen."
+    error_message = "name must be 1-40 lowercase letters, digits or hyphens. It must start with a letter and must not end with a hyphen."
   }
 }
 
 variable "namespace" {
-  description = "Namespace, which is there already."
+  description = "Existing namespace to install into."
   type        = string
 
   validation {
     condition     = can(regex("^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$", var.namespace))
-    error_message = "The namespace is not one: 1-63 small letters, digits and hyphens."
+    error_message = "namespace must be 1-63 lowercase letters, digits or hyphens, and must not start or end with a hyphen."
   }
 }
 
 variable "image" {
-  description = "Image of Warifu with its tag or digest. Another one is an upgrade: the schema is migrated before servers are replaced."
+  description = "Warifu image with a tag or digest. When it changes, the schema is migrated and then the servers are replaced."
   type        = string
 
   validation {
     condition     = can(regex("[^/](:[A-Za-z0-9_][A-Za-z0-9_.-]*|@sha256:[0-9a-f]{64})$", var.image)) && !endswith(var.image, ":latest")
-    error_message = "The image has no tag or digest, or the tag latest: what runs would depend on when a pod was started."
+    error_message = "image must have a digest or a tag other than latest, so that all pods run the same version."
   }
 }
 
 variable "image_pull_secrets" {
-  description = "Names of secrets that the image is pulled with."
+  description = "Names of image pull Secrets."
   type        = list(string)
   default     = []
 }
 
 variable "store" {
-  description = "embedded: one server with its own disk; postgres or cockroach: servers that share a database."
+  description = "Use embedded for one server with its own volume. Use postgres or cockroach for servers that share a database."
   type        = string
 
   validation {
     condition     = contains(["embedded", "postgres", "cockroach"], var.store)
-    error_message = "The store is embedded, postgres or cockroach."
+    error_message = "store must be embedded, postgres or cockroach."
   }
 }
 
 variable "store_url_secret" {
-  description = "Secret, and its key, with the URL of the database (postgres://… or cockroach://…). It is mounted as a file and is in no argument and no variable. Needed unless the store is embedded."
+  description = "Secret name and key that hold the database URL (postgres://… or cockroach://…). The URL is mounted as a file, never passed as an argument or environment variable. Required unless store is embedded."
   type = object({
     name = string
     key  = optional(string, "url")
@@ -55,34 +55,34 @@ variable "store_url_secret" {
 
   validation {
     condition     = (var.store == "embedded") == (var.store_url_secret == null)
-    error_message = "A database needs store_url_secret, and the embedded store takes none."
+    error_message = "store_url_secret is required for a database, and must not be set for the embedded store."
   }
 }
 
 variable "store_certs_secret" {
-  description = "Secret with certificates for the way to the database, mounted at /run/warifu/store-certs: name them in the URL (sslrootcert, sslcert, sslkey)."
+  description = "Secret with certificates for the database connection, mounted at /run/warifu/store-certs. Refer to the files in the URL (sslrootcert, sslcert, sslkey)."
   type        = string
   default     = null
 
   validation {
     condition     = var.store != "embedded" || var.store_certs_secret == null
-    error_message = "The embedded store has no way to a database, and so no store_certs_secret."
+    error_message = "store_certs_secret must not be set for the embedded store."
   }
 }
 
 variable "replicas" {
-  description = "Servers. null: as the capacity plan says, else 2 (1 where the store is embedded)."
+  description = "Number of servers. Defaults to the capacity plan's value, or 2 without a plan. The embedded store always has 1."
   type        = number
   default     = null
 
   validation {
     condition     = var.replicas == null ? true : (var.store == "embedded" ? var.replicas == 1 : var.replicas >= 2 && var.replicas == floor(var.replicas))
-    error_message = "An embedded store has exactly 1 server; a database has 2 or more, so that one may be replaced while another answers."
+    error_message = "replicas must be 1 for the embedded store. On a database it must be a whole number of at least 2, so that one server is available while another is replaced."
   }
 }
 
 variable "autoscaling" {
-  description = "Databases only: servers are added up to max while their CPU is busier than cpu_percent of what they request. null: the number is fixed. min is the number of replicas. Each server has its own connections, as many as without it: the database has to take max times (store_conns + store_sweep_conns + 1)."
+  description = "Scales from replicas up to max servers when CPU usage exceeds cpu_percent of the request. Not available with the embedded store. The database must accept max * (store_conns + store_sweep_conns + 1) connections."
   type = object({
     max         = number
     cpu_percent = optional(number, 60)
@@ -91,16 +91,16 @@ variable "autoscaling" {
 
   validation {
     condition     = var.autoscaling == null || var.store != "embedded"
-    error_message = "An embedded store has one server and is not scaled: give it more CPU, or take a database."
+    error_message = "The embedded store runs one server and cannot autoscale. Give it more CPU, or use a database."
   }
   validation {
     condition     = var.autoscaling == null ? true : var.autoscaling.max >= 2 && var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 95
-    error_message = "autoscaling.max is 2 or more, and cpu_percent is within 10-95."
+    error_message = "autoscaling.max must be at least 2, and autoscaling.cpu_percent must be from 10 to 95."
   }
 }
 
 variable "capacity_plan" {
-  description = "What `warifu plan capacity -o json` said, decoded: jsondecode(file(\"plan.json\")). Replicas, CPU, memory, filter, connections and disk come from it, where no variable says otherwise."
+  description = "Decoded output of `warifu plan capacity -o json`, such as jsondecode(file(\"plan.json\")). It sets replicas, CPU, memory, filter size, connections and disk size, unless another variable overrides them."
   type        = any
   default     = null
 
@@ -109,16 +109,16 @@ variable "capacity_plan" {
       for name in ["replicas", "vcpus_per_replica", "memory_bytes_per_replica", "filter_bytes_per_replica", "disk_bytes", "connections"] :
       try(tonumber(var.capacity_plan[name]) >= 0, false)
     ])
-    error_message = "The capacity plan lacks a figure: give it the whole output of `warifu plan capacity -o json`, decoded."
+    error_message = "capacity_plan is missing a value. Pass the complete, decoded output of `warifu plan capacity -o json`."
   }
   validation {
     condition     = var.capacity_plan == null ? true : try(var.capacity_plan.demand.store, "") == { embedded = "embedded", postgres = "postgresql", cockroach = "cockroachdb" }[var.store]
-    error_message = "The capacity plan is for another store: plan again with --store."
+    error_message = "capacity_plan was created for a different store. Run `warifu plan capacity` again with the matching --store."
   }
 }
 
 variable "resources" {
-  description = "CPU and memory of a server, in the place of the plan's, in Kubernetes' units. There is no limit of CPU: a server that is throttled lets leases run out."
+  description = "CPU and memory per server in Kubernetes units, overriding the capacity plan. No CPU limit is set, because throttling can cause leases to expire."
   type = object({
     cpu    = string
     memory = string
@@ -127,7 +127,7 @@ variable "resources" {
 }
 
 variable "storage" {
-  description = "Embedded store: the volume that it is kept on. size null: 1.5 times the plan's disk, else 20Gi. class null: the cluster's default. A size that is changed later changes nothing: a volume is made larger by hand. It is kept when the servers are destroyed, but not when its namespace is."
+  description = "Volume of the embedded store. size defaults to 1.5 times the plan's disk size, or 20Gi without a plan. class defaults to the cluster's default storage class. Changing size does not resize an existing volume. The volume is deleted only with its namespace."
   type = object({
     size  = optional(string)
     class = optional(string)
@@ -136,7 +136,7 @@ variable "storage" {
 }
 
 variable "settings" {
-  description = "Further settings of the server by their names (`warifu config print` lists them), such as log_level. Secrets and what this module sets itself are refused."
+  description = "Additional server settings, such as log_level. `warifu config print` lists them. Secrets and settings that this module manages are rejected."
   type        = map(string)
   default     = {}
 
@@ -146,16 +146,16 @@ variable "settings" {
       "drain_delay", "shutdown_timeout", "tls_cert_file", "tls_key_file", "tls_client_ca_file", "page_token_key_file",
       "log_hash_key_file", "seal_key_files", "webhook_secret_file", "oidc_client_secret_file", "tenants",
     ])) == 0
-    error_message = "One of these settings is the module's own, has a variable, or is a secret: see the README's list. With tls_client_ca_file the kubelet could not probe; tenants are declared with `warifu apply`."
+    error_message = "settings contains a key that this module manages or does not support. Use the module's variables for listeners, the store, shutdown, TLS and key files, and `warifu apply` for tenants. journal is not configurable, and tls_client_ca_file would block the kubelet's probes."
   }
   validation {
     condition     = alltrue([for name in keys(var.settings) : can(regex("^[a-z][a-z0-9_]*$", name))])
-    error_message = "Settings have names as in the configuration file: log_level, and not WARIFU_LOG_LEVEL or --log-level."
+    error_message = "Keys in settings must use configuration file names, such as log_level, not WARIFU_LOG_LEVEL or --log-level."
   }
 }
 
 variable "secret_files" {
-  description = "Settings that name a file with a secret, and the secret that has it: webhook_secret_file, oidc_client_secret_file."
+  description = "Maps webhook_secret_file or oidc_client_secret_file to the Secret and key that hold its value."
   type = map(object({
     secret = string
     key    = string
@@ -164,18 +164,18 @@ variable "secret_files" {
 
   validation {
     condition     = length(setsubtract(keys(var.secret_files), ["webhook_secret_file", "oidc_client_secret_file"])) == 0
-    error_message = "secret_files takes webhook_secret_file and oidc_client_secret_file."
+    error_message = "secret_files accepts only webhook_secret_file and oidc_client_secret_file."
   }
 }
 
 variable "keys_secret" {
-  description = "Secret with the keys page-token and log-hash, 16 bytes or more each, which all servers share. null: one is made, and the state of Terraform holds it."
+  description = "Secret with the entries page-token and log-hash, at least 16 bytes each, shared by all servers. If null, the module generates them and they are stored in the Terraform state."
   type        = string
   default     = null
 }
 
 variable "seal_keys" {
-  description = "Secret with the keys that results are sealed with, and their names in it, which are the keys' IDs, the one for new results first. null: results are not sealed."
+  description = "Keys that encrypt results at rest. ids lists entries of the Secret, whose names are the key IDs. The first encrypts new results. If null, results are not encrypted."
   type = object({
     secret = string
     ids    = list(string)
@@ -184,79 +184,79 @@ variable "seal_keys" {
 
   validation {
     condition     = var.seal_keys == null ? true : length(var.seal_keys.ids) > 0
-    error_message = "seal_keys.ids names at least one key."
+    error_message = "seal_keys.ids must list at least one key."
   }
 }
 
 variable "tls" {
-  description = "generated: a certificate of an authority that is made with it; both private keys are in Terraform's state. secret: the kubernetes.io/tls secret tls_secret, which may be renewed under way. off: something beside the server ends TLS, and the pod network is trusted."
+  description = "With generated, the module creates a CA and a certificate, and both private keys are stored in the Terraform state. With secret, servers use tls_secret. With off, you terminate TLS elsewhere and trust the pod network."
   type        = string
   default     = "generated"
 
   validation {
     condition     = contains(["generated", "secret", "off"], var.tls)
-    error_message = "tls is generated, secret or off."
+    error_message = "tls must be generated, secret or off."
   }
 }
 
 variable "tls_secret" {
-  description = "The secret where tls is secret."
+  description = "Name of the kubernetes.io/tls Secret to use when tls is secret. Servers reload it when it is renewed."
   type        = string
   default     = null
 
   validation {
     condition     = (var.tls == "secret") == (var.tls_secret != null)
-    error_message = "tls_secret is needed where tls is secret, and only there."
+    error_message = "tls_secret is required when tls is secret, and must not be set otherwise."
   }
 }
 
 variable "tls_names" {
-  description = "Further DNS names of the generated certificate; the service's are in it."
+  description = "Additional DNS names for the generated certificate. The Service's names are always included."
   type        = list(string)
   default     = []
 }
 
 variable "drain_delay_seconds" {
-  description = "After SIGTERM: how long a server serves on while /readyz says no, so that whatever is in front looks away. Longer than the readiness probe takes to notice, which is 5 s."
+  description = "How long a server keeps serving after SIGTERM while /readyz fails, so that load balancers can remove it. Must exceed the 5 s that the readiness probe needs."
   type        = number
   default     = 10
 
   validation {
     condition     = var.drain_delay_seconds >= 6 && var.drain_delay_seconds <= 300
-    error_message = "drain_delay_seconds is within 6-300: the readiness probe needs 5 s to notice."
+    error_message = "drain_delay_seconds must be from 6 to 300. The readiness probe needs 5 s to notice a shutdown."
   }
 }
 
 variable "shutdown_timeout_seconds" {
-  description = "After the drain delay: how long requests under way may take."
+  description = "How long requests in flight may take to finish after the drain delay."
   type        = number
   default     = 20
 
   validation {
     condition     = var.shutdown_timeout_seconds >= 5 && var.shutdown_timeout_seconds <= 600
-    error_message = "shutdown_timeout_seconds is within 5-600."
+    error_message = "shutdown_timeout_seconds must be from 5 to 600."
   }
 }
 
 variable "migrate_timeout_seconds" {
-  description = "How long the migration may take before the rollout is given up. It may be run again."
+  description = "How long the migration may take before the rollout fails. It is safe to run again."
   type        = number
   default     = 900
 
   validation {
     condition     = var.migrate_timeout_seconds >= 60
-    error_message = "migrate_timeout_seconds is 60 or more."
+    error_message = "migrate_timeout_seconds must be at least 60."
   }
 }
 
 variable "topology_key" {
-  description = "Label of nodes over whose values servers are spread, beside the nodes themselves."
+  description = "Node label to spread servers across. They are also spread across nodes."
   type        = string
   default     = "topology.kubernetes.io/zone"
 }
 
 variable "ingress" {
-  description = "An Ingress for the API and, where the setting console is \"true\", the console. Where the server has TLS, tell your controller by its annotation that the backend does. null: none."
+  description = "Optional Ingress for the API, and for the console if it is enabled in settings. Unless tls is off, add your controller's annotation for an HTTPS backend."
   type = object({
     host        = string
     class_name  = string
@@ -267,7 +267,7 @@ variable "ingress" {
 }
 
 variable "network_policy" {
-  description = "Who may connect: pods of the namespaces in api_from ([]: from everywhere) to the API, those of metrics_from to the metrics. null: no policy, and metrics are open to the whole pod network."
+  description = "Namespaces whose pods may reach the API (api_from) and the metrics (metrics_from). An empty api_from allows all sources. If null, there is no policy and any pod can read the metrics."
   type = object({
     api_from     = optional(list(string), [])
     metrics_from = optional(list(string), ["monitoring"])
@@ -276,18 +276,18 @@ variable "network_policy" {
 }
 
 variable "service_monitor" {
-  description = "A ServiceMonitor for the Prometheus operator, whose resource definitions have to be in the cluster before the plan."
+  description = "Create a ServiceMonitor. Install the Prometheus Operator's CRDs before you plan."
   type        = bool
   default     = false
 }
 
 variable "labels" {
-  description = "Further labels of everything."
+  description = "Additional labels for all resources."
   type        = map(string)
   default     = {}
 
   validation {
     condition     = alltrue([for key in keys(var.labels) : !startswith(key, "app.kubernetes.io/")])
-    error_message = "Labels of app.kubernetes.io/ are the module's: selectors rest on them."
+    error_message = "Label keys must not start with app.kubernetes.io/, because the module uses those in selectors."
   }
 }

@@ -15,23 +15,23 @@ terraform {
 }
 
 variable "namespace" {
-  description = "Namespace that is made."
+  description = "Namespace to create."
   type        = string
 }
 
 variable "image" {
-  description = "Image of Warifu."
+  description = "Warifu image with a tag or digest."
   type        = string
 }
 
 variable "store_url" {
-  description = "URL of the database, by way of the region's gateways."
+  description = "Database URL that points to this region's nodes."
   type        = string
   sensitive   = true
 }
 
 variable "keys" {
-  description = "The keys that all servers of the store share: page-token and log-hash."
+  description = "The page-token and log-hash keys that all servers share."
   type        = map(string)
   sensitive   = true
 }
@@ -71,6 +71,6 @@ module "warifu" {
 }
 
 output "ca_certificate" {
-  description = "Authority of the servers' certificate, for clients."
+  description = "CA certificate that clients use to verify the servers."
   value       = module.warifu.ca_certificate
 }
