@@ -1,0 +1,47 @@
+package docs_test
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/docs"
+)
+
+const invariants = 11
+
+// testLink matches a link such as [`TestExplore`](../storage/claim/explorer_test.go).
+var testLink = regexp.MustCompile("\\[`(Test\\w+)`\\]\\(([^)]+_test\\.go)\\)")
+
+// TestInvariantsNameTheirTests fails if guarantees.md omits an invariant or links to a test that does not exist.
+func TestInvariantsNameTheirTests(t *testing.T) {
+	t.Parallel()
+	page, err := fs.ReadFile(docs.Files, "guarantees.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := 1; n <= invariants; n++ {
+		_, rest, found := strings.Cut(string(page), fmt.Sprintf("\n| I%d |", n))
+		if !found {
+			t.Errorf("I%d is not defined", n)
+			continue
+		}
+		row, _, _ := strings.Cut(rest, "\n")
+		links := testLink.FindAllStringSubmatch(row, -1)
+		if len(links) == 0 || len(links) != strings.Count(row, "`Test") {
+			t.Errorf("I%d must name at least one test, and link each to its file", n)
+		}
+		for _, link := range links {
+			name, file := link[1], link[2]
+			source, err := os.ReadFile(file)
+			if err != nil {
+				t.Errorf("I%d: %v", n, err)
+			} else if !strings.Contains(string(source), "\nfunc "+name+"(") {
+				t.Errorf("I%d: %s does not define %s", n, file, name)
+			}
+		}
+	}
+}
