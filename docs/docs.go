@@ -7,5 +7,5 @@ import "embed"
 // Files are the pages. A new folder has to be named here; a test of server/docs
 // finds the one that was forgotten.
 //
-//go:embed *.md reference runbooks
+//go:embed *.md design reference runbooks
 var Files embed.FS
