@@ -65,7 +65,7 @@ func (c *Client) withdraw(e *Event, s claimSettings) {
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		if err := c.claims.do(ctx, call); err != nil {
-			c.log.WarnContext(ctx, "warifu: a claim that nobody waits for may be granted", "consumer", call.item.request.GetConsumer(), "error", err)
+			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
 			return
 		}
 		c.returnOrphan(call)
@@ -82,7 +82,7 @@ func (c *Client) fetch(ctx context.Context, e *Event, s claimSettings, record *w
 		c.leave(e, s, record, err)
 	}
 	if err != nil || full.Decision != Duplicate && full.Decision != Granted {
-		c.log.WarnContext(ctx, "warifu: a stored result could not be fetched", "consumer", e.Consumer, "error", err)
+		c.log.WarnContext(ctx, "warifu: failed to fetch a stored result", "consumer", e.Consumer, "error", err)
 		return without
 	}
 	return full

@@ -25,7 +25,7 @@ func (c *Client) admit() *Error {
 func away(after time.Duration) *Error {
 	return &Error{
 		Op: opClaim, kind: ErrUnavailable, NotApplied: true, RetryAfter: after,
-		Message: "nobody has answered for a while, and the server was not asked",
+		Message: "the circuit breaker is open, so the claim was not sent",
 	}
 }
 

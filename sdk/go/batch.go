@@ -244,7 +244,7 @@ func (b *batcher[I, R]) exchange(batch []*call[I, R]) {
 	sentAt := time.Now()
 	replies, err := b.send(ctx, batch)
 	if err == nil && len(replies) != len(batch) {
-		err = fmt.Errorf("%d answers to %d items", len(replies), len(batch))
+		err = fmt.Errorf("the response has %d results for %d items", len(replies), len(batch))
 	}
 	var whole *Error
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// ClaimOption sets what belongs to one claim rather than to the event.
+// ClaimOption configures a single claim.
 type ClaimOption interface{ applyClaim(*claimSettings) }
 
 type claimSettings struct {
@@ -31,23 +31,23 @@ type claimOptionFunc func(*claimSettings)
 
 func (f claimOptionFunc) applyClaim(s *claimSettings) { f(s) }
 
-// WithAttemptID sets the attempt's UUID, for callers that keep it and may send
-// the claim again themselves, after ErrOutcomeUnknown or a restart. It must be
-// random, and used by one attempt only. By default each call makes its own.
+// WithAttemptID sets the attempt's UUID. Use it to retry a claim yourself after
+// [ErrOutcomeUnknown] or a restart. The ID must be random and must not be shared
+// between attempts. By default, each call generates a new one.
 func WithAttemptID(id string) ClaimOption {
 	return claimOptionFunc(func(s *claimSettings) { s.attemptID = id })
 }
 
-// WithLease sets how long the attempt may work before others may take over: 1 s
-// to 24 h, at most the consumer's maximum. By default the consumer's default
-// (30 s). Do extends it as long as its handler runs.
+// WithLease sets the lease duration, after which another attempt may take over. It
+// must be between 1 s and 24 h, and within the consumer's maximum. The default is the
+// consumer's default lease, normally 30 s. Do renews the lease while its handler runs.
 func WithLease(d time.Duration) ClaimOption {
 	return claimOptionFunc(func(s *claimSettings) { s.lease = d })
 }
 
-// WithWait lets the server wait up to d (at most 30 s) for another attempt to
-// end before it answers IN_PROGRESS. Such claims travel alone. A lease begins
-// when it is granted: the wait uses none of it up.
+// WithWait makes the server wait up to d, at most 30 s, for another attempt to finish
+// before it returns InProgress. Claims that wait are not batched. The wait does not
+// count against the lease, which starts when it is granted.
 func WithWait(d time.Duration) ClaimOption {
 	return claimOptionFunc(func(s *claimSettings) { s.wait = d })
 }
@@ -72,18 +72,20 @@ func applied(opts []ClaimOption) claimSettings {
 	return s
 }
 
-// Claim asks whether one new attempt may act on the event. The answer is data,
-// whichever it is; an error means that the question was not answered, and then
-// nobody may act. A claim that was Granted is to be completed or released by
-// its caller; see [Client.Do], which does it.
+// Claim requests permission to process an event. Every decision, not only Granted, is
+// returned with a nil error. If the error is not nil, do not process the event. After
+// Granted, call [Client.Complete] or [Client.Release]. [Client.Do] does this for you.
 //
-// Where nobody can be asked and the failure policy in force is FAIL_OPEN, the client
-// answers itself: Duplicate or Mismatch for what it saw completed, InProgress for
-// what it works on, and otherwise Unprotected: the caller may act, without a lease or
-// a fence, and says with the grant what became of it. Complete journals that the
-// effect finished, Release that nothing happened; what nobody ends may have run. The
-// journal is reconciled when the server is back. What ran unprotected and is not
-// reconciled yet is answered by the client meanwhile, as long as it remembers it.
+// If the server or its store is unavailable and the failure policy is FAIL_OPEN, the
+// client decides locally. It returns Duplicate or Mismatch for an event in its cache
+// of completions, and InProgress for an event it is processing. Otherwise it returns
+// Unprotected, with a grant that has no lease or fencing token.
+//
+// For an unprotected grant, call Complete to journal that the work finished, or
+// Release to journal that nothing happened. A grant with neither is journaled as a
+// run that may have happened. The client reconciles the journal when the server
+// recovers. Until then, it decides claims for those events locally while they remain
+// in its cache.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
 	if !c.open.enter() {
 		return Claim{}, closed(opClaim)
@@ -93,14 +95,15 @@ func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim
 	return answer, err.std()
 }
 
-// Record claims and, when granted, completes in one durable write. The grant
-// then says Recorded. Called before the effect it makes the effect happen at
-// most once; called after it, a second effect is found out but not prevented.
+// Record claims an event and, if the claim is granted, completes it in the same
+// durable write and sets Grant.Recorded. Call it before the side effect for
+// at-most-once processing. Calling it afterwards detects a repeated effect but does
+// not prevent it.
 //
-// Unprotected has no grant here: whether the effect came before this call or is to
-// come after it, nobody will say more. It is journaled as a run that may have
-// happened, which is found out and never taken for a completion. Who would rather
-// have it recorded uses Claim and Complete.
+// If the claim fails open, Record returns Unprotected without a grant. The client
+// cannot know whether the effect happened, so it journals a run that may have
+// happened. Reconciliation never treats such a run as a completion. To have the
+// completion stored after an outage, use Claim and Complete instead.
 func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...ClaimOption) (Claim, error) {
 	if !c.open.enter() {
 		return Claim{}, closed(opClaim)

@@ -37,8 +37,8 @@ const (
 	opReconcile = "reconcile"
 )
 
-// Client asks one server for one tenant. It is safe for concurrent use, and
-// meant to be shared: calls that are made at the same time travel together.
+// Client is a connection to one Warifu server on behalf of one tenant. It is safe
+// for concurrent use. Share one Client, because it batches concurrent calls.
 type Client struct {
 	rpc     warifuv1connect.ClaimServiceClient
 	retry   RetryPolicy
@@ -72,10 +72,12 @@ type Client struct {
 	closed   error
 }
 
-// New returns a client of the server at url, "http://127.0.0.1:8080" for one. An
-// empty url is read from WARIFU_URL, a missing API key from WARIFU_API_KEY. It
-// reports all faults of its arguments at once, and sends nothing, unless a journal
-// (see [WithJournal]) has runs to reconcile: that begins at once.
+// New returns a client for the server at url, such as "http://127.0.0.1:8080". If
+// url is empty, New reads WARIFU_URL. Without [WithAPIKey], it reads WARIFU_API_KEY.
+// The error lists all invalid arguments.
+//
+// New does not contact the server. However, if the journal (see [WithJournal]) holds
+// unreconciled runs, the client starts reconciling them in the background.
 func New(url string, opts ...Option) (*Client, error) {
 	cfg, err := newConfig(url, opts)
 	if err != nil {
@@ -123,12 +125,13 @@ func (c *Client) prepare(cfg *config) (err error) {
 	return nil
 }
 
-// Close waits for the calls under way, handlers of Do included, and refuses new
-// ones with ErrClosed. To hurry it, end the contexts of the calls first. Then it
-// resends pending completions and reconciles unprotected runs, each for as long as
-// [WithCloseTimeout] allows. An [*UnrecordedError] reports the completions that
-// remain, a [*JournaledError] the runs. It may be called more than once, and returns
-// the same each time.
+// Close waits for calls in flight, including handlers run by Do. New calls return
+// [ErrClosed]. To close sooner, cancel the contexts of those calls first.
+//
+// Close then resends pending completions and reconciles unprotected runs, each for
+// up to the [WithCloseTimeout] duration. It returns an [*UnrecordedError] if
+// completions remain and a [*JournaledError] if runs remain. Repeated calls return
+// the same error.
 func (c *Client) Close() error {
 	c.closing.Do(func() {
 		c.open.close()

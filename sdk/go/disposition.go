@@ -7,50 +7,49 @@ import (
 	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
-// ActionKind is what becomes of a message.
+// ActionKind is what to do with a broker message.
 type ActionKind uint8
 
-// The kinds.
+// Action kinds.
 const (
-	// ActionKeep: neither ack nor nack yet. The event may be acted on, and what
-	// that comes to decides.
+	// ActionKeep means neither ack nor nack yet. Process the event first.
 	ActionKeep ActionKind = iota
-	// ActionAck: the sender may stop sending.
+	// ActionAck means acknowledge the message.
 	ActionAck
-	// ActionNack: let the message come again, not before Delay is over.
+	// ActionNack means have the broker redeliver the message after Action.Delay.
 	ActionNack
-	// ActionDeadLetter: put it where somebody looks. Coming again cannot help.
+	// ActionDeadLetter means move the message to a dead-letter queue. Redelivery cannot help.
 	ActionDeadLetter
-	// ActionPark: keep it apart until an operator has resolved the event, or, where
-	// the broker cannot, nack it with Delay.
+	// ActionPark means set the message aside until an operator resolves the event. If
+	// the broker cannot do that, nack it with Action.Delay.
 	ActionPark
 )
 
 var actionNames = [...]string{"KEEP", "ACK", "NACK", "DEAD_LETTER", "PARK"}
 
-// String returns the kind's name.
+// String returns the kind's name, such as "ACK".
 func (k ActionKind) String() string { return name(actionNames[:], int(k)) }
 
-// Action is what to do with the message that brought an event.
+// Action tells a consumer what to do with the message that delivered an event.
 type Action struct {
 	Kind ActionKind
-	// Delay, with ActionNack and ActionPark, is how long the message should stay
-	// away: at least what the server asked for, up to half more by chance, so that
-	// messages do not come back together, and at most NackDelayMax.
+	// Delay is the redelivery delay for ActionNack and ActionPark. It is the delay the
+	// server requested, or the minimum below if that is longer, plus up to 50% jitter.
+	// It never exceeds NackDelayMax.
 	Delay time.Duration
 }
 
-// Bounds of an action's delay.
+// Bounds of [Action.Delay].
 const (
-	// NackDelayMin is the least delay where nobody said when to come again.
+	// NackDelayMin is the minimum delay of a nack.
 	NackDelayMin = time.Second
-	// NackDelayMend is the least delay where somebody has to mend something first:
-	// a key, a consumer, a proxy, the server.
+	// NackDelayMend is the minimum delay after an error that an operator must fix,
+	// such as a bad API key, an undeclared consumer, or a broken proxy or server.
 	NackDelayMend = time.Minute
-	// ParkDelay is the least delay of an event in doubt.
+	// ParkDelay is the minimum delay for an event in doubt.
 	ParkDelay = 5 * time.Minute
-	// NackDelayMax bounds delays, whatever was asked: an owner may complete long
-	// before its lease ends. Brokers take as much.
+	// NackDelayMax caps every delay, because the lease holder may complete long before
+	// its lease expires. It is also within the delay limits of common brokers.
 	NackDelayMax = 15 * time.Minute
 )
 
@@ -89,10 +88,10 @@ var rules = map[error]rule{
 	ErrReply: ruleMend, ErrInternal: ruleMend,
 }
 
-// Disposition says what to do with a message after Claim or Record returned c and
-// err. After GRANTED and UNPROTECTED that is ActionKeep: ack when the completion is
-// acknowledged, or the unprotected effect has finished, and see what its error says
-// otherwise.
+// Disposition returns the action for a message after [Client.Claim] or [Client.Record]
+// returned c and err. It returns ActionKeep for Granted and Unprotected unless
+// c.Accepted is set. In that case, process the event and ack once the completion
+// succeeds or the unprotected work has finished.
 func Disposition(c Claim, err error) Action { return disposition(&c, err, rand.Float64()) }
 
 func disposition(c *Claim, err error, spread float64) Action {
@@ -114,10 +113,10 @@ func disposition(c *Claim, err error, spread float64) Action {
 	return ruleNack.action(0, spread)
 }
 
-// DispositionOf says what to do with a message after Do or [DoJSON] returned r and
-// err. Acceptance decides before the error does. A handler's own error is nacked,
-// whatever its calls for other events came to; so is one that [Retryable] marks.
-// Package inbox has a Disposition of its own.
+// DispositionOf returns the action for a message after [Client.Do] or [DoJSON]
+// returned r and err. If r.Accepted is set, the action is ActionAck regardless of err.
+// A handler's own error gives ActionNack, even if it is marked [Retryable] or wraps
+// an error from a call for another event. For package inbox, use inbox.Disposition.
 func DispositionOf(r Result, err error) Action { return dispositionOf(&r, err, rand.Float64()) }
 
 func dispositionOf(r *Result, err error, spread float64) Action {

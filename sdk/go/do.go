@@ -10,35 +10,38 @@ import (
 	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
-// Handler acts on one event. Its context ends when the caller's does and when
-// the lease is lost; then context.Cause says ErrLeaseLost, and the handler must
-// change nothing more. What it returns decides the event:
+// Handler processes one event. Its context is canceled when the caller's context is
+// done or the lease is lost. After a lost lease, context.Cause matches [ErrLeaseLost]
+// and the handler must stop making changes.
 //
-//   - a Completion and no error: stored, and replayed to every duplicate;
-//   - [Reject]: refused for good; stored and replayed likewise;
-//   - [Retryable]: nothing happened; the grant is given back at once;
-//   - any other error, or a panic: nobody knows how far it came; the lease is
-//     left to the consumer's policy (granted again, or in doubt).
+// The return value determines what happens to the event:
 //
-// Reject and Retryable count only where the handler says so itself. What it had
-// from a Do for another event is any other error, also when that event was
-// rejected or given back: this handler may have acted already.
+//   - A Completion and a nil error: the completion is stored and replayed to duplicates.
+//   - [Reject]: the event is permanently rejected. The rejection is stored and replayed.
+//   - [Retryable]: the grant is released, so the event can be claimed again immediately.
+//   - Any other error, or a panic: the outcome is unknown, so the lease is left to
+//     expire. Depending on the consumer's policy, the event is then granted again or
+//     is in doubt.
+//
+// An error from a nested Do call for another event counts as "any other error", even
+// if that event's handler used Reject or Retryable. The outer handler may already
+// have had side effects.
 type Handler func(ctx context.Context, g Grant) (Completion, error)
 
-// Result is how an event ended.
+// Result describes what [Client.Do] did with an event.
 type Result struct {
 	Stored
-	// Applied: this call ran the handler to its end.
+	// Applied reports that this call ran the handler, which completed or rejected the event.
 	Applied bool
-	// Replayed: an earlier attempt had completed; Stored is what it left.
+	// Replayed reports that an earlier attempt completed the event. Stored is its result.
 	Replayed bool
-	// Accepted: the event is done for good, and its sender may stop sending it.
+	// Accepted reports that the event needs no further delivery, so you can ack the message.
 	Accepted bool
-	// Unprotected: nobody could be asked and the policy is FAIL_OPEN, so the handler
-	// ran unprotected. With Accepted that is journaled, to be reconciled later.
+	// Unprotected reports that the claim failed open and the handler ran without a
+	// lease. If Accepted is also set, the run is journaled and will be reconciled.
 	Unprotected bool
-	// ExpiresAt, with Accepted, is until when the event is remembered, in the store's
-	// time, as things stand; zero when it never expires, or nobody could be asked.
+	// ExpiresAt is the record's current expiry time, on the store's clock. It is set
+	// with Accepted, unless the record never expires or the server was unavailable.
 	ExpiresAt time.Time
 }
 
@@ -65,36 +68,36 @@ func nextRound(round int, spread float64, asked, left time.Duration) (time.Durat
 	return pause, pause < left
 }
 
-// Do runs handler at most once at a time for the event, and not again once it
-// has completed. It claims, keeps the lease while the handler runs, and
-// completes. Ack the message when Result.Accepted is true, whatever the error:
+// Do claims the event, runs handler while renewing the lease, and stores the
+// handler's completion. If the event is already completed, Do returns the stored
+// result without running handler.
 //
-//   - nil: done, by this call (Applied) or before (Replayed);
-//   - ErrRejected: refused for good, now or before; a [*RejectedError];
-//   - ErrInvalid with Accepted: the handler's completion was invalid, and the event
-//     was completed with its outcome only;
-//   - ErrInProgress, ErrInDoubt, ErrMismatch, ErrTooOld: the handler did not run;
-//     each sentinel says what to do;
-//   - ErrStale, ErrResultConflict: the handler ran, and its outcome was not
-//     stored, because the event had moved on;
-//   - ErrUnavailable and others about the call: nack. With Applied set the
-//     handler ran and the completion is unknown;
-//   - otherwise the handler's own error. Where the handler made calls of its
-//     own, it may match the sentinels above for another event's sake; Result
-//     speaks of this one only.
+// Ack the message if Result.Accepted is true, even if there is an error. The error
+// is one of the following:
 //
-// A completion does not end with ctx: a caller that goes away cannot lose it.
-// While the server cannot be reached, or cannot say what it did, the completion
-// is sent again. Do returns when the lease is over; the client then keeps the
-// completion in memory and resends it for up to 24 hours (64 MiB for all of them).
-// Until then a redelivery to this client sends it instead of running the handler.
+//   - nil: this call (Applied) or an earlier one (Replayed) completed the event.
+//   - [ErrRejected], as a [*RejectedError]: this call or an earlier one rejected the event.
+//   - [ErrInvalid] with Accepted: the handler's completion was invalid, so only its
+//     outcome was stored.
+//   - [ErrInProgress], [ErrInDoubt], [ErrMismatch] or [ErrTooOld]: the handler did not run.
+//   - [ErrStale] or [ErrResultConflict]: the handler ran, but its outcome was not stored
+//     because the event's state had changed.
+//   - [ErrUnavailable] or another failure of the call: nack the message. If Applied is
+//     set, the handler ran and its completion may or may not be stored.
+//   - The handler's own error. If the handler made calls for other events, this error
+//     can also match the sentinels above. Result describes only this event.
 //
-// Where nobody can be asked and the failure policy in force is FAIL_OPEN, the handler
-// runs unprotected, see [Client.Claim]: its grant says Unprotected and has no fence,
-// and its context has no lease to lose. What it returns is journaled instead: a
-// completion and Reject as a run that finished, Retryable as none, anything else and a
-// panic as one that may have run. That the journal cannot be written afterwards is
-// ErrUnavailable with Applied set.
+// Canceling ctx does not cancel the completion. If the server does not acknowledge
+// the completion, Do resends it until the lease expires and then returns. The client
+// keeps the completion in memory and resends it for up to 24 hours, with a limit of
+// 64 MiB for all pending completions. Meanwhile, a redelivery to this client sends
+// the pending completion instead of running the handler.
+//
+// If the claim fails open (see [Client.Claim]), the handler runs with
+// Grant.Unprotected set and without a lease or fencing token. The client journals a
+// completion or Reject as a finished run, Retryable as no run, and any other error
+// or panic as a run that may have happened. If it cannot journal the completion, Do
+// returns ErrUnavailable with Applied set.
 func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...ClaimOption) (Result, error) {
 	if !c.open.enter() {
 		return Result{}, closed(opDo)
@@ -259,7 +262,7 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 		if !c.awaitRound(ctx, err, &round, until) {
 			break
 		}
-		c.log.WarnContext(ctx, "warifu: completing again", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+		c.log.WarnContext(ctx, "warifu: retrying a completion", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 		left, err = c.complete(ctx, g, &d)
 	}
 	if conclusive(err) {
@@ -302,7 +305,7 @@ func (c *Client) giveBack(ctx context.Context, g *Grant) error {
 	defer cancel()
 	err := c.release(ctx, g)
 	if err != nil {
-		c.log.WarnContext(ctx, "warifu: a grant was not given back", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 	}
 	return err.std()
 }

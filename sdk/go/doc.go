@@ -1,49 +1,62 @@
-// Package warifu is the client of Warifu, which says who may act on an event,
-// once.
+// Package warifu is the Go client for Warifu, an event deduplication and
+// idempotency-key service.
 //
-// [Client.Do] is the whole of it for most programs: it claims the event, runs a
-// handler while it keeps the lease alive, and stores what the handler returned,
-// which every later delivery of the same event gets instead of a second run.
-// [Client.Claim], [Client.Complete], [Client.Extend] and [Client.Release] are
-// the parts it is made of; [Client.Record] claims and completes in one trip.
+// Most programs need only [Client.Do]. It claims an event, runs a handler, and
+// stores the handler's result. Later deliveries of the same event get the stored
+// result, and the handler does not run again. While the handler runs, Do renews
+// its lease, a time-limited exclusive right to process the event.
 //
-// # What is promised, and what is not
+// [Client.Claim], [Client.Extend], [Client.Complete] and [Client.Release] expose
+// the individual steps. [Client.Record] claims and completes in one round trip.
+// The guide is docs/sdk-go.md in the repository.
 //
-// At most one attempt holds a live lease of an event, and once a completion is
-// acknowledged every later claim is answered with it, as long as the event is
-// remembered. A lease cannot stop a worker that was paused from acting late, and a
-// crash between an effect and its completion leaves open whether it happened. So one
-// effect for each event takes one of these: write it in the transaction that notes
-// the event (package inbox), let the resource refuse a [Grant.Fence] that is not above
-// the last one, make the effect idempotent, or give a counterparty that deduplicates
-// the event's ID. docs/guarantees.md in the repository says which fits.
+// # Guarantees
+//
+// At most one attempt holds an unexpired lease on an event. After the server
+// acknowledges a completion, every later claim returns it until the record expires.
+//
+// A lease cannot stop a paused worker from acting late. If a worker crashes between
+// a side effect and its completion, the server cannot know whether the effect
+// happened. For exactly-once effects, also do one of the following:
+//
+//   - Record the event in the same transaction as the effect (package inbox).
+//   - Have the resource reject a fencing token ([Grant.Fence]) that is not larger
+//     than the last one it saw.
+//   - Make the effect idempotent.
+//   - Pass the event ID to a downstream service that deduplicates requests.
+//
+// See docs/guarantees.md in the repository for how to choose.
 //
 // # Errors
 //
-// Decisions are data. Errors are an [*Error]; its sentinels say what to do.
-// Being refused and not being able to ask are different errors, and after
-// either [Error.NotApplied] says whether anything may have been changed. Calls
-// without an answer are sent again by the client, with the same attempt ID,
-// which is safe by construction.
+// A failed call returns an [*Error]. Use [errors.Is] with the package's sentinel
+// errors to find the cause, or [DispositionOf] to decide whether to ack the message.
+// [Error.NotApplied] reports whether the call is known to have changed nothing. The
+// client retries calls that get no response. Retries are safe because they reuse
+// the attempt ID.
 //
-// # While nobody can be asked
+// # Outages
 //
-// The failure policy that a consumer declares says whether claims fail, which is the
-// default, or their callers act unprotected: FAIL_OPEN is for effects that may happen
-// twice. Those runs are journaled before they begin (see [WithJournal]), and
-// reconciled in the background when the server answers again.
+// Each consumer has a failure policy that applies while the server or its store is
+// unavailable. With FAIL_CLOSED, the default, claims return an error. With
+// FAIL_OPEN, the caller processes the event unprotected, so its effect may happen
+// twice. The client writes each unprotected run to a journal before it starts (see
+// [WithJournal]). When the server recovers, the client reconciles the journal in
+// the background by reporting those runs to the server.
 //
 // # Concurrency
 //
-// A Client is shared. Concurrent calls travel together in few requests, each
-// with an answer of its own; a lone call goes out at once. A caller whose
-// context ends leaves at once. Close waits for what is under way, and reconciles.
+// A [Client] is safe for concurrent use and should be shared. It batches concurrent
+// calls, and each call gets its own result. A single call is sent without delay. A
+// call returns as soon as its context is done, except that Do first finishes its
+// handler and completion. [Client.Close] waits for calls in flight.
 //
-// # Packages beside this one
+// # Related packages
 //
-// Package inbox notes an event in the transaction of its effect, and needs no server;
-// outbox writes events in the transaction that causes them, and sends them. Package
-// idemhttp is the Idempotency-Key of HTTP, digest makes fingerprints of content.
-// Package warifutest runs the real server inside a test, with a clock that only the
-// test moves.
+//   - consumer runs a deduplicating consumer loop on a message broker.
+//   - inbox deduplicates events inside your database transaction, without a server.
+//   - outbox stores events in your database transaction and publishes them later.
+//   - idemhttp is HTTP middleware for the Idempotency-Key header.
+//   - digest computes fingerprints of event content.
+//   - warifutest runs a real server with a fake clock inside a test.
 package warifu

@@ -7,115 +7,112 @@ import (
 	"time"
 )
 
-// Sentinels for errors.Is. Every error of this package is an [*Error], and
-// matches exactly one of them, or the error of the caller's own context; apart
-// from that, [ErrOutcomeUnknown] says of any of them whether the call may have
-// been applied.
+// Sentinel errors for use with [errors.Is]. An [*Error] matches exactly one of them,
+// or the error of the caller's context. It also matches [ErrOutcomeUnknown] if the
+// call may have been applied.
 //
-// "The server said no" and "nobody could be asked" never mix: only
-// [ErrUnavailable] and [ErrOverloaded] mean that the question is still open and
-// may be asked again as it is.
+// [ErrUnavailable] and [ErrOverloaded] are transient failures. They never indicate a
+// decision about the event, and the same call can be retried unchanged.
 var (
-	// ErrUnavailable: the server or its store could not be asked, or its answer
-	// was lost. Do not act; nack the message and let it come again, not before
-	// RetryAfter.
-	ErrUnavailable = errors.New("no answer could be had; try again later")
-	// ErrOverloaded: the server, or this client's own queue, has too much to do
-	// already. As ErrUnavailable, and send less.
-	ErrOverloaded = errors.New("too much at once; slow down")
-	// ErrQuotaExceeded: the tenant is over a quota, which Field names. Do not act;
-	// nack the message and let it come again, not before RetryAfter. Completions
-	// are never refused for it.
-	ErrQuotaExceeded = errors.New("the tenant is over a quota; try again later")
-	// ErrOutcomeUnknown matches every error after which the call may or may not
-	// have been applied. Sending it again with the same attempt ID is safe and
-	// finds out.
-	ErrOutcomeUnknown = errors.New("the call may or may not have been applied; send it again with the same attempt ID")
+	// ErrUnavailable means that the server or its store is unavailable, or that the
+	// response was lost. Do not process the event. Nack the message with a delay of
+	// at least [Error.RetryAfter].
+	ErrUnavailable = errors.New("service unavailable; try again later")
+	// ErrOverloaded means that the server is overloaded or the client's queue is
+	// full. Handle it like ErrUnavailable, and reduce the request rate.
+	ErrOverloaded = errors.New("overloaded; reduce the request rate")
+	// ErrQuotaExceeded means that the tenant exceeded the quota or rate limit named
+	// in [Error.Field]. Handle it like ErrUnavailable. Quotas never block completions.
+	ErrQuotaExceeded = errors.New("tenant quota exceeded; try again later")
+	// ErrOutcomeUnknown matches any error after which the call may or may not have
+	// been applied. To find out, retry with the same attempt ID, which is safe.
+	ErrOutcomeUnknown = errors.New("the call may or may not have been applied; retry with the same attempt ID")
 
-	// ErrUnauthenticated: no API key, a wrong one, or a revoked one.
+	// ErrUnauthenticated means that the API key is missing, invalid or revoked.
 	ErrUnauthenticated = errors.New("the API key is missing, wrong or revoked")
-	// ErrPermissionDenied: the API key is not allowed to do this, the tenant is
-	// suspended, or its administrator has to put something right first. The
-	// message says which.
-	ErrPermissionDenied = errors.New("the API key does not allow this")
-	// ErrInvalid: the request breaks a limit or a rule; Field and Limit name
-	// both. The same request will never succeed.
+	// ErrPermissionDenied means that the API key lacks permission, the tenant is
+	// suspended, or an administrator must fix the tenant's configuration. The
+	// message gives the cause.
+	ErrPermissionDenied = errors.New("permission denied")
+	// ErrInvalid means that the request is invalid and a retry cannot succeed.
+	// [Error.Field] and [Error.Limit] name the field and the rule it breaks.
 	ErrInvalid = errors.New("invalid request")
-	// ErrUnknownConsumer: the tenant accepts declared consumers only.
+	// ErrUnknownConsumer means that the consumer is not declared and the tenant
+	// accepts only declared consumers.
 	ErrUnknownConsumer = errors.New("the consumer is not declared")
 
-	// ErrInProgress: another attempt holds a live lease. Nack with a delay of
-	// RetryAfter, or claim with [WithWait].
+	// ErrInProgress means that another attempt holds the lease. Nack the message
+	// with a delay of [Error.RetryAfter], or claim with [WithWait].
 	ErrInProgress = errors.New("another attempt is in progress")
-	// ErrMismatch: the event ID is known with other content: somebody reuses an
-	// ID. Dead-letter the message.
-	ErrMismatch = errors.New("the event ID is known with other content")
-	// ErrInDoubt: nobody knows whether the effect happened. Do not act; park the
-	// message until an operator has resolved the event.
+	// ErrMismatch means that the event ID was already used with different content.
+	// Dead-letter the message.
+	ErrMismatch = errors.New("the event ID was already used with different content")
+	// ErrInDoubt means that an earlier attempt's outcome is unknown. Do not process
+	// the event. Park the message until an operator resolves the event.
 	ErrInDoubt = errors.New("the event is in doubt until an operator resolves it")
-	// ErrTooOld: the event is older than what is remembered. It may have been
-	// handled: route it to review, do not treat it as new.
-	ErrTooOld = errors.New("the event is older than what is remembered")
-	// ErrUnprotected: a Record that nobody could be asked about, where the failure
-	// policy is FAIL_OPEN. It is journaled as a run that may have happened. Claim and
-	// Do let their callers act instead.
-	ErrUnprotected = errors.New("nobody can be asked and the policy is to fail open; nothing was recorded, and that it may have run is journaled")
-	// ErrRejected: the event was refused for good, by this attempt or an
-	// earlier one; the [*RejectedError] carries what was stored. Ack the message.
-	ErrRejected = errors.New("the event was rejected for good")
+	// ErrTooOld means that the event may have been processed and its record may have
+	// expired. Send the message for review instead of treating it as new.
+	ErrTooOld = errors.New("the event is too old to deduplicate")
+	// ErrUnprotected is returned by [Claim.Err] when [Client.Record] fails open. The
+	// client journals the call as a run that may have happened. Claim and Do return
+	// an unprotected grant instead.
+	ErrUnprotected = errors.New("service unavailable and the policy is FAIL_OPEN; the event was not recorded but is journaled as possibly run")
+	// ErrRejected means that this or an earlier attempt rejected the event
+	// permanently. The [*RejectedError] holds the stored result. Ack the message.
+	ErrRejected = errors.New("the event was permanently rejected")
 
-	// ErrStale: this attempt no longer owns the event, or it is too late;
-	// nothing was changed. State says what is so.
+	// ErrStale means that this attempt no longer owns the event or its lease has
+	// expired. The call changed nothing. [Error.State] is the event's current state.
 	ErrStale = errors.New("this attempt no longer owns the event")
-	// ErrResultConflict: this attempt completed before with another result; the
-	// first one stays. A bug, or a handler that is not deterministic.
+	// ErrResultConflict means that this attempt already completed with a different
+	// result, which is kept. It indicates a bug or a nondeterministic handler.
 	ErrResultConflict = errors.New("this attempt completed before with another result")
-	// ErrAttemptEnded: this attempt was released or forgotten. Claim again with
-	// a new attempt ID.
+	// ErrAttemptEnded means that this attempt was released or an operator forgot the
+	// event. Claim again with a new attempt ID.
 	ErrAttemptEnded = errors.New("this attempt was released or forgotten; make a new one")
-	// ErrLeaseLost is the cause that ends a handler's context: its lease is over
-	// or somebody else owns the event. Stop, and change nothing more.
-	ErrLeaseLost = errors.New("the lease is lost")
+	// ErrLeaseLost is the cause of a handler's context being canceled when its lease
+	// expires or another attempt takes over. The handler must stop making changes.
+	ErrLeaseLost = errors.New("lease lost")
 
-	// ErrReply: something answered, but not about this event, or not a Warifu
-	// server of this protocol. Check the URL and what stands before it.
-	ErrReply = errors.New("the reply cannot be trusted")
-	// ErrInternal: a bug of the server; RequestID leads to its log.
-	ErrInternal = errors.New("internal error of the server")
-	// ErrClosed: the client was closed before the call began.
+	// ErrReply means that the response is for a different event or did not come from
+	// a compatible Warifu server. Check the URL and any proxy in front of the server.
+	ErrReply = errors.New("invalid response")
+	// ErrInternal indicates a bug in the server. Search its log for [Error.RequestID].
+	ErrInternal = errors.New("internal server error")
+	// ErrClosed means that the client was closed before the call started.
 	ErrClosed = errors.New("the client is closed")
 )
 
-// Error is the failure of one call, as precise as it is known.
+// Error describes a failed call.
 type Error struct {
 	// Op is the call that failed: "claim", "complete", "extend", "release",
-	// "lookup", "policy", "reconcile".
+	// "lookup", "policy", "reconcile" or "do".
 	Op string
-	// Code is the Connect code as a word ("invalid_argument"); empty where no
-	// error came from the server or the transport.
+	// Code is the Connect error code, such as "invalid_argument". It is empty if the
+	// error did not come from the server or the transport.
 	Code string
-	// Reason is the server's reason without its prefix ("INVALID_FIELD"), or
-	// empty. [Client.Do] sets "RESULT_OMITTED" for an invalid completion.
+	// Reason is the server's reason code without its prefix, such as "INVALID_FIELD",
+	// or empty. [Client.Do] sets "RESULT_OMITTED" for an invalid completion.
 	Reason string
-	// Message is the text for people that came with the error.
+	// Message is a human-readable description.
 	Message string
-	// Field and Limit name what was wrong with the request ("event_id",
-	// "1-512 bytes").
+	// Field and Limit name the invalid field and the rule it breaks, such as
+	// "event_id" and "1-512 bytes".
 	Field, Limit string
-	// RequestID leads to the server's log.
+	// RequestID identifies the request in the server's log.
 	RequestID string
-	// RetryAfter is when asking again may help; 0 when nobody said.
+	// RetryAfter is how long to wait before retrying, or 0 if unspecified.
 	RetryAfter time.Duration
-	// State is the event's state, where the answer told it (ErrStale,
+	// State is the event's state, if the response included it (ErrStale,
 	// ErrResultConflict).
 	State State
-	// OnUnavailable, with ErrUnavailable of a claim: the failure policy in force
-	// for its consumer, as [Policy] has it, and FailClosed where that gave no answer:
-	// the journal is full, the server refused, or the key is known. FailOpen is left only
-	// where the caller's own context ended.
+	// OnUnavailable is the failure policy that applied to a claim that returned
+	// ErrUnavailable. It is FailClosed even for a FAIL_OPEN consumer if the journal is
+	// full, the server rejected the claim, or the client already knows the event. It
+	// is FailOpen only if the caller's context was done.
 	OnUnavailable FailurePolicy
-	// NotApplied: this call certainly changed nothing, on none of its tries.
-	// When false the outcome is unknown: see ErrOutcomeUnknown.
+	// NotApplied reports that no try of this call changed anything. If it is false,
+	// the outcome is unknown and the error matches ErrOutcomeUnknown.
 	NotApplied bool
 
 	kind  error // the sentinel; nil when the caller's context ended
@@ -125,7 +122,7 @@ type Error struct {
 	spread float64 // in [0,1): where in the back-off interval; one value for a whole batch
 }
 
-// Error says what happened and whether anything may have been changed.
+// Error describes the failure and notes whether the outcome is unknown.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("warifu: " + e.Op)
@@ -162,7 +159,8 @@ func (e *Error) kindText() string {
 	return e.kind.Error()
 }
 
-// Is reports ErrOutcomeUnknown; the other sentinels are found by unwrapping.
+// Is reports whether target is [ErrOutcomeUnknown] and the call may have been applied.
+// The other sentinels match through Unwrap.
 func (e *Error) Is(target error) bool { return target == ErrOutcomeUnknown && !e.NotApplied }
 
 // Unwrap returns the sentinel and the cause.
@@ -185,15 +183,15 @@ func (e *Error) std() error {
 	return e
 }
 
-// RejectedError is a final business refusal: made by a handler with [Reject],
-// stored, and returned again to every duplicate. A handler that returns one
-// which it had from a Do of its own rejects nothing: that was another event.
+// RejectedError is a permanent business failure that a handler reported with [Reject].
+// It is stored and returned for every duplicate. If a handler returns a RejectedError
+// from a nested Do call, the handler's own event is not rejected.
 type RejectedError struct {
-	// Stored is what the refusing attempt left.
+	// Stored is the completion that the rejecting attempt stored.
 	Stored Stored
 }
 
-// Error says that the event was rejected; details are in Stored.
+// Error reports that the event was rejected. It does not include the stored result.
 func (e *RejectedError) Error() string { return "warifu: " + ErrRejected.Error() }
 
 // Unwrap returns ErrRejected.

@@ -4,49 +4,51 @@ import (
 	"time"
 )
 
-// Event names one business event of one consumer.
+// Event identifies an event for one consumer.
 type Event struct {
-	// Consumer is the logical handler: 1-128 characters of [A-Za-z0-9._/-].
+	// Consumer names the logical handler, such as "billing". Each consumer
+	// deduplicates independently. It is 1-128 characters from [A-Za-z0-9._/-].
 	Consumer string
-	// ID is the event's own stable ID: 1-512 bytes of UTF-8, compared byte for
-	// byte. It must be the same on every redelivery.
+	// ID identifies the event and must be the same on every redelivery. It is
+	// 1-512 bytes of UTF-8 and is compared byte for byte.
 	ID string
-	// Digests are fingerprints of the content, at most 8, no scheme twice. They
-	// tell a redelivery from another event that reuses the ID.
+	// Digests are optional fingerprints of the content. They distinguish a redelivery
+	// from a different event that reuses the ID. At most 8 are allowed, one per scheme.
 	Digests []Digest
-	// Time is when the event was made; the same on every redelivery. With it,
-	// events older than what is remembered are found out (TooOld). Zero: not
-	// given.
+	// Time is when the event was created. It is optional and must be the same on
+	// every redelivery. It lets the server return TooOld for an event whose record
+	// may already have expired.
 	Time time.Time
 }
 
 // Digest is a fingerprint of an event's content under a named scheme.
 type Digest struct {
-	Scheme string // 1-64 characters, with its version: "sha256/order.v2"
+	Scheme string // 1-64 characters, including a version, such as "sha256/order.v2"
 	Value  []byte // 1-64 bytes
 }
 
-// Decision is the one answer to a claim.
+// Decision is the result of a claim.
 type Decision uint8
 
-// The decisions. Only Granted lets the caller act, and Unprotected.
+// Decisions. Only Granted and Unprotected allow the caller to process the event.
 const (
-	// Undecided is the zero value: there was no answer.
+	// Undecided is the zero value. It means that there was no response.
 	Undecided Decision = iota
-	// Granted: this attempt may act until its lease ends.
+	// Granted means that this attempt may process the event until its lease expires.
 	Granted
-	// Duplicate: done before; use the stored result and ack.
+	// Duplicate means that the event is already completed. Use the stored result and ack.
 	Duplicate
-	// InProgress: another attempt holds a live lease; come back later.
+	// InProgress means that another attempt holds the lease. Retry later.
 	InProgress
-	// Mismatch: the event ID is known with other content; stop.
+	// Mismatch means that the event ID was already used with different content.
 	Mismatch
-	// InDoubt: nobody knows whether the effect happened; do not act.
+	// InDoubt means that an earlier attempt's outcome is unknown and an operator
+	// must resolve it.
 	InDoubt
-	// TooOld: older than what is remembered; do not treat it as new.
+	// TooOld means that the event's record may have expired. Do not treat it as new.
 	TooOld
-	// Unprotected: nobody can be asked and the policy is to fail open. The caller
-	// may act, and nothing keeps others from it.
+	// Unprotected means that the server or its store is unavailable and the policy
+	// is FAIL_OPEN. The caller may process the event, but so may other workers.
 	Unprotected
 )
 
@@ -54,13 +56,13 @@ var decisionNames = [...]string{
 	"UNDECIDED", "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED",
 }
 
-// String returns the decision's name in the contract.
+// String returns the decision's API name, such as "GRANTED".
 func (d Decision) String() string { return name(decisionNames[:], int(d)) }
 
-// State is the state of an event as the server keeps it.
+// State is the state of an event's record on the server.
 type State uint8
 
-// The states.
+// Record states. StateUnknown is the zero value, and StateAbsent means that there is no record.
 const (
 	StateUnknown State = iota
 	StateAbsent
@@ -75,69 +77,69 @@ var stateNames = [...]string{
 	"UNKNOWN", "ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN",
 }
 
-// String returns the state's name in the contract.
+// String returns the state's API name, such as "COMPLETED".
 func (s State) String() string { return name(stateNames[:], int(s)) }
 
-// Takeover says why a grant follows an earlier attempt's.
+// Takeover is the reason an event was granted again after an earlier attempt.
 type Takeover uint8
 
-// The causes of a takeover; NoTakeover is the first grant of an event.
+// Takeover reasons.
 const (
-	NoTakeover Takeover = iota
-	LeaseLapsed
-	AttemptReleased
+	NoTakeover      Takeover = iota // this is the event's first grant
+	LeaseLapsed                     // the previous attempt's lease expired
+	AttemptReleased                 // the previous attempt released its grant
 )
 
 var takeoverNames = [...]string{"NONE", "LEASE_LAPSED", "RELEASED"}
 
-// String returns the cause's name in the contract.
+// String returns the reason's API name, such as "LEASE_LAPSED".
 func (t Takeover) String() string { return name(takeoverNames[:], int(t)) }
 
-// Outcome says how an event ended, for good.
+// Outcome is the final outcome of an event.
 type Outcome uint8
 
-// The outcomes. The zero value of a Completion stands for Succeeded.
+// Outcomes. In a Completion, NoOutcome is treated as Succeeded.
 const (
 	NoOutcome Outcome = iota
-	// Succeeded: the effect happened.
+	// Succeeded means that the event was processed successfully.
 	Succeeded
-	// Rejected: a final business refusal, replayed like a success.
+	// Rejected is a permanent business failure. It is stored and replayed like a success.
 	Rejected
 )
 
 var outcomeNames = [...]string{"NONE", "SUCCEEDED", "REJECTED"}
 
-// String returns the outcome's name in the contract.
+// String returns the outcome's API name, such as "SUCCEEDED".
 func (o Outcome) String() string { return name(outcomeNames[:], int(o)) }
 
-// Omission says why a completed event has no body to replay. The event is done
-// all the same and must not run again.
+// Omission is the reason a completed event has no body to replay. The event is
+// still completed and must not be processed again.
 type Omission uint8
 
-// The reasons for a missing body.
+// Reasons for an omitted body.
 const (
 	NotOmitted Omission = iota
-	// TooLarge: the body was larger than the consumer's limit.
+	// TooLarge means that the body exceeded the consumer's size limit.
 	TooLarge
-	// Shredded: the body was destroyed on purpose.
+	// Shredded means that the body was deliberately destroyed.
 	Shredded
-	// BatchBudget: the bodies of one reply were larger than 1 MiB together, or this
-	// one was longer than the 64 KiB that a client remembers by itself.
+	// BatchBudget means that the bodies in one response totalled more than 1 MiB, or
+	// that this body exceeded the 64 KiB limit of the client's cache.
 	BatchBudget
-	// StoreFull: the store was short of space and kept the outcome only.
+	// StoreFull means that the store was low on space and kept only the outcome.
 	StoreFull
-	// Unreadable: the server cannot decrypt the body now, and may later; or it
-	// had no key to encrypt it with when the event was completed, and kept the
-	// outcome only.
+	// Unreadable means that the server cannot decrypt the body, which may be
+	// temporary. It also means that the server had no encryption key when the event
+	// was completed and kept only the outcome.
 	Unreadable
-	// RanUnprotected: the event was handled while the store could not be asked,
-	// and nobody knows what it left.
+	// RanUnprotected means that the event was processed while the store was
+	// unavailable, and its result is unknown.
 	RanUnprotected
 )
 
 var omissionNames = [...]string{"NONE", "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED"}
 
-// String returns the reason's name in the contract.
+// String returns the reason's API name, such as "TOO_LARGE".
 func (o Omission) String() string { return name(omissionNames[:], int(o)) }
 
 func name(names []string, i int) string {
@@ -147,53 +149,54 @@ func name(names []string, i int) string {
 	return "UNKNOWN"
 }
 
-// Grant is the right to act on one event.
+// Grant is permission for one attempt to process an event.
 type Grant struct {
 	Consumer  string
 	EventID   string
 	AttemptID string // the UUID of this attempt
-	// Fence is strictly larger at every grant of an event. Pass it to your own
-	// resources and let them refuse a smaller one than they have seen.
+	// Fence is the fencing token. It increases with every grant of an event. Pass it
+	// to the resources you write to, and have them reject a token that is lower
+	// than one they have seen.
 	Fence int64
-	// Attempt is 1 for the first attempt at this event.
+	// Attempt is the attempt number, starting at 1.
 	Attempt  uint32
 	Takeover Takeover
-	// LeaseUntil is when the lease ends at the latest, on this process's
-	// monotonic clock: counted from when the request was sent, plus what the
-	// server says it waited before it decided, so that the true end is not
-	// earlier. It is zero when Recorded is set.
+	// LeaseUntil is when to treat the lease as expired, on this process's monotonic
+	// clock. It is measured from when the request was sent, plus any wait the server
+	// reports, so the lease never expires earlier on the server. It is zero when
+	// Recorded is set.
 	LeaseUntil time.Time
-	// Recorded: the completion given with [Client.Record] is stored.
+	// Recorded reports that the completion passed to [Client.Record] was stored.
 	Recorded bool
-	// Unprotected: nobody was asked. There is no lease and no fence, and the attempt
-	// is known by its ID alone.
+	// Unprotected reports that the claim failed open. The grant has no lease and no
+	// fencing token, and only AttemptID identifies the attempt.
 	Unprotected bool
 
 	held *inHand // of a FAIL_OPEN consumer's event
 }
 
-// Completion is the outcome of an attempt and what duplicates replay.
+// Completion is the outcome and result of an attempt. It is replayed to duplicates.
 type Completion struct {
-	// Outcome is Succeeded when left out.
+	// Outcome defaults to Succeeded.
 	Outcome Outcome
-	// Body is at most the consumer's limit (256 KiB by default). A larger one is
-	// not stored: the event is completed with TooLarge and the body's SHA-256.
+	// Body is the result. If it exceeds the consumer's limit (256 KiB by default), the
+	// event is still completed, but with TooLarge and the body's SHA-256 instead.
 	Body []byte
 	// ContentType is at most 255 characters.
 	ContentType string
-	// Metadata has at most 16 entries, 4 KiB together.
+	// Metadata is limited to 16 entries and 4 KiB in total.
 	Metadata map[string]string
 }
 
-// Stored is what the completing attempt left.
+// Stored is a completion as the server stored it.
 type Stored struct {
 	Outcome     Outcome
 	Body        []byte
 	ContentType string
 	Metadata    map[string]string
-	// Omitted says why Body is missing.
+	// Omitted is the reason Body is missing, or NotOmitted.
 	Omitted Omission
-	// CompletedAt is in the store's time; zero for what this call completed.
+	// CompletedAt uses the store's clock. It is zero if this call completed the event.
 	CompletedAt time.Time
 }
 
@@ -205,29 +208,29 @@ func (c *Completion) stored() Stored {
 	return s
 }
 
-// Claim is the answer to a claim.
+// Claim is the response to [Client.Claim] or [Client.Record].
 type Claim struct {
 	Decision Decision
-	// Accepted: the sender of the event may stop sending it.
+	// Accepted reports that the event needs no further delivery, so you can ack the message.
 	Accepted bool
-	// Local: the client answered from what it knows itself, while the server could
-	// not be asked or does not know of it yet.
+	// Local reports that the client decided from its own state, because the server
+	// was unavailable or has not yet been told about an unprotected run.
 	Local bool
-	// Grant is set with Granted, and with Unprotected where the caller may act.
+	// Grant is set for Granted, and for Unprotected if the caller may process the event.
 	Grant Grant
-	// Stored is set with Duplicate.
+	// Stored is set for Duplicate.
 	Stored Stored
-	// OwnAttempt, with Duplicate: it was this attempt that completed.
+	// OwnAttempt reports, for Duplicate, that this same attempt completed the event.
 	OwnAttempt bool
-	// RetryAfter, with InProgress and InDoubt: when asking again may help.
+	// RetryAfter is how long to wait before claiming again after InProgress or InDoubt.
 	RetryAfter time.Duration
-	// ExpiresAt is until when the event is remembered, in the store's time, as
-	// things stand; zero when nothing is kept or it never expires.
+	// ExpiresAt is the record's current expiry time, on the store's clock. It is zero
+	// if there is no record or the record never expires.
 	ExpiresAt time.Time
 }
 
-// Err returns nil for Granted, for Unprotected with a grant, and for a Duplicate that
-// succeeded, and the error that fits the decision otherwise.
+// Err converts the decision to an error. It returns nil for Granted, for Unprotected
+// with a grant, and for a Duplicate whose outcome is Succeeded.
 func (c *Claim) Err() error {
 	switch c.Decision {
 	case Granted:
@@ -254,14 +257,14 @@ var refusals = map[Decision]error{
 func (c *Claim) refusal() *Error {
 	kind, ok := refusals[c.Decision]
 	if !ok {
-		return distrust(opClaim, "no decision")
+		return distrust(opClaim, "the response has no decision")
 	}
 	e := answered(opClaim, kind)
 	e.RetryAfter = c.RetryAfter
 	return e
 }
 
-// Record is what the server keeps of one event.
+// Record is the server's record of an event, as returned by [Client.Lookup].
 type Record struct {
 	State         State
 	AttemptID     string
@@ -271,9 +274,9 @@ type Record struct {
 	DigestSchemes []string
 	ClaimedAt     time.Time
 	GrantedAt     time.Time
-	LeaseUntil    time.Time // in the store's time
+	LeaseUntil    time.Time // on the store's clock
 	ExpiresAt     time.Time
 	EventTime     time.Time
-	Stored        Stored // with StateCompleted
-	Hold          bool   // a lapsed lease puts the event in doubt
+	Stored        Stored // set for StateCompleted
+	Hold          bool   // lease expiry puts the event in doubt
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A message is delivered twice: its handler runs once.
+// A message is delivered twice, but its handler runs once.
 func Example() {
 	t := &example{}
 	defer t.end()
-	client := warifutest.NewServer(t).Client() // in a program: warifu.New("")
+	client := warifutest.NewServer(t).Client() // in production, use warifu.New("")
 
 	deliver := func(id string) {
 		result, err := client.Do(context.Background(),
@@ -28,7 +28,7 @@ func Example() {
 				return warifu.Completion{Body: fmt.Appendf(nil, "%d left", left)}, err
 			})
 		switch action := warifu.DispositionOf(result, err); action.Kind {
-		case warifu.ActionAck: // done now, done before, or refused for good
+		case warifu.ActionAck: // completed or permanently rejected, now or earlier
 			fmt.Printf("ack: %s, replayed %t\n", result.Body, result.Replayed)
 		case warifu.ActionDeadLetter:
 			fmt.Println("dead-letter:", err)
@@ -43,32 +43,32 @@ func Example() {
 	// ack: 97 left, replayed true
 }
 
-// A handler says what an error means for the event.
+// The error that a handler returns determines what happens to the event.
 func ExampleHandler() {
 	errSoldOut := errors.New("sold out today")
 	_ = warifu.Handler(func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		left, err := takeFromStock(ctx, 3, g.Fence)
 		switch {
-		case errors.Is(err, errSoldOut): // nothing happened, and it may work later
+		case errors.Is(err, errSoldOut): // no side effects, and a retry may succeed
 			return warifu.Completion{}, warifu.Retryable(err)
-		case left < 0: // refused, whoever asks again
+		case left < 0: // a permanent failure, replayed to duplicates
 			return warifu.Completion{}, warifu.Reject(warifu.Completion{Body: []byte("no such item")})
 		}
-		return warifu.Completion{}, err // any other error: nobody knows how far it came
+		return warifu.Completion{}, err // after any other error, the outcome is unknown
 	})
 }
 
-// The parts that Do is made of, for work that ends in another place.
+// Use Claim and Complete directly when the work does not fit in one handler call.
 func ExampleClient_Claim() {
 	client, err := warifu.New("http://127.0.0.1:8080", warifu.WithAPIKey("wf_dev_…"), warifu.WithTimeout(time.Second))
 	if err != nil {
-		fmt.Println(err) // the key above is none
+		fmt.Println(err) // the key above is a placeholder
 		return
 	}
 	ctx := context.Background()
 	claim, err := client.Claim(ctx, warifu.Event{Consumer: "billing", ID: "invoice-7"}, warifu.WithLease(5*time.Minute))
 	if err != nil {
-		log.Fatal(err) // nobody was asked: do not act
+		log.Fatal(err) // no decision: do not process the event
 	}
 	if claim.Decision == warifu.Granted {
 		if err := client.Complete(ctx, claim.Grant, warifu.Completion{Body: []byte("paid")}); err != nil {
@@ -81,7 +81,7 @@ func ExampleClient_Claim() {
 
 func takeFromStock(context.Context, int, int64) (int, error) { return 97, nil }
 
-// example stands for the *testing.T that examples have none of.
+// example substitutes for *testing.T, which examples do not have.
 type example struct {
 	testing.TB
 

@@ -66,9 +66,9 @@ func (c *Client) unanswered(
 	case why == nil && closed && (c.policies.client == FailClosed || policy.Version != ""):
 		// A server that does not know on_unavailable, or goes by another policy than
 		// the one it told: a client is never looser than that.
-		why = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store cannot be asked, and this client fails closed"}
+		why = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
 	case why == nil:
-		why = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store cannot be asked"}
+		why = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}
 		return c.failOpen(ctx, e, s, record, policy, why)
 	case !closed && unasked(why) && ctx.Err() == nil:
 		return c.failOpen(ctx, e, s, record, policy, why)
@@ -108,7 +108,7 @@ func (c *Client) failOpen(
 		return Claim{Decision: Unprotected, Grant: h.grant()}, nil
 	}
 	if c.barred(e, s) {
-		why.OnUnavailable, why.Message = FailClosed, join(why.Message, "the event is known, so it does not fail open")
+		why.OnUnavailable, why.Message = FailClosed, join(why.Message, "not failing open because this client has already seen the event")
 		return c.failClosed(e, *s, record, policy, why)
 	}
 	h := newInHand(e, s.attemptID, policy)

@@ -16,20 +16,20 @@ const jsonType = "application/json"
 // written as JSON.
 const unencodableKey = "warifu-unencodable"
 
-// ErrNoResult matches a [*ResultError]: the event is done and its result cannot be
-// given. Ack the message: it must not run again.
-var ErrNoResult = errors.New("the event is done, but its result cannot be given")
+// ErrNoResult matches a [*ResultError]. The event is completed and must not be
+// processed again, but its result is not available. Ack the message.
+var ErrNoResult = errors.New("the event is completed, but its result is not available")
 
-// ResultError says why [DoJSON] has no value of an event that is done. Result says
-// Accepted beside it.
+// ResultError is returned by [DoJSON] when a completed event has no usable JSON
+// value. Result.Accepted is true.
 type ResultError struct {
-	// Stored is what there is; its Omitted says why a body is missing.
+	// Stored is the stored completion. If its body is missing, Omitted gives the reason.
 	Stored Stored
 
 	cause error
 }
 
-// Error says what is the matter, without the stored content.
+// Error describes the cause. It does not include the stored body.
 func (e *ResultError) Error() string {
 	return "warifu: " + ErrNoResult.Error() + ": " + e.cause.Error()
 }
@@ -37,21 +37,22 @@ func (e *ResultError) Error() string {
 // Unwrap returns ErrNoResult and the cause.
 func (e *ResultError) Unwrap() []error { return []error{ErrNoResult, e.cause} }
 
-// DoJSON is [Client.Do] for handlers that return a value: it is stored as JSON, and
-// duplicates get it back decoded. [WithRejections] does the same for errors.
+// DoJSON is like [Client.Do] for a handler that returns a value. It stores the value
+// as JSON and decodes it for duplicates. [WithRejections] does the same for errors.
 //
-// The value is what the handler returned when Result.Applied is set, also beside an
-// error, and what is stored of it when Result.Replayed is. Otherwise it is zero.
-// Beyond the errors of Do there is
+// If Result.Applied is set, DoJSON returns the handler's value, even with an error.
+// If Result.Replayed is set, it returns the stored value. Otherwise the value is zero.
 //
-//   - ErrNoResult, a [*ResultError]: the event is done, and there is no value: the
-//     stored body was omitted or is not a T's JSON. The handler did not run and must
-//     not. Or, with Applied, the handler ran and what it returned cannot be encoded:
-//     since the effect has happened the event is completed all the same, without a
-//     body.
+// In addition to the errors of Do, DoJSON returns [ErrNoResult], as a [*ResultError],
+// in two cases:
 //
-// A value whose JSON is over the consumer's limit is returned by the call that made
-// it; duplicates get ErrNoResult with [TooLarge].
+//   - The event was already completed, and its stored body was omitted or does not
+//     decode into T. The handler did not run and must not run.
+//   - The handler ran (Applied), but its value cannot be encoded. The event is
+//     completed without a body, because its side effects have happened.
+//
+// If the JSON exceeds the consumer's size limit, the call that ran the handler still
+// returns the value. Duplicates get ErrNoResult with [TooLarge].
 func DoJSON[T any](ctx context.Context, c *Client, e Event, fn func(context.Context, Grant) (T, error), opts ...ClaimOption) (T, Result, error) {
 	var value T
 	var unencodable error
@@ -103,7 +104,7 @@ func (s *Stored) decode(into any) error {
 	}
 	if err == nil && isNull(s.Body) { // which changes nothing where there is no null
 		if again, _ := encode(into); !isNull(again) {
-			err = errors.New("null is stored, and the type has none")
+			err = errors.New("the stored value is null, but the result type is not nullable")
 		}
 	}
 	if err != nil {
@@ -121,9 +122,9 @@ func (s *Stored) readable() error {
 	case s.Omitted != NotOmitted:
 		return errors.New("the body was omitted: " + s.Omitted.String())
 	case s.Metadata[unencodableKey] != "":
-		return errors.New("it could not be encoded when it was made")
+		return errors.New("the original value could not be encoded as JSON")
 	case err != nil || kind != jsonType:
-		return fmt.Errorf("it is stored as %.64q, not as %s", s.ContentType, jsonType)
+		return fmt.Errorf("the stored content type is %.64q, not %s", s.ContentType, jsonType)
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// SoldOutError is a final refusal of this shop.
+// SoldOutError is a permanent business failure.
 type SoldOutError struct {
 	Item string `json:"item"`
 }
@@ -40,7 +40,7 @@ func ExampleDoJSON() {
 		warifu.WithRejections(warifu.Rejection[*SoldOutError]("sold-out")))
 	var soldOut *SoldOutError
 	switch action := warifu.DispositionOf(result, err); {
-	case errors.As(err, &soldOut): // for this delivery, and all that repeat it
+	case errors.As(err, &soldOut): // also returned for every duplicate
 		fmt.Println(action.Kind, "sold out:", soldOut.Item)
 	case err == nil:
 		fmt.Println(action.Kind, receipt.Left, "left")
@@ -49,7 +49,7 @@ func ExampleDoJSON() {
 	}
 }
 
-// Brokers differ in what they call it; the decision is the same.
+// Map each action to the matching call of your broker's client.
 func ExampleDispositionOf() {
 	for _, err := range []error{warifu.ErrRejected, errors.New("the handler failed")} {
 		action := warifu.DispositionOf(warifu.Result{Accepted: errors.Is(err, warifu.ErrRejected)}, err)

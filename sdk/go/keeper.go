@@ -98,7 +98,7 @@ func (k *keeper) lost() error {
 	return k.mu.lost
 }
 
-var errLocalEnd = errors.New("its time ran out before it was extended")
+var errLocalEnd = errors.New("the lease expired before it could be renewed")
 
 func (k *keeper) loseLease(why error) {
 	k.mu.Lock()
@@ -109,7 +109,7 @@ func (k *keeper) loseLease(why error) {
 	k.mu.lost = fmt.Errorf("warifu: %w: %w", ErrLeaseLost, why)
 	k.lose(k.mu.lost)
 	k.silence()
-	k.client.log.WarnContext(k.ctx, "warifu: a lease is lost", "consumer", k.grant.Consumer, "fence", k.grant.Fence, "error", why)
+	k.client.log.WarnContext(k.ctx, "warifu: lease lost", "consumer", k.grant.Consumer, "fence", k.grant.Fence, "error", why)
 }
 
 // wake is what the timer runs, first when a heartbeat is due, and from then on
@@ -163,7 +163,7 @@ func (k *keeper) beat(ctx context.Context) {
 			k.loseLease(err)
 			return
 		default:
-			k.client.log.WarnContext(ctx, "warifu: a lease was not extended", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+			k.client.log.WarnContext(ctx, "warifu: failed to renew a lease", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 		}
 	}
 }

@@ -35,7 +35,7 @@ const (
 	closeDefault    = 5 * time.Second
 )
 
-// Option configures a [Client]. Options are made by the With functions only.
+// Option configures a [Client].
 type Option interface{ apply(*config) }
 
 type optionFunc func(*config)
@@ -62,45 +62,48 @@ type config struct {
 	hedging      time.Duration // 0: none
 }
 
-// WithAPIKey sets the credential, which also names the tenant. Default:
-// WARIFU_API_KEY.
+// WithAPIKey sets the API key, which also identifies the tenant. The default is the
+// WARIFU_API_KEY environment variable.
 func WithAPIKey(key string) Option {
 	return optionFunc(func(c *config) { c.apiKey = key })
 }
 
-// WithHTTPClient sets the HTTP client. Its transport should keep at least as
-// many idle connections per host as there are senders, follow no redirects, and
-// is the caller's to close. Default: one of the client's own, with a copy of
-// http.DefaultTransport where that is an *http.Transport. A wrapper that was put
-// there, to trace for one, is not used: give a client with it here.
+// WithHTTPClient sets the HTTP client. It should not follow redirects, and should
+// keep at least [Batching.Senders] idle connections per host. The caller is
+// responsible for closing its connections.
+//
+// By default, the client uses a copy of http.DefaultTransport if that is an
+// *http.Transport. If your program replaces http.DefaultTransport with a wrapper,
+// for example for tracing, the wrapper is used only if you pass it here.
 func WithHTTPClient(h *http.Client) Option {
 	return optionFunc(func(c *config) { c.http = h })
 }
 
-// WithTransport replaces HTTP altogether, for servers in the same process. The
-// URL may then be empty and the API key missing.
+// WithTransport replaces the HTTP transport, for example to call a server in the same
+// process. The URL and API key are then optional and are not read from the environment.
 func WithTransport(t connect.Transport) Option {
 	return optionFunc(func(c *config) { c.transport = t })
 }
 
-// RetryPolicy says how a call without an answer is sent again, always with the
-// same attempt ID. Received refusals are never sent again.
+// RetryPolicy configures how the client retries a call after a transient failure.
+// Retries reuse the attempt ID. Calls that the server rejects, for example as
+// invalid or unauthorized, are not retried.
 //
-// A budget shared by all calls of the client keeps resends few when a server is
-// down. It counts calls, not requests: a resend costs one token, or two after a
-// time-out; a success earns a tenth. A client that has done little lately has 10
-// tokens, a busy one a tenth of the calls that succeeded in the last 10 s, and
-// completions half as many for themselves when these are spent. So in an outage
-// of 30 s calls are sent at most 1.2 times as often as they are made. Beyond the
-// budget [Client.Do] sends its completion once more when its lease is about to
-// end, and again when something has shown that the server is back. After the lease,
-// the client probes with one pending completion every 0.5-1 s.
+// All calls of a client share a retry budget, so that a 30 s outage causes at most
+// 1.2 sends per call on average. The budget counts calls, not batched requests. A
+// retry costs one token, or two after a timeout, and a success earns 0.1 tokens. A
+// mostly idle client has 10 tokens. A busy client has one for every ten calls that
+// succeeded in the last 10 s. Completions have an extra reserve of half that size.
+//
+// When the budget is empty, [Client.Do] still resends a completion shortly before the
+// lease expires, and whenever another call shows that the server has recovered. After
+// the lease expires, the client probes with one pending completion every 0.5-1 s.
 type RetryPolicy struct {
-	// Tries is how often a call is sent at most; 1-10, 3 when 0.
+	// Tries is the maximum number of times a call is sent, from 1 to 10. The default is 3.
 	Tries int
-	// DelayMin and DelayMax bound the back-off: before try n+1 the client waits
-	// a random share of min(DelayMax, DelayMin·2ⁿ⁻¹), after what the server
-	// asked for. 50 ms and 2 s when 0.
+	// DelayMin and DelayMax bound the backoff. Before try n+1, the client waits for
+	// any delay the server requested, plus a random fraction of
+	// min(DelayMax, DelayMin·2ⁿ⁻¹). The defaults are 50 ms and 2 s.
 	DelayMin, DelayMax time.Duration
 }
 
@@ -109,78 +112,83 @@ func WithRetry(p RetryPolicy) Option {
 	return optionFunc(func(c *config) { c.retry = p })
 }
 
-// WithTimeout bounds one try of one call; the caller's context bounds all of
-// them. Default: 5 s.
+// WithTimeout sets the timeout for each try of a call. The caller's context limits
+// the call as a whole. The default is 5 s.
 func WithTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.timeout = d })
 }
 
-// WithLogger sets where the client reports retries, lost leases and trouble with
-// unprotected runs. It never
-// logs event IDs, results or keys. Default: nowhere.
+// WithLogger sets the logger for retries, lost leases and problems with unprotected
+// runs. The client never logs event IDs, results or API keys. By default, it logs
+// nothing.
 func WithLogger(l *slog.Logger) Option {
 	return optionFunc(func(c *config) { c.logger = l })
 }
 
-// Batching says how concurrent calls share requests. A call goes out at once
-// while a sender is free; those that come while all are at work share the next
-// request.
+// Batching configures how concurrent calls are combined into requests. A call is
+// sent immediately if a sender is free. Calls that arrive while all senders are busy
+// share the next request.
 type Batching struct {
-	// ItemsMax is how many calls one request carries at most; 1-500, 500 when 0.
+	// ItemsMax is the maximum number of calls per request, from 1 to 500. The default is 500.
 	ItemsMax int
-	// Senders is how many requests of a kind are under way at most; 1-64, 2
-	// when 0.
+	// Senders is the maximum number of requests in flight for each kind of call,
+	// from 1 to 64. The default is 2.
 	Senders int
 }
 
-// WithBatching sets how concurrent calls share requests.
+// WithBatching configures request batching.
 func WithBatching(b Batching) Option {
 	return optionFunc(func(c *config) { c.batching = b })
 }
 
-// WithFailurePolicy sets the client's own failure policy. With FailClosed it is
-// closed whatever consumers declare. With FailOpen it is open also for consumers
-// whose policy could not be learned, and still closed for those that declare to
-// be. Default: AsDeclared.
+// WithFailurePolicy sets the client's own failure policy. The default is [AsDeclared].
 //
-// A client with FailClosed says so with each claim, and the server neither opens nor
-// journals for it.
+// With [FailClosed], claims fail closed regardless of the consumer's policy. The
+// client sends this setting with each claim, so the server does not fail open or
+// journal a run for it either.
+//
+// With [FailOpen], claims also fail open for consumers whose policy the client has
+// not been able to fetch. Consumers known to be FAIL_CLOSED still fail closed.
 func WithFailurePolicy(p FailurePolicy) Option {
 	return optionFunc(func(c *config) { c.failure = p })
 }
 
-// WithMemory sets how many bytes of recently completed events of FAIL_OPEN
-// consumers the client remembers, so that their duplicates are found also while
-// nobody can be asked; each for the consumer's redelivery window. 0: none. Default:
-// 16 MiB. Clients without such consumers use none of it.
+// WithMemory sets the size, in bytes, of the cache of recently completed events. The
+// client uses it to detect duplicates during an outage, for FAIL_OPEN consumers only.
+// Entries are kept for the consumer's redelivery window. The default is 16 MiB, and
+// 0 disables the cache.
 func WithMemory(bytes int64) Option {
 	return optionFunc(func(c *config) { c.memory = bytes })
 }
 
-// WithJournal keeps the journal of unprotected runs in files in the directory path,
-// which one client at a time may use, and which the next one reconciles first thing
-// after a crash. It takes at most bytesMax bytes, at least 64 KiB and 16 MiB when 0;
-// when it is full, claims fail closed. Default: in memory, as large, and lost with the process.
+// WithJournal stores the journal of unprotected runs in the directory at path. Only
+// one client can use the directory at a time. After a crash, the next client that
+// opens it reconciles the remaining runs.
+//
+// bytesMax limits the journal's size. It must be at least 64 KiB, or 0 for the
+// default of 16 MiB. When the journal is full, claims fail closed. Without this
+// option, the journal is kept in memory and is lost when the process exits.
 func WithJournal(path string, bytesMax int64) Option {
 	return optionFunc(func(c *config) { c.journalPath, c.journalBytes = path, bytesMax })
 }
 
-// WithReconciled has f told what became of each unprotected run, one after the
-// other. It should be quick, and must not close the client; no claim waits for it. A
-// run may be told of again after a crash.
+// WithReconciled sets a callback that receives the result of reconciling each
+// unprotected run. The client calls f sequentially, and claims do not wait for it.
+// f should return quickly and must not close the client. After a crash, f may be
+// called again for the same run.
 func WithReconciled(f func(Reconciled)) Option {
 	return optionFunc(func(c *config) { c.reconciled = f })
 }
 
-// WithCloseTimeout bounds each of the two steps of Close after the calls in flight
-// have ended: resending pending completions, and reconciling the journal. Default: 5 s.
+// WithCloseTimeout limits how long [Client.Close] spends resending pending
+// completions and, separately, reconciling the journal. The default is 5 s for each.
 func WithCloseTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.closing = d })
 }
 
-// WithHedging has [Client.Lookup] asked once more when it has no answer after d,
-// where the budget of resends pays for it; the first answer counts. For reads only.
-// Default: 0, never.
+// WithHedging makes [Client.Lookup] send a second request if the first has no
+// response after d and the retry budget allows it. The first response wins. Other
+// calls are never hedged. The default is 0, which disables hedging.
 func WithHedging(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.hedging = d })
 }
@@ -244,7 +252,7 @@ func (c *config) validate() error {
 	fault(c.batching.Senders < 1 || c.batching.Senders > sendersMax, "batching: senders must be 1-%d", sendersMax)
 	fault(c.failure > FailOpen, "failure policy: unknown")
 	fault(c.memory < 0, "memory: must not be negative")
-	fault(c.journalBytes < 0, "journal: bytes must not be negative")
+	fault(c.journalBytes < 0, "journal: size must not be negative")
 	fault(c.closing < 0, "close timeout must be above 0")
 	fault(c.hedging < 0, "hedging: must not be negative")
 	fault(strings.ContainsFunc(c.apiKey, notHeader), "API key: not printable ASCII")

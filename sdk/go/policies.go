@@ -143,7 +143,7 @@ func (p *policies) refresh(consumer string, k *knownPolicy) time.Duration {
 		return jittered(after, rand.Float64())
 	}
 	if k.failures == 0 {
-		p.log.WarnContext(p.ctx, "warifu: a policy could not be had", "consumer", consumer, "error", err)
+		p.log.WarnContext(p.ctx, "warifu: failed to fetch a consumer policy", "consumer", consumer, "error", err)
 	}
 	last := k.last.Load()
 	if !err.open() || last.policy.Version == "" {

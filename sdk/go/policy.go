@@ -7,24 +7,24 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// FailurePolicy says what becomes of claims while nobody can be asked.
+// FailurePolicy determines what happens to claims while the server or its store is unavailable.
 type FailurePolicy uint8
 
-// The failure policies.
+// Failure policies.
 const (
-	// AsDeclared: what the consumer's policy says, and FailClosed as long as that
-	// is not known. The default of a client.
+	// AsDeclared follows the consumer's policy and fails closed until the client has
+	// fetched it. It is the client's default.
 	AsDeclared FailurePolicy = iota
-	// FailClosed: nobody may act; the message comes again.
+	// FailClosed makes claims return an error, so messages wait for redelivery.
 	FailClosed
-	// FailOpen: the consumer's owner would rather have an event handled twice
-	// than late.
+	// FailOpen lets the caller process events unprotected, at the risk of processing
+	// them twice.
 	FailOpen
 )
 
 var failurePolicyNames = [...]string{"AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"}
 
-// String returns the policy's name in the contract.
+// String returns the policy's API name, such as "FAIL_OPEN".
 func (p FailurePolicy) String() string { return name(failurePolicyNames[:], int(p)) }
 
 // effective returns the stricter of what the client and the consumer say, where
@@ -40,57 +40,56 @@ func effective(client, consumer FailurePolicy) FailurePolicy {
 	return FailClosed
 }
 
-// Policy is how claims of one consumer are decided, as far as the client knows.
-// What the server applies by itself, such as the default lease, is here to be
-// looked at: claims need not repeat it.
+// Policy is the client's copy of a consumer's policy. The server applies settings
+// such as the default lease itself, so claims do not need to repeat them.
 type Policy struct {
 	Consumer string
-	// Version changes whenever the policy does. It is empty when the policy was
-	// never learned: then OnUnavailable is the client's own, Hold is set, because
-	// that is the safe thing to assume, and all else is zero.
+	// Version changes whenever the policy changes. It is empty if the client has not
+	// fetched the policy. In that case OnUnavailable is the client's own setting, Hold
+	// is true as the safe assumption, and the other settings are zero.
 	Version string
-	// Declared: the consumer has a policy of its own; otherwise it is the tenant's.
+	// Declared reports that the consumer has its own policy instead of the tenant's default.
 	Declared bool
-	// OnUnavailable is the failure policy in force: the stricter of the client's
-	// (see [WithFailurePolicy]) and the consumer's; never AsDeclared.
+	// OnUnavailable is the failure policy in effect, which is the stricter of the
+	// client's (see [WithFailurePolicy]) and the consumer's. It is never AsDeclared.
 	OnUnavailable FailurePolicy
-	// Hold: an event whose lease lapses is in doubt until an operator resolves
-	// it; otherwise it is granted again. Claims of such consumers need an attempt
-	// ID, which this client always sends.
+	// Hold reports that lease expiry puts an event in doubt until an operator resolves
+	// it. Otherwise the event is granted again. Such consumers require an attempt ID,
+	// which this client always sends.
 	Hold bool
-	// LeaseDefault is what a claim without [WithLease] is given, LeaseMax the most
-	// that one may ask for, HoldMax how long one grant may be extended in all.
+	// LeaseDefault is the lease for a claim without [WithLease]. LeaseMax is the longest
+	// lease a claim may request. HoldMax limits a grant's total duration with extensions.
 	LeaseDefault, LeaseMax, HoldMax time.Duration
-	// Window is how long the upstream can redeliver, Retention how long events
-	// are remembered.
+	// Window is how long the event source may redeliver an event. Retention is how
+	// long the server keeps records.
 	Window, Retention time.Duration
-	// AttemptsMax is how many attempts an event has before it is in doubt; 0: any
-	// number.
+	// AttemptsMax is the number of attempts after which an event is in doubt. Zero
+	// means no limit.
 	AttemptsMax uint32
-	// ResultBytesMax is the longest body that is stored.
+	// ResultBytesMax is the size limit for a stored body.
 	ResultBytesMax int
-	// DigestRequired: claims without a digest are refused.
+	// DigestRequired reports that the server rejects claims without a digest.
 	DigestRequired bool
-	// AcceptNoCommonScheme: digests that share no scheme agree.
+	// AcceptNoCommonScheme reports that digests with no scheme in common count as a match.
 	AcceptNoCommonScheme bool
-	// Labels are the words that the consumer is declared with, sorted: "loadtest"
-	// says that it may be loaded for a test. No decision depends on them, and
-	// Version does not change with them. They are not to be changed.
+	// Labels are the consumer's labels, sorted. For example, "loadtest" allows load
+	// tests against it. They affect neither decisions nor Version. Do not modify the slice.
 	Labels []string
 }
 
-// Policy returns the policy in force for a consumer. The first time it waits for
-// the server's answer, at most the time of one try; later it is at hand.
+// Policy returns the policy in effect for a consumer. The first call waits for the
+// server for at most the timeout of one try. Later calls use a cached copy.
 //
-// The client learns the policy of each consumer that it claims for, behind the
-// claims and without holding up any, and asks again as often as the server says
-// (every 30 s), so that a change reaches it within that time. While the server
-// cannot be asked, the last known policy holds. An error says that none is known,
-// because none was ever learned or the server now refuses to tell, and why; the
-// returned one is then the client's own and holds all the same.
+// The client fetches the policy of each consumer it claims for in the background. It
+// refreshes the policy at the interval the server specifies (30 s), so changes take
+// effect within that time. During an outage, it uses the last known policy.
 //
-// The policies of 256 consumers are kept, each for an hour after its last use;
-// beyond, this call asks the server each time, and claims go by the client's own.
+// An error means that no policy is known, because none was ever fetched or the server
+// now denies the request. Policy then also returns the fallback that the client applies.
+//
+// The client caches the policies of 256 consumers, each for an hour after its last
+// use. For further consumers, Policy calls the server every time and claims use the
+// client's fallback.
 func (c *Client) Policy(ctx context.Context, consumer string) (Policy, error) {
 	if !c.open.enter() {
 		return c.policies.unknown(consumer), closed(opPolicy)
@@ -118,9 +117,9 @@ func readPolicy(consumer string, r *warifuv1.GetPolicyResponse) (Policy, time.Du
 	}
 	switch {
 	case r.GetConsumer() != consumer:
-		return Policy{}, 0, distrust(opPolicy, "the reply is about another consumer")
+		return Policy{}, 0, distrust(opPolicy, "the response is for a different consumer")
 	case r.GetPolicy() == nil || r.GetVersion() == "":
-		return Policy{}, 0, distrust(opPolicy, "the reply has no policy")
+		return Policy{}, 0, distrust(opPolicy, "the response has no policy")
 	}
 	m := r.GetPolicy()
 	p := Policy{

@@ -103,7 +103,7 @@ func (r *reconciler) run() {
 // stays so; false when the client is closed.
 func (r *reconciler) pauseAfter(err *Error, failures int) bool {
 	if failures == 0 {
-		r.client.log.WarnContext(r.ctx, "warifu: unprotected runs cannot be reconciled now", "error", err)
+		r.client.log.WarnContext(r.ctx, "warifu: failed to reconcile unprotected runs; will retry", "error", err)
 	}
 	bound := backoff.Exponential(reconcileAgainMin, reconcileAgainMax, failures)
 	if backoff.Sleep(r.ctx, reconcileAgainMin/2) != nil {

@@ -155,7 +155,7 @@ func (r *reconciler) send(ctx context.Context, entries []runs.Entry) ([]*warifuv
 	case reply.GetProtocolVersion() != protocolVersion:
 		fault = distrust(opReconcile, errProtocol.Error())
 	case len(reply.GetResults()) != len(entries):
-		fault = distrust(opReconcile, "another number of answers than items")
+		fault = distrust(opReconcile, "the response has the wrong number of results")
 	}
 	r.client.tripEnded(ctx, trip, fault)
 	return reply.GetResults(), fault
@@ -212,12 +212,12 @@ func (r *reconciler) settle(e *runs.Entry, result *warifuv1.ReconcileResult) boo
 			return false
 		}
 		is.Err = fault
-		r.client.log.Warn("warifu: an unprotected run cannot be reconciled and is dropped", "consumer", e.Consumer, "error", fault)
+		r.client.log.Warn("warifu: dropped an unprotected run that cannot be reconciled", "consumer", e.Consumer, "error", fault)
 	} else {
 		a := result.GetReconcile()
 		if a.GetSettlement() == warifuv1.Settlement_SETTLEMENT_UNSPECIFIED ||
 			a.GetConsumer() != e.Consumer || a.GetEventId() != e.EventID || a.GetAttemptId() != e.AttemptID {
-			r.kept = distrust(opReconcile, "the reply is about another run, or says nothing")
+			r.kept = distrust(opReconcile, "the response is for a different run or has no settlement")
 			return false
 		}
 		is.Settlement, is.State = Settlement(a.GetSettlement()), stateOf(a.GetState()) //nolint:gosec // a small enum
@@ -240,7 +240,7 @@ func (r *reconciler) tell(is Reconciled) {
 	}
 	defer func() {
 		if p := recover(); p != nil { // its text may hold anything
-			r.client.log.Error("warifu: the function of WithReconciled panicked", "consumer", is.Consumer, "panic", fmt.Sprintf("%T", p))
+			r.client.log.Error("warifu: the WithReconciled callback panicked", "consumer", is.Consumer, "panic", fmt.Sprintf("%T", p))
 		}
 	}()
 	r.told(is)

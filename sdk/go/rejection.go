@@ -18,7 +18,7 @@ const (
 	rejectionNameMax = 64
 )
 
-// RejectionKind is a type of error that rejects an event for good: see [Rejection].
+// RejectionKind is an error type that permanently rejects an event. See [Rejection].
 type RejectionKind struct {
 	name string
 	typ  reflect.Type
@@ -27,15 +27,16 @@ type RejectionKind struct {
 	decode func([]byte) (error, error)
 }
 
-// Rejection makes the error type E a final business refusal. A handler that returns
-// an E, wrapped or not, rejects its event; E is stored as JSON under the name, and
-// every duplicate gets it back: errors.As finds the E and errors.Is ErrRejected. All
-// callers get what JSON keeps of it, the first one too. A nil pointer is any other
-// error.
+// Rejection marks the error type E as a permanent business failure, for use with
+// [WithRejections]. If a handler returns an E, wrapped or not, the event is rejected
+// and the error is stored as JSON under name. A nil pointer counts as an ordinary error.
 //
-// The name is stored with the event: 1-64 bytes that stay the same as long as
-// events are remembered, whatever the type is called. E is a concrete type, which
-// encoding/json can encode and decode.
+// Every caller, including the first, gets an E decoded from that JSON. The returned
+// error matches E with errors.As and [ErrRejected] with errors.Is.
+//
+// The name must be 1-64 bytes. It is stored with the event, so keep it unchanged for
+// as long as records are retained, even if you rename the type. E must be a concrete
+// type that encoding/json can encode and decode.
 func Rejection[E error](name string) RejectionKind {
 	return RejectionKind{
 		name: name, typ: reflect.TypeFor[E](),
@@ -63,9 +64,10 @@ func isNil(err error) bool {
 	return v.Kind() == reflect.Pointer && v.IsNil()
 }
 
-// WithRejections sets which errors of the handler of [Client.Do] or [DoJSON] reject the
-// event for good, and are given back to duplicates. A stored rejection of another name
-// stays a plain [*RejectedError]. It says nothing to [Client.Claim] and [Client.Record].
+// WithRejections lists the handler errors that permanently reject the event in
+// [Client.Do] and [DoJSON] and are replayed to duplicates. A stored rejection with an
+// unlisted name is returned as a plain [*RejectedError]. [Client.Claim] and
+// [Client.Record] ignore this option.
 func WithRejections(kinds ...RejectionKind) ClaimOption { return rejections(kinds) }
 
 type rejections []RejectionKind
@@ -87,7 +89,7 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 			return nil, badRejections(fmt.Sprintf("Rejection with a name of 1-%d bytes, none twice", rejectionNameMax))
 		}
 		if k.typ.Kind() == reflect.Interface || types[k.typ] || ownTypes[k.typ] {
-			return nil, badRejections("concrete error types of the program's own, none twice")
+			return nil, badRejections("distinct concrete error types defined outside this package")
 		}
 		names[k.name], types[k.typ] = true, true
 	}

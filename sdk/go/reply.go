@@ -27,14 +27,14 @@ func checkEcho(op string, reply echo, consumer, eventID string) *Error {
 		return err
 	}
 	if reply.GetConsumer() != consumer || reply.GetEventId() != eventID {
-		return distrust(op, "the reply is about another event")
+		return distrust(op, "the response is for a different event")
 	}
 	return nil
 }
 
 func checkVersion(op string, version uint32) *Error {
 	if version != protocolVersion {
-		return distrust(op, fmt.Sprintf("protocol version %d instead of %d", version, protocolVersion))
+		return distrust(op, fmt.Sprintf("the response has protocol version %d, expected %d", version, protocolVersion))
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func readClaim(asked *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt t
 		return Claim{}, err
 	}
 	if r.Accepted == nil {
-		return Claim{}, distrust(opClaim, "the reply does not say whether the event is accepted")
+		return Claim{}, distrust(opClaim, "the response has no accepted field")
 	}
 	answer := Claim{
 		Accepted: r.GetAccepted(), OwnAttempt: r.GetOwnAttempt(),
@@ -84,11 +84,11 @@ func readClaim(asked *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt t
 func readGrant(asked *warifuv1.ClaimRequest, g *warifuv1.Grant, sentAt time.Time) (Grant, *Error) {
 	switch {
 	case g.GetFence() <= 0:
-		return Grant{}, distrust(opClaim, "a grant without a fence")
+		return Grant{}, distrust(opClaim, "the grant has no fencing token")
 	case g.GetAttemptId() != asked.GetAttemptId():
-		return Grant{}, distrust(opClaim, "a grant to another attempt")
+		return Grant{}, distrust(opClaim, "the grant is for a different attempt")
 	case g.GetRecorded() != (asked.GetRecord() != nil):
-		return Grant{}, distrust(opClaim, "a grant that does not fit the claim")
+		return Grant{}, distrust(opClaim, "the grant's recorded field does not match the request")
 	}
 	grant := Grant{
 		Consumer: asked.GetConsumer(), EventID: asked.GetEventId(), AttemptID: asked.GetAttemptId(),
@@ -145,14 +145,14 @@ func readComplete(g *Grant, r *warifuv1.CompleteResponse) *Error {
 		return err
 	}
 	if r.Accepted == nil {
-		return distrust(opComplete, "the reply does not say whether the event is accepted")
+		return distrust(opComplete, "the response has no accepted field")
 	}
 	return readStatus(opComplete, r.GetStatus(), r.GetState())
 }
 
 func readExtend(g *Grant, r *warifuv1.ExtendAnswer, sentAt time.Time) *Error {
 	if r.GetConsumer() != g.Consumer || r.GetEventId() != g.EventID {
-		return distrust(opExtend, "the reply is about another event")
+		return distrust(opExtend, "the response is for a different event")
 	}
 	if err := readStatus(opExtend, r.GetStatus(), r.GetState()); err != nil {
 		return err
@@ -203,9 +203,9 @@ func readLookup(consumer, eventID string, r *warifuv1.LookupResponse) (Record, *
 	k := r.GetRecord()
 	switch {
 	case k.GetConsumer() != consumer || k.GetEventId() != eventID:
-		return Record{}, distrust(opLookup, "the reply is about another event")
+		return Record{}, distrust(opLookup, "the response is for a different event")
 	case k.GetState() == warifuv1.State_STATE_UNSPECIFIED:
-		return Record{}, distrust(opLookup, "the reply has no state")
+		return Record{}, distrust(opLookup, "the response has no state")
 	case stateOf(k.GetState()) == StateUnknown:
 		return Record{}, distrust(opLookup, "unknown state "+k.GetState().String())
 	}

@@ -69,7 +69,7 @@ func (r *resender) drop(p *pendingCompletion, why string) {
 // deliver sends a completion. It returns an error if the completion is still pending.
 func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
 	if p.retained() && !time.Now().Before(p.expires) {
-		r.drop(p, "it was pending for too long")
+		r.drop(p, "the completion was pending for too long")
 		return nil
 	}
 	switch _, err := r.client.complete(ctx, &p.grant, &p.done); {

@@ -42,7 +42,7 @@ func (c *Client) backOff(ctx context.Context, err *Error, try int) bool {
 	if until, ok := ctx.Deadline(); ok && time.Until(until) <= d {
 		return false
 	}
-	c.log.DebugContext(ctx, "warifu: sending again", "op", err.Op, "reason", err.Reason, "code", err.Code, "try", try+1, "after", d)
+	c.log.DebugContext(ctx, "warifu: retrying a call", "op", err.Op, "reason", err.Reason, "code", err.Code, "try", try+1, "after", d)
 	if backoff.Sleep(ctx, d) != nil {
 		err.cause = errors.Join(err.cause, context.Cause(ctx))
 		return false

@@ -2,31 +2,32 @@ package warifu
 
 import "time"
 
-// Settlement is what became of an unprotected run when it was reconciled.
+// Settlement is the result of reconciling an unprotected run.
 type Settlement uint8
 
-// The settlements.
+// Settlements.
 const (
-	// NotSettled: the server refused the run for good, and it is not kept: see
-	// Reconciled.Err.
+	// NotSettled means that the server permanently rejected the run and the client
+	// dropped it. See Reconciled.Err.
 	NotSettled Settlement = iota
-	// RunCompleted: the run's own attempt had been granted, and is completed now.
+	// RunCompleted means that the run's attempt had been granted and is now completed.
 	RunCompleted
-	// RunUnchanged: the server knew the run already, or has forgotten the event on
-	// purpose.
+	// RunUnchanged means that the server already knew about the run, or that an
+	// operator forgot the event.
 	RunUnchanged
-	// RunRecorded: nothing was known of the event; it is completed now.
+	// RunRecorded means that the event had no record and is now completed.
 	RunRecorded
-	// RanTwice: another attempt completed the same content: two effects.
+	// RanTwice means that another attempt completed the same content, so the effect
+	// happened twice.
 	RanTwice
-	// RunConflict: another attempt completed other content under this event ID.
+	// RunConflict means that another attempt completed different content under this event ID.
 	RunConflict
-	// MayRunTwice: another attempt has the event, and may run, or have run.
+	// MayRunTwice means that another attempt owns the event and may run or may have run.
 	MayRunTwice
-	// CannotTell: the run is older than what is remembered.
+	// CannotTell means that the run is so old that the event's record may have expired.
 	CannotTell
-	// UnknownRun: nobody knows whether it ran; the event is granted when it comes
-	// again.
+	// UnknownRun means that the run may or may not have happened. The event will be
+	// granted if it is redelivered.
 	UnknownRun
 )
 
@@ -34,21 +35,21 @@ var settlementNames = [...]string{
 	"NOT_SETTLED", "COMPLETED", "UNCHANGED", "RECORDED", "RAN_TWICE", "CONFLICT", "MAY_RUN_TWICE", "CANNOT_TELL", "UNKNOWN_RUN",
 }
 
-// String returns the settlement's name in the contract.
+// String returns the settlement's API name, such as "RAN_TWICE".
 func (s Settlement) String() string { return name(settlementNames[:], int(s)) }
 
-// Reconciled is an unprotected run that the server has judged.
+// Reconciled describes an unprotected run that was reconciled. See [WithReconciled].
 type Reconciled struct {
 	Consumer, EventID, AttemptID string
-	// Ran: the effect finished. Otherwise nobody knows whether it did.
+	// Ran reports that the run finished. If it is false, the outcome is unknown.
 	Ran bool
-	// At is when the run was allowed to begin, by this machine's clock.
+	// At is when the run was allowed to start, on this machine's clock.
 	At         time.Time
 	Settlement Settlement
-	// State is the event's now.
+	// State is the event's current state.
 	State State
-	// FindingID names what an operator is asked to look at; empty for nothing.
+	// FindingID identifies the finding opened for an operator to review, if any.
 	FindingID string
-	// Err, with NotSettled, is the refusal.
+	// Err is the server's error when Settlement is NotSettled.
 	Err error
 }

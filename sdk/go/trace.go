@@ -20,12 +20,16 @@ const scope = "github.com/warifu/warifu/sdk/go"
 // linksMax bounds the links of one request, as tracing libraries do by default.
 const linksMax = 128
 
-// WithTracerProvider has the client make spans: one for each call, with those
-// that Do makes below its own, and one for each request to the server, which
-// many calls may share. A request is a child of one of its calls, a sampled one
-// if there is any, and linked to the other sampled ones; it takes that trace on
-// to the server (W3C Trace Context, no baggage). Default: none, at no cost; not
-// the global provider either, because spans for each event can be many.
+// WithTracerProvider enables OpenTelemetry tracing. The client creates a span for each
+// call, with the steps of Do as children, and a span for each request to the server.
+// Spans include consumers and decisions, but never event IDs, digests or results.
+//
+// A batched request's span is a child of one of its calls, preferably a sampled one,
+// and links to the other sampled calls. The client propagates that trace to the
+// server with W3C Trace Context, without baggage.
+//
+// Tracing is off by default. The client does not fall back to the global provider,
+// because it creates several spans per event.
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return optionFunc(func(c *config) {
 		if c.tracer = nil; p != nil {
@@ -134,7 +138,7 @@ func (s span) finished(returned bool) {
 func (s span) fail(e *Error) {
 	text := e.kindText()
 	if text == "" {
-		text = "the caller's context ended"
+		text = "the caller's context is done"
 	}
 	kind, code := e.Reason, connect.Code(0)
 	switch {

@@ -11,15 +11,15 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// Complete stores the outcome of a granted attempt. Without an error it is
-// durable, and every later claim is answered with it. ErrStale and
-// ErrResultConflict say that it was not stored; sending the same completion
-// again is always safe, and worth it after ErrInternal and ErrReply too. Unlike
-// [Client.Do], it does not keep resending after it has returned.
+// Complete stores the outcome of a granted attempt. If it returns nil, the completion
+// is durable and later claims return it. [ErrStale] and [ErrResultConflict] mean that
+// it was not stored. Resending the same completion is always safe, and can also
+// succeed after [ErrInternal] or [ErrReply]. Unlike [Client.Do], Complete does not
+// keep resending after it returns.
 //
-// Of an unprotected grant it journals that the effect finished, asks nobody, and can
-// be done once; ErrUnavailable says that the journal cannot be written, which leaves
-// a run that may have happened.
+// For an unprotected grant, Complete journals that the work finished and does not call
+// the server. It succeeds only once per grant. If the journal cannot be written,
+// Complete returns [ErrUnavailable] and the run counts as one that may have happened.
 func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 	if !c.open.enter() {
 		return closed(opComplete)
@@ -122,11 +122,12 @@ func (c *Client) sendCompletes(ctx context.Context, batch []*call[completeItem, 
 	return reply.GetResults(), err
 }
 
-// Extend lengthens the live lease of a grant: from now on by lease, or by the
-// consumer's default when 0. It returns the grant with its new end, which is
-// never before the old one and never beyond the consumer's maximum hold.
-// ErrStale says that the lease was over, or that somebody else owns the event. An
-// unprotected grant has no lease, and is returned as it is.
+// Extend renews an unexpired lease for the given duration from now, or for the
+// consumer's default lease if the duration is 0. It returns the grant with an updated
+// LeaseUntil, which is never earlier than before and never exceeds [Policy.HoldMax].
+//
+// Extend returns [ErrStale] if the lease has expired or another attempt owns the
+// event. An unprotected grant has no lease and is returned unchanged.
 func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Grant, error) {
 	if !c.open.enter() {
 		return g, closed(opExtend)
@@ -139,7 +140,7 @@ func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Gran
 	return g, err.std()
 }
 
-var errProtocol = errors.New("another protocol version")
+var errProtocol = errors.New("unsupported protocol version")
 
 type extendItem struct {
 	request warifuv1.ExtendItem
@@ -182,9 +183,9 @@ func (c *Client) sendExtends(ctx context.Context, batch []*call[extendItem, *war
 	return reply.GetResults(), err
 }
 
-// Release gives a grant back without an outcome: the next claim is granted at
-// once. Only a caller who knows that nothing happened should release. Of an
-// unprotected grant it journals just that, and asks nobody.
+// Release gives up a grant without an outcome, so the next claim is granted
+// immediately. Call it only if you know that the attempt had no side effects. For an
+// unprotected grant, Release journals that nothing happened and does not call the server.
 func (c *Client) Release(ctx context.Context, g Grant) error {
 	if !c.open.enter() {
 		return closed(opRelease)
@@ -220,8 +221,8 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 	return err
 }
 
-// Lookup reads what is kept of one event and changes nothing. State is
-// StateAbsent when nothing is.
+// Lookup returns an event's record without changing it. If there is no record, its
+// State is StateAbsent.
 func (c *Client) Lookup(ctx context.Context, consumer, eventID string) (Record, error) {
 	if !c.open.enter() {
 		return Record{}, closed(opLookup)

@@ -150,7 +150,7 @@ func (c *Client) end(op string, g *Grant, how func(*openRun) error) *Error {
 	r := c.unprotected.take(g)
 	if r == nil {
 		e := answered(op, ErrStale)
-		e.Message = "the unprotected run has ended already, or is another client's"
+		e.Message = "the unprotected run has already ended or belongs to another client"
 		return e
 	}
 	if err := how(r); err != nil {
@@ -204,7 +204,7 @@ func (c *Client) endUnknown(g *Grant) {
 		return err
 	})
 	if err != nil {
-		c.log.Warn("warifu: an unprotected run could not be journaled as unknown", "consumer", g.Consumer, "error", err)
+		c.log.Warn("warifu: failed to journal an unprotected run with an unknown outcome", "consumer", g.Consumer, "error", err)
 		return
 	}
 	c.reconciler.wake()
@@ -217,25 +217,23 @@ func ranWith(m *warifuv1.Completion) runs.Completion {
 	}
 }
 
-// UnprotectedStats is what a client knows of the runs that it made without
-// protection.
+// UnprotectedStats describes a client's unprotected runs and its journal.
 type UnprotectedStats struct {
-	// Open are under way, Waiting ended and wait to be reconciled, the oldest of
-	// them since Oldest.
+	// Open counts runs in flight. Waiting counts ended runs that are not yet
+	// reconciled, and Oldest is the time of the oldest of them.
 	Open, Waiting int
 	Oldest        time.Time
-	// Bytes is what the journal holds, of BytesMax at most.
+	// Bytes is the journal's current size, and BytesMax is its limit.
 	Bytes, BytesMax int64
-	// Refused are the runs that were not begun because the journal had no room for
-	// them, or was Broken.
+	// Refused counts runs that did not start because the journal was full or broken.
+	// Broken reports that the journal can no longer be written.
 	Refused uint64
 	Broken  bool
-	// Settled are the runs that were reconciled, by what came of them.
+	// Settled counts reconciled runs by result.
 	Settled map[Settlement]uint64
 }
 
-// Unprotected says how many runs this client made without protection, and what
-// became of them.
+// Unprotected returns statistics about the client's unprotected runs.
 func (c *Client) Unprotected() UnprotectedStats {
 	s := c.unprotected.journal.Stats()
 	return UnprotectedStats{
@@ -244,24 +242,22 @@ func (c *Client) Unprotected() UnprotectedStats {
 	}
 }
 
-// JournaledError is what Close returns when unprotected runs remain that were not
-// reconciled.
+// JournaledError is returned by [Client.Close] if some unprotected runs are not reconciled.
 type JournaledError struct {
-	// Entries is how many.
+	// Entries is the number of unreconciled runs.
 	Entries int
-	// Path is the journal that has them, for the next client with it to reconcile.
-	// It is empty when they were in memory, and are lost: nobody knows of them any
-	// more but those who made them.
+	// Path is the journal's directory. The next client that opens it reconciles the
+	// runs. If Path is empty, the journal was in memory and the runs are lost.
 	Path string
 
 	cause error
 }
 
-// Error says how many runs remain and where they are.
+// Error reports how many runs remain and where they are stored.
 func (e *JournaledError) Error() string {
-	where := "lost, because the journal was in memory: see WithJournal"
+	where := "lost because the journal was in memory (see WithJournal)"
 	if e.Path != "" {
-		where = "kept in " + e.Path + " and reconciled by the next client that has it"
+		where = "kept in " + e.Path + " and will be reconciled by the next client that opens it"
 	}
 	text := fmt.Sprintf("warifu: close: %d unprotected runs are not reconciled; they are %s", e.Entries, where)
 	if e.cause != nil {
@@ -270,7 +266,7 @@ func (e *JournaledError) Error() string {
 	return text
 }
 
-// Unwrap returns why they could not be reconciled, where that is known.
+// Unwrap returns the error that prevented reconciliation, if known.
 func (e *JournaledError) Unwrap() error { return e.cause }
 
 // close ends what is under way as unknown, has the rest reconciled within the bound,

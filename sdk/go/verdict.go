@@ -1,20 +1,20 @@
 package warifu
 
-// Reject makes the error with which a handler refuses its event for good. The
-// completion is stored as REJECTED and replayed to every duplicate. A refusal
-// that may change later ("out of stock today") is [Retryable] instead.
+// Reject returns an error that a handler uses to reject its event permanently. The
+// completion is stored with the outcome Rejected and replayed to duplicates. For a
+// failure that may be temporary, such as "out of stock today", use [Retryable].
 //
-// Like Retryable it is a verdict on the event of the handler that returns it,
-// and spent when that handler's Do has acted on it: see [Client.Do].
+// Like Retryable, Reject applies only to the event of the handler that returns it. It
+// does not propagate to an enclosing Do call. See [Handler].
 func Reject(c Completion) error {
 	c.Outcome = Rejected
 	return &rejection{&RejectedError{Stored: c.stored()}}
 }
 
-// Retryable marks a handler's error as one after which nothing has happened:
-// the grant is given back at once, and the next claim is granted. Without the
-// mark an error leaves the lease to the consumer's policy, because nobody knows
-// how far the handler came. Retryable(nil) is nil.
+// Retryable marks a handler's error as having occurred before any side effect. Do
+// releases the grant, so the next claim is granted immediately. After an unmarked
+// error the outcome is unknown, and the lease is left to expire. Retryable(nil)
+// returns nil.
 func Retryable(err error) error {
 	if err == nil {
 		return nil
@@ -22,10 +22,9 @@ func Retryable(err error) error {
 	return &retryableError{err}
 }
 
-// IsRetryable reports whether err carries the mark of [Retryable]. Of an error
-// that Do returned it says whether the handler of that Do set the mark: nothing
-// has happened, and the message may come again at once. Marks on errors that
-// the handler had from a Do of its own say nothing of this event.
+// IsRetryable reports whether err was marked with [Retryable]. For an error returned
+// by Do, it reports whether that call's handler marked it, in which case the message
+// can be redelivered immediately. Marks from nested Do calls are ignored.
 func IsRetryable(err error) bool {
 	if _, ok := verdict[*retryableError](err); ok {
 		return true

@@ -1,25 +1,23 @@
-// Package breaker keeps callers from waiting for somebody who answers nobody. It is
-// a part of Warifu that its server and its Go client share: the server asks a store
-// through it, the client a server. Others may import it at their own risk; its API
-// is not kept compatible.
+// Package breaker is the circuit breaker shared by the Warifu server and Go client.
+// The server uses it for calls to the store, and the client for calls to the server.
+// Its API is not covered by compatibility guarantees.
 //
-// Without it each claim of an outage waits out its timeout before it learns what the
-// failure policy of its consumer says; with it the first few do.
+// During an outage, the breaker lets claims apply their failure policy immediately
+// instead of waiting for a timeout.
 //
-// It watches trips to the other side, not claims: a batch is one trip, whatever its
-// size, and a caller who leaves early says nothing about the other side. When for a
-// second next to no trip was answered and at least two were not, it opens: claims
-// are then refused at once, nothing of them having been sent. Now and then one
-// claim is let in as a probe, and the first trip that is answered closes it.
+// The breaker counts round trips, which this package calls trips. A batch is one
+// trip, and an abandoned trip does not count. The breaker opens when at least two
+// trips have failed and almost none has had a response for one second. While open,
+// it rejects claims without sending them, except for an occasional probe. The first
+// response closes it.
 //
-// There are two gates. Breaker.Admit is in front of any queue, so that nobody waits
-// behind a probe that hangs; Breaker.Begin is behind it, right before the trip, for
-// what was queued before the breaker opened. Whatever must ask in any case, such as
-// a completion, begins its trip with Breaker.Always, and closes the breaker too.
+// Call [Breaker.Admit] before queueing a claim, so that it does not wait behind a
+// hanging probe. Call [Breaker.Begin] just before the trip, to reject claims that
+// were queued before the breaker opened. Use [Breaker.Always] for calls that must be
+// sent in any state, such as completions. Their responses also close the breaker.
 //
-// Every trip that was begun ends with one of Answered, Silent and Left. An answer is
-// whatever the other side says by itself, also a refusal, or that it is overloaded:
-// it is no use not to ask it.
+// End every trip with [Trip.Answered], [Trip.Silent] or [Trip.Left]. Any response
+// from the remote side counts as answered, including a rejection or an overload error.
 package breaker
 
 import (
@@ -30,31 +28,31 @@ import (
 	"time"
 )
 
-// State of a Breaker.
+// State is the state of a [Breaker].
 type State uint8
 
-// The states.
+// Breaker states. States is their number.
 const (
-	Closed   State = iota // claims ask
-	HalfOpen              // they do not, and a probe is under way
-	Open                  // they do not, and none is
+	Closed   State = iota // claims are sent
+	HalfOpen              // claims are rejected and a probe is in flight
+	Open                  // claims are rejected and no probe is in flight
 	States   = iota
 )
 
-// String names the state, for metrics.
+// String returns the state's name as used in metrics.
 func (s State) String() string { return [...]string{"closed", "half_open", "open"}[s] }
 
-// Config of a Breaker. Clock is required.
+// Config configures a [Breaker].
 type Config struct {
-	// Clock tells the time; it has to carry the monotonic clock.
+	// Clock returns the current time, with a monotonic clock reading. It is required.
 	Clock func() time.Time
-	// Rand draws from [0, 1) for the jitter of probes; safe for concurrent use.
-	// Default rand.Float64.
+	// Rand returns a number in [0, 1) for probe jitter. It must be safe for concurrent
+	// use. The default is rand.Float64.
 	Rand func() float64
 }
 
-// Breaker decides whether claims ask the other side. It is safe for concurrent use,
-// and starts no goroutines.
+// Breaker is a circuit breaker for claims. It is safe for concurrent use and starts
+// no goroutines.
 type Breaker struct {
 	cfg     Config
 	start   time.Time
@@ -68,10 +66,10 @@ type Breaker struct {
 	}
 }
 
-// New checks the configuration and returns a Breaker that is closed.
+// New validates the configuration and returns a Breaker in the Closed state.
 func New(cfg Config) (*Breaker, error) {
 	if cfg.Clock == nil {
-		return nil, errors.New("breaker: the Clock is missing")
+		return nil, errors.New("breaker: Config.Clock is required")
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Float64
@@ -79,18 +77,19 @@ func New(cfg Config) (*Breaker, error) {
 	return &Breaker{cfg: cfg, start: cfg.Clock()}, nil
 }
 
-// Pass is what Admit says of a call.
+// Pass is the result of [Breaker.Admit].
 type Pass struct {
-	// Refused: do not ask. After is when asking again may help, more than 0.
+	// Refused reports that the call must not be sent. After is then the positive
+	// delay before a retry may be admitted.
 	Refused bool
 	After   time.Duration
-	// Probe: the call shows whether the other side is back. It should do nothing
-	// but ask it.
+	// Probe reports that the call tests whether the remote side has recovered. The
+	// caller should send it without doing other work.
 	Probe bool
 }
 
-// Admit decides whether a call with claims may ask. It costs one read of memory
-// while the breaker is closed. Who was admitted still has to Begin.
+// Admit decides whether a call with the given number of claims may proceed. While the
+// breaker is closed, it costs one atomic load. An admitted call must still call Begin.
 func (b *Breaker) Admit(claims int) Pass {
 	if !b.open.Load() {
 		return Pass{}
@@ -104,8 +103,8 @@ func (b *Breaker) Admit(claims int) Pass {
 	return Pass{Refused: e == refused, After: after, Probe: e == probes}
 }
 
-// Begin decides about a trip of claims, and begins it where it is not refused.
-// While the breaker is open there is one trip for each probe that was admitted.
+// Begin starts a trip for the given number of claims, unless [Trip.Refused] is true.
+// While the breaker is open, it allows one trip for each admitted probe.
 func (b *Breaker) Begin(claims int) Trip {
 	b.mu.Lock()
 	e := b.mu.machine.begin()
@@ -116,23 +115,23 @@ func (b *Breaker) Begin(claims int) Trip {
 	return Trip{b, e, b.now()}
 }
 
-// Always begins a trip that is made whatever the state.
+// Always starts a trip regardless of the breaker's state.
 func (b *Breaker) Always() Trip { return Trip{b, asks, b.now()} }
 
-// Away reports whether claims are refused, but for probes.
+// Away reports whether the breaker is open or half open.
 func (b *Breaker) Away() bool { return b.open.Load() }
 
-// State is the breaker's state now.
+// State returns the current state.
 func (b *Breaker) State() State {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.machine.state()
 }
 
-// Opened is how often the breaker has opened so far.
+// Opened returns the number of times the breaker has opened.
 func (b *Breaker) Opened() int64 { return b.opened.Load() }
 
-// Refused is how many claims were not asked so far.
+// Refused returns the number of claims the breaker has rejected.
 func (b *Breaker) Refused() int64 { return b.refused.Load() }
 
 // now is the time since the breaker was made.

@@ -2,19 +2,19 @@ package breaker
 
 import "time"
 
-// Trip is one request to the other side. Whoever began it, and was not refused,
-// calls exactly one of Answered, Silent and Left when it is over.
+// Trip is one round trip to the remote side. Unless it is refused, the caller must
+// end it with exactly one call to Answered, Silent or Left.
 type Trip struct {
 	b     *Breaker
 	e     entry
 	began time.Duration
 }
 
-// Refused reports that the trip must not be made; then it needs no end.
+// Refused reports whether the trip must not be sent. A refused trip does not need to be ended.
 func (t Trip) Refused() bool { return t.e == refused }
 
-// Limit is for how long the trip may take before it has to be given up as silent,
-// and 0 where the breaker does not mind. It is for a probe while another one hangs.
+// Limit returns the timeout after which the caller must end the trip with Silent, or
+// 0 for no limit. Only a probe that starts while another is in flight has a limit.
 func (t Trip) Limit() time.Duration {
 	if t.e == hastens {
 		return probeTimeout
@@ -22,13 +22,13 @@ func (t Trip) Limit() time.Duration {
 	return 0
 }
 
-// Answered says that the other side said something by itself.
+// Answered records that the remote side responded.
 func (t Trip) Answered() {
 	t.end(func(m *machine, now time.Duration) { m.answer(now) })
 }
 
-// Silent says that nothing was heard: no connection, a reply that was lost, or a
-// timeout.
+// Silent records that there was no response because of a connection failure, a lost
+// response or a timeout.
 func (t Trip) Silent() {
 	jitter := t.b.cfg.Rand()
 	t.end(func(m *machine, now time.Duration) {
@@ -41,8 +41,8 @@ func (t Trip) Silent() {
 	})
 }
 
-// Left says that nobody waited long enough to know, such as when the caller's
-// context was cancelled.
+// Left records that the caller stopped waiting, for example because its context was
+// canceled. The trip counts as neither a success nor a failure.
 func (t Trip) Left() { t.end(func(*machine, time.Duration) {}) }
 
 func (t Trip) end(became func(*machine, time.Duration)) {

@@ -1,33 +1,35 @@
-// Package digest makes the fingerprints that tell a redelivery of an event from
-// another event that reuses its ID.
+// Package digest computes fingerprints of event content. Warifu uses them to
+// distinguish a redelivery from a different event that reuses the same ID.
 //
 //	orders, err := digest.New(digest.Config{Schema: "order", Version: 2, Exclude: []string{"/sent_at"}})
 //	d, err := orders.JSON(body) // {Scheme: "jcs-sha256/order.v2", Value: 32 bytes}
 //
-// A document is read strictly, what the scheme selects is written in the
-// canonical form of RFC 8785, and the SHA-256 of that is the digest. So order of
-// members, white space, escapes and spellings of a number make no difference;
-// order within arrays and every character of a string do.
+// A [Scheme] parses a JSON document strictly, selects fields, writes them in the
+// canonical form of RFC 8785, and returns the SHA-256 of that text. Member order,
+// white space, escapes and number formatting do not affect the digest. Array order
+// and every character of a string do.
 //
-// # What is refused
+// # Rejected documents
 //
-// A digest that is the same for two contents hides a mismatch, so nothing is
-// guessed. An [Error] says what was refused and where: duplicate keys, lone
-// surrogates, invalid UTF-8, what is not JSON or follows it, nesting below
-// [DepthMax], and in what is selected numbers that a double cannot hold: integers
-// beyond ±(2^53-1), however they are written, and magnitudes that overflow or
-// become zero. Numbers that are written with more digits than a double has are
-// the double, as RFC 8785 has it: give amounts as integers or as strings.
+// Ambiguous input could give two different documents the same digest and hide a
+// mismatch. The package therefore returns an [*Error] for:
 //
-// # Schemes change
+//   - invalid JSON, trailing data, invalid UTF-8, lone surrogates and duplicate keys
+//   - nesting deeper than [DepthMax]
+//   - selected integers beyond ±(2^53-1), in any notation
+//   - selected numbers that overflow a float64 or underflow to zero
 //
-// The name of a scheme stands for its schema and its selection. Whoever changes
-// what is selected, or what the fields mean, raises Version: digests of different
-// schemes are never compared. To keep telling redeliveries while both are in the
-// field, send both for one retention: see [Set].
+// Other numbers are rounded to a float64, as RFC 8785 requires. Represent monetary
+// amounts as integers or strings.
 //
-// Serialised protocol buffers and other encodings without a canonical form are
-// not content: the same message may come in other bytes.
+// # Changing a scheme
+//
+// Increase Config.Version whenever you change the selected fields or their meaning.
+// The server never compares digests of different schemes, so send both the old and
+// the new digest for one retention period. See [Set].
+//
+// Do not hash serialized protocol buffers or other encodings without a canonical
+// form, because the same message can be encoded as different bytes.
 package digest
 
 import (
@@ -45,7 +47,7 @@ import (
 const (
 	// schemePrefix names the algorithm: RFC 8785, then SHA-256.
 	schemePrefix = "jcs-sha256/"
-	// SchemeRaw is the scheme of [Raw].
+	// SchemeRaw is the scheme name that [Raw] uses.
 	SchemeRaw = "raw-sha256"
 	// schemeBytesMax is the contract's bound for a scheme name.
 	schemeBytesMax = 64
@@ -55,39 +57,37 @@ const (
 	pointersMax = 256
 )
 
-// Config describes a scheme.
+// Config configures a [Scheme].
 type Config struct {
-	// Schema names what the documents are, such as "order": characters of
-	// [A-Za-z0-9._-]. With Version it makes the scheme "jcs-sha256/order.v2", of
-	// at most 64 bytes.
+	// Schema names the document type, such as "order", using [A-Za-z0-9._-]. Schema and
+	// Version form the scheme name, such as "jcs-sha256/order.v2", of at most 64 bytes.
 	Schema string
-	// Version is of the schema and of the selection below; 1 or more.
+	// Version is the version of the schema and the field selection. It must be at least 1.
 	Version int
-	// Include are JSON pointers (RFC 6901) to what counts; a document without one
-	// of them is refused. Everything counts when Include and Optional are empty.
-	// Objects on the way to what counts do not count themselves.
+	// Include lists JSON pointers (RFC 6901) to the values to hash. A document that
+	// lacks one of them is rejected. Enclosing objects count only through the selected
+	// values. If Include and Optional are both empty, the whole document is hashed.
 	Include []string
-	// Optional is as Include, for what may be missing. A document with nothing of
-	// either is refused.
+	// Optional is like Include, for values that may be absent. A document that has no
+	// value from either list is rejected.
 	Optional []string
-	// Exclude are pointers to what does not count, within what is included.
-	// Where they are missing there is nothing to leave out.
+	// Exclude lists pointers to values to leave out of the included part. Absent
+	// values are ignored.
 	//
-	// Pointers lead through objects. An array counts as a whole or not at all: an
-	// index says where something stands, not what it is, and a document whose
-	// array a pointer leads into is refused.
+	// In all three lists, pointers can pass only through objects, because an index does
+	// not identify an element reliably. An array is hashed whole or not at all. A
+	// document is rejected if a pointer leads into one of its arrays.
 	Exclude []string
 }
 
-// Scheme makes digests. It does not change and is safe for concurrent use.
+// Scheme computes digests. It is immutable and safe for concurrent use.
 type Scheme struct {
 	name   string
 	choice selection
 }
 
-// New returns the scheme, or all faults of its configuration: bad names, bad
-// pointers, pointers that say the same twice, contradict each other or have no
-// effect.
+// New returns a Scheme. The error lists every problem in c, such as an invalid name
+// or pointers that are malformed, redundant, contradictory or without effect.
 func New(c Config) (*Scheme, error) {
 	name, err := schemeName(c.Schema, c.Version)
 	choice, faults := newSelection(&c)
@@ -115,7 +115,7 @@ func notNameRune(r rune) bool {
 	return !letter && (r >= utf8.RuneSelf || !strings.ContainsRune("._-", r))
 }
 
-// String returns the name of the scheme: "jcs-sha256/order.v2".
+// String returns the scheme's name, such as "jcs-sha256/order.v2".
 func (s *Scheme) String() string { return s.name }
 
 // JSON returns the digest of a JSON document, or an [*Error].
@@ -127,9 +127,9 @@ func (s *Scheme) JSON(document []byte) (warifu.Digest, error) {
 	return s.sum(&root)
 }
 
-// Value returns the digest of what encoding/json makes of v, or an [*Error]. It
-// refuses what encoding/json changes in silence: text that is not UTF-8. A
-// []byte is refused too: documents go to JSON, and a json.RawMessage is one.
+// Value returns the digest of v as encoded by encoding/json, or an [*Error]. It rejects
+// strings with invalid UTF-8, which encoding/json would silently replace. It also
+// rejects a []byte. Pass encoded documents to [Scheme.JSON] or as a json.RawMessage.
 func (s *Scheme) Value(v any) (warifu.Digest, error) {
 	root, err := parseValue(v)
 	if err != nil {
@@ -179,8 +179,7 @@ func digestOf(scheme string, text []byte) warifu.Digest {
 	return warifu.Digest{Scheme: scheme, Value: sum[:]}
 }
 
-// JSON returns the digest of a whole JSON document: Scheme.JSON of a scheme
-// without a selection. Schema and version are as in [Config].
+// JSON returns the digest of a whole JSON document. See [Config] for schema and version.
 func JSON(schema string, version int, document []byte) (warifu.Digest, error) {
 	s, err := New(Config{Schema: schema, Version: version})
 	if err != nil {
@@ -189,7 +188,7 @@ func JSON(schema string, version int, document []byte) (warifu.Digest, error) {
 	return s.JSON(document)
 }
 
-// Value is JSON for what encoding/json makes of v: see [Scheme.Value].
+// Value is like [JSON] for a Go value. See [Scheme.Value].
 func Value(schema string, version int, v any) (warifu.Digest, error) {
 	s, err := New(Config{Schema: schema, Version: version})
 	if err != nil {
@@ -198,8 +197,8 @@ func Value(schema string, version int, v any) (warifu.Digest, error) {
 	return s.Value(v)
 }
 
-// Raw returns the SHA-256 of the bytes as they are, under the scheme
-// "raw-sha256": for content that redeliveries repeat byte for byte.
+// Raw returns the SHA-256 of content under the scheme "raw-sha256". Use it when
+// redeliveries are identical byte for byte.
 func Raw(content []byte) warifu.Digest { return digestOf(SchemeRaw, content) }
 
 // Canonical returns the canonical form of a whole JSON document, or an [*Error].

@@ -7,31 +7,30 @@ import (
 	"unicode/utf8"
 )
 
-// Kind says why a document has no digest. The words are those of the cases in
-// sdk/vectors, which every language refuses alike.
+// Kind is the reason a document was rejected. All Warifu SDKs use the same values.
 type Kind string
 
-// The kinds.
+// Error kinds.
 const (
-	// Syntax: not one JSON text (RFC 8259).
+	// Syntax means that the input is not a single JSON value (RFC 8259).
 	Syntax Kind = "SYNTAX"
-	// UTF8: bytes that are not UTF-8, which readers replace by U+FFFD.
+	// UTF8 means that the input has invalid UTF-8, which parsers often replace with U+FFFD.
 	UTF8 Kind = "UTF8"
-	// Surrogate: half of a surrogate pair, which is no character.
+	// Surrogate means that a string has an unpaired surrogate.
 	Surrogate Kind = "SURROGATE"
-	// DuplicateKey: a name twice in one object; readers differ in which they take.
+	// DuplicateKey means that an object has the same key twice.
 	DuplicateKey Kind = "DUPLICATE_KEY"
-	// Integer: beyond ±(2^53-1), where doubles hold every second integer only.
+	// Integer means that an integer is beyond ±(2^53-1), where a float64 loses precision.
 	Integer Kind = "INTEGER"
-	// Range: a number too large for a double, or one that would become zero.
+	// Range means that a number overflows a float64 or underflows to zero.
 	Range Kind = "RANGE"
-	// Depth: nested deeper than [DepthMax].
+	// Depth means that the document is nested deeper than [DepthMax].
 	Depth Kind = "DEPTH"
-	// Missing: without something the scheme includes.
+	// Missing means that the document lacks a value that the scheme includes.
 	Missing Kind = "MISSING"
-	// IntoArray: an array stands where a pointer of the scheme leads on.
+	// IntoArray means that one of the scheme's pointers leads into an array.
 	IntoArray Kind = "INTO_ARRAY"
-	// Unencodable: no document can be made of a Go value; NaN and infinities too.
+	// Unencodable means that a Go value, such as NaN or an infinity, cannot be encoded as JSON.
 	Unencodable Kind = "UNENCODABLE"
 )
 
@@ -42,15 +41,14 @@ var kindTexts = map[Kind]string{
 	Unencodable: "cannot be encoded as JSON",
 }
 
-// Error is why a document has no digest. It names members and holds no values.
-// The same document will never have one.
+// Error describes why a document was rejected. It includes member names but never
+// values. Retrying with the same document gives the same error.
 type Error struct {
 	Kind Kind
-	// Pointer is where in the document, as a JSON pointer: the value or member at
-	// fault, or the one being read; for Missing and IntoArray the scheme's. Empty
-	// is the whole document.
+	// Pointer is the JSON pointer to the invalid value or the value being parsed. For
+	// Missing and IntoArray, it is the scheme's pointer. Empty means the whole document.
 	Pointer string
-	// Offset is the byte at which reading ended; -1 when all was read.
+	// Offset is the byte offset where parsing stopped, or -1 if parsing succeeded.
 	Offset int
 
 	cause error
@@ -59,7 +57,7 @@ type Error struct {
 // pointerBytesMax bounds what of a pointer goes into an error's text.
 const pointerBytesMax = 256
 
-// Error says what was refused, and where.
+// Error describes the problem and its location.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("digest: " + kindTexts[e.Kind])
@@ -75,7 +73,7 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap returns what encoding/json said, if it did.
+// Unwrap returns the underlying encoding error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
 func cut(s string) string {

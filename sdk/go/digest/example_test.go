@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-// A scheme is made once. What changes between deliveries does not count.
+// Create a scheme once, and exclude the fields that change between deliveries.
 func ExampleNew() {
 	orders, err := digest.New(digest.Config{Schema: "order", Version: 2, Exclude: []string{"/sent_at"}})
 	if err != nil {
@@ -18,7 +18,7 @@ func ExampleNew() {
 	for _, body := range []string{
 		`{"snacks": 7, "sent_at": "12:00"}`,
 		`{"sent_at": "12:05", "snacks": 7.0}`, // a redelivery
-		`{"snacks": 8, "sent_at": "12:00"}`,   // another order
+		`{"snacks": 8, "sent_at": "12:00"}`,   // a different order
 	} {
 		d, err := orders.JSON([]byte(body))
 		if err != nil {
@@ -34,7 +34,7 @@ func ExampleNew() {
 	// jcs-sha256/order.v2 08f62621…
 }
 
-// Two amounts that a double cannot tell apart would be one content.
+// An integer that a float64 cannot represent exactly is rejected.
 func ExampleError() {
 	_, err := digest.JSON("payment", 1, []byte(`{"payment": {"amount": 9007199254740993}}`))
 	var refused *digest.Error
@@ -44,7 +44,7 @@ func ExampleError() {
 	// Output: INTEGER /payment/amount
 }
 
-// While a scheme changes, both are sent.
+// Send both digests while migrating to a new scheme.
 func ExampleSet() {
 	v1, _ := digest.New(digest.Config{Schema: "order", Version: 1})
 	v2, _ := digest.New(digest.Config{Schema: "order", Version: 2, Exclude: []string{"/sent_at"}})
@@ -62,7 +62,7 @@ func ExampleSet() {
 	// Output: jcs-sha256/order.v1 jcs-sha256/order.v2
 }
 
-// Parts cannot run into each other.
+// Different lists of parts give different keys.
 func ExampleKey() {
 	fmt.Println(digest.Key("ab", "c"), digest.Key("a", "bc"))
 	// Output: 2:ab1:c 1:a2:bc

@@ -5,10 +5,9 @@ import (
 	"strings"
 )
 
-// Key joins the parts of a composite event ID: each as its length in bytes, a
-// colon and the part, so that no two lists of parts make the same ID. The parts
-// "ab" and "c" are "2:ab1:c". An event ID is at most 512 bytes; a longer key is
-// to be hashed by whoever makes it.
+// Key joins parts into a composite event ID. It prefixes each part with its length in
+// bytes and a colon, so different lists never give the same ID. For example, "ab" and
+// "c" give "2:ab1:c". Event IDs are limited to 512 bytes, so hash a longer key first.
 func Key(parts ...string) string {
 	var b strings.Builder
 	for _, p := range parts {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// DepthMax is how deep arrays and objects may be nested.
+// DepthMax is the maximum nesting depth of arrays and objects.
 const DepthMax = 128
 
 type kind uint8

@@ -7,22 +7,23 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Set makes the digests of several schemes at once, to change a scheme without a
-// gap. Two sides that have a scheme in common compare that:
+// Set computes digests for several schemes at once. The server compares the schemes
+// that a claim and a record have in common, so a Set lets you migrate to a new scheme
+// without missing mismatches:
 //
-//  1. All senders of claims give the old scheme.
-//  2. They are changed, one after the other, to give the set of old and new.
-//     Each event that is claimed under it is remembered with both.
-//  3. One retention after the last was changed nothing is remembered with the
-//     old one alone, and they may give the new scheme only.
+//  1. Start with all workers sending the old scheme.
+//  2. Update the workers to send a Set of the old and new schemes. New records then
+//     store both digests.
+//  3. Wait one retention period after the last update, so that no record has only
+//     the old digest. Then switch the workers to the new scheme alone.
 //
-// It does not change and is safe for concurrent use.
+// A Set is immutable and safe for concurrent use.
 type Set struct{ schemes []*Scheme }
 
-// NewSet returns the set of 1-8 schemes, no name twice.
+// NewSet returns a Set of 1-8 schemes with distinct names.
 func NewSet(schemes ...*Scheme) (*Set, error) {
 	if len(schemes) < 1 || len(schemes) > schemesMax {
-		return nil, fmt.Errorf("digest: new set: schemes must be 1-%d", schemesMax)
+		return nil, fmt.Errorf("digest: new set: need 1-%d schemes, got %d", schemesMax, len(schemes))
 	}
 	seen := map[string]bool{}
 	for _, s := range schemes {
@@ -30,15 +31,15 @@ func NewSet(schemes ...*Scheme) (*Set, error) {
 			return nil, errors.New("digest: new set: a scheme is nil")
 		}
 		if seen[s.name] {
-			return nil, fmt.Errorf("digest: new set: scheme %s is there twice: another selection needs another version", s.name)
+			return nil, fmt.Errorf("digest: new set: duplicate scheme %s; give each field selection its own version", s.name)
 		}
 		seen[s.name] = true
 	}
 	return &Set{append([]*Scheme(nil), schemes...)}, nil
 }
 
-// JSON returns the digest of each scheme, in their order. When one of them
-// refuses the document there are none.
+// JSON returns one digest per scheme, in order. If any scheme rejects the document,
+// JSON returns only an error.
 func (s *Set) JSON(document []byte) ([]warifu.Digest, error) {
 	root, err := parse(document, false)
 	if err != nil {
@@ -47,7 +48,7 @@ func (s *Set) JSON(document []byte) ([]warifu.Digest, error) {
 	return s.sums(&root)
 }
 
-// Value is JSON for what encoding/json makes of v: see [Scheme.Value].
+// Value is like [Set.JSON] for a Go value. See [Scheme.Value].
 func (s *Set) Value(v any) ([]warifu.Digest, error) {
 	root, err := parseValue(v)
 	if err != nil {

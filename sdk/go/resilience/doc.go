@@ -1,14 +1,14 @@
-// Package resilience holds no product code. Its tests have everything go wrong
-// between a client and its server that can, with warifutest, and count effects:
+// Package resilience contains only tests. They use warifutest to inject failures
+// between a client and its server, and count the resulting side effects:
 //
-//   - lostreply_test.go: every call loses its reply, is not heard, or is late;
-//   - restart_test.go: a server that is restarted and crashes under load;
-//   - pause_test.go: a process that is stopped past its lease, and its fence;
-//   - skew_test.go: clocks that do not agree, and some that jump;
-//   - crowd_test.go: ten thousand callers of one event;
-//   - outage_test.go: ten minutes without a store, and what is left afterwards;
-//   - complaints_test.go: what users of other systems complain about, one by one.
+//   - lostreply_test.go: lost requests, lost responses and delayed responses
+//   - completion_test.go: completions that the server does not acknowledge
+//   - restart_test.go: server restarts and crashes under load
+//   - pause_test.go: a process paused past its lease, and fencing tokens
+//   - skew_test.go: clock skew and clock jumps
+//   - crowd_test.go: ten thousand concurrent callers for one event
+//   - outage_test.go: a ten-minute store outage and the recovery from it
+//   - complaints*_test.go: problems that users report about similar systems
 //
-// Most of it plays in bubbles of testing/synctest. WARIFU_SOAK=1 plays it for
-// longer.
+// Most tests run in testing/synctest bubbles. Set WARIFU_SOAK=1 to run them for longer.
 package resilience

@@ -7,10 +7,11 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// Clock is the server's clock. It begins at the client's time, to the microsecond,
-// and stands still until Advance, Set or Run moves it.
-// Clients keep their own time: a handler notices that its lease was lost when
-// its next heartbeat is answered. It is safe for concurrent use.
+// Clock is the server's fake clock. It starts at the current time, truncated to
+// microseconds, and moves only through Advance, Set or Run. It is safe for concurrent use.
+//
+// Clients do not use this clock. After you advance it past a lease, a handler notices
+// the loss at its next lease renewal.
 type Clock struct {
 	stood *storagetest.Clock // where it stood last
 
@@ -24,7 +25,7 @@ func newClock(start time.Time) *Clock {
 	return &Clock{stood: storagetest.NewClock(start.Truncate(time.Microsecond))}
 }
 
-// Now returns the server's time, in microseconds.
+// Now returns the server's time, with microsecond precision.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,10 +36,10 @@ func (c *Clock) Now() time.Time {
 	return now
 }
 
-// Advance moves the clock by d; a negative d moves it back.
+// Advance moves the clock forward by d, or backward if d is negative.
 func (c *Clock) Advance(d time.Duration) { c.stood.Advance(d) }
 
-// Set moves the clock to t, which may lie in its past.
+// Set sets the clock to t, which may be in the past.
 func (c *Clock) Set(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,9 +49,8 @@ func (c *Clock) Set(t time.Time) {
 	}
 }
 
-// Run lets the clock go on with the client's time, which testing/synctest
-// simulates, until Stop. It can still be moved, which makes it another one than
-// the client's: clocks of two machines never agree.
+// Run makes the clock advance with the process clock, which testing/synctest can
+// simulate, until Stop is called. Advance and Set still work and introduce clock skew.
 func (c *Clock) Run() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,7 +59,7 @@ func (c *Clock) Run() {
 	}
 }
 
-// Stop lets the clock stand still where it is.
+// Stop freezes the clock at its current time.
 func (c *Clock) Stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A handler is delivered twice, and the reply to its first completion gets lost.
+// An event is delivered twice, and the response to its first completion is lost.
 func Example() {
-	t := newExample() // a test's own *testing.T
+	t := newExample() // in a test, use its *testing.T
 	defer t.end()
 
 	srv := warifutest.NewServer(t)
@@ -35,8 +35,8 @@ func Example() {
 	// shipped: 1 replies lost: 1 completions sent: 2
 }
 
-// A worker sleeps through its lease; another takes over, and the resource refuses
-// the smaller fence.
+// A worker stalls until its lease expires. Another worker takes over with a larger
+// fencing token, and the server rejects the first worker's completion.
 func ExampleClock_Advance() {
 	t := newExample()
 	defer t.end()
@@ -55,13 +55,13 @@ func ExampleClock_Advance() {
 	// too late: true
 }
 
-// The store is away: one consumer is declared to fail open, the other is not.
+// During a store outage, one consumer fails open and the other fails closed.
 func ExampleServer_StoreOutage() {
 	t := newExample()
 	defer t.end()
 	srv := warifutest.NewServer(t)
 	srv.Consumer("mailing", warifutest.Policy{FailOpen: true})
-	client := srv.Client(warifu.WithRetry(warifu.RetryPolicy{Tries: 1})) // why wait?
+	client := srv.Client(warifu.WithRetry(warifu.RetryPolicy{Tries: 1})) // skip retries
 
 	outage := srv.StoreOutage()
 	open, err := client.Claim(context.Background(), warifu.Event{Consumer: "mailing", ID: "1"})
@@ -77,7 +77,7 @@ func ExampleServer_StoreOutage() {
 	// GRANTED <nil>
 }
 
-// An event is in doubt, and an operator finds that its effect has happened.
+// An event is in doubt, and an operator resolves it as completed.
 func ExampleServer_ResolveDone() {
 	t := newExample()
 	defer t.end()
@@ -85,7 +85,7 @@ func ExampleServer_ResolveDone() {
 	srv.Consumer("billing", warifutest.Policy{Hold: true})
 	client, event := srv.Client(), warifu.Event{Consumer: "billing", ID: "invoice-9"}
 
-	_, _ = client.Claim(context.Background(), event) // and then the worker dies
+	_, _ = client.Claim(context.Background(), event) // the worker then crashes
 	srv.Clock.Advance(time.Minute)
 	_, err := client.Do(context.Background(), event, nil)
 	fmt.Println("in doubt:", errors.Is(err, warifu.ErrInDoubt))

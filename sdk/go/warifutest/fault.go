@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// Call is a kind of call that clients make.
+// Call is a kind of client request.
 type Call uint8
 
-// The calls. A request carries up to 500 claims, completions or extensions of
-// callers who asked at the same time: what befalls one befalls all of them.
+// Kinds of calls. One request can batch up to 500 claims, completions or extensions,
+// and a fault affects all of them.
 const (
-	CallClaim Call = iota + 1 // and Record
+	CallClaim Call = iota + 1 // includes Record
 	CallComplete
-	CallExtend // heartbeats of Do, too
+	CallExtend // includes lease renewals by Do
 	CallRelease
 	CallLookup
-	CallPolicy    // made by clients on their own
-	CallReconcile // made by clients on their own
+	CallPolicy    // sent in the background
+	CallReconcile // sent in the background
 	callsEnd
 )
 
 // own reports whether clients make the call without being asked.
 func (c Call) own() bool { return c == CallPolicy || c == CallReconcile }
 
-// Fault is something that goes wrong until it is over, at the end of the test at the
-// latest: then clients settle what they still have to.
+// Fault is an injected failure. It lasts until it has affected its number of requests,
+// End is called, or the test ends. Faults end before clients are closed.
 type Fault struct {
 	calls    []Call // nil: all
 	bounded  bool
@@ -44,7 +44,7 @@ type Fault struct {
 	}
 }
 
-// End ends the fault early. Calling it again, or when it is over, does nothing.
+// End stops the fault. It does nothing if the fault has already ended.
 func (f *Fault) End() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -54,8 +54,8 @@ func (f *Fault) End() {
 	f.mu.ended = true
 }
 
-// Hits is how many requests it has befallen so far; calls of the store for an
-// outage of the store. A test whose fault befell nothing has shown nothing.
+// Hits returns the number of requests the fault has affected, or the number of store
+// calls for a store outage. Check it to confirm that your test triggered the fault.
 func (f *Fault) Hits() int {
 	if f.count != nil {
 		return int(f.count())
@@ -80,23 +80,24 @@ func (f *Fault) strikes(c Call) bool {
 	return true
 }
 
-// LoseReplies has the replies to the next n requests get lost: the server has
-// applied them, and the client cannot know. With n = 0 it goes on until End.
-// calls are the kinds of calls it befalls; without any it is all of them, but for
-// a bounded number not those that clients make on their own.
+// LoseReplies drops the responses to the next n requests after the server has applied
+// them. If n is 0, the fault lasts until [Fault.End].
+//
+// calls limits the fault to those kinds. Without calls, it affects every kind, except
+// that it skips CallPolicy and CallReconcile if n is positive.
 func (l *Link) LoseReplies(n int, calls ...Call) *Fault {
 	return l.add(&Fault{lost: true}, n, calls)
 }
 
-// Unavailable has the next n requests find nobody: nothing of them is applied. n
-// and calls are as for LoseReplies.
+// Unavailable fails the next n requests before they reach the server. See
+// [Link.LoseReplies] for n and calls.
 func (l *Link) Unavailable(n int, calls ...Call) *Fault {
 	return l.add(&Fault{unheard: true}, n, calls)
 }
 
-// Slow holds back the replies to the next n requests for d of the client's time,
-// or until the client has given up: like a lost reply, but late. n and calls are as
-// for LoseReplies.
+// Slow delays the responses to the next n requests by d on the client's clock, or
+// until the client times out. The server applies the requests. See [Link.LoseReplies]
+// for n and calls.
 func (l *Link) Slow(n int, d time.Duration, calls ...Call) *Fault {
 	return l.add(&Fault{delay: d}, n, calls)
 }
@@ -132,13 +133,13 @@ func (l *Link) heal() {
 	l.outer.heal()
 }
 
-// StoreOutage takes the server's store away until End: the server is there, and
-// answers claims as the consumer's policy says, UNPROTECTED or unavailable.
-// Nothing is applied meanwhile.
+// StoreOutage makes the server's store unavailable until [Fault.End]. The server
+// stays up but applies nothing. Claims return Unprotected or ErrUnavailable,
+// depending on the consumer's policy.
 //
-// Who has had no answer for a second gives up asking for a while, and finds out
-// within two seconds that the outage is over: clients by their own time, the server
-// by its Clock.
+// After one second of failures, the circuit breakers of the clients and the server
+// open. They detect recovery within two seconds, on the process clock for clients
+// and on [Server.Clock] for the server.
 func (s *Server) StoreOutage() *Fault {
 	before := s.denied.Load()
 	s.outages.Add(1)

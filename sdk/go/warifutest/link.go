@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
-// Link is the way from clients to the server, on which requests and replies get
-// lost. The Server's own is the one of all clients; see [Server.NewLink].
+// Link is a simulated connection between clients and the server, on which a test
+// injects faults. All clients share the Server's link. See also [Server.NewLink].
 type Link struct {
 	server   *Server
 	outer    *Link // nil: none
@@ -28,9 +28,9 @@ type Link struct {
 	}
 }
 
-// Requests is how many requests clients have sent on this link, whatever became of
-// them: of the given kinds, or of all that programs ask for. Callers who ask at
-// the same time share a request.
+// Requests returns the number of requests of the given kinds sent on this link,
+// including failed ones. Without arguments, it counts every kind except CallPolicy
+// and CallReconcile. A batch of concurrent calls is one request.
 func (l *Link) Requests(calls ...Call) int {
 	if len(calls) == 0 {
 		calls = []Call{CallClaim, CallComplete, CallExtend, CallRelease, CallLookup}
@@ -99,15 +99,15 @@ type stream struct {
 func (s *stream) Receive(msg any) error {
 	err := s.ClientStream.Receive(msg)
 	if s.fate.delay > 0 && backoff.Sleep(s.ctx, s.fate.delay) != nil {
-		return connect.NewError(connect.CodeDeadlineExceeded, "the reply is late").WithCause(context.Cause(s.ctx))
+		return connect.NewError(connect.CodeDeadlineExceeded, "the response was delayed").WithCause(context.Cause(s.ctx))
 	}
 	if s.fate.lost || s.process.dead.Load() {
-		return connect.NewError(connect.CodeUnavailable, "the reply is lost").WithCause(io.ErrUnexpectedEOF)
+		return connect.NewError(connect.CodeUnavailable, "the response was lost").WithCause(io.ErrUnexpectedEOF)
 	}
 	return err
 }
 
-var errNobody = errors.New("nobody is there")
+var errNobody = errors.New("connection refused")
 
 // unheard is the error of a connection that could not be made.
 func unheard() error {

@@ -9,10 +9,10 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// Listen serves the API on a loopback port until the test ends, for programs in
-// other processes and clients in other languages, and returns its URL. Their
-// credential is APIKey. Restarts, crashes and outages of the store befall them, the
-// faults of links do not. It does not work in testing/synctest.
+// Listen serves the API on a loopback port until the test ends and returns its URL.
+// Use it with [Server.APIKey] to test other processes or clients in other languages.
+// Restarts, crashes and store outages affect these clients, but link faults do not.
+// Listen does not work inside a testing/synctest bubble.
 func (s *Server) Listen() (url string) {
 	s.t.Helper()
 	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")

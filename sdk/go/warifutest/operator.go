@@ -29,19 +29,19 @@ func (o *operator) connect(s *Server) {
 	}))
 }
 
-// Lookup returns what the server keeps of an event. No fault of a link befalls it,
-// and it is not among Requests.
+// Lookup returns an event's record. It bypasses link faults and is not counted by
+// [Link.Requests].
 func (s *Server) Lookup(consumer, id string) warifu.Record {
 	s.t.Helper()
 	record, err := s.operator.client.Lookup(context.Background(), consumer, id)
 	if err != nil {
-		s.t.Fatalf("warifutest: look up %s of %s: %v", id, consumer, err)
+		s.t.Fatalf("warifutest: look up event %s of consumer %s: %v", id, consumer, err)
 	}
 	return record
 }
 
-// ResolveDone rules, as an operator does, that the effect of an event that is in
-// doubt has happened: duplicates are answered with done from now on.
+// ResolveDone resolves an in-doubt event as completed, as an operator would.
+// Duplicates then get done as the stored result.
 func (s *Server) ResolveDone(consumer, id string, done warifu.Completion) {
 	s.t.Helper()
 	outcome := done.Outcome
@@ -53,8 +53,8 @@ func (s *Server) ResolveDone(consumer, id string, done warifu.Completion) {
 	})
 }
 
-// ResolveRetry rules, as an operator does, that the effect of an event that is in
-// doubt or in progress has not happened: the next claim is granted.
+// ResolveRetry resolves an in-doubt or in-progress event as not processed, as an
+// operator would. The next claim is granted.
 func (s *Server) ResolveRetry(consumer, id string) {
 	s.t.Helper()
 	s.resolve(consumer, id, warifuv1.Resolution_RESOLUTION_RETRY, nil)
@@ -68,12 +68,12 @@ func (s *Server) resolve(consumer, id string, r warifuv1.Resolution, done *warif
 		ExpectedFence: seen.Fence, ExpectedState: warifuv1.State(seen.State),
 	})
 	if err != nil {
-		s.t.Fatalf("warifutest: resolve %s of %s, which is %s: %v", id, consumer, seen.State, err)
+		s.t.Fatalf("warifutest: resolve event %s of consumer %s in state %s: %v", id, consumer, seen.State, err)
 	}
 }
 
-// Forget drops content and result of an event, as an operator does who wants it to
-// run again: the next claim is granted, with a larger fence.
+// Forget discards an event's digests and result so that it can run again, as an
+// operator would. The next claim is granted with a larger fencing token.
 func (s *Server) Forget(consumer, id string) {
 	s.t.Helper()
 	seen := s.Lookup(consumer, id)
@@ -81,6 +81,6 @@ func (s *Server) Forget(consumer, id string) {
 		Consumer: consumer, EventId: id, Reason: "a test", ExpectedFence: seen.Fence, ExpectedState: warifuv1.State(seen.State),
 	})
 	if err != nil {
-		s.t.Fatalf("warifutest: forget %s of %s, which is %s: %v", id, consumer, seen.State, err)
+		s.t.Fatalf("warifutest: forget event %s of consumer %s in state %s: %v", id, consumer, seen.State, err)
 	}
 }

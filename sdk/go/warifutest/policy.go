@@ -6,41 +6,39 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Policy is how claims of one consumer are decided. Zero values are the
-// server's defaults: window 24 h, retention twice the window, lease 30 s,
-// leases that lapse are granted again, claims fail closed.
+// Policy is a consumer's policy. Zero values select the server's defaults: a 24 h
+// window, a retention of twice the window, a 30 s lease, a new grant after lease
+// expiry, and failing closed.
 type Policy struct {
-	// Hold puts an event in doubt when its lease lapses.
+	// Hold puts an event in doubt when its lease expires.
 	Hold bool
-	// FailOpen answers UNPROTECTED while the store cannot be asked.
+	// FailOpen makes claims return Unprotected during an outage.
 	FailOpen bool
-	// AcceptHoldFailOpen accepts Hold together with FailOpen, which contradict
-	// each other.
+	// AcceptHoldFailOpen allows Hold together with FailOpen. The combination is
+	// otherwise rejected as contradictory.
 	AcceptHoldFailOpen bool
-	// AttemptsMax is how many leases may lapse before the event is in doubt.
+	// AttemptsMax is the number of lease expiries after which an event is in doubt.
 	AttemptsMax uint32
-	// Window is how long the upstream can redeliver, Retention how long events
-	// are remembered.
+	// Window is how long the event source may redeliver an event. Retention is how
+	// long the server keeps records.
 	Window, Retention time.Duration
-	// Sliding: while duplicates come, an event is remembered for Retention from
-	// the last of them.
+	// Sliding measures Retention from the most recent duplicate.
 	Sliding bool
-	// Lease is the default lease, LeaseMax the longest, HoldMax how long one
-	// grant may be extended in all.
+	// Lease is the default lease. LeaseMax is the longest lease a claim may request.
+	// HoldMax limits a grant's total duration with extensions.
 	Lease, LeaseMax, HoldMax time.Duration
-	// ResultBytesMax is the longest result that is stored.
+	// ResultBytesMax is the size limit for a stored body.
 	ResultBytesMax int
-	// DigestRequired refuses claims without a digest.
+	// DigestRequired rejects claims without a digest.
 	DigestRequired bool
-	// AcceptNoCommonScheme: digests that share no scheme agree. Otherwise they
-	// are a mismatch.
+	// AcceptNoCommonScheme treats digests with no scheme in common as a match instead
+	// of a mismatch.
 	AcceptNoCommonScheme bool
-	// EventTimeRequired refuses claims without an event time.
+	// EventTimeRequired rejects claims without an event time.
 	EventTimeRequired bool
-	// GrantTooOld grants events that may have been known and forgotten as new.
-	// Otherwise they are TOO_OLD.
+	// GrantTooOld grants an event whose record may have expired instead of returning TooOld.
 	GrantTooOld bool
-	// Labels are what programs may know of the consumer, as PutConsumer takes them.
+	// Labels are the consumer's labels, as in the PutConsumer API.
 	Labels []string
 }
 
@@ -57,8 +55,8 @@ func (p *Policy) declared(name string) tenant.ConsumerConfig {
 	return c
 }
 
-// Consumer declares a consumer, or gives a declared one another policy, which
-// holds for events that are new from now on.
+// Consumer declares a consumer or replaces its policy. The policy applies to events
+// that are first claimed after this call.
 func (s *Server) Consumer(name string, p Policy) {
 	s.t.Helper()
 	s.mu.Lock()

@@ -38,9 +38,9 @@ type process struct {
 	dead      atomic.Bool // it crashed: its answers reach nobody
 }
 
-// Restart stops the server and starts another one over the same store: calls
-// under way are answered, those that come meanwhile find nobody. Leases and all
-// else that was acknowledged go on.
+// Restart stops the server gracefully and starts a new one on the same store. Calls in
+// flight finish, and calls made during the restart fail as unavailable. Leases and all
+// other acknowledged writes are preserved.
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.changing.Lock()
@@ -49,9 +49,9 @@ func (s *Server) Restart() {
 	s.start()
 }
 
-// Crash kills the server and the machine under it, and starts another one: calls
-// under way lose their replies, whether or not they were applied, and what was
-// written and not yet durable is gone. What was acknowledged is not.
+// Crash simulates a power loss and starts a new server on the same store. Calls in
+// flight lose their responses, whether or not they were applied. Unsynced writes are
+// lost, and acknowledged writes are preserved.
 func (s *Server) Crash() {
 	s.t.Helper()
 	s.changing.Lock()

@@ -1,39 +1,38 @@
-// Package warifutest runs a whole Warifu server inside a test: the real server
-// over the real embedded store, on a file system in memory, without a network,
-// and with a clock that moves only when the test moves it. Whatever can go wrong
-// between a program and its server, a test can have it go wrong.
+// Package warifutest runs a Warifu server inside a test. It uses the real server and
+// embedded store, with an in-memory file system, no network, and a fake clock. Tests
+// can inject lost responses, delays, outages and crashes.
 //
 //	srv := warifutest.NewServer(t)
 //	srv.Consumer("billing", warifutest.Policy{Hold: true})
 //	client := srv.Client()
 //
-//	srv.LoseReplies(1, warifutest.CallComplete) // it was applied; nobody hears of it
-//	srv.Unavailable(2)                          // nothing was applied
-//	srv.Slow(1, time.Minute)                    // of the client's clock
-//	down := srv.Unavailable(0)                  // until down.End()
-//	outage := srv.StoreOutage()                 // the server is there, its store is not
-//	srv.Restart()                               // what was acknowledged is still there:
-//	srv.Crash()                                 // also when nothing had time to stop
+//	srv.LoseReplies(1, warifutest.CallComplete) // apply a request, drop its response
+//	srv.Unavailable(2)                          // fail two requests without applying them
+//	srv.Slow(1, time.Minute)                    // delay a response
+//	down := srv.Unavailable(0)                  // fail all requests until down.End()
+//	outage := srv.StoreOutage()                 // keep the server up, fail its store
+//	srv.Restart()                               // restart gracefully
+//	srv.Crash()                                 // simulate a power loss and restart
 //
-//	srv.Clock.Advance(31 * time.Second)         // leases lapse
-//	srv.ResolveDone("billing", "42", …)         // what an operator rules
-//	srv.Lookup("billing", "42")                 // what the server keeps
-//	srv.Requests(warifutest.CallClaim)          // how often it was asked
+//	srv.Clock.Advance(31 * time.Second)         // expire leases
+//	srv.ResolveDone("billing", "42", …)         // resolve an event as an operator
+//	srv.Lookup("billing", "42")                 // read an event's record
+//	srv.Requests(warifutest.CallClaim)          // count requests
 //
-// # Two clocks
+// # Clocks
 //
-// Leases, expiry and retention follow the server's [Clock]. Time-outs, pauses
-// before resends and heartbeats follow the client's, which is the process's. In a
-// bubble of testing/synctest the client's is simulated too, and everything here
-// works there: a Slow of a minute takes no time. [Clock.Run] has the server's
-// clock go along with the client's.
+// Lease expiry and record expiry follow the server's [Clock]. The client's timeouts,
+// backoff and lease renewals use the process clock. Inside a testing/synctest bubble
+// the process clock is simulated too, so a one-minute Slow takes no real time.
+// [Clock.Run] makes the server's clock advance with the process clock.
 //
-// # What a test of a handler should see
+// # What to test
 //
-// Run it twice, and count effects rather than calls. Lose the reply to its
-// completion. Let its lease lapse while it works, have another take over, and see
-// that the resource refuses the smaller fence. End the store, and see that the
-// message is nacked, or that its run is marked as unprotected.
+//   - Deliver an event twice, and check that its side effect happens once.
+//   - Drop the response to the completion.
+//   - Expire the lease while the handler runs and let another attempt take over.
+//     Check that the resource rejects the older fencing token.
+//   - Start a store outage. Check that the message is nacked or the run is unprotected.
 package warifutest
 
 import (
@@ -50,14 +49,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// Server is one server with one tenant, alive until the test ends.
+// Server is a Warifu server with one tenant. It runs until the test ends.
 type Server struct {
-	// Clock is the only time that leases and retention follow.
+	// Clock controls lease expiry and record expiry.
 	Clock *Clock
-	// APIKey is the tenant's credential, for programs that reach the server
-	// through Listen. Those of Client have it already.
+	// APIKey is the tenant's API key, for programs that connect through Listen.
+	// Clients returned by Client already use it.
 	APIKey string
-	// The way from all clients to the server.
+	// Link is the simulated connection that all clients share.
 	*Link
 
 	t       testing.TB
@@ -86,13 +85,14 @@ type optionFunc func(*options)
 
 func (f optionFunc) apply(o *options) { f(o) }
 
-// WithStart has the server's clock begin at start, as where the clocks of client and
-// server differ. By default it begins at the client's time.
+// WithStart sets the initial time of the server's clock, for example to simulate
+// clock skew. The default is the current time.
 func WithStart(start time.Time) Option {
 	return optionFunc(func(o *options) { o.start = start })
 }
 
-// NewServer starts a server and stops it, after its clients, when the test ends.
+// NewServer starts a server. When the test ends, it closes the server's clients and
+// then stops the server.
 func NewServer(t testing.TB, opts ...Option) *Server {
 	t.Helper()
 	o := options{start: time.Now()}
@@ -146,12 +146,12 @@ func (s *Server) awaitReady(p *process) {
 	}
 }
 
-// NewLink returns a way of its own to the server, for clients of which something
-// is to befall that others are spared: a worker that is cut off, for one. What
-// befalls the Server's own link befalls its clients too.
+// NewLink returns a separate link to the server. Use it to inject faults for some
+// clients only, for example to partition one worker. Faults on the Server's link
+// also affect clients of the new link.
 func (s *Server) NewLink() *Link { return &Link{server: s, outer: s.Link} }
 
-// Client returns a new client of the server, closed when the test ends.
+// Client returns a new client that uses this link. It is closed when the test ends.
 func (l *Link) Client(opts ...warifu.Option) *warifu.Client {
 	t := l.server.t
 	t.Helper()

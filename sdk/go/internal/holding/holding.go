@@ -54,7 +54,7 @@ func (h hold) lapsed(now time.Time) bool { return !h.until.IsZero() && !now.Befo
 // New returns an empty Table; clock tells the time by which holds lapse.
 func New(clock func() time.Time) (*Table, error) {
 	if clock == nil {
-		return nil, errors.New("holding: the clock is missing")
+		return nil, errors.New("holding: a clock is required")
 	}
 	return &Table{clock: clock, seed: maphash.MakeSeed()}, nil
 }

@@ -20,7 +20,7 @@ var (
 // Parse reads a JSON pointer (RFC 6901).
 func Parse(pointer string) ([]string, error) {
 	if !strings.HasPrefix(pointer, "/") {
-		return nil, fmt.Errorf("JSON pointer %q must begin with a slash", pointer)
+		return nil, fmt.Errorf("JSON pointer %q must start with a slash", pointer)
 	}
 	path := strings.Split(pointer[1:], "/")
 	for i, name := range path {
@@ -30,7 +30,7 @@ func Parse(pointer string) ([]string, error) {
 				break
 			}
 			if after == "" || after[0] != '0' && after[0] != '1' {
-				return nil, fmt.Errorf("JSON pointer %q: after ~ comes 0 or 1", pointer)
+				return nil, fmt.Errorf("JSON pointer %q: ~ must be followed by 0 or 1", pointer)
 			}
 			rest = after
 		}

@@ -71,10 +71,10 @@ type entry[T any] struct {
 func New[T any](bytesMax int64, clock func() time.Time) (*Memory[T], error) {
 	var errs []error
 	if bytesMax < 0 {
-		errs = append(errs, fmt.Errorf("memory: %d bytes: they must not be negative", bytesMax))
+		errs = append(errs, fmt.Errorf("memory: size must not be negative, got %d bytes", bytesMax))
 	}
 	if clock == nil {
-		errs = append(errs, errors.New("memory: the clock is missing"))
+		errs = append(errs, errors.New("memory: a clock is required"))
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)

@@ -23,7 +23,7 @@ type Begun struct {
 func (o *Begun) Ran(c Completion) error {
 	j, it := o.journal, o.item
 	if err := o.leave(); err != nil {
-		return fmt.Errorf("journal of unprotected runs: a run that ran: %w", err)
+		return fmt.Errorf("journal of unprotected runs: record a finished run: %w", err)
 	}
 	kept, rec := o.place(&c)
 	ctx, cancel := timeout()
@@ -35,7 +35,7 @@ func (o *Begun) Ran(c Completion) error {
 	if err != nil {
 		o.resize(max(endRoom, size), endRoom)
 		it.state = open
-		return fmt.Errorf("journal of unprotected runs: a run that ran: %w", err)
+		return fmt.Errorf("journal of unprotected runs: record a finished run: %w", err)
 	}
 	o.resize(max(endRoom, size), size)
 	it.state = waiting
@@ -92,7 +92,7 @@ func (o *Begun) leave() error {
 func (o *Begun) Void() error {
 	err := o.end(func() { o.journal.drop(o.item, true) })
 	if err != nil {
-		return fmt.Errorf("journal of unprotected runs: a void run: %w", err)
+		return fmt.Errorf("journal of unprotected runs: record a released run: %w", err)
 	}
 	ctx, cancel := timeout()
 	defer cancel()
@@ -108,7 +108,7 @@ func (o *Begun) Unknown() error {
 		o.item.state = waiting
 	})
 	if err != nil {
-		return fmt.Errorf("journal of unprotected runs: an unknown run: %w", err)
+		return fmt.Errorf("journal of unprotected runs: record a run with an unknown outcome: %w", err)
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (o *Begun) end(how func()) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.mu.closed {
-		return fmt.Errorf("%w: it is closed", ErrBroken)
+		return fmt.Errorf("%w: the journal is closed", ErrBroken)
 	}
 	if o.item.state != open {
 		return ErrEnded

@@ -41,8 +41,11 @@ func Open(cfg Config) (*Journal, error) {
 	if cfg.BytesMax == 0 {
 		cfg.BytesMax = BytesDefault
 	}
-	if cfg.Clock == nil || cfg.BytesMax < BytesMin {
-		return nil, fmt.Errorf("journal of unprotected runs: without a Clock, or with BytesMax %d, which is less than %d", cfg.BytesMax, BytesMin)
+	if cfg.Clock == nil {
+		return nil, errors.New("journal of unprotected runs: a clock is required")
+	}
+	if cfg.BytesMax < BytesMin {
+		return nil, fmt.Errorf("journal of unprotected runs: size limit must be at least %d bytes, got %d", BytesMin, cfg.BytesMax)
 	}
 	j := &Journal{cfg: cfg}
 	if cfg.Path == "" {
@@ -60,7 +63,7 @@ func (j *Journal) open() (err error) {
 	j.log, err = filelog.New(filelog.Config{
 		Dir: j.cfg.Path, BytesMax: filesMax(j.cfg.BytesMax), SegmentBytes: segmentBytes(j.cfg.BytesMax),
 		QueueBytesMax: filesMax(j.cfg.BytesMax), BatchRecordsMax: batchRecordsMax, BatchBytesMax: batchBytesMax,
-		Oldest: whole, Name: "the client's journal of unprotected runs", Meanwhile: "consumers that fail open fail closed",
+		Oldest: whole, Name: "the client's journal of unprotected runs", Meanwhile: "FAIL_OPEN consumers fail closed",
 		Logger: j.cfg.Logger, FS: j.cfg.fs,
 	})
 	if err != nil {
@@ -121,7 +124,7 @@ func (j *Journal) Begin(ctx context.Context, r Run) (*Begun, error) {
 		if errors.Is(err, ErrFull) || errors.Is(err, ErrBroken) {
 			j.mu.refused++
 		}
-		return nil, fmt.Errorf("journal of unprotected runs: begin: %w", err)
+		return nil, fmt.Errorf("journal of unprotected runs: start a run: %w", err)
 	}
 	return &Begun{journal: j, item: it}, nil
 }
@@ -156,10 +159,10 @@ func (j *Journal) reserve(it *item) ([]byte, error) {
 	rec := appendBegun(nil, j.mu.lastID+1, &it.entry.Run)
 	it.size = filelog.Size(len(rec)) + endRoom
 	if j.mu.bytes+it.size > j.cfg.BytesMax {
-		return nil, fmt.Errorf("%w: %d bytes of unprotected runs wait or are under way", ErrFull, j.mu.bytes)
+		return nil, fmt.Errorf("%w: %d bytes of unprotected runs are in flight or not yet reconciled", ErrFull, j.mu.bytes)
 	}
 	if len(j.mu.unwritten) >= unwrittenMax {
-		return nil, fmt.Errorf("%w: too much waits for the disk", ErrFull)
+		return nil, fmt.Errorf("%w: too many writes are waiting for the disk", ErrFull)
 	}
 	j.mu.add(it)
 	j.mu.bytes += it.size
@@ -179,7 +182,7 @@ func (j *Journal) drop(it *item, tell bool) {
 // usable returns why nothing can be begun, or nil; mu is held.
 func (j *Journal) usable() error {
 	if j.mu.closed {
-		return fmt.Errorf("%w: it is closed", ErrBroken)
+		return fmt.Errorf("%w: the journal is closed", ErrBroken)
 	}
 	if j.log != nil && j.log.Stats().Broken {
 		return ErrBroken

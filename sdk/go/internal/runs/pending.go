@@ -34,7 +34,7 @@ func (j *Journal) Pending(after Mark, most int) ([]Entry, Mark, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.mu.closed {
-		return nil, Mark{}, fmt.Errorf("journal of unprotected runs: read: %w: it is closed", ErrBroken)
+		return nil, Mark{}, fmt.Errorf("journal of unprotected runs: read: %w: the journal is closed", ErrBroken)
 	}
 	var entries []Entry
 	var m Mark
@@ -54,7 +54,7 @@ func (j *Journal) Pending(after Mark, most int) ([]Entry, Mark, error) {
 // after a restart. Without whole files that can go, the disk keeps what is in them.
 func (j *Journal) Settled(m Mark) error {
 	if err := j.settle(m.ids); err != nil {
-		return fmt.Errorf("journal of unprotected runs: settle: %w", err)
+		return fmt.Errorf("journal of unprotected runs: mark runs as reconciled: %w", err)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (j *Journal) settle(ids []uint64) error {
 	j.mu.Lock()
 	if j.mu.closed {
 		j.mu.Unlock()
-		return fmt.Errorf("%w: it is closed", ErrBroken)
+		return fmt.Errorf("%w: the journal is closed", ErrBroken)
 	}
 	for _, id := range ids {
 		if it := j.mu.find(id); it != nil && it.state == waiting {

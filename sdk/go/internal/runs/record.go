@@ -59,7 +59,7 @@ func (r *Run) validate() error {
 		ok = ok && within(d.Scheme, schemeBytesMax) && len(d.Value) <= valueBytesMax
 	}
 	if !ok {
-		return fmt.Errorf("%w: a consumer, event ID, attempt ID or digest is beyond its limit", ErrInvalid)
+		return fmt.Errorf("%w: a consumer, event ID, attempt ID or digest exceeds its limit", ErrInvalid)
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ var (
 	// ErrInvalid says that a run is beyond the limits of the contract.
 	ErrInvalid = filelog.ErrInvalid
 	// ErrEnded says that a run was ended before.
-	ErrEnded = errors.New("the run has ended already")
+	ErrEnded = errors.New("the run has already ended")
 )
 
 // Bounds and their defaults.

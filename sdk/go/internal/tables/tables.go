@@ -46,7 +46,8 @@ func (s *Set) Check(table string) error {
 	if name.MatchString(table) && len(base) <= most && len(namespace) <= nameMax {
 		return nil
 	}
-	return fmt.Errorf("table %q: a name is 1-%d of [a-z0-9_], does not begin with a digit, and may have a schema before it", table, most)
+	return fmt.Errorf("table %q: the name must be 1-%d characters from [a-z0-9_] and must not start with a digit; "+
+		"a schema prefix is optional", table, most)
 }
 
 // Split parts a table's name from its schema's, which may be empty.
@@ -84,13 +85,13 @@ func (s *Set) DDL(dialect, table string) (string, error) {
 		table = s.Default
 	}
 	if !slices.Contains(Dialects, dialect) {
-		return "", fmt.Errorf("%s: dialect %q: it is one of %s", s.Name, dialect, strings.Join(Dialects, ", "))
+		return "", fmt.Errorf("%s: dialect %q must be one of %s", s.Name, dialect, strings.Join(Dialects, ", "))
 	}
 	if err := s.Check(table); err != nil {
 		return "", fmt.Errorf("%s: %w", s.Name, err)
 	}
 	if namespace, _ := Split(table); namespace != "" && dialect == "sqlite" {
-		return "", fmt.Errorf("%s: table %q: a table of SQLite is in the main database and has no schema", s.Name, table)
+		return "", fmt.Errorf("%s: table %q: a SQLite table name must not have a schema prefix", s.Name, table)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "-- Warifu %s, %s, schema version %d\n", s.Name, dialect, s.Version)
