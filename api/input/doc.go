@@ -1,0 +1,8 @@
+// Package input parses values and files as people write them. Flags, environment
+// variables, the configuration, apply files, proxy routes and load test scenarios
+// all use it, so that a spelling accepted in one place is accepted in the others.
+// docs/input.md lists the accepted forms.
+//
+// The package is exported only because both cmd and loadtest import it. It is not
+// part of the supported API.
+package input

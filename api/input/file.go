@@ -1,0 +1,68 @@
+package input
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+// Read reads all of r. It stops with ErrTooLarge after limit bytes.
+func Read(r io.Reader, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(data)) > limit {
+		return nil, errorf(ErrTooLarge, "the file is larger than the limit of %s", FormatSize(float64(limit)))
+	}
+	return data, nil
+}
+
+// ReadFile is Read for a file. Its errors name the file.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path) //nolint:gosec // the user names the file
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // read only
+	data, err := Read(f, limit)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return data, nil
+}
+
+// Text converts UTF-16 to UTF-8 and removes a byte order mark. Windows editors and
+// PowerShell redirections write both. Text returns any other data unchanged.
+func Text(data []byte) []byte {
+	order := unicode.LittleEndian
+	switch {
+	case len(data) < 2 || len(data)%2 != 0:
+		return bytes.TrimPrefix(data, []byte("\ufeff"))
+	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
+	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
+		order = unicode.BigEndian
+	default:
+		return bytes.TrimPrefix(data, []byte("\ufeff"))
+	}
+	text, err := unicode.UTF16(order, unicode.UseBOM).NewDecoder().Bytes(data)
+	if err != nil {
+		return data
+	}
+	return text
+}
+
+// Secret is Text without surrounding white space. A key may also be random bytes that
+// happen to start like UTF-16. Those decode to characters that no typed secret has,
+// and stay as they are.
+func Secret(data []byte) string {
+	text := string(Text(data))
+	if !bytes.HasPrefix(data, []byte("\ufeff")) && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x800 }) {
+		text = string(data)
+	}
+	return strings.TrimSpace(text)
+}

@@ -1,0 +1,38 @@
+package input
+
+import "strings"
+
+// noBreakSpaces come with text copied from web pages and word processors.
+const noBreakSpaces = "\u00a0\u2007\u202f"
+
+var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ")
+
+func clean(text string) string { return strings.TrimSpace(spaces.Replace(text)) }
+
+// Bool parses true, false, yes, no, on, off, 1 and 0, in any letter case.
+func Bool(text string) (bool, error) {
+	switch strings.ToLower(clean(text)) {
+	case "true", "t", "yes", "y", "on", "1":
+		return true, nil
+	case "false", "f", "no", "n", "off", "0":
+		return false, nil
+	}
+	return false, errorf(ErrSyntax, "%q is not true or false", text)
+}
+
+var wordSeparators = strings.NewReplacer("-", "_", " ", "_")
+
+// Fold returns an enum value in lower case, with underscores for hyphens and spaces.
+func Fold(text string) string { return wordSeparators.Replace(strings.ToLower(clean(text))) }
+
+// Choice returns the choice that equals text after Fold.
+func Choice[T ~string](text T, choices ...T) (T, error) {
+	names := make([]string, len(choices))
+	for i, c := range choices {
+		if names[i] = string(c); Fold(names[i]) == Fold(string(text)) {
+			return c, nil
+		}
+	}
+	last := len(names) - 1
+	return text, errorf(ErrSyntax, "%q is not %s or %s", string(text), strings.Join(names[:last], ", "), names[last])
+}

@@ -1,0 +1,79 @@
+package input
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// YAML decodes a file with one YAML document into the struct that out points to. See
+// Decode for the rules. An empty file leaves out unchanged.
+func YAML(data []byte, out any) error {
+	node, err := Document(data)
+	if err != nil {
+		return err
+	}
+	return Decode(node, out)
+}
+
+// Document parses a file and returns its only document, or a null node if it has none.
+func Document(data []byte) (*yaml.Node, error) {
+	text := Text(data)
+	root := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null"}
+	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, syntaxError(text, err)
+		case isNull(doc.Content[0]): // a leading or trailing "---"
+		case !isNull(root):
+			return nil, errorf(ErrDocuments, `a second YAML document starts here; remove the "---" and merge the two`).at(doc.Line, "")
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
+
+var (
+	tabIndent = regexp.MustCompile(`^[ -]*\t[ \t]*[^#\s]`)
+	// In the indentation, or between a key and its value.
+	structuralNoBreak = regexp.MustCompile(`^[ -]*(\w+ *:? *)?[` + noBreakSpaces + `]`)
+)
+
+const noBreakMessage = "a no-break space stands where YAML needs a normal space; retype the spaces on this line"
+
+// syntaxError adds the cause where it is invisible in an editor. The parser often
+// reports an earlier line, and never the character.
+func syntaxError(text []byte, err error) error {
+	parser := errorf(ErrSyntax, "%s", strings.TrimPrefix(err.Error(), "yaml: "))
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		switch {
+		case tabIndent.Match(line):
+			return errors.Join(errorf(ErrWhitespace, "the line is indented with a tab; YAML allows only spaces").at(number, ""), parser)
+		case structuralNoBreak.Match(line):
+			return errors.Join(errorf(ErrWhitespace, noBreakMessage).at(number, ""), parser)
+		}
+	}
+	return parser
+}
+
+// strayNoBreak reports a no-break space that the parser took for part of a value.
+func strayNoBreak(n *yaml.Node, isText bool) bool {
+	if n.Kind != yaml.ScalarNode || n.Style != 0 {
+		return false
+	}
+	if isText {
+		return strings.Trim(n.Value, noBreakSpaces) != n.Value
+	}
+	return strings.ContainsAny(n.Value, noBreakSpaces)
+}
