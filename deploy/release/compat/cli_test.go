@@ -34,7 +34,7 @@ func TestCommands(t *testing.T) {
 			switch got, ok := now.flags[long]; {
 			case !ok:
 				t.Errorf("%s: flag %s was removed", name, long)
-			case got.kind != want.kind || want.short != "" && got.short != want.short:
+			case got.needsValue != want.needsValue || want.short != "" && got.short != want.short:
 				t.Errorf("%s: flag %s changed from %+v to %+v", name, long, want, got)
 			}
 		}
@@ -56,8 +56,11 @@ type help struct {
 	flags       map[string]flagSpec
 }
 
-// flagSpec has an empty kind for a boolean flag.
-type flagSpec struct{ short, kind string }
+// flagSpec leaves out the type in the help, which is only a label.
+type flagSpec struct {
+	short      string
+	needsValue bool
+}
 
 var (
 	flagLine    = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)(?: (\S+))?  `)
@@ -73,14 +76,18 @@ func readHelp(dir, binary string, path []string) (help, error) {
 		return h, err
 	}
 	for section := range strings.SplitSeq(text[start:], "\n\n") {
-		switch title, body, _ := strings.Cut(section, "\n"); title {
+		title, body, _ := strings.Cut(section, "\n")
+		if strings.HasSuffix(title, " flags:") {
+			title = "Flags:"
+		}
+		switch title {
 		case "Usage:":
 			h.names = append(h.names, usageLine.FindStringSubmatch(section)[1])
 		case "Aliases:":
 			h.names = append(h.names, strings.Split(strings.TrimSpace(body), ", ")...)
 		case "Flags:", "Global Flags:":
 			for _, m := range flagLine.FindAllStringSubmatch(body, -1) {
-				h.flags[m[2]] = flagSpec{m[1], m[3]}
+				h.flags[m[2]] = flagSpec{m[1], m[3] != "" && !strings.Contains(m[3], "[=")}
 			}
 		case "Examples:":
 		default: // a group of commands

@@ -1,15 +1,11 @@
 package admincmd
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-
-	"go.yaml.in/yaml/v3"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/storage/registry"
@@ -44,7 +40,7 @@ type declaredQuotas struct {
 	ItemsPerSecond    int64 `yaml:"items_per_second"`
 	LiveLeasesMax     int64 `yaml:"live_leases_max"`
 	RetainedKeysMax   int64 `yaml:"retained_keys_max"`
-	StoredBytesMax    int64 `yaml:"stored_bytes_max"`
+	StoredBytesMax    int64 `yaml:"stored_bytes_max" unit:"bytes"`
 	InDoubtMax        int64 `yaml:"in_doubt_max"`
 }
 
@@ -70,24 +66,16 @@ func readDeclaration(sys *system.System, path string) (*declaration, error) {
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(sys.Stdin, declarationBytesMax+1))
+		text, err = input.Read(sys.Stdin, declarationBytesMax)
 	} else {
-		text, err = os.ReadFile(path)
+		text, err = input.ReadFile(path, declarationBytesMax)
 	}
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))
 	}
-	if len(text) > declarationBytesMax {
-		return nil, exit.Usagef("--file: it has more than %d bytes", declarationBytesMax)
-	}
 	wanted := &declaration{}
-	dec := yaml.NewDecoder(bytes.NewReader(text))
-	dec.KnownFields(true)
-	if err := dec.Decode(wanted); err != nil {
+	if err := input.YAML(text, wanted); err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))
-	}
-	if err := dec.Decode(&declaration{}); !errors.Is(err, io.EOF) {
-		return nil, exit.Usagef("--file: it holds more than one document")
 	}
 	if err := wanted.check(); err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("--file: %w", err))

@@ -1,16 +1,11 @@
 package admincmd
 
 import (
-	"strings"
-	"time"
-
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -42,10 +37,10 @@ the log of everything. JSON and YAML show what was before and after, too.`,
 	cmd.RunE = func(*cobra.Command, []string) error {
 		want := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
 		var err error
-		if want.From, err = instantOrAgo(sys.Now(), "--from", from); err != nil {
+		if want.From, err = timeOrAgo(sys.Now(), "--from", from); err != nil {
 			return err
 		}
-		if want.Until, err = instantOrAgo(sys.Now(), "--until", until); err != nil {
+		if want.Until, err = timeOrAgo(sys.Now(), "--until", until); err != nil {
 			return err
 		}
 		api, err := ready(&c.out, &list, c.client.TenantAdmin)
@@ -65,17 +60,4 @@ the log of everything. JSON and YAML show what was before and after, too.`,
 			})
 	}
 	return cmd
-}
-
-// instantOrAgo reads an instant, or a length of time before now; nil where
-// nothing was given.
-func instantOrAgo(now time.Time, flag, text string) (*timestamppb.Timestamp, error) {
-	if text == "" || strings.Contains(text, ":") {
-		return instantOrLater(now, flag, text)
-	}
-	length, err := cmdline.ParseDuration(text)
-	if err != nil || length < 0 {
-		return nil, exit.Usagef("%s %q: it is an instant such as 2027-01-31T00:00:00Z or a length of time such as 7d", flag, text)
-	}
-	return timestamppb.New(now.Add(-length)), nil
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -206,7 +207,7 @@ func ageOf(text string) (*durationpb.Duration, error) {
 	if text == "" {
 		return nil, nil //nolint:nilnil // documented: nothing was given
 	}
-	d, err := cmdline.ParseDuration(text)
+	d, err := input.Duration(text)
 	if err != nil || d < 0 {
 		return nil, exit.Usagef("--age %q: it is a length of time such as 36h or 7d", text)
 	}

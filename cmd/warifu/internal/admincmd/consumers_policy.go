@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -29,7 +30,7 @@ type declaredPolicy struct {
 	LeaseMax             string `yaml:"lease_max"`
 	HoldMax              string `yaml:"hold_max"`
 	AttemptsMax          uint32 `yaml:"attempts_max"`
-	ResultBytesMax       uint32 `yaml:"result_bytes_max"`
+	ResultBytesMax       uint32 `yaml:"result_bytes_max" unit:"bytes"`
 	DigestRequired       bool   `yaml:"digest_required"`
 	AcceptNoCommonScheme bool   `yaml:"accept_no_common_scheme"`
 	Sliding              bool   `yaml:"sliding"`
@@ -71,6 +72,7 @@ func (p *declaredPolicy) bind(cmd *cobra.Command) {
 			cmd.Flags().Uint32Var(into, flag, 0, help)
 		}
 	}
+	cmdline.ShowType(cmd.Flags(), "duration", "redelivery-window", "retention", "lease-default", "lease-max", "hold-max")
 	for flag, words := range map[string][]string{"on-lease-loss": {"REGRANT", "HOLD"}, "on-unavailable": {"FAIL_CLOSED", "FAIL_OPEN"}, "on-too-old": {"REFUSE", "GRANT"}} {
 		// The only error is a flag that does not exist, and it was made above.
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
@@ -95,19 +97,13 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 		DigestRequired: p.DigestRequired, AcceptNoCommonScheme: p.AcceptNoCommonScheme,
 		Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	lost, known := warifuv1.OnLeaseLoss_value["ON_LEASE_LOSS_"+cmp.Or(p.OnLeaseLoss, "REGRANT")]
-	if !known || lost == 0 {
-		return nil, exit.Usagef("on_lease_loss: %q is not REGRANT or HOLD", p.OnLeaseLoss)
+	words, err := cmdline.PolicyWords{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	if err != nil {
+		return nil, exit.With(exit.Usage, err)
 	}
-	away, known := warifuv1.OnUnavailable_value["ON_UNAVAILABLE_"+cmp.Or(p.OnUnavailable, "FAIL_CLOSED")]
-	if !known || away == 0 {
-		return nil, exit.Usagef("on_unavailable: %q is not FAIL_CLOSED or FAIL_OPEN", p.OnUnavailable)
-	}
-	old, known := warifuv1.OnTooOld_value["ON_TOO_OLD_"+cmp.Or(p.OnTooOld, "REFUSE")]
-	if !known || old == 0 {
-		return nil, exit.Usagef("on_too_old: %q is not REFUSE or GRANT", p.OnTooOld)
-	}
-	out.OnLeaseLoss, out.OnUnavailable, out.OnTooOld = warifuv1.OnLeaseLoss(lost), warifuv1.OnUnavailable(away), warifuv1.OnTooOld(old)
+	out.OnLeaseLoss = warifuv1.OnLeaseLoss(warifuv1.OnLeaseLoss_value["ON_LEASE_LOSS_"+words.OnLeaseLoss])
+	out.OnUnavailable = warifuv1.OnUnavailable(warifuv1.OnUnavailable_value["ON_UNAVAILABLE_"+words.OnUnavailable])
+	out.OnTooOld = warifuv1.OnTooOld(warifuv1.OnTooOld_value["ON_TOO_OLD_"+words.OnTooOld])
 	for _, d := range []struct {
 		name, text string
 		into       **durationpb.Duration
@@ -118,7 +114,7 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 		if d.text == "" {
 			continue
 		}
-		length, err := cmdline.ParseDuration(d.text)
+		length, err := input.Duration(d.text)
 		if err != nil {
 			return nil, exit.Usagef("%s: %v", d.name, err)
 		}
@@ -135,7 +131,7 @@ func declared(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 		if d.AsDuration() == 0 {
 			return ""
 		}
-		return cmdline.FormatDuration(d.AsDuration())
+		return input.FormatDuration(d.AsDuration())
 	}
 	out := &declaredPolicy{
 		OnLeaseLoss: "REGRANT", OnUnavailable: "FAIL_CLOSED", AcceptHoldFailOpen: p.GetAcceptHoldFailOpen(),

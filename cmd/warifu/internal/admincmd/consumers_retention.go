@@ -11,8 +11,8 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -201,7 +201,7 @@ func describeEffect(w io.Writer, e *warifuv1.RetentionEffect) {
 	for _, s := range e.GetShifts() {
 		by := "more"
 		if s.GetUpTo() != nil {
-			by = cmdline.FormatDuration(s.GetUpTo().AsDuration())
+			by = input.FormatDuration(s.GetUpTo().AsDuration())
 		}
 		output.Row(w, by, output.Number(s.GetLonger()), output.Number(s.GetShorter()))
 	}
@@ -233,8 +233,8 @@ func (c *retainCommand) printJob(j *warifuv1.RetentionJob) error {
 		output.Row(w, "job", output.Plain(j.GetId()))
 		output.Row(w, "consumer", output.Plain(j.GetConsumer()))
 		output.Row(w, "state", state)
-		output.Row(w, "redelivery window", cmdline.FormatDuration(j.GetRedeliveryWindow().AsDuration()))
-		output.Row(w, "retention", cmdline.FormatDuration(j.GetRetention().AsDuration()))
+		output.Row(w, "redelivery window", input.FormatDuration(j.GetRedeliveryWindow().AsDuration()))
+		output.Row(w, "retention", input.FormatDuration(j.GetRetention().AsDuration()))
 		output.Row(w, "looked at", output.Number(j.GetLooked()))
 		output.Row(w, "changed", output.Number(j.GetChanged()))
 		output.Row(w, "error", output.OrDash(output.Plain(j.GetError())))

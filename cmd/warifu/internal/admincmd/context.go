@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -127,11 +128,11 @@ func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 const keyBytesMax = 4 << 10
 
 func readKeyLine(r io.Reader) (string, error) {
-	b, err := io.ReadAll(io.LimitReader(r, keyBytesMax))
+	b, err := input.Read(r, keyBytesMax)
 	if err != nil {
 		return "", exit.With(exit.Usage, fmt.Errorf("read the API key: %w", err))
 	}
-	return strings.TrimSpace(string(b)), nil
+	return input.Secret(b), nil
 }
 
 func isLoopbackURL(text string) bool {

@@ -10,12 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -42,7 +41,7 @@ a key of the platform makes another key of the platform.`,
 		if len(want.GetScopes()) == 0 {
 			return exit.Usagef("--scope is missing: claim, read, resolve, admin:tenant or admin:platform")
 		}
-		if want.ExpiresAt, err = instantOrLater(sys.Now(), "--expires", expires); err != nil {
+		if want.ExpiresAt, err = timeOrFromNow(sys.Now(), "--expires", expires); err != nil {
 			return err
 		}
 		if err := c.prepare(); err != nil {
@@ -61,22 +60,6 @@ a key of the platform makes another key of the platform.`,
 		return client.PrintMessage(sys, &c.out, made, func(w io.Writer) { describeSecret(w, made.GetKey(), made.GetSecret()) })
 	}
 	return cmd
-}
-
-// instantOrLater reads an instant, or a length of time from now; nil where
-// nothing was given.
-func instantOrLater(now time.Time, flag, text string) (*timestamppb.Timestamp, error) {
-	if text == "" {
-		return nil, nil //nolint:nilnil // documented: nothing was given
-	}
-	if at, err := time.Parse(time.RFC3339, text); err == nil {
-		return timestamppb.New(at), nil
-	}
-	length, err := cmdline.ParseDuration(text)
-	if err != nil || length < 0 {
-		return nil, exit.Usagef("%s %q: it is an instant such as 2027-01-31T00:00:00Z or a length of time such as 90d", flag, text)
-	}
-	return timestamppb.New(now.Add(length)), nil
 }
 
 func describeSecret(w io.Writer, k *warifuv1.Key, secret string) {
@@ -177,7 +160,7 @@ expire after --overlap. Hand out the new one within that time: no call fails.`,
 	cmd.Flags().StringVar(&overlap, "overlap", "24h", "how long the old key works on: 0s-90d")
 	cmd.Flags().StringVar(&env, "env", "", "a word in the key that tells people where it belongs; default: live")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		length, err := cmdline.ParseDuration(overlap)
+		length, err := input.Duration(overlap)
 		if err != nil || length < 0 {
 			return exit.Usagef("--overlap %q: it is a length of time such as 24h", overlap)
 		}

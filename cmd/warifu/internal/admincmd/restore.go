@@ -111,10 +111,10 @@ within 5 s. Marking again moves the instant, and opens what was accepted.`,
 	cmd.RunE = func(*cobra.Command, []string) error {
 		m := &warifuv1.MarkRestoredRequest{}
 		var err error
-		if m.At, err = instantOrLater(sys.Now(), "--at", at); err != nil {
+		if m.At, err = timeOrFromNow(sys.Now(), "--at", at); err != nil {
 			return err
 		}
-		if m.RestoredTo, err = instantOrAgo(sys.Now(), "--restored-to", to); err != nil {
+		if m.RestoredTo, err = timeOrAgo(sys.Now(), "--restored-to", to); err != nil {
 			return err
 		}
 		return c.make(cmd.Context(), "mark", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {

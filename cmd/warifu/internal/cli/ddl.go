@@ -25,24 +25,26 @@ type ownTables struct {
 
 func newInbox(sys *system.System) *cobra.Command {
 	return newTables(sys, &ownTables{
-		name: "inbox", short: "The table of the SDK's inbox, for databases of your own",
-		about: `The inbox of the Go SDK notes events in the transaction that makes their effect,
-in a table of your own database. It needs no server.`,
-		named: "name of the table, with its schema or without", table: inbox.DefaultTable, dialects: inbox.Dialects, ddl: inbox.DDL,
+		name: "inbox", short: "Print the SQL schema of the SDK's transactional inbox",
+		about: `The SDK's inbox records an event in the same database transaction as its effect.
+It uses a table in your own database and needs no Warifu server.`,
+		named: "table name, optionally with a schema", table: inbox.DefaultTable, dialects: inbox.Dialects, ddl: inbox.DDL,
 	})
 }
 
 func newOutbox(sys *system.System) *cobra.Command {
 	return newTables(sys, &ownTables{
-		name: "outbox", short: "The tables of the SDK's outbox, for databases of your own",
-		about: `The outbox of the Go SDK writes events in the transaction that makes a change, in
-tables of your own database, and publishes them afterwards. It needs no server.`,
-		named: "name of the table, with its schema or without, and prefix of the others", table: outbox.DefaultTable, dialects: outbox.Dialects, ddl: outbox.DDL,
+		name: "outbox", short: "Print the SQL schema of the SDK's transactional outbox",
+		about: `The SDK's outbox writes events in the same database transaction as the change that
+causes them, and publishes them afterwards. It uses tables in your own database
+and needs no Warifu server.`,
+		named: "table name, optionally with a schema; also the prefix of the other tables", table: outbox.DefaultTable, dialects: outbox.Dialects, ddl: outbox.DDL,
 	})
 }
 
 func newTables(sys *system.System, t *ownTables) *cobra.Command {
 	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.about, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd.Example = fmt.Sprintf("  warifu %s ddl --dialect postgres | psql", t.name)
 	cmd.AddCommand(newDDL(sys, t))
 	return cmd
 }
@@ -50,19 +52,19 @@ func newTables(sys *system.System, t *ownTables) *cobra.Command {
 func newDDL(sys *system.System, t *ownTables) *cobra.Command {
 	var dialect, table string
 	cmd := &cobra.Command{
-		Use: "ddl", Short: "Write the statements that create the tables", Args: cobra.NoArgs,
-		Long: `Writes the statements that create the tables, and connects to nothing. Put them
-into your own migrations. They may be run again; the first line says which version
-of the tables they make.`,
+		Use: "ddl", Short: "Print the statements that create the tables", Args: cobra.NoArgs,
+		Long: `Prints the statements that create the tables, without connecting to a database.
+Add them to your own migrations. They are safe to run more than once. The first
+line gives the version of the table format.`,
 		Example: fmt.Sprintf("  warifu %[1]s ddl --dialect postgres | psql\n  warifu %[1]s ddl --dialect sqlite --table events | sqlite3 shop.db", t.name),
 	}
 	known := strings.Join(t.dialects, ", ")
-	cmd.Flags().StringVar(&dialect, "dialect", "", known)
+	cmd.Flags().StringVar(&dialect, "dialect", "", "SQL dialect: "+known)
 	cmd.Flags().StringVar(&table, "table", t.table, t.named)
 	_ = cmd.RegisterFlagCompletionFunc("dialect", cobra.FixedCompletions(t.dialects, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !slices.Contains(t.dialects, dialect) {
-			return exit.Usagef("--dialect %q: it is one of %s", dialect, known)
+			return exit.Usagef("--dialect must be one of %s, not %q", known, dialect)
 		}
 		text, err := t.ddl(dialect, table)
 		if err != nil {

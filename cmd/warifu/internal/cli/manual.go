@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -24,11 +25,11 @@ func newManual(sys *system.System) *cobra.Command {
 		Long: `Writes a manual page of each command to DIR/man, and completions for bash, zsh,
 fish and PowerShell to DIR/completions.`,
 	}
-	cmd.Flags().StringVar(&date, "date", "", "of the pages, as 2006-01-02 (required)")
+	cmd.Flags().StringVar(&date, "date", "", "date of the pages, such as 2027-01-31 (required)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		day, err := time.Parse(time.DateOnly, date)
+		day, err := input.Time(date)
 		if err != nil {
-			return exit.Usagef("--date %q: such as 2006-01-02", date)
+			return exit.Usagef("--date: %w", err)
 		}
 		if err := writePages(cmd.Root(), filepath.Join(args[0], "man"), sys.Build().Version, day); err != nil {
 			return fmt.Errorf("manual pages: %w", err)

@@ -64,15 +64,18 @@ func Root() *cobra.Command { return newRoot(&system.System{}, new(bool)) }
 func newRoot(sys *system.System, begun *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "warifu",
-		Short: "Act on every event once: idempotency keys, leases and replayed results",
-		Long: `Warifu decides who may act on an event, once. A consumer claims an event ID,
-does the work, and completes it; every redelivery is answered with the stored
-result instead of running again.
+		Short: "Event deduplication and idempotency keys",
+		Long: `Warifu is an event deduplication and idempotency-key service. A consumer claims
+an event ID, does the work and stores the result. Every redelivery of the event
+gets that result, so the work does not run again.
 
-Start with 'warifu dev'. It prints an API key and a first request.
+To get started, run 'warifu dev'. It prints an API key and a first request.
 
-Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE; 'warifu
-context' keeps both under a name.`,
+Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
+'warifu context' saves a URL and a key under a name.`,
+		Example: `  warifu dev
+  warifu once --consumer reports --event-id 2027-01-31 -- ./send-report.sh
+  warifu claims list`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          cobra.NoArgs,
@@ -109,10 +112,11 @@ context' keeps both under a name.`,
 		with(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
 
 		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),
-		&cobra.Command{Use: "exit-codes", Short: "What the exit codes mean", Long: exit.Help},
+		&cobra.Command{Use: "exit-codes", Short: "List the exit codes", Long: exit.Help},
 	)
 	root.SetCompletionCommandGroupID(cmdline.GroupTools)
 	root.SetHelpCommandGroupID(cmdline.GroupTools)
+	cmdline.UseSharedParsers(root)
 	return root
 }
 

@@ -14,6 +14,7 @@ func newVersion(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
+		Example: "  warifu version -o json",
 		RunE: func(*cobra.Command, []string) error {
 			if err := out.Validate(); err != nil {
 				return err

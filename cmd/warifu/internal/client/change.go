@@ -32,20 +32,20 @@ type ChangeFlags struct {
 // Bind adds --reason, --dry-run, --yes and --change-id.
 func (f *ChangeFlags) Bind(sys *system.System, cmd *cobra.Command) {
 	f.BindReason(sys, cmd)
-	cmd.Flags().StringVar(&f.id, "change-id", "", "a UUID, to send the same change again after one whose outcome was unknown")
+	cmd.Flags().StringVar(&f.id, "change-id", "", "UUID of the change; reuse it to retry a change whose outcome is unknown")
 }
 
 // BindVersion adds --expected-version.
 func (f *ChangeFlags) BindVersion(cmd *cobra.Command) {
-	cmd.Flags().Int64Var(&f.ExpectedVersion, "expected-version", 0, "change this version and no other; default: the one that is there now")
+	cmd.Flags().Int64Var(&f.ExpectedVersion, "expected-version", 0, "fail unless this is the current version (default: the version that the command reads first)")
 }
 
 // BindReason is Bind for changes that have no ID.
 func (f *ChangeFlags) BindReason(sys *system.System, cmd *cobra.Command) {
 	f.sys = sys
-	cmd.Flags().StringVar(&f.Reason, "reason", "", "why, for the audit log: 1-1024 bytes (asked for at a terminal)")
+	cmd.Flags().StringVar(&f.Reason, "reason", "", "reason for the audit log, up to 1024 bytes (prompted for on a terminal)")
 	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show what would happen and change nothing")
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "ask for no confirmation")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt")
 }
 
 // ReasonBytesMax is the API's limit on the length of a reason.
@@ -58,19 +58,19 @@ func (f *ChangeFlags) Prepare() error {
 		f.id = uuid.NewString()
 	}
 	if id, err := uuid.Parse(f.id); err != nil || id == uuid.Nil {
-		return exit.Usagef("--change-id %q: it is a UUID", f.id)
+		return exit.Usagef("--change-id %q is not a UUID", f.id)
 	}
 	if f.DryRun && f.Reason == "" {
 		f.Reason = "dry run" // it gets into no log
 	}
 	if f.Reason == "" && f.atTerminal() {
 		var err error
-		if f.Reason, err = f.question("Why? This goes into the audit log: "); err != nil {
+		if f.Reason, err = f.question("Reason for the audit log: "); err != nil {
 			return err
 		}
 	}
 	if n := len(f.Reason); n == 0 || n > ReasonBytesMax {
-		return exit.Usagef("--reason: it says why, in 1-%d bytes, for the audit log", ReasonBytesMax)
+		return exit.Usagef("--reason is required for the audit log, and must be 1-%d bytes", ReasonBytesMax)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 // Version returns --expected-version, or else the version that look finds.
 func (f *ChangeFlags) Version(look func() (int64, error)) (int64, error) {
 	if f.ExpectedVersion < 0 {
-		return 0, exit.Usagef("--expected-version %d: versions begin with 1", f.ExpectedVersion)
+		return 0, exit.Usagef("--expected-version must be at least 1, not %d", f.ExpectedVersion)
 	}
 	if f.ExpectedVersion > 0 {
 		return f.ExpectedVersion, nil
@@ -114,7 +114,7 @@ func (f *ChangeFlags) Apply(
 	}
 	_, err := send(ctx, false)
 	if err != nil && !notApplied(err) && exit.CodeOf(err) == exit.Unavailable {
-		return exit.With(exit.Unavailable, fmt.Errorf("%w\nit may have been made: send it again with --change-id %s", err, f.id))
+		return exit.With(exit.Unavailable, fmt.Errorf("%w\nthe change may have been applied; retry it safely with --change-id %s", err, f.id))
 	}
 	return err
 }
@@ -125,7 +125,7 @@ func PrintConsequence(w io.Writer, c *warifuv1.Consequence) {
 		return
 	}
 	if c.GetCountedAt() != nil {
-		output.Row(w, fmt.Sprintf("%d retained keys, %d live leases, %d in doubt, counted at %s",
+		output.Row(w, fmt.Sprintf("%d retained records, %d active leases, %d in doubt, counted at %s",
 			c.GetRetainedKeys(), c.GetLiveLeases(), c.GetInDoubt(), output.Time(c.GetCountedAt())))
 	}
 	for _, note := range c.GetNotes() {
@@ -139,10 +139,10 @@ func (f *ChangeFlags) Confirm(name string) error {
 		return nil
 	}
 	if !f.atTerminal() {
-		return exit.With(exit.Declined, errors.New("this needs a confirmation and nobody can be asked: look at it with --dry-run, then give --yes; nothing was changed"))
+		return exit.With(exit.Declined, errors.New("this change needs confirmation and there is no terminal: preview it with --dry-run, then pass --yes; nothing was changed"))
 	}
 	name = cmp.Or(name, "yes")
-	typed, err := f.question(fmt.Sprintf("Type %s to go on: ", output.Plain(name)))
+	typed, err := f.question(fmt.Sprintf("Type %s to confirm: ", output.Plain(name)))
 	if err != nil {
 		return err
 	}
@@ -169,11 +169,11 @@ func (f *ChangeFlags) question(text string) (string, error) {
 		f.asked = bufio.NewReader(f.sys.Stdin)
 	}
 	if _, err := io.WriteString(f.sys.Stderr, text); err != nil {
-		return "", fmt.Errorf("ask: %w", err)
+		return "", fmt.Errorf("write the prompt: %w", err)
 	}
 	line, err := f.asked.ReadString('\n')
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
-		return "", exit.With(exit.Declined, errors.New("no answer; nothing was changed"))
+		return "", exit.With(exit.Declined, errors.New("no input at the prompt; nothing was changed"))
 	}
 	return strings.TrimSpace(line), nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
@@ -50,13 +51,13 @@ type Flags struct {
 // Bind adds the flags to cmd.
 func (f *Flags) Bind(sys *system.System, cmd *cobra.Command) {
 	f.sys, f.Cmd = sys, cmd
-	cmd.Flags().StringVar(&f.context, "context", "", "what 'warifu context add' keeps under this name (WARIFU_CONTEXT)")
-	cmd.Flags().StringVar(&f.URL, "url", "", "the server (WARIFU_URL; default "+defaultURL+")")
-	cmd.Flags().StringVar(&f.APIKeyFile, "api-key-file", "", "file with the API key (WARIFU_API_KEY_FILE; or WARIFU_API_KEY holds the key)")
-	cmd.Flags().StringVar(&f.trust.CA, "ca-file", "", "PEM file with authorities that the server's certificate is checked against; default: the system's")
-	cmd.Flags().StringVar(&f.trust.Cert, "client-cert-file", "", "PEM file with a certificate, for servers that ask for one")
-	cmd.Flags().StringVar(&f.trust.Key, "client-key-file", "", "PEM file with its key")
-	cmd.Flags().DurationVar(&f.Timeout, "timeout", 5*time.Second, "for one try of one call")
+	cmd.Flags().StringVar(&f.context, "context", "", "name of a context saved with 'warifu context add' (WARIFU_CONTEXT)")
+	cmd.Flags().StringVar(&f.URL, "url", "", "server URL (WARIFU_URL; default "+defaultURL+")")
+	cmd.Flags().StringVar(&f.APIKeyFile, "api-key-file", "", "`file` with the API key (WARIFU_API_KEY_FILE, or the key itself in WARIFU_API_KEY)")
+	cmd.Flags().StringVar(&f.trust.CA, "ca-file", "", "PEM `file` with CA certificates that verify the server (default: the system's)")
+	cmd.Flags().StringVar(&f.trust.Cert, "client-cert-file", "", "PEM `file` with a client certificate for mutual TLS")
+	cmd.Flags().StringVar(&f.trust.Key, "client-key-file", "", "PEM `file` with the client certificate's private key")
+	cmd.Flags().DurationVar(&f.Timeout, "timeout", 5*time.Second, "timeout for each request")
 	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("context", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return ContextNames(sys), cobra.ShellCompDirectiveNoFileComp
@@ -66,7 +67,7 @@ func (f *Flags) Bind(sys *system.System, cmd *cobra.Command) {
 // BindTenant adds --tenant.
 func (f *Flags) BindTenant(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.tenant, "tenant", "",
-		"with a key of the platform: the tenant to act for; default: the context's; --tenant= for none")
+		"tenant to act on with a platform admin key (default: the context's tenant; --tenant= selects none)")
 	_ = cmd.RegisterFlagCompletionFunc("tenant", f.CompleteTenants)
 }
 
@@ -117,11 +118,11 @@ func (f *Flags) meant(variable string) error {
 	if used == nil || used.URL == "" || f.URL != "" || f.context == "" && f.sys.Env("WARIFU_URL") != "" {
 		return nil
 	}
-	ways := "set WARIFU_URL or give --url; to use the context's own key, unset " + variable + " or give --context " + used.Name
+	ways := "set WARIFU_URL or pass --url; to use the context's own key, unset " + variable + " or pass --context " + used.Name
 	if f.context != "" { // which goes before WARIFU_URL, and has no key
-		ways = "give --url, or keep a key in the context"
+		ways = "pass --url, or save a key in the context"
 	}
-	return exit.With(exit.Denied, fmt.Errorf("%s does not say which server its key is for, and %s is that of context %q: to send it there, %s",
+	return exit.With(exit.Denied, fmt.Errorf("the key in %s was not sent, because the URL %s comes from context %q: to send it there, %s",
 		variable, used.URL, used.Name, ways))
 }
 
@@ -140,7 +141,7 @@ func (f *Flags) Key() (string, error) {
 	case kept && (f.context != "" || !variables):
 		return used.keyFor(f.Server())
 	case f.sys.Env("WARIFU_API_KEY") != "":
-		return f.sys.Env("WARIFU_API_KEY"), f.meant("WARIFU_API_KEY")
+		return input.Secret([]byte(f.sys.Env("WARIFU_API_KEY"))), f.meant("WARIFU_API_KEY")
 	case variables:
 		if err := f.meant("WARIFU_API_KEY_FILE"); err != nil {
 			return "", err

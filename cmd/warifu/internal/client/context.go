@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -41,7 +41,7 @@ func (c *Context) hasKey() bool { return c.APIKey != "" || c.APIKeyFile != "" }
 func (c *Context) keyFor(server string) (string, error) {
 	if server != c.URL {
 		return "", exit.With(exit.Denied, fmt.Errorf(
-			"no API key for %s: that of context %q is for %s and is sent nowhere else; give --api-key-file", server, c.Name, c.URL))
+			"no API key for %s: the key of context %q is sent only to %s; pass --api-key-file", server, c.Name, c.URL))
 	}
 	if c.APIKey != "" {
 		return c.APIKey, nil
@@ -69,7 +69,7 @@ func contextPath(sys *system.System) (string, error) {
 	if !filepath.IsAbs(dir) { // as the specification of that variable asks
 		home := sys.Env("HOME")
 		if home == "" {
-			return "", exit.Usagef("there is no place for contexts: neither XDG_CONFIG_HOME nor HOME is set")
+			return "", exit.Usagef("cannot locate the contexts file: neither XDG_CONFIG_HOME nor HOME is set")
 		}
 		dir = filepath.Join(home, ".config")
 	}
@@ -96,12 +96,14 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %w", err))
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, exit.Usagef("contexts: others can read or change %s (mode %04o), and it may hold keys; chmod 600 it, and rotate the keys in it if others were there", path, mode)
+		return nil, exit.Usagef("contexts: other users can read or change %s (mode %04o); run chmod 600 on it, and rotate its keys if they may have been read", path, mode)
 	}
-	dec := yaml.NewDecoder(io.LimitReader(f, contextFileBytesMax))
-	dec.KnownFields(true)
-	if err := dec.Decode(kept); err != nil && !errors.Is(err, io.EOF) {
-		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %s: %w", path, withoutValues(err)))
+	text, err := input.Read(f, contextFileBytesMax)
+	if err == nil {
+		err = input.YAML(text, kept)
+	}
+	if err != nil {
+		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %s: %w", path, err))
 	}
 	for name, c := range kept.Contexts {
 		c.Name = name
@@ -110,33 +112,27 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 	return kept, nil
 }
 
-// withoutValues is an error of the YAML package without the text that it quotes,
-// which may be a key.
-func withoutValues(err error) error {
-	return errors.New(regexp.MustCompile("(?s)`.*?`").ReplaceAllString(err.Error(), output.MaskedSecret))
-}
-
 // Write replaces the file atomically.
 func (k *ContextFile) Write() error {
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)
 	enc.SetIndent(2)
 	if err := errors.Join(enc.Encode(k), enc.Close()); err != nil {
-		return fmt.Errorf("keep the contexts: %w", err)
+		return fmt.Errorf("save the contexts: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(k.Path), 0o700); err != nil {
-		return fmt.Errorf("keep the contexts: %w", err)
+		return fmt.Errorf("save the contexts: %w", err)
 	}
 	f, err := os.CreateTemp(filepath.Dir(k.Path), ".new-*") // 0600
 	if err != nil {
-		return fmt.Errorf("keep the contexts: %w", err)
+		return fmt.Errorf("save the contexts: %w", err)
 	}
 	_, err = f.Write(text.Bytes())
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
 		err = os.Rename(f.Name(), k.Path)
 	}
 	if err != nil {
-		return fmt.Errorf("keep the contexts: %w", errors.Join(err, os.Remove(f.Name())))
+		return fmt.Errorf("save the contexts: %w", errors.Join(err, os.Remove(f.Name())))
 	}
 	return nil
 }
@@ -145,7 +141,7 @@ func (k *ContextFile) Write() error {
 func (k *ContextFile) Get(name string) (*Context, error) {
 	c, ok := k.Contexts[name]
 	if !ok {
-		return nil, exit.With(exit.NotFound, fmt.Errorf("no context %q; 'warifu context list' shows all", name))
+		return nil, exit.With(exit.NotFound, fmt.Errorf("context %q not found; see 'warifu context list'", name))
 	}
 	return &c, nil
 }
@@ -190,7 +186,7 @@ func ContextNames(sys *system.System) []string {
 func CheckServerURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return exit.Usagef("--url: it is http://HOST:PORT or https://HOST:PORT, without a user")
+		return exit.Usagef("--url must be http://HOST:PORT or https://HOST:PORT, without credentials")
 	}
 	return nil
 }

@@ -28,9 +28,9 @@ type ListFlags struct {
 // Bind adds the flags, with limit as the default of --limit.
 func (l *ListFlags) Bind(cmd *cobra.Command, limit int) {
 	l.cmd = cmd
-	cmd.Flags().IntVar(&l.limit, "limit", limit, "how many at most; 0: all")
-	cmd.Flags().Uint32Var(&l.size, "page-size", 0, "one page of so many, 1-500, with the token that goes on behind it")
-	cmd.Flags().StringVar(&l.token, "page-token", "", "one page: the one behind that of this token")
+	cmd.Flags().IntVar(&l.limit, "limit", limit, "maximum number of rows (0 = all)")
+	cmd.Flags().Uint32Var(&l.size, "page-size", 0, "fetch one page of this many rows (1-500) and print the next page's token")
+	cmd.Flags().StringVar(&l.token, "page-token", "", "fetch the page that this token identifies")
 	cmd.MarkFlagsMutuallyExclusive("limit", "page-size")
 	cmd.MarkFlagsMutuallyExclusive("limit", "page-token")
 }
@@ -38,10 +38,10 @@ func (l *ListFlags) Bind(cmd *cobra.Command, limit int) {
 // Validate returns a usage error for a limit or page size that is out of range.
 func (l *ListFlags) Validate() error {
 	if l.limit < 0 {
-		return exit.Usagef("--limit %d: it is 0 or more", l.limit)
+		return exit.Usagef("--limit must not be negative, but is %d", l.limit)
 	}
 	if l.size > listPage || l.cmd.Flags().Changed("page-size") && l.size == 0 {
-		return exit.Usagef("--page-size %d: it is 1-%d", l.size, listPage)
+		return exit.Usagef("--page-size must be between 1 and %d, not %d", listPage, l.size)
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ type reply interface {
 }
 
 // ErrSamePage reports a server that returns the same page token twice.
-var ErrSamePage = errors.New("the server gives the same page token again and again; what was read so far is not all of it")
+var ErrSamePage = errors.New("the server returned the same page token twice, so the list is incomplete")
 
 // Collect fetches pages until it has limit rows, or all rows if limit is 0. more
 // is the next page's token, or "" at the end.
@@ -99,7 +99,7 @@ func PrintList[R proto.Message, P reply](
 			return err
 		}
 		if token := p.GetNextPageToken(); token != "" && out.Format == output.Table {
-			output.Row(sys.Stderr, "the next page: --page-token "+token)
+			output.Row(sys.Stderr, "next page: --page-token "+token)
 		}
 		return out.Write(sys.Stdout, v, tableOf(rows(p), head, cells))
 	}
@@ -108,7 +108,7 @@ func PrintList[R proto.Message, P reply](
 		return err
 	}
 	if more != "" && system.IsTerminal(sys.Stderr) {
-		output.Row(sys.Stderr, fmt.Sprintf("the first %d are shown; --limit 0 shows all", l.limit))
+		output.Row(sys.Stderr, fmt.Sprintf("showing the first %d rows; pass --limit 0 to show all", l.limit))
 	}
 	values := make([]json.RawMessage, len(found))
 	for i, r := range found {

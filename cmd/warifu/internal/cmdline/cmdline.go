@@ -1,5 +1,5 @@
 // Package cmdline holds the conventions that all commands follow: help groups,
-// commands that only group others, and the syntax of durations.
+// commands that only group others, and the parsing of flags.
 package cmdline
 
 import (
@@ -10,7 +10,7 @@ import (
 
 // NeedsCommand is the RunE of a command that only groups subcommands.
 func NeedsCommand(cmd *cobra.Command, _ []string) error {
-	return exit.Usagef("'%s' needs a command; see --help", cmd.CommandPath())
+	return exit.Usagef("'%s' requires a subcommand; see --help", cmd.CommandPath())
 }
 
 // The groups of the command list.

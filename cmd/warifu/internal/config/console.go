@@ -12,29 +12,16 @@ import (
 
 // consoleConfig is what is configured of the admin console.
 type consoleConfig struct {
-	Console       bool   `koanf:"console"`
-	Docs          bool   `koanf:"docs"`
-	PublicPath    string `koanf:"public_path"`
-	PublicURL     string `koanf:"public_url"`
-	OIDCIssuer    string `koanf:"oidc_issuer"`
-	OIDCClient    string `koanf:"oidc_client_id"`
-	OIDCSecret    string `koanf:"oidc_client_secret_file"`
-	OIDCClaim     string `koanf:"oidc_claim"`
-	OIDCScopes    string `koanf:"oidc_scopes"`
-	OIDCGroupKeys string `koanf:"oidc_group_keys"`
-}
-
-var consoleSettings = []Setting{
-	{"console", "true: serve the admin console at /console/", "true", "false"},
-	{"docs", "true: serve the documents at /docs/, to everybody", "true", "true"},
-	{"public_path", "what comes before all paths in the addresses that clients see, where something in front puts it there, such as /warifu", "", ""},
-	{"public_url", "the server's address as browsers see it, without a path, such as https://warifu.example.com: where a sign-on provider sends them back to", "", ""},
-	{"oidc_issuer", "console: the OpenID Connect provider that people sign on with; empty: with keys only", "", ""},
-	{"oidc_client_id", "console: what the provider knows it by", "", ""},
-	{"oidc_client_secret_file", "console: file with the secret that it shares with the provider", "", ""},
-	{"oidc_claim", "console: the claim of ID tokens that has somebody's groups", "groups", "groups"},
-	{"oidc_scopes", "console: what the provider is asked for besides openid, separated by blanks; some refuse a scope that they do not know", "email profile groups", "email profile groups"},
-	{"oidc_group_keys", "console: groups and the IDs of the keys whose rights they have, as group=ID and separated by commas (a comma of a name is written \\,); the first that fits holds", "", ""},
+	Console       bool   `yaml:"console"`
+	Docs          bool   `yaml:"docs"`
+	PublicPath    string `yaml:"public_path"`
+	PublicURL     string `yaml:"public_url"`
+	OIDCIssuer    string `yaml:"oidc_issuer"`
+	OIDCClient    string `yaml:"oidc_client_id"`
+	OIDCSecret    string `yaml:"oidc_client_secret_file"`
+	OIDCClaim     string `yaml:"oidc_claim"`
+	OIDCScopes    string `yaml:"oidc_scopes"`
+	OIDCGroupKeys string `yaml:"oidc_group_keys"`
 }
 
 // validateConsole checks what can be checked without files.
@@ -44,15 +31,15 @@ func (c *Config) validateConsole() error {
 	}
 	if c.OIDCIssuer == "" {
 		if c.OIDCClient != "" || c.OIDCSecret != "" || c.OIDCGroupKeys != "" {
-			return errors.New("oidc_issuer: is missing, and other settings of sign-on are there")
+			return errors.New("oidc_issuer: is required when other oidc settings are set")
 		}
 		return nil
 	}
 	if !c.Console {
-		return errors.New("oidc_issuer: is for the console, which is off")
+		return errors.New("oidc_issuer: requires console: true")
 	}
 	if c.OIDCSecret == "" {
-		return errors.New("oidc_client_secret_file: is missing")
+		return errors.New("oidc_client_secret_file: is required when oidc_issuer is set")
 	}
 	_, err := groupKeys(c.OIDCGroupKeys)
 	if err == nil {
@@ -66,7 +53,7 @@ func groupKeys(text string) (grants []console.Grant, err error) {
 	for _, part := range splitCommas(text) {
 		at := strings.LastIndex(part, "=") // groups of a directory are paths with equals signs
 		if at < 1 || at == len(part)-1 {
-			return nil, fmt.Errorf("oidc_group_keys: %q is not group=key ID", strings.TrimSpace(part))
+			return nil, fmt.Errorf("oidc_group_keys: %q is not group=KEY_ID", strings.TrimSpace(part))
 		}
 		grants = append(grants, console.Grant{Group: strings.TrimSpace(part[:at]), KeyID: strings.TrimSpace(part[at+1:])})
 	}

@@ -3,16 +3,14 @@ package config
 import (
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -30,106 +28,57 @@ const journalOff = "off"
 // platformConfig is what is configured of who may use how much, of what is kept
 // secret, and of what happens when the store is away.
 type platformConfig struct {
-	TLSCert      string        `koanf:"tls_cert_file"`
-	TLSKey       string        `koanf:"tls_key_file"`
-	TLSClientCA  string        `koanf:"tls_client_ca_file"`
-	Insecure     bool          `koanf:"insecure_listen"`
-	Journal      string        `koanf:"journal"`
-	JournalSize  byteSize      `koanf:"journal_size"`
-	JournalGrace time.Duration `koanf:"journal_grace"`
-	SealKeys     string        `koanf:"seal_key_files"`
-	LogHashKey   string        `koanf:"log_hash_key_file"`
-	Requests     limit         `koanf:"quota_requests"`
-	Items        limit         `koanf:"quota_items"`
-	LiveLeases   limit         `koanf:"quota_live_leases"`
-	Keys         limit         `koanf:"quota_keys"`
-	Bytes        limit         `koanf:"quota_bytes"`
-	InDoubt      limit         `koanf:"quota_in_doubt"`
+	TLSCert      string        `yaml:"tls_cert_file"`
+	TLSKey       string        `yaml:"tls_key_file"`
+	TLSClientCA  string        `yaml:"tls_client_ca_file"`
+	Insecure     bool          `yaml:"insecure_listen"`
+	Journal      string        `yaml:"journal"`
+	JournalSize  int64         `yaml:"journal_size" unit:"bytes"`
+	JournalGrace time.Duration `yaml:"journal_grace"`
+	SealKeys     string        `yaml:"seal_key_files"`
+	LogHashKey   string        `yaml:"log_hash_key_file"`
+	Requests     int64         `yaml:"quota_requests"`
+	Items        int64         `yaml:"quota_items"`
+	LiveLeases   int64         `yaml:"quota_live_leases"`
+	Keys         int64         `yaml:"quota_keys"`
+	Bytes        int64         `yaml:"quota_bytes" unit:"bytes"`
+	InDoubt      int64         `yaml:"quota_in_doubt"`
 
-	DirectoryMaxAge time.Duration `koanf:"directory_max_age"`
-}
-
-// platformSettings are the settings beside those of the server itself.
-var platformSettings = []Setting{
-	{"tls_cert_file", "PEM file with the server's certificate: with tls_key_file the API is served over TLS, and changed files are followed", "", ""},
-	{"tls_key_file", "PEM file with the certificate's key", "", ""},
-	{"tls_client_ca_file", "PEM file with authorities: nobody connects without a certificate of theirs", "", ""},
-	{"insecure_listen", "true: serve without TLS on an address that other machines reach, because something in front ends TLS", "false", "false"},
-	{"journal", "folder for the list of unprotected runs, for this server alone, better not on the store's volume; off: consumers that are FAIL_OPEN fail closed; empty: DATA/journal with an embedded store, else off", "", ""},
-	{"journal_size", "bound of that folder; full: fail closed", "64MiB", "64MiB"},
-	{"journal_grace", "how long clients have to reconcile their own runs before the server looks at what it has listed, 1s or more; a list that is half full is looked at before", "10m", "10m"},
-	{"seal_key_files", "files with keys that results are sealed with, as id=path and separated by commas, the first for new results; empty: results are not sealed", "", ""},
-	{"log_hash_key_file", "file with 16 bytes or more that logs hash event IDs with, for 'claims hash'; empty: a key that nobody knows, new at each start", "", ""},
-	{"quota_requests", "requests per second of a tenant that has no quota of its own; 0: without limit", "0", "0"},
-	{"quota_items", "the same, claims and other items per second", "0", "0"},
-	{"quota_live_leases", "the same, attempts that work at once", "0", "0"},
-	{"quota_keys", "the same, retained keys", "0", "0"},
-	{"quota_bytes", "the same, stored bytes", "0", "0"},
-	{"quota_in_doubt", "the same, claims that wait for an operator", "0", "0"},
-	{"directory_max_age", "after how long without news of the store's tenants and keys calls are refused as unavailable, 10s or more; a key that is revoked meanwhile works as long. 0s: they are served on", "0s", "0s"},
-}
-
-// limit is a quota; 0 is none.
-type limit int64
-
-func decodeLimit(from, to reflect.Type, value any) (any, error) {
-	if to != reflect.TypeFor[limit]() || from.Kind() != reflect.String {
-		return value, nil
-	}
-	n, err := strconv.ParseInt(value.(string), 10, 64)
-	if err != nil {
-		return nil, fmt.Errorf("%q is not a number", value)
-	}
-	return limit(n), nil
-}
-
-// decodeBool reads what flags and variables say.
-func decodeBool(from, to reflect.Type, value any) (any, error) {
-	if to.Kind() != reflect.Bool || from.Kind() != reflect.String {
-		return value, nil
-	}
-	b, err := strconv.ParseBool(value.(string))
-	if err != nil {
-		return nil, fmt.Errorf("%q is not true or false", value)
-	}
-	return b, nil
+	DirectoryMaxAge time.Duration `yaml:"directory_max_age"`
 }
 
 func (c *Config) validatePlatform() error {
-	var faults []error
-	fault := func(key, format string, args ...any) {
-		faults = append(faults, fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...)))
-	}
+	var p problems
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		fault("tls_cert_file", "and tls_key_file belong together")
+		p.addf("tls_cert_file", "must be set together with tls_key_file")
 	}
 	if c.TLSClientCA != "" && c.TLSCert == "" {
-		fault("tls_client_ca_file", "needs tls_cert_file and tls_key_file")
+		p.addf("tls_client_ca_file", "requires tls_cert_file and tls_key_file")
 	}
 	if c.JournalSize < journal.BytesMin {
-		fault("journal_size", "is less than %d bytes", journal.BytesMin)
+		p.addf("journal_size", "must be at least %s", input.FormatSize(journal.BytesMin))
 	}
 	if c.JournalGrace < time.Second {
-		fault("journal_grace", "%v is less than 1s", c.JournalGrace)
+		p.addf("journal_grace", "must be at least 1s, not %v", c.JournalGrace)
 	}
-	for key, n := range map[string]limit{
+	for key, n := range map[string]int64{
 		"quota_requests": c.Requests, "quota_items": c.Items, "quota_live_leases": c.LiveLeases,
 		"quota_keys": c.Keys, "quota_bytes": c.Bytes, "quota_in_doubt": c.InDoubt,
 	} {
 		if n < 0 {
-			fault(key, "%d is negative", n)
+			p.addf(key, "%d is negative", n)
 		}
 	}
 	if age := c.DirectoryMaxAge; age != 0 && age < tenant.AgeMaxMin {
-		fault("directory_max_age", "%v is neither 0s nor at least %v", age, tenant.AgeMaxMin)
+		p.addf("directory_max_age", "must be 0 or at least %v, not %v", tenant.AgeMaxMin, age)
 	}
 	if _, err := sealFiles(c.SealKeys); err != nil {
-		fault("seal_key_files", "%v", err)
+		p.addf("seal_key_files", "%w", err)
 	}
 	if c.SealKeys != "" && len(c.Tenants) > 0 {
-		fault("seal_key_files", "needs tenants in the store: those of a configuration file have no place for their keys")
+		p.addf("seal_key_files", "cannot be used with tenants in the configuration file, which have no data keys; create the tenants in the store")
 	}
-	return errors.Join(faults...)
+	return errors.Join(p...)
 }
 
 // CheckServing finds what would keep a server from starting, without opening the
@@ -162,10 +111,7 @@ func (c *Config) tlsFiles() tlsfiles.Server {
 
 // Quotas returns the limits for tenants that have none of their own.
 func (c *Config) Quotas() quotas.Limits {
-	return quotas.Limits{
-		Requests: int64(c.Requests), Items: int64(c.Items), LiveLeases: int64(c.LiveLeases),
-		Keys: int64(c.Keys), Bytes: int64(c.Bytes), InDoubt: int64(c.InDoubt),
-	}
+	return quotas.Limits{Requests: c.Requests, Items: c.Items, LiveLeases: c.LiveLeases, Keys: c.Keys, Bytes: c.Bytes, InDoubt: c.InDoubt}
 }
 
 // JournalDir returns the directory of the journal of unprotected runs, or "" if it
@@ -193,7 +139,7 @@ func sealFiles(text string) (files []sealFile, err error) {
 			return nil, fmt.Errorf("%q is not id=path", part)
 		}
 		if slices.ContainsFunc(files, func(f sealFile) bool { return f.id == id }) {
-			return nil, fmt.Errorf("two keys have the ID %q; what is sealed names its key by that", id)
+			return nil, fmt.Errorf("two keys have the ID %q; IDs must be unique", id)
 		}
 		files = append(files, sealFile{id, path})
 	}
@@ -237,10 +183,14 @@ func readPrivateFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o037 != 0 {
-		return nil, fmt.Errorf("others can read or change %s (mode %04o); run: chmod 600 %s, and change the key if others were there",
+		return nil, fmt.Errorf("other users can read or change %s (mode %04o); run: chmod 600 %s, and replace the key if it may have been read",
 			path, mode, output.ShellWord(system.Absolute(path)))
 	}
-	return io.ReadAll(io.LimitReader(f, privateFileBytesMax))
+	data, err := input.Read(f, privateFileBytesMax)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return input.Text(data), nil
 }
 
 // EventHashKey reads the key that hashes event IDs in logs. It returns nil if none
@@ -254,7 +204,7 @@ func (c *Config) EventHashKey() ([]byte, error) {
 		return nil, fmt.Errorf("log_hash_key_file: %w", err)
 	}
 	if len(key) < interceptor.EventHashKeyBytesMin {
-		return nil, fmt.Errorf("log_hash_key_file: %s has %d bytes; a key has %d or more", c.LogHashKey, len(key), interceptor.EventHashKeyBytesMin)
+		return nil, fmt.Errorf("log_hash_key_file: %s has %d bytes; the key needs at least %d", c.LogHashKey, len(key), interceptor.EventHashKeyBytesMin)
 	}
 	return []byte(key), nil
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"io"
 	"strings"
 
@@ -13,7 +14,10 @@ import (
 
 // Command returns `warifu config`.
 func Command(sys *system.System) *cobra.Command {
-	cmd := &cobra.Command{Use: "config", Short: "Look at the server's configuration", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd := &cobra.Command{
+		Use: "config", Short: "Show and validate the server configuration", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: "  warifu config print --effective --config warifu.yaml",
+	}
 	cmd.AddCommand(newConfigPrint(sys))
 	return cmd
 }
@@ -21,18 +25,18 @@ func Command(sys *system.System) *cobra.Command {
 func newConfigPrint(sys *system.System) *cobra.Command {
 	var effective bool
 	cmd := &cobra.Command{
-		Use: "print", Short: "List the settings of `warifu serve`, or check and print those in force", Args: cobra.NoArgs,
-		Long: `Lists the settings with their defaults and variables.
+		Use: "print", Short: "List the server's settings, or validate and print their effective values", Args: cobra.NoArgs,
+		Long: `Lists every setting with its default and its environment variable.
 
-With --effective it checks what 'warifu serve' would start with and prints it as
-YAML: defaults, file, WARIFU_* variables and flags together. It refuses what serve
-refuses before it opens anything: faults of settings and tenants, plain listening
-where others can listen in, and files with certificates and keys that are missing,
-short, open to others, or not what they should be. It does not ask whether the
-address is free, and not for the store. Key hashes and passwords are masked.`,
+With --effective, the command merges the defaults, the file, WARIFU_* variables
+and flags, and prints the result as YAML. Key hashes and passwords are masked.
+It runs the startup checks of 'warifu serve' on settings, tenants, certificates,
+key files and plain HTTP listeners. It does not bind the address or open the store.`,
+		Example: `  warifu config print
+  warifu config print --effective --config warifu.yaml`,
 	}
 	BindFlags(cmd, ServeDefault)
-	cmd.Flags().BoolVar(&effective, "effective", false, "check and print the values that would be in force")
+	cmd.Flags().BoolVar(&effective, "effective", false, "validate and print the values that 'warifu serve' would use")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !effective {
 			return printSettings(sys)
@@ -47,9 +51,25 @@ address is free, and not for the store. Key hashes and passwords are masked.`,
 		if err := c.CheckServing(sys); err != nil {
 			return err
 		}
-		return output.WriteYAML(sys.Stdout, masked(c.written))
+		return c.print(sys.Stdout)
 	}
 	return cmd
+}
+
+// print writes the settings as a file that --config accepts, except for masked secrets.
+func (c *Config) print(w io.Writer) error {
+	values := map[string]any{}
+	for key, v := range c.written {
+		var plain any
+		if err := v.node.Decode(&plain); err != nil {
+			return fmt.Errorf("print %s: %w", key, err)
+		}
+		values[key] = plain
+	}
+	if !c.written["data"].isSet() && (c.Store != "" || c.StoreFile != "") {
+		delete(values, "data") // its default would conflict with the store
+	}
+	return output.WriteYAML(w, masked(values))
 }
 
 func printSettings(sys *system.System) error {
@@ -59,7 +79,7 @@ func printSettings(sys *system.System) error {
 		for _, s := range Settings {
 			output.Row(w, s.Key, s.Variable(), "--"+s.Flag(), s.Serve, s.Help)
 		}
-		output.Row(w, "tenants", "-", "-", "-", "tenants with their keys and consumers; file only")
+		output.Row(w, "tenants", "-", "-", "-", "tenants with their keys and consumers (configuration file only)")
 	})
 }
 
@@ -69,7 +89,7 @@ func masked(value any) any {
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for name, inner := range v {
-			if out[name] = masked(inner); strings.Contains(name, "secret") {
+			if out[name] = masked(inner); strings.Contains(name, "secret") && inner != "" {
 				out[name] = output.MaskedSecret
 			} else if text, ok := inner.(string); ok && name == "store" {
 				out[name] = maskURL(text)

@@ -2,7 +2,6 @@ package config
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/warifu/warifu/retention/sweep"
@@ -11,13 +10,8 @@ import (
 
 // sweepConfig is what is configured of the deletion of expired records.
 type sweepConfig struct {
-	SweepGrace  time.Duration `koanf:"sweep_grace"`
-	SweepPeriod time.Duration `koanf:"sweep_period"`
-}
-
-var sweepSettings = []Setting{
-	{"sweep_grace", "how long expired records are kept at least; 1h or more, but embedded stores take 1s or more, for demonstrations", "1h", "1h"},
-	{"sweep_period", "how long a part of the store is left alone once its expired records were deleted, 1s-1h", "30s", "30s"},
+	SweepGrace  time.Duration `yaml:"sweep_grace"`
+	SweepPeriod time.Duration `yaml:"sweep_period"`
 }
 
 const (
@@ -29,16 +23,12 @@ const (
 
 // validateSweep comes after validateStore, which finds the store.
 func (c *Config) validateSweep() error {
-	var faults []error
+	var p problems
 	least := sweepGraceMin
 	if c.target.IsSQL() {
 		least = claim.SweepGrace // clocks of several servers, and statements that are late
 	}
-	if c.SweepGrace < least || c.SweepGrace > sweepGraceMax {
-		faults = append(faults, fmt.Errorf("sweep_grace: %v is not within %v-%v for this store", c.SweepGrace, least, sweepGraceMax))
-	}
-	if c.SweepPeriod < sweep.PeriodMin || c.SweepPeriod > sweep.PeriodMax {
-		faults = append(faults, fmt.Errorf("sweep_period: %v is not within %v-%v", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax))
-	}
-	return errors.Join(faults...)
+	p.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
+	p.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)
+	return errors.Join(p...)
 }

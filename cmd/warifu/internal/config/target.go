@@ -38,16 +38,16 @@ const TargetForms = "pebble:DIR, cockroach://… or postgres://…"
 func ParseTarget(name string) (Target, error) {
 	if dir, ok := strings.CutPrefix(name, "pebble:"); ok {
 		if dir == "" {
-			return Target{}, errors.New("pebble: names no folder; it is pebble:DIR")
+			return Target{}, errors.New("the directory is missing; use pebble:DIR")
 		}
 		return Target{Dir: dir}, nil
 	}
 	if !sqlstore.Supported(name) {
-		return Target{}, fmt.Errorf("it is %s", TargetForms)
+		return Target{}, fmt.Errorf("must be %s", TargetForms)
 	}
 	for _, s := range passwordsIn(name) {
 		if strings.ContainsAny(name[s.from:s.to], "@/?#") {
-			return Target{}, errors.New("the password in the URL has characters that mean something else there: write @ as %40, / as %2F, ? as %3F, # as %23")
+			return Target{}, errors.New("the password in the URL must be percent-encoded: write @ as %40, / as %2F, ? as %3F, # as %23")
 		}
 	}
 	return Target{URL: name}, nil
@@ -59,7 +59,7 @@ func (t Target) WrapError(action string, err error) error {
 	err = hidden{err, secretsOf(t.URL)}
 	switch {
 	case errors.Is(err, migrate.ErrOld):
-		return exit.With(exit.Schema, fmt.Errorf("%s %s: %w; here that is: %s migrate up --store %s", action, t, err, output.ShellWord(system.Program()), output.ShellWord(t.String())))
+		return exit.With(exit.Schema, fmt.Errorf("%s %s: %w; for this store, run: %s migrate up --store %s", action, t, err, output.ShellWord(system.Program()), output.ShellWord(t.String())))
 	case errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, sqlstore.ErrMismatch):
 		return exit.With(exit.Unavailable, fmt.Errorf("%s %s: %w", action, t, err))
 	}

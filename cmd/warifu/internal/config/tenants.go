@@ -5,8 +5,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -14,48 +16,48 @@ import (
 
 // Tenant is one entry of `tenants`.
 type Tenant struct {
-	ID        int64            `koanf:"id"`
-	Name      string           `koanf:"name"`
-	Strict    bool             `koanf:"strict"`
-	Default   policyConfig     `koanf:"default"`
-	Keys      []keyConfig      `koanf:"keys"`
-	Consumers []consumerConfig `koanf:"consumers"`
+	ID        int64            `yaml:"id"`
+	Name      string           `yaml:"name"`
+	Strict    bool             `yaml:"strict"`
+	Default   policyConfig     `yaml:"default"`
+	Keys      []keyConfig      `yaml:"keys"`
+	Consumers []consumerConfig `yaml:"consumers"`
 }
 
 // keyConfig is a credential. `warifu keys new` prints both halves.
 type keyConfig struct {
-	ID           string    `koanf:"id"`
-	SecretSHA256 string    `koanf:"secret_sha256"`
-	Scopes       []string  `koanf:"scopes"`
-	Revoked      bool      `koanf:"revoked"`
-	ExpiresAt    time.Time `koanf:"expires_at"`
+	ID           string    `yaml:"id"`
+	SecretSHA256 string    `yaml:"secret_sha256"`
+	Scopes       []string  `yaml:"scopes"`
+	Revoked      bool      `yaml:"revoked"`
+	ExpiresAt    time.Time `yaml:"expires_at"`
 }
 
 type consumerConfig struct {
-	Name   string       `koanf:"name"`
-	Labels []string     `koanf:"labels"`
-	Policy policyConfig `koanf:",squash"`
+	Name   string       `yaml:"name"`
+	Labels []string     `yaml:"labels"`
+	Policy policyConfig `yaml:",inline"`
 }
 
 // policyConfig has the names of the API's Policy.
 type policyConfig struct {
-	OnLeaseLoss          string        `koanf:"on_lease_loss"`
-	OnUnavailable        string        `koanf:"on_unavailable"`
-	AcceptHoldFailOpen   bool          `koanf:"accept_hold_fail_open"`
-	RedeliveryWindow     time.Duration `koanf:"redelivery_window"`
-	Retention            time.Duration `koanf:"retention"`
-	RetentionRaisedAt    time.Time     `koanf:"retention_raised_at"`
-	RetentionRaisedFrom  time.Duration `koanf:"retention_raised_from"`
-	LeaseDefault         time.Duration `koanf:"lease_default"`
-	LeaseMax             time.Duration `koanf:"lease_max"`
-	HoldMax              time.Duration `koanf:"hold_max"`
-	AttemptsMax          uint32        `koanf:"attempts_max"`
-	ResultBytesMax       int           `koanf:"result_bytes_max"`
-	DigestRequired       bool          `koanf:"digest_required"`
-	AcceptNoCommonScheme bool          `koanf:"accept_no_common_scheme"`
-	Sliding              bool          `koanf:"sliding"`
-	OnTooOld             string        `koanf:"on_too_old"`
-	EventTimeRequired    bool          `koanf:"event_time_required"`
+	OnLeaseLoss          string        `yaml:"on_lease_loss"`
+	OnUnavailable        string        `yaml:"on_unavailable"`
+	AcceptHoldFailOpen   bool          `yaml:"accept_hold_fail_open"`
+	RedeliveryWindow     time.Duration `yaml:"redelivery_window"`
+	Retention            time.Duration `yaml:"retention"`
+	RetentionRaisedAt    time.Time     `yaml:"retention_raised_at"`
+	RetentionRaisedFrom  time.Duration `yaml:"retention_raised_from"`
+	LeaseDefault         time.Duration `yaml:"lease_default"`
+	LeaseMax             time.Duration `yaml:"lease_max"`
+	HoldMax              time.Duration `yaml:"hold_max"`
+	AttemptsMax          uint32        `yaml:"attempts_max"`
+	ResultBytesMax       int           `yaml:"result_bytes_max" unit:"bytes"`
+	DigestRequired       bool          `yaml:"digest_required"`
+	AcceptNoCommonScheme bool          `yaml:"accept_no_common_scheme"`
+	Sliding              bool          `yaml:"sliding"`
+	OnTooOld             string        `yaml:"on_too_old"`
+	EventTimeRequired    bool          `yaml:"event_time_required"`
 }
 
 // TenantTable validates the tenants of the configuration file and builds their
@@ -110,13 +112,13 @@ func (k *keyConfig) build() (tenant.Key, error) {
 	out := tenant.Key{ID: k.ID, Revoked: k.Revoked, ExpiresAt: k.ExpiresAt}
 	sum, err := hex.DecodeString(k.SecretSHA256)
 	if err != nil || len(sum) != sha256.Size {
-		return out, errors.New("secret_sha256 is not 64 hexadecimal digits; 'warifu keys new' prints it (quote it in YAML)")
+		return out, errors.New("secret_sha256 must be 64 hexadecimal digits; 'warifu keys new' prints it")
 	}
 	copy(out.SecretSHA256[:], sum)
 	for _, name := range k.Scopes {
-		scope, ok := tenant.ParseScope(name)
+		scope, ok := tenant.ParseScope(strings.ToLower(name))
 		if !ok {
-			return out, fmt.Errorf("scope %q is unknown; known are claim, read", name)
+			return out, fmt.Errorf("unknown scope %q; use a scope such as claim or read", name)
 		}
 		out.Scopes |= scope
 	}
@@ -132,27 +134,10 @@ func (p *policyConfig) build(name string) (tenant.ConsumerConfig, error) {
 		ResultBytesMax: p.ResultBytesMax, DigestRequired: p.DigestRequired,
 		AcceptNoCommonScheme: p.AcceptNoCommonScheme, Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	var faults []error
-	switch p.OnLeaseLoss {
-	case "", "REGRANT":
-	case "HOLD":
-		out.Hold = true
-	default:
-		faults = append(faults, fmt.Errorf("on_lease_loss %q is not REGRANT or HOLD", p.OnLeaseLoss))
-	}
-	switch p.OnUnavailable {
-	case "", "FAIL_CLOSED":
-	case "FAIL_OPEN":
+	words, err := cmdline.PolicyWords{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	out.Hold, out.GrantTooOld = words.OnLeaseLoss == "HOLD", words.OnTooOld == "GRANT"
+	if words.OnUnavailable == "FAIL_OPEN" {
 		out.OnUnavailable = tenant.FailOpen
-	default:
-		faults = append(faults, fmt.Errorf("on_unavailable %q is not FAIL_CLOSED or FAIL_OPEN", p.OnUnavailable))
 	}
-	switch p.OnTooOld {
-	case "", "REFUSE":
-	case "GRANT":
-		out.GrantTooOld = true
-	default:
-		faults = append(faults, fmt.Errorf("on_too_old %q is not REFUSE or GRANT", p.OnTooOld))
-	}
-	return out, errors.Join(faults...)
+	return out, err
 }

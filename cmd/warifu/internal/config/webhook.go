@@ -13,17 +13,10 @@ import (
 
 // webhookConfig is who is told of claims that are in doubt.
 type webhookConfig struct {
-	WebhookURL      string `koanf:"webhook_url"`
-	WebhookSecrets  string `koanf:"webhook_secret_file"`
-	WebhookAllow    string `koanf:"webhook_allow_hosts"`
-	WebhookEventIDs bool   `koanf:"webhook_include_event_ids"`
-}
-
-var webhookSettings = []Setting{
-	{"webhook_url", "where claims that come to be in doubt are told of by POST: https, or http on this machine; empty: nowhere", "", ""},
-	{"webhook_secret_file", "file with the secrets that sign these messages, whsec_ and base64 of 24-64 bytes, one on each line; of two, while they are changed, both sign", "", ""},
-	{"webhook_allow_hosts", "names of hosts, separated by commas, that may lead to private networks; others are refused there", "", ""},
-	{"webhook_include_event_ids", "true: messages hold event IDs, which may be about persons, and not only their hashes", "false", "false"},
+	WebhookURL      string `yaml:"webhook_url"`
+	WebhookSecrets  string `yaml:"webhook_secret_file"`
+	WebhookAllow    string `yaml:"webhook_allow_hosts"`
+	WebhookEventIDs bool   `yaml:"webhook_include_event_ids"`
 }
 
 // validateWebhook checks what can be checked without files: commands that look after
@@ -31,9 +24,9 @@ var webhookSettings = []Setting{
 func (c *Config) validateWebhook() error {
 	switch {
 	case c.WebhookURL == "" && (c.WebhookSecrets != "" || c.WebhookAllow != "" || c.WebhookEventIDs):
-		return errors.New("webhook_url: is missing, and other webhook settings are there")
+		return errors.New("webhook_url: is required when other webhook settings are set")
 	case c.WebhookURL != "" && c.WebhookSecrets == "":
-		return errors.New("webhook_secret_file: is missing; a receiver knows by the signature who sends")
+		return errors.New("webhook_secret_file: is required when webhook_url is set, because every message is signed")
 	}
 	return nil
 }

@@ -271,7 +271,7 @@ func (d *daemon) keepServing(ended <-chan error) {
 	select {
 	case <-timer.C:
 	case err := <-ended:
-		d.log.Error("ended while draining", "error", err)
+		d.log.Error("server stopped while draining", "error", err)
 	}
 }
 
@@ -287,7 +287,7 @@ func (d *daemon) shutdown(servers ...*http.Server) error {
 		}
 		err := s.Shutdown(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
-			d.log.Warn("requests were cut off", "after", d.config.ShutdownTimeout)
+			d.log.Warn("shutdown timed out; closed requests in flight", "after", d.config.ShutdownTimeout)
 			err = s.Close()
 		}
 		if err != nil {
@@ -310,7 +310,7 @@ func stopSignals(ctx context.Context, log *slog.Logger) (context.Context, func()
 			cancel(fmt.Errorf("signal %s", sig))
 		}
 		if sig, ok := <-signals; ok {
-			log.Warn("stopping at once", "signal", sig.String())
+			log.Warn("stopping immediately", "signal", sig.String())
 			os.Exit(exit.Signalled + int(sig.(syscall.Signal)))
 		}
 	}()
@@ -327,7 +327,7 @@ func listen(ctx context.Context, address string) (net.Listener, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("%s is in use, perhaps by another warifu; choose another with --listen: %w", address, err)
+		return nil, fmt.Errorf("%s is in use, perhaps by another warifu; choose another address with --listen: %w", address, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
@@ -350,7 +350,7 @@ func warnOfOpenData(log *slog.Logger, dir string) {
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
 		return // whoever opens it says what is wrong with it
 	}
-	log.Warn("others can look into the data folder, where keys and results are; close it", "data", dir,
+	log.Warn("other users can read the data directory, which holds keys and results; restrict its permissions", "data", dir,
 		"mode", fmt.Sprintf("%04o", info.Mode().Perm()), "run", "chmod 700 "+output.ShellWord(system.Absolute(dir)))
 }
 
@@ -358,6 +358,6 @@ func warnOfOpenData(log *slog.Logger, dir string) {
 // that are late.
 func warnOfShortGrace(log *slog.Logger, c *config.Config) {
 	if c.SweepGrace < claim.SweepGrace {
-		log.Warn("expired records go sooner than packets may be late; this is for demonstrations", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)
+		log.Warn("sweep_grace is too short to cover delayed requests; use this value only for demos", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)
 	}
 }

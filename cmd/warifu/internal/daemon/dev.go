@@ -34,23 +34,21 @@ const (
 // DevCommand returns `warifu dev`.
 func DevCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Start a server to develop against: one tenant, one key, no configuration", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
-		Long: `Starts a server with the tenant "dev" and the embedded store in --data. Its API
-key is made once, printed, and kept in <data>/dev.key; a second one, of the
-platform, is kept in <data>/dev-platform.key for 'warifu tenants'. Claims are as durable as
-with 'serve': stop it, kill it, start it again, and duplicates are still
-answered.
+		Use: "dev", Short: "Run a development server with a ready-made tenant and API key", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
+		Long: `Runs a server with the tenant "dev" and the embedded store in --data. The first
+start creates an API key in DATA/dev.key and a platform admin key in
+DATA/dev-platform.key. Claims are as durable as with 'warifu serve'.
 
-With --store the claims are in a database, and only the keys are in --data's
-default place, ./warifu-data.
+With --store, claims go to a database and the key files go to ./warifu-data.
 
-It listens on loopback only unless told otherwise, and has /metrics there;
---metrics-listen gives them an address of their own. Where others can reach it,
-that is the only way to have them.
+By default the server listens on loopback and serves /metrics on the same address.
+On any other address, set --metrics-listen to get metrics.
 
-The consumers "loadtest", "loadtest-hold" (HOLD) and "loadtest-other" (sliding)
-are declared with the label "loadtest", unless they were declared or deleted
-before; all other names may be used undeclared.`,
+The tenant accepts any consumer name. The server also declares the consumers
+"loadtest", "loadtest-hold" (HOLD) and "loadtest-other" (sliding retention) with
+the label "loadtest", unless you have declared or deleted them.`,
+		Example: `  warifu dev
+  warifu dev --listen 127.0.0.1:8081 --data /tmp/warifu`,
 	}
 	config.BindFlags(cmd, config.DevDefault)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -59,7 +57,7 @@ before; all other names may be used undeclared.`,
 			return err
 		}
 		if len(c.Tenants) > 0 {
-			return exit.Usagef("'warifu dev' has one tenant of its own; start configured tenants with 'warifu serve'")
+			return exit.Usagef("'warifu dev' serves only its own tenant; use 'warifu serve' for tenants in a configuration file")
 		}
 		return RunDev(cmd, sys, c)
 	}
@@ -94,13 +92,13 @@ func RunDev(cmd *cobra.Command, sys *system.System, c *config.Config) error {
 			return err
 		}
 		if err := seed(ctx, reg, team, operator); err != nil {
-			return fmt.Errorf("make the tenant %q: %w", devTenantName, err)
+			return fmt.Errorf("create the tenant %q: %w", devTenantName, err)
 		}
 		return nil
 	}
 	d.ready = func(address net.Addr) error {
 		if !isLoopback(address) && c.TLSCert == "" {
-			d.log.Warn("the API is open to the network, without TLS; its only protection is the key", "listen", address.String())
+			d.log.Warn("the API is reachable from the network without TLS; only the API key protects it", "listen", address.String())
 		}
 		url, page, documents := urlOf(address, c.TLSCert != ""), "", ""
 		if c.Console {
@@ -122,12 +120,12 @@ func RunDev(cmd *cobra.Command, sys *system.System, c *config.Config) error {
 func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config) error {
 	known, err := reg.Load(ctx, 0)
 	if err != nil {
-		return fmt.Errorf("look for the tenant %q: %w", devTenantName, err)
+		return fmt.Errorf("load the tenant %q: %w", devTenantName, err)
 	}
 	for i := range known.Tenants {
 		if t := &known.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State == registry.TenantDeleting {
 			return exit.With(exit.Precondition, fmt.Errorf(
-				"the tenant %q of %s is being deleted, and its name is free when its records are gone: let 'warifu serve --store %s' finish that in a minute or more, or take another place with --data or --store",
+				"the tenant %q of %s is being deleted; run 'warifu serve --store %s' until the deletion finishes (a minute or more), or choose another --data or --store",
 				devTenantName, c.Target(), output.ShellWord(c.Target().String())))
 		}
 	}
@@ -159,7 +157,7 @@ func devKey(dir, file string) (string, tenant.Key, error) {
 	}
 	id, secret, ok := tenant.ParseKey(text)
 	if !ok {
-		return "", tenant.Key{}, fmt.Errorf("%s holds no API key; delete it to have a new one made", path)
+		return "", tenant.Key{}, fmt.Errorf("%s contains no valid API key; delete the file to generate a new key", path)
 	}
 	return text, tenant.Key{ID: id, SecretSHA256: sha256.Sum256([]byte(secret))}, nil
 }
@@ -172,7 +170,7 @@ type welcome struct {
 
 func greet(w io.Writer, about welcome) error {
 	if err := welcomeText.Execute(w, about); err != nil {
-		return fmt.Errorf("print the welcome: %w", err)
+		return fmt.Errorf("print the startup message: %w", err)
 	}
 	return nil
 }
@@ -193,23 +191,23 @@ Claim an event:
     -H 'Content-Type: application/json' \
     -d '{"consumer":"inventory","eventId":"{{.EventID}}","attemptId":"{{.AttemptID}}","lease":"300s"}'
 
-It is granted; sent again it is the same grant, and with another attemptId it is
-in progress. Complete it with the fence that the grant names in place of FENCE,
-and every later claim replays the result ("cmVzZXJ2ZWQgMw==" is "reserved 3"):
+The server grants the claim. The same request gets the same grant, and another
+attemptId gets IN_PROGRESS. To complete the event, replace FENCE with the grant's
+fencing token. Later claims replay the result (base64 for "reserved 3"):
 
   curl -sS {{.URL}}/warifu.v1.ClaimService/Complete \
     -H 'Authorization: Bearer {{.Key}}' \
     -H 'Content-Type: application/json' \
     -d '{"consumer":"inventory","eventId":"{{.EventID}}","attemptId":"{{.AttemptID}}","fence":"FENCE","completion":{"outcome":"OUTCOME_SUCCEEDED","result":"cmVzZXJ2ZWQgMw=="}}'
 
-Then, in another terminal (the second 'once' replays the first):
+Or deduplicate a command in another terminal. The second call replays the first:
 
   export WARIFU_URL={{sh .URL}} WARIFU_API_KEY_FILE={{sh .KeyFile}}
   {{sh .Program}} once --consumer demo --event-id hello-1 -- date
   {{sh .Program}} once --consumer demo --event-id hello-1 -- date
   {{sh .Program}} claims list
 
-Stop with Ctrl-C; what was acknowledged is kept.
+Press Ctrl-C to stop. Acknowledged claims survive a restart.
 `))
 
 // urlOf is where a client on this machine finds the listener.

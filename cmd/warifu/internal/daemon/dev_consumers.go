@@ -28,7 +28,7 @@ func missingConsumers(known *registry.Changes, dev claim.TenantID) (out []regist
 		if seen[registry.ConsumerRef(dev, c.Name)] {
 			continue
 		}
-		c.Tenant, c.Labels, c.Note = dev, []string{"loadtest"}, "made by warifu dev"
+		c.Tenant, c.Labels, c.Note = dev, []string{"loadtest"}, "created by warifu dev"
 		out = append(out, c)
 	}
 	return out

@@ -48,7 +48,7 @@ func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error
 			return err
 		}
 		c.Courier = p.courier
-		d.log.Info("claims that come to be in doubt are told of", "host", sender.Host())
+		d.log.Info("webhook notifications for in-doubt claims are enabled", "host", sender.Host())
 	}
 	p.doubt, err = doubt.New(c)
 	return err
@@ -58,13 +58,13 @@ func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error
 func (t *telemetry) watchDoubt(p *platform) error {
 	m := p.doubt
 	faults := []error{
-		t.counter("warifu_in_doubt_put_total", "Claims that this process has put in doubt: leases that lapsed under HOLD, or in the last attempt.", func() int64 { return m.Counters().Put }),
-		t.counter("warifu_in_doubt_looked_total", "Leases that the lease monitor of this process has looked at.", func() int64 { return m.Counters().Looked }),
-		t.counter("warifu_in_doubt_failures_total", "Looks, findings and notes of the lease monitor that failed.", func() int64 { return m.Counters().Failures }),
-		t.counter("warifu_in_doubt_untold_total", "Claims in doubt that the webhook was not told of.", func() int64 { return m.Counters().Untold }),
-		t.level("warifu_in_doubt_lag_seconds", "For how long, at most, a lease has been over under HOLD and its claim is not put in doubt.", func() float64 { return m.Counters().Lag.Seconds() }),
+		t.counter("warifu_in_doubt_put_total", "Claims that this process marked as in doubt because a lease expired under HOLD or on the last allowed attempt.", func() int64 { return m.Counters().Put }),
+		t.counter("warifu_in_doubt_looked_total", "Leases that the lease monitor of this process checked.", func() int64 { return m.Counters().Looked }),
+		t.counter("warifu_in_doubt_failures_total", "Failed scans and writes of the lease monitor.", func() int64 { return m.Counters().Failures }),
+		t.counter("warifu_in_doubt_untold_total", "In-doubt claims for which no webhook notification was delivered.", func() int64 { return m.Counters().Untold }),
+		t.level("warifu_in_doubt_lag_seconds", "Longest time since a lease expired under HOLD without its claim being marked as in doubt.", func() float64 { return m.Counters().Lag.Seconds() }),
 		t.level("warifu_in_doubt_shards", "Shards whose leases this process watches.", func() float64 { return float64(m.Counters().Shards) }),
-		t.level("warifu_in_doubt_clock_suspect", "1: nothing is put in doubt, because the store's clock jumped.", func() float64 {
+		t.level("warifu_in_doubt_clock_suspect", "1 while the lease monitor is suspended because the store's clock jumped.", func() float64 {
 			if m.Counters().ClockSuspect {
 				return 1
 			}
@@ -74,10 +74,10 @@ func (t *telemetry) watchDoubt(p *platform) error {
 	if c := p.courier; c != nil {
 		faults = append(
 			faults,
-			t.counter("warifu_webhook_delivered_total", "Messages that the webhook's receiver took.", func() int64 { return c.Counters().Delivered }),
-			t.counter("warifu_webhook_given_up_total", "Messages that were not delivered after all tries.", func() int64 { return c.Counters().GivenUp }),
-			t.counter("warifu_webhook_failures_total", "Tries that failed.", func() int64 { return c.Counters().Failures }),
-			t.level("warifu_webhook_waiting", "Messages that wait to be delivered.", func() float64 { return float64(c.Counters().Waiting) }),
+			t.counter("warifu_webhook_delivered_total", "Webhook messages that the receiver accepted.", func() int64 { return c.Counters().Delivered }),
+			t.counter("warifu_webhook_given_up_total", "Webhook messages dropped after the last retry.", func() int64 { return c.Counters().GivenUp }),
+			t.counter("warifu_webhook_failures_total", "Failed webhook delivery attempts.", func() int64 { return c.Counters().Failures }),
+			t.level("warifu_webhook_waiting", "Webhook messages queued for delivery.", func() float64 { return float64(c.Counters().Waiting) }),
 		)
 	}
 	return errors.Join(faults...)

@@ -48,13 +48,13 @@ func (t *telemetry) watchSettle(s *settle.Settler) error {
 		return nil
 	}
 	faults := []error{
-		t.counter("warifu_journal_settled_files_total", "Files of the journal that were settled and removed.", func() int64 { return s.Stats().Files }),
-		t.counter("warifu_journal_findings_total", "Findings about journaled runs.", func() int64 { return s.Stats().Findings }),
-		t.counter("warifu_journal_settle_failures_total", "Looks at the journal that failed: the store or the registry did not answer.", func() int64 { return s.Stats().Failures }),
+		t.counter("warifu_journal_settled_files_total", "Journal files that were reconciled and deleted.", func() int64 { return s.Stats().Files }),
+		t.counter("warifu_journal_findings_total", "Findings raised about unprotected runs.", func() int64 { return s.Stats().Findings }),
+		t.counter("warifu_journal_settle_failures_total", "Journal reconciliations that failed because the store or the registry was unavailable.", func() int64 { return s.Stats().Failures }),
 	}
 	for _, k := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
 		faults = append(faults, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "warifu_journal_settled_runs_total", Help: "Journaled runs that were settled, by what became of them.",
+			Name: "warifu_journal_settled_runs_total", Help: "Unprotected runs that were reconciled, by outcome.",
 			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(k.String())},
 		}, func() float64 { return float64(s.Stats().Settled[k]) })))
 	}

@@ -139,7 +139,7 @@ func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err
 func (d *daemon) openJournal(p *platform) (err error) {
 	dir := d.config.JournalDir()
 	if dir == "" {
-		d.log.Info("no journal is configured: consumers that are FAIL_OPEN fail closed on this server")
+		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")
 		return nil
 	}
 	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: int64(d.config.JournalSize), Clock: d.sys.Now, Logger: d.log})
@@ -159,7 +159,7 @@ func (p *platform) close() error {
 	}
 	if p.backups != nil {
 		if err := p.backups.Close(); err != nil {
-			faults = append(faults, fmt.Errorf("leave the folder of backups: %w", err))
+			faults = append(faults, fmt.Errorf("close the backup directory: %w", err))
 		}
 	}
 	return errors.Join(faults...)
@@ -224,7 +224,7 @@ func missing(ctx context.Context, reg registry.Registry, team, operator tenant.K
 		return c, err
 	}
 	note := func(of claim.TenantID, action, target string) {
-		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: of, Actor: "warifu dev", Action: action, Target: target, Reason: "there was none"})
+		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: of, Actor: "warifu dev", Action: action, Target: target, Reason: "initial setup"})
 	}
 	for i := range known.Unreadable {
 		if f := &known.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
@@ -262,7 +262,7 @@ func missing(ctx context.Context, reg registry.Registry, team, operator tenant.K
 			continue
 		}
 		c.Keys = append(c.Keys, registry.Put(registry.Key{
-			ID: k.key.ID, Tenant: k.of, Secret: registry.Hash(k.key.SecretSHA256), Scopes: k.scopes.Names(), Note: "made by warifu dev",
+			ID: k.key.ID, Tenant: k.of, Secret: registry.Hash(k.key.SecretSHA256), Scopes: k.scopes.Names(), Note: "created by warifu dev",
 		}))
 		note(k.of, "key.create", k.key.ID)
 	}

@@ -28,7 +28,7 @@ func (d *daemon) checkSeal(ctx context.Context, known *registry.Changes, ring *s
 	needed := stores.LiveKeys(known)
 	for kek := range needed {
 		if !configured[kek] {
-			return exit.With(exit.Usage, fmt.Errorf("results in this store are sealed with the key %q, which seal_key_files does not name: start with it, or shred them", kek))
+			return exit.With(exit.Usage, fmt.Errorf("results in this store are encrypted with the key %q, which is not in seal_key_files; add the key or shred the results", kek))
 		}
 	}
 	if ring == nil {
@@ -36,7 +36,7 @@ func (d *daemon) checkSeal(ctx context.Context, known *registry.Changes, ring *s
 	}
 	for kek, k := range needed {
 		if _, err := ring.Open(ctx, k.Tenant, k.Consumer, k.ID); err != nil {
-			return exit.With(exit.Usage, fmt.Errorf("the key %q of seal_key_files does not open what is sealed with it: %w", kek, err))
+			return exit.With(exit.Usage, fmt.Errorf("the key %q in seal_key_files cannot decrypt the data that was encrypted under that ID: %w", kek, err))
 		}
 	}
 	return nil

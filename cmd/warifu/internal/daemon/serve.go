@@ -14,22 +14,23 @@ import (
 // ServeCommand returns `warifu serve`.
 func ServeCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "serve", Short: "Serve the tenants of a store", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
-		Long: `Serves the tenants that the store knows. 'warifu keys bootstrap' makes the first
-key of a new store, and with that 'warifu tenants create' and 'warifu keys create'
-make the others; they are in force within 5 s on every server of the store.
+		Use: "serve", Short: "Run a production server", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
+		Long: `Runs a server for the tenants in the store. For a new store, create the first
+platform admin key with 'warifu keys bootstrap'. Then use 'warifu tenants create'
+and 'warifu keys create'. Changes take effect on every server within 5s.
 
-Settings come from defaults, a file, WARIFU_* variables and flags, each
-overriding the one before; unknown names are errors. Tenants may also stand in
-the file, for an installation that nobody administers while it runs; they go
-before those of the store and cannot be changed by the API ('warifu keys new'
+Flags override WARIFU_* variables, which override the configuration file. The
+flag --log-level is log_level in the file. An unknown name is an error.
+
+The file can also define tenants. They take precedence over tenants in the store,
+and the API cannot change them. 'warifu keys new' generates their keys.
 makes the key lines):
 
   listen: 127.0.0.1:8080
   data: /var/lib/warifu
-  tenants:
+    - id: 1                    # never reuse an ID, even for the same name
     - id: 1                    # never reused, not even for the same name
-      name: shop
+      strict: true             # reject undeclared consumers
       strict: true             # only declared consumers
       keys:
         - id: "3v8kq2m4x7np5rwt"
@@ -42,14 +43,16 @@ makes the key lines):
           on_lease_loss: REGRANT      # or HOLD
           on_unavailable: FAIL_CLOSED # or FAIL_OPEN
 
-In place of data, 'store: postgres://…' or 'store: cockroach://…' names a database
-that any number of servers share; store_file names a file with that URL. Its
-schema is made by 'warifu migrate up': a server that finds an older one than it
-needs ends with code 6 and says so.
+Several servers can share a database. Set store to a postgres:// or cockroach://
+URL in place of data, and run 'warifu migrate up' first. A server exits with
+code 6 if the schema is too old.
 
-SIGTERM makes /readyz say no, waits drain_delay, lets requests finish and
-closes the store. A second signal ends the process at once; nothing that was
-acknowledged is lost.`,
+On SIGTERM the server fails /readyz, waits for drain_delay, finishes requests in
+flight and closes the store. A second signal stops it immediately. No
+acknowledged write is lost.`,
+		Example: `  warifu serve --data /var/lib/warifu --console
+  warifu serve --config /etc/warifu/warifu.yaml
+  warifu serve --store-file /run/secrets/store-url --quota-bytes 10GiB`,
 	}
 	config.BindFlags(cmd, config.ServeDefault)
 	cmd.RunE = func(*cobra.Command, []string) error {

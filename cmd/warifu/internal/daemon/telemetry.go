@@ -53,7 +53,7 @@ func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telem
 		}
 		otel.SetErrorHandler(&exportFaults{log: d.log, now: d.sys.Now})
 		t.tracer, t.flush, cfg.Tracer = provider, provider.Shutdown, provider
-		d.log.Info("tracing is on")
+		d.log.Info("tracing is enabled")
 	}
 	measured, err := observe.New(cfg)
 	if err != nil {
@@ -68,7 +68,7 @@ func (t *telemetry) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	if err := t.flush(ctx); err != nil {
-		t.log.Warn("the last spans were not taken", "error", err)
+		t.log.Warn("failed to export the last spans", "error", err)
 	}
 }
 
@@ -89,7 +89,7 @@ func tracing(sys *system.System) (bool, error) {
 		protocol = sys.Env("OTEL_EXPORTER_OTLP_PROTOCOL")
 	}
 	if protocol != "" && protocol != "http/protobuf" {
-		return false, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL: %q is not http/protobuf, the only one there is here", protocol)
+		return false, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL: %q is not supported; use http/protobuf", protocol)
 	}
 	return true, nil
 }
@@ -99,7 +99,7 @@ func tracing(sys *system.System) (bool, error) {
 func newTracer(ctx context.Context, version string) (*sdktrace.TracerProvider, error) {
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("make the exporter: %w", err)
+		return nil, fmt.Errorf("create the trace exporter: %w", err)
 	}
 	about, err := resource.New(ctx,
 		resource.WithAttributes(attribute.String("service.name", "warifu"), attribute.String("service.version", version)),
@@ -121,6 +121,6 @@ type exportFaults struct {
 func (e *exportFaults) Handle(err error) {
 	minute := e.now().Unix() / int64(time.Minute/time.Second)
 	if e.last.Swap(minute) != minute {
-		e.log.Warn("spans are lost", "error", err)
+		e.log.Warn("failed to export spans", "error", err)
 	}
 }

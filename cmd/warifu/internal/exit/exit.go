@@ -35,35 +35,36 @@ const (
 )
 
 // Help is the text of `warifu help exit-codes`.
-const Help = `  0    done
-  1    the work was tried and failed
-  2    a flag, an argument, a variable or the configuration is wrong
-  3    the server, or its database, cannot be reached or cannot answer; try again
-  4    the API key is missing, wrong, or not allowed to do this
-  5    nothing is stored of this event, or there is no such tenant, consumer, key,
-       finding or context
-  6    the database's schema is older than this program needs: 'warifu migrate up'
-       (serve, dev, conformance, keys bootstrap; migrate status)
-  7    it has changed since it was looked at, or exists already: look again
-  8    a quota is used up
-  9    the server does not allow this now; the text says what would have to be
-  10   a confirmation was needed and not given: nothing was changed
-  70   a server ended at once because its disk failed; the log says how
-  128+n ended by signal n, or at once by a second one
+const Help = `  0      success
+  1      the operation failed
+  2      invalid flag, argument, environment variable or configuration
+  3      the server or its database is unavailable; retry later
+  4      the API key is missing or invalid, or lacks a permission
+  5      the event, tenant, consumer, key, finding or context was not found
+  6      the database schema is too old; run 'warifu migrate up'
+         (serve, dev, conformance, keys bootstrap, migrate status)
+  7      conflict: the object has changed since it was read, or already exists
+  8      a quota is exceeded
+  9      a precondition failed; the error message names it
+  10     the change was not confirmed, and nothing was changed
+  70     the server stopped because of a disk error; see its log
+  128+n  terminated by signal n, or immediately by a second signal
 
-warifu once ends with the command's own code, run now or replayed, and with:
+'warifu once' exits with the command's own code, whether it ran the command or
+replayed it, or with one of these:
 
-  65   not run: MISMATCH, IN_DOUBT or TOO_OLD; somebody has to look at it
-  74   the command ran, but its outcome is not recorded: the lease was lost, or the
-       server could not be told. The effect may have happened; deliver the event
-       again, and the record and the consumer's policy decide
-  75   another attempt is at it, the server cannot answer, or the command said
-       "later": deliver the event again
-  125  once itself failed, for example for a wrong API key; not run
-  126  the command cannot be executed
-  127  there is no such command
-  128+n the command, or once, was ended by signal n, or the command said so of
-       what it ran; no answer is stored, except with --answer-exit
+  65     not run: the decision was MISMATCH, IN_DOUBT or TOO_OLD, which an
+         operator must investigate
+  74     the command ran, but its outcome was not recorded, because the lease
+         was lost or the server was unavailable. The effect may have happened.
+         Redeliver the event; its record and the consumer's policy decide
+  75     another attempt holds the lease, the server is unavailable, or the
+         command asked for a retry; redeliver the event
+  125    not run: 'warifu once' itself failed, for example on an invalid API key
+  126    the command is not executable
+  127    the command was not found
+  128+n  signal n terminated the command, one of its steps, or 'warifu once';
+         no result is stored, except with --answer-exit
 `
 
 // Error is an error that carries an exit code.

@@ -142,7 +142,7 @@ func (c *child) endTree() {
 	for empty := 0; empty < 2; <-ticker.C {
 		others, late, err := c.chase()
 		if late > killWait {
-			output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: %d processes that the command started do not end: %v", others, err))
+			output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: %d processes that the command started are still running: %v", others, err))
 			return
 		}
 		if empty++; others > 0 {
@@ -180,7 +180,7 @@ var forwarded = []os.Signal{
 // command ran.
 type signalledError struct{ signal syscall.Signal }
 
-func (e signalledError) Error() string { return "ended by signal " + e.signal.String() }
+func (e signalledError) Error() string { return "terminated by signal " + e.signal.String() }
 
 // forwardSignals passes signals on to the command. Before it runs they end the
 // returned context; after it has run nothing may keep its answer from being

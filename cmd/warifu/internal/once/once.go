@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -34,55 +35,52 @@ func Command(sys *system.System) *cobra.Command {
 		Use: "once --consumer C --event-id E [flags] -- COMMAND [ARGS...]", GroupID: cmdline.GroupClient,
 		Short: "Run a command once per event and replay its output to every duplicate",
 		Long: `Claims the event, runs the command, and stores its output and exit code. Every
-later call for the same event prints and returns what is stored and runs
-nothing.
+later call for the same event replays them and does not run the command. To run
+it again, use a new event ID or delete the record with 'warifu claims forget'.
 
-  exit code 0        stored as SUCCEEDED
-  exit code 75       "not now" (EX_TEMPFAIL): the event is given back and the next
-                     call runs the command again; --retry-exit names others, and
-                     --retry-exit any makes it every code but 0
-  129-192            no answer: shells and other wrappers say 128+n when signal n
-                     ended a step, such as 137 after the kernel ran out of memory;
-                     --answer-exit names those that are an answer all the same
-  any other          stored as REJECTED: it is the command's answer, and the
-                     command is not run again
-  ended by a signal, told to stop and then not 0, or warifu itself is killed:
-                     no answer
+The command's exit code decides what is stored:
 
-Without an answer nothing is stored and the lease is left to the consumer's
-policy: with REGRANT the event is granted again once the lease is over, with HOLD
-it is in doubt.
+  0          The result is stored as SUCCEEDED.
+  75         The command asks for a retry (EX_TEMPFAIL). Warifu releases the claim,
+             and the next call runs the command again. See --retry-exit.
+  129-192    No result is stored. Shells exit with 128+n when signal n killed a
+             step, such as 137 for out of memory. See --answer-exit.
+  any other  The result is stored as REJECTED, and the command does not run again.
+
+No result is stored either if a signal kills the command or warifu, or if the
+command fails after it was asked to stop. When the lease then expires, the
+consumer's policy applies. REGRANT grants the next claim, and HOLD marks the
+event as in doubt.
 
 If the server is unavailable when the command exits, warifu resends the outcome
-until the lease expires and then for --complete-timeout; SIGINT or SIGTERM cancels
-that second wait. A call that ran the command but could not record its outcome ends
-with exit code 74: the effect may have happened. Deliver the event again, and the
-policy decides likewise.
+until the lease expires, and then for --complete-timeout. SIGINT or SIGTERM cancels
+that second wait. If the outcome is still not recorded, warifu exits with 74. The
+effect may have happened. Redeliver the event, and the consumer's policy applies.
 
-A lease cannot stop a command that is paused and goes on later. The command
-finds WARIFU_FENCE in its environment: pass it to what you change, and let that
-refuse a smaller one. WARIFU_CONSUMER, WARIFU_EVENT_ID, WARIFU_ATTEMPT and
-WARIFU_ATTEMPT_ID are there, too.
+A lease cannot stop a paused process from acting late. The command gets a fencing
+token in WARIFU_FENCE. Pass it to the resource that you change, and have the
+resource reject lower tokens. The command also gets WARIFU_CONSUMER,
+WARIFU_EVENT_ID, WARIFU_ATTEMPT and WARIFU_ATTEMPT_ID.
 
-The lease is extended while the command runs. When it is lost, the command and
-all that it started get SIGTERM, and SIGKILL 10 s later. SIGTERM, SIGINT, SIGQUIT
-and SIGHUP sent to warifu go on to all of them, too, SIGUSR1 and SIGUSR2 to the
-command alone. When the command has ended after one of the former, or without an
-answer, warifu tells what is left of it to stop, waits for that, and kills what
-still runs 10 s after the signal. What a command with an answer leaves running is
-not touched.
+Warifu renews the lease while the command runs. If the lease is lost, the command
+and its descendants get SIGTERM, and SIGKILL 10s later. Warifu forwards SIGTERM,
+SIGINT, SIGQUIT and SIGHUP to all of them, and SIGUSR1 and SIGUSR2 to the command
+only. If the command exits after one of the first four signals, or without a
+result, warifu stops the remaining descendants and kills them 10s after the
+signal. Otherwise it leaves background processes running.
 
-SIGKILL to warifu itself kills the command, but not what the command started;
-that goes on while another attempt may begin. On other systems than Linux the
-command goes on, too; there a process that leaves the command's process group is
-not found, and at a terminal only the terminal's own signals reach more than the
-command.
+On Linux, SIGKILL to warifu kills the command but not its descendants, which can
+then overlap with the next attempt. On other systems the command also keeps
+running, warifu cannot find processes that leave the command's process group, and
+on a terminal only the terminal's own signals reach descendants.
 
-Output is shown as it comes; up to 90 KiB of each stream are stored. Exit codes
-are listed by 'warifu exit-codes'.`,
+Output is streamed, and up to 90 KiB of each stream is stored. 'warifu exit-codes'
+lists the exit codes.`,
+		Example: `  warifu once --consumer reports --event-id 2027-01-31 -- ./send-report.sh
+  warifu once --consumer imports --event-id "$FILE" --lease 1h --retry-exit any -- ./import.sh "$FILE"`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return exit.With(exit.OnceBroken, errors.New("no command to run; it stands after --"))
+				return exit.With(exit.OnceBroken, errors.New("no command to run; put it after --"))
 			}
 			return nil
 		},
@@ -91,15 +89,15 @@ are listed by 'warifu exit-codes'.`,
 	o.sys = sys
 	o.client.Bind(sys, cmd)
 	cmd.Flags().SetInterspersed(false) // the command's flags are the command's
-	cmd.Flags().StringVar(&o.event.Consumer, "consumer", "", "the logical handler of the event (required)")
-	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "the event's own ID, the same on every redelivery (required)")
-	cmd.Flags().DurationVar(&o.lease, "lease", 0, "how long before others may take over; default: the consumer's")
-	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for another attempt to end, at most 30s")
+	cmd.Flags().StringVar(&o.event.Consumer, "consumer", "", "name of the consumer that handles the event (required)")
+	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "event ID, which must be the same on every redelivery (required)")
+	cmd.Flags().DurationVar(&o.lease, "lease", 0, "lease duration (default: the consumer's)")
+	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for another attempt to finish, at most 30s")
 	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to keep resending the outcome after the lease has expired")
-	cmd.Flags().StringArrayVar(&o.digests, "digest", nil, "SCHEME:HEX, a fingerprint of the content; repeatable")
-	cmd.Flags().StringVar(&o.eventTime, "event-time", "", "when the event was made, such as 2027-01-31T12:00:00Z")
-	cmd.Flags().StringSliceVar(&o.retryExit, "retry-exit", []string{"75"}, "exit codes that mean \"not now\"; any: all but 0")
-	cmd.Flags().StringSliceVar(&o.answerExit, "answer-exit", nil, "exit codes within 129-192 that are an answer; any: all of them")
+	cmd.Flags().StringArrayVar(&o.digests, "digest", nil, "digest of the event's content, as `SCHEME:HEX`; repeatable")
+	cmd.Flags().StringVar(&o.eventTime, "event-time", "", "`time` at which the event was created, such as 2027-01-31T12:00:00Z")
+	cmd.Flags().StringSliceVar(&o.retryExit, "retry-exit", []string{"75"}, "exit `codes` that ask for a retry, or \"any\" for all except 0")
+	cmd.Flags().StringSliceVar(&o.answerExit, "answer-exit", nil, "exit `codes` in 129-192 to store as a result, or \"any\" for all of them")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		o.argv = args
 		return o.brokenUnlessCoded(o.run(cmd.Context()))
@@ -185,10 +183,10 @@ func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warif
 func (o *once) prepare() error {
 	var faults []error
 	if o.event.Consumer == "" {
-		faults = append(faults, errors.New("--consumer is missing"))
+		faults = append(faults, errors.New("--consumer is required"))
 	}
 	if o.event.ID == "" {
-		faults = append(faults, errors.New("--event-id is missing"))
+		faults = append(faults, errors.New("--event-id is required"))
 	}
 	if o.completeTimeout < 0 {
 		faults = append(faults, errors.New("--complete-timeout must not be negative"))
@@ -197,26 +195,26 @@ func (o *once) prepare() error {
 		scheme, value, ok := cutLast(text, ":")
 		sum, err := hex.DecodeString(value)
 		if !ok || scheme == "" || err != nil || len(sum) == 0 {
-			faults = append(faults, fmt.Errorf("--digest %q: it is SCHEME:HEX", text))
+			faults = append(faults, fmt.Errorf("--digest %q is not SCHEME:HEX", text))
 			continue
 		}
 		o.event.Digests = append(o.event.Digests, warifu.Digest{Scheme: scheme, Value: sum})
 	}
 	if o.eventTime != "" {
-		t, err := time.Parse(time.RFC3339Nano, o.eventTime)
+		t, err := input.Time(o.eventTime)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("--event-time %q: it is such as 2027-01-31T12:00:00Z", o.eventTime))
+			faults = append(faults, fmt.Errorf("--event-time: %w", err))
 		}
 		o.event.Time = t
 	}
 	for _, code := range o.retryExit {
 		if !validExit(code, 1, 255) {
-			faults = append(faults, fmt.Errorf("--retry-exit %q: it is 1-255 or %q", code, exitAny))
+			faults = append(faults, fmt.Errorf("--retry-exit %q is not 1-255 or %q", code, exitAny))
 		}
 	}
 	for _, code := range o.answerExit {
 		if !validExit(code, exit.Signalled+1, exit.Signalled+signalMax) {
-			faults = append(faults, fmt.Errorf("--answer-exit %q: it is 129-192 or %q", code, exitAny))
+			faults = append(faults, fmt.Errorf("--answer-exit %q is not 129-192 or %q", code, exitAny))
 		}
 	}
 	return errors.Join(faults...)

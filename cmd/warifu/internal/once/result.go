@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -43,7 +44,7 @@ func (e noAnswerError) Error() string { return fmt.Sprintf("the command %s", e.h
 type laterError struct{ code int }
 
 func (e laterError) Error() string {
-	return fmt.Sprintf("the command said \"not now\" (exit code %d)", e.code)
+	return fmt.Sprintf("the command asked for a retry (exit code %d)", e.code)
 }
 
 // notStartedError is a command that could not be executed after all.
@@ -76,13 +77,13 @@ func (o *once) judge(r *ran) (warifu.Completion, error) {
 	code := exit.CodeOfProcess(r.state)
 	switch {
 	case !r.state.Exited():
-		return warifu.Completion{}, noAnswerError{"was ended by a signal", code}
+		return warifu.Completion{}, noAnswerError{"was terminated by a signal", code}
 	case code != 0 && o.isLater(code):
 		return warifu.Completion{}, warifu.Retryable(laterError{code})
 	case code != 0 && r.told != 0: // it failed because it was stopped: not its answer
-		return warifu.Completion{}, noAnswerError{fmt.Sprintf("was told to stop and ended with exit code %d", code), exit.Signalled + int(r.told)}
+		return warifu.Completion{}, noAnswerError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.told)}
 	case o.isSignal(code):
-		return warifu.Completion{}, noAnswerError{fmt.Sprintf("says by exit code %d that %s ended what it ran", code, signalName(code)), code}
+		return warifu.Completion{}, noAnswerError{fmt.Sprintf("exited with code %d, which means that %s terminated one of its steps", code, signalName(code)), code}
 	}
 	done, err := r.completion(code)
 	if err != nil {
@@ -140,7 +141,7 @@ func (o *once) conclude(result warifu.Result, err error) error {
 		return o.answer(result.Stored, !result.Replayed)
 	}
 	if e, ok := errors.AsType[noAnswerError](err); ok && !client.IsAny(err, warifu.ErrLeaseLost, warifu.ErrStale) {
-		return exit.With(e.code, fmt.Errorf("%w; no answer is stored, and the lease is left to the consumer's policy", e))
+		return exit.With(e.code, fmt.Errorf("%w; no result is stored, and the consumer's policy applies when the lease expires", e))
 	}
 	if e, ok := errors.AsType[laterError](err); ok {
 		return e.conclude(err)
@@ -164,7 +165,7 @@ func (o *once) conclude(result warifu.Result, err error) error {
 // back.
 func (e laterError) conclude(err error) error {
 	if failed, ok := errors.AsType[*warifu.Error](err); ok {
-		return exit.With(exit.OnceLater, fmt.Errorf("%w; giving the event back failed, so the lease is left to the consumer's policy: %w", e, failed))
+		return exit.With(exit.OnceLater, fmt.Errorf("%w; releasing the claim failed, so the consumer's policy applies when the lease expires: %w", e, failed))
 	}
 	return exit.With(exit.OnceLater, nil)
 }
@@ -174,13 +175,14 @@ func (e laterError) conclude(err error) error {
 func (o *once) answer(stored warifu.Stored, ranNow bool) error {
 	code, err := strconv.Atoi(stored.Metadata[exitCodeName])
 	if err != nil || code < 0 || code > 255 || stored.ContentType != onceContentType {
-		return exit.With(exit.OnceRefused, fmt.Errorf("not run: the event was completed by something else than 'warifu once' (%s, content type %s)",
+		return exit.With(exit.OnceRefused, fmt.Errorf("not run: the event was completed by a client other than 'warifu once' (%s, content type %s)",
 			stored.Outcome, output.OrDash(output.Plain(stored.ContentType))))
 	}
 	if !ranNow {
 		if err := o.replay(stored); err != nil {
 			return err
 		}
+		o.announceReplay()
 	}
 	if code == 0 {
 		return nil
@@ -188,9 +190,19 @@ func (o *once) answer(stored warifu.Stored, ranNow bool) error {
 	return exit.With(code, nil)
 }
 
+// announceReplay writes only to a terminal, so that scripts get exactly the stored output.
+func (o *once) announceReplay() {
+	if !system.IsTerminal(o.sys.Stderr) {
+		return
+	}
+	key := output.ShellWord(output.Plain(o.event.Consumer)) + " " + output.ShellWord(output.Plain(o.event.ID))
+	output.Row(o.sys.Stderr, "warifu once: replayed the stored result; the command did not run. To run it again, use a new --event-id or run:")
+	output.Row(o.sys.Stderr, "  warifu claims forget --reason 'run again' -- "+key)
+}
+
 func (o *once) replay(stored warifu.Stored) error {
 	if stored.Omitted != warifu.NotOmitted {
-		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is done; its output was not kept (%s)", stored.Omitted))
+		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is already completed; its output was not stored (%s)", stored.Omitted))
 		return nil
 	}
 	var r onceResult
@@ -200,7 +212,7 @@ func (o *once) replay(stored warifu.Stored) error {
 	_, errOut := o.sys.Stdout.Write(r.Stdout)
 	_, errErr := o.sys.Stderr.Write(r.Stderr)
 	if cut := r.StdoutCut + r.StderrCut; cut > 0 {
-		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is done; %d bytes of its output were not kept", cut))
+		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is already completed; %d bytes of its output were not stored", cut))
 	}
 	if err := errors.Join(errOut, errErr); err != nil {
 		return exit.With(exit.OnceBroken, fmt.Errorf("print the stored output: %w", err))

@@ -51,7 +51,7 @@ func (t *tree) started(cmd *exec.Cmd) {
 	t.told = map[identity]bool{}
 	t.first, t.err = readMember(strconv.Itoa(cmd.Process.Pid))
 	if t.err == nil && t.first.parent != os.Getpid() {
-		t.err = errors.New("find what the command started: /proc shows the processes of another PID namespace")
+		t.err = errors.New("list the command's child processes: /proc shows the processes of another PID namespace")
 	}
 }
 
@@ -134,12 +134,12 @@ func (t *tree) look() ([]member, error) {
 func readMembers() (map[int][]member, error) {
 	proc, err := os.Open("/proc")
 	if err != nil {
-		return nil, fmt.Errorf("find what the command started: %w", err)
+		return nil, fmt.Errorf("list the command's child processes: %w", err)
 	}
 	defer proc.Close() //nolint:errcheck // only read
 	names, err := proc.Readdirnames(-1)
 	if err != nil {
-		return nil, fmt.Errorf("find what the command started: %w", err)
+		return nil, fmt.Errorf("list the command's child processes: %w", err)
 	}
 	below := map[int][]member{}
 	for _, name := range names {
@@ -158,11 +158,11 @@ func readMembers() (map[int][]member, error) {
 func readMember(pid string) (m member, err error) {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
-		return m, fmt.Errorf("find what the command started: %w", err)
+		return m, fmt.Errorf("list the command's child processes: %w", err)
 	}
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 20 {
-		return m, fmt.Errorf("find what the command started: cannot read %q", stat)
+		return m, fmt.Errorf("list the command's child processes: cannot read %q", stat)
 	}
 	m.zombie = fields[0][0] == 'Z' || fields[0][0] == 'X'
 	var errs [3]error

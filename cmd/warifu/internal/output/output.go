@@ -33,7 +33,7 @@ type Flag struct{ Format string }
 
 // Bind adds the flag to cmd.
 func (o *Flag) Bind(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&o.Format, "output", "o", Table, "table, json or yaml")
+	cmd.Flags().StringVarP(&o.Format, "output", "o", Table, "output `format`: table, json or yaml")
 	formats := []string{Table, JSON, YAML}
 	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
@@ -45,7 +45,7 @@ func (o *Flag) Validate() error {
 	case Table, JSON, YAML:
 		return nil
 	}
-	return exit.Usagef("--output %q: it is one of table, json, yaml", o.Format)
+	return exit.Usagef("--output must be table, json or yaml, not %q", o.Format)
 }
 
 // Write prints v as JSON or YAML, or calls table, which separates columns with

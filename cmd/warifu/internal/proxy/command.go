@@ -58,8 +58,9 @@ unavailable, the consumer's failure policy applies.
 for --drain-delay, and lets requests in flight finish.
 
 docs/proxy.md describes the --routes file and the webhook presets.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), sys) },
+		Example: "  warifu proxy --upstream http://127.0.0.1:8000 --listen 127.0.0.1:8081 --consumer orders-api",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), sys) },
 	}
 	o.client.Bind(sys, cmd)
 	f := cmd.Flags()

@@ -1,13 +1,10 @@
 package proxy
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -15,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/sdk/go/digest"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
@@ -43,14 +41,16 @@ type route struct {
 	RetryStatuses    []int         `yaml:"retry_statuses"`
 	Wait             time.Duration `yaml:"wait"`
 	Lease            time.Duration `yaml:"lease"`
-	MaxRequestBytes  int64         `yaml:"max_request_bytes"`
-	MaxResponseBytes int           `yaml:"max_response_bytes"`
+	MaxRequestBytes  int64         `yaml:"max_request_bytes" unit:"bytes"`
+	MaxResponseBytes int           `yaml:"max_response_bytes" unit:"bytes"`
 	AllowHeaders     []string      `yaml:"allow_headers"`
 	DenyHeaders      []string      `yaml:"deny_headers"`
 	ReplayedHeader   string        `yaml:"replayed_header"`
 	ProblemBase      string        `yaml:"problem_base"`
 	StripeMode       bool          `yaml:"stripe_mode"`
 }
+
+const routesBytesMax = 1 << 20
 
 // loadRoutes returns the file's routes, followed by defaults for every other path.
 func loadRoutes(file string, defaults *route) ([]route, error) {
@@ -59,7 +59,7 @@ func loadRoutes(file string, defaults *route) ([]route, error) {
 	if file == "" {
 		return []route{last}, nil
 	}
-	text, err := os.ReadFile(file)
+	text, err := input.ReadFile(file, routesBytesMax)
 	if err != nil {
 		return nil, fmt.Errorf("--routes: %w", err)
 	}
@@ -70,23 +70,12 @@ func loadRoutes(file string, defaults *route) ([]route, error) {
 	return append(routes, last), nil
 }
 
-// routesFile is the file as written.
-type routesFile struct {
-	Routes []route `yaml:"routes"`
-}
-
 func parseRoutes(text []byte, defaults *route) ([]route, error) {
-	// Only a Decoder rejects unknown fields, and only a Node decodes over existing values.
-	strict := yaml.NewDecoder(bytes.NewReader(text))
-	strict.KnownFields(true)
-	if err := strict.Decode(&routesFile{}); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+	// Each route is decoded separately, over a copy of the defaults.
+	var file struct {
+		Routes []yaml.Node `yaml:"routes"`
 	}
-	if err := strict.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the file must hold one YAML document")
-	}
-	var file struct{ Routes []yaml.Node }
-	if err := yaml.Unmarshal(text, &file); err != nil {
+	if err := input.YAML(text, &file); err != nil {
 		return nil, err
 	}
 	if len(file.Routes) == 0 {
@@ -96,7 +85,7 @@ func parseRoutes(text []byte, defaults *route) ([]route, error) {
 	for i := range file.Routes {
 		node, r := &file.Routes[i], *defaults
 		r.KeyHeader, r.KeyPointer = "", "" // a route's own key replaces both
-		if err := node.Decode(&r); err != nil {
+		if err := input.Decode(node, &r); err != nil {
 			return nil, err
 		}
 		if r.KeyHeader == "" && r.KeyPointer == "" {
@@ -233,7 +222,7 @@ func (r *route) webhook() (*idemhttp.Webhook, error) {
 		if err != nil {
 			return nil, err
 		}
-		secrets = append(secrets, strings.TrimPrefix(secret, "\ufeff"))
+		secrets = append(secrets, secret)
 	}
 	return preset(secrets...), nil
 }

@@ -34,7 +34,7 @@ func OpenRegistry(ctx context.Context, sys *system.System, c *config.Config) (re
 	}
 	if Locked(c.Target().Dir) && Exists(c.Target().Dir) {
 		return nil, nil, exit.With(exit.Precondition, fmt.Errorf(
-			"a server is running on %s, and the embedded store belongs to one process: stop it, run this again, and start it", c.Target().Dir))
+			"a running server has locked the embedded store in %s; stop the server and run this command again", c.Target().Dir))
 	}
 	var fatal string // a disk error, after which the store takes nothing more
 	store, err := pebble.Open(pebble.Config{

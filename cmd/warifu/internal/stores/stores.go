@@ -41,7 +41,7 @@ func Open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog
 	store, err := pebble.Open(pebble.Config{
 		Dir: cfg.Data, FS: sys.Disk, Clock: sys.Now, Logger: log, Monotonic: monotonicOf(sys), SweepGrace: cfg.SweepGrace,
 		Fatal: func(cause string) {
-			log.Error("the store cannot go on after a disk error; the process ends: look at the disk, then start again", "cause", cause)
+			log.Error("exiting after a disk error; check the disk, then restart the server", "cause", cause)
 			os.Exit(exit.Store)
 		},
 	})
@@ -79,7 +79,7 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 	}
 	filter, err := bloom.New(bloom.Config{Store: store, FalsePositives: sqlFalsePositives, MemoryMaxBytes: int64(cfg.FilterMemory), Logger: log})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("make the filter: %w", err), store.Close())
+		return nil, errors.Join(fmt.Errorf("create the Bloom filter: %w", err), store.Close())
 	}
 	out.Store, out.Run = filtered{filter}, filter.Run
 	return out, nil

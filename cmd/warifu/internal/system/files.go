@@ -6,29 +6,32 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// ReadSecretFile reads a one-line secret and trims the white space around it.
+// secretBytesMax stops a wrong path, such as a device, from filling the memory.
+const secretBytesMax = 1 << 20
+
+// ReadSecretFile reads a one-line secret. See input.Secret for the encodings.
 func ReadSecretFile(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	b, err := input.ReadFile(path, secretBytesMax)
 	if err != nil {
 		return "", fmt.Errorf("read secret: %w", err)
 	}
-	return strings.TrimSpace(string(b)), nil
+	return input.Secret(b), nil
 }
 
 // WriteSecretFile writes an API key atomically, with mode 0600. It returns
 // fs.ErrExist instead of replacing an existing file.
 func WriteSecretFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
+		return fmt.Errorf("save the API key: %w", err)
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // 0600
 	if err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
+		return fmt.Errorf("save the API key: %w", err)
 	}
 	_, err = f.WriteString(text + "\n")
 	err = errors.Join(err, f.Sync(), f.Close())
@@ -38,7 +41,7 @@ func WriteSecretFile(path, text string) error {
 		err = errors.Join(err, os.Remove(f.Name()))
 	}
 	if err != nil {
-		return fmt.Errorf("keep the API key: %w", err)
+		return fmt.Errorf("save the API key: %w", err)
 	}
 	return nil
 }

@@ -42,8 +42,12 @@ func (s *System) Env(name string) string {
 	return ""
 }
 
-// IsTerminal reports whether stream is a terminal.
+// IsTerminal reports whether stream is a terminal. A stream that is not a file can
+// say so with a method of the same name.
 func IsTerminal(stream any) bool {
+	if t, ok := stream.(interface{ IsTerminal() bool }); ok {
+		return t.IsTerminal()
+	}
 	f, ok := stream.(*os.File)
 	return ok && (isatty.IsTerminal(f.Fd()) || isatty.IsCygwinTerminal(f.Fd()))
 }

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/warifu/warifu/api/input"
 )
 
 // Server names the files of a TLS listener. If ClientCA is set, clients must
@@ -104,7 +106,7 @@ func (r *Reloader) check() {
 	switch old := r.current.Load(); {
 	case err != nil:
 		if sum != r.mu.refused || err.Error() != r.mu.fault {
-			r.log.Error("changed TLS files cannot be used; the old ones stay in force", "error", err, "expires", old.end)
+			r.log.Error("the changed TLS files are invalid; keeping the previous certificate", "error", err, "expires", old.end)
 		}
 		r.mu.refused, r.mu.fault = sum, err.Error()
 		r.warnExpiry(old)
@@ -124,7 +126,7 @@ func (r *Reloader) warnExpiry(l *tlsLoaded) {
 		return
 	}
 	r.mu.warned = l.sum
-	r.log.Warn("the TLS certificate ends soon", "file", r.files.Cert, "expires", l.end)
+	r.log.Warn("the TLS certificate expires soon", "file", r.files.Cert, "expires", l.end)
 }
 
 // load reads all files and checks that they belong together and are valid now.
@@ -171,7 +173,7 @@ func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err e
 				err = errors.Join(err, fault)
 			}
 		}
-		contents = append(contents, b)
+		contents = append(contents, input.Text(b))
 		each := sha256.Sum256(b)
 		h.Write(each[:])
 	}
@@ -197,7 +199,7 @@ func keyPair(certPath, keyPath string, cert, key []byte, now time.Time) (tls.Cer
 func certPool(path string, pem []byte) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if !bytes.Contains(pem, []byte("-----BEGIN CERTIFICATE-----")) || !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s has no certificate in PEM form", path)
+		return nil, fmt.Errorf("%s contains no PEM certificate", path)
 	}
 	return pool, nil
 }
@@ -214,7 +216,7 @@ type Client struct {
 func ClientConfig(files Client, now func() time.Time) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: files.serverName, Time: now}
 	if (files.Cert == "") != (files.Key == "") {
-		return nil, errors.New("TLS: a client certificate needs both its file and its key's")
+		return nil, errors.New("a TLS client certificate needs both a certificate file and a key file")
 	}
 	contents, _, err := readFiles(files.CA, files.Cert, files.Key)
 	if err == nil && files.CA != "" {
@@ -242,6 +244,6 @@ func CheckPlaintext(address string, insecure bool) error {
 	if insecure || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback() {
 		return nil
 	}
-	return fmt.Errorf("%s can be reached from other machines, and without TLS API keys and events would cross the network in the clear: "+
-		"set tls_cert_file and tls_key_file, or listen on 127.0.0.1, or, where something in front of this server ends TLS, say --insecure-listen", address)
+	return fmt.Errorf("%s is reachable from other machines, so API keys and events would cross the network unencrypted: "+
+		"set tls_cert_file and tls_key_file, listen on 127.0.0.1, or pass --insecure-listen if a proxy terminates TLS", address)
 }

@@ -53,7 +53,7 @@ func (w *Group) Start(name string, f func(context.Context) error) {
 			return
 		}
 		if err == nil {
-			err = fmt.Errorf("%s ended by itself", name)
+			err = fmt.Errorf("%s stopped unexpectedly", name)
 		}
 		select {
 		case w.ended <- err:

@@ -1,0 +1,34 @@
+package admincmd
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+// timeOrAgo parses a date, a time, or a duration before now. It returns nil for "".
+func timeOrAgo(now time.Time, flag, text string) (*timestamppb.Timestamp, error) {
+	return parseTimeFlag(now, -1, flag, text)
+}
+
+// timeOrFromNow parses a date, a time, or a duration after now. It returns nil for "".
+func timeOrFromNow(now time.Time, flag, text string) (*timestamppb.Timestamp, error) {
+	return parseTimeFlag(now, 1, flag, text)
+}
+
+func parseTimeFlag(now time.Time, sign time.Duration, flag, text string) (*timestamppb.Timestamp, error) {
+	if text == "" {
+		return nil, nil //nolint:nilnil // the flag is not set
+	}
+	if at, err := input.Time(text); err == nil {
+		return timestamppb.New(at), nil
+	}
+	d, err := input.Duration(text)
+	if err != nil || d < 0 {
+		return nil, exit.Usagef("%s %q is not a date such as 2027-01-31, a time such as 2027-01-31T12:00:00Z or a duration such as 7d", flag, text)
+	}
+	return timestamppb.New(now.Add(sign * d)), nil
+}

@@ -1,0 +1,72 @@
+package cmdline
+
+import (
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/warifu/warifu/api/input"
+)
+
+var flagTypes = map[string]reflect.Type{
+	"duration": reflect.TypeFor[time.Duration](), "float64": reflect.TypeFor[float64](),
+	"int": reflect.TypeFor[int](), "int32": reflect.TypeFor[int32](), "int64": reflect.TypeFor[int64](),
+	"uint": reflect.TypeFor[uint](), "uint32": reflect.TypeFor[uint32](), "uint64": reflect.TypeFor[uint64](),
+}
+
+// UseSharedParsers makes every number and duration flag of cmd and its subcommands
+// accept the same forms as files do. A number with "bytes" in its name is a size.
+func UseSharedParsers(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		t, ok := flagTypes[f.Value.Type()]
+		if _, own := f.Value.(typedValue); own || !ok {
+			return
+		}
+		if f.DefValue == "0s" {
+			f.DefValue = "0" // pflag leaves it out of the help
+		}
+		f.Value = parsedValue{Value: f.Value, of: t, size: strings.Contains(f.Name, "bytes")}
+	})
+	for _, sub := range cmd.Commands() {
+		UseSharedParsers(sub)
+	}
+}
+
+type parsedValue struct {
+	pflag.Value
+	of   reflect.Type
+	size bool
+}
+
+func (v parsedValue) Set(text string) error {
+	canonical, err := input.Canonical(text, v.of, v.size)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(canonical)
+}
+
+func (v parsedValue) Type() string {
+	if v.size {
+		return "size"
+	}
+	return v.Value.Type()
+}
+
+// ShowType sets the type that help shows for string flags that their command parses.
+func ShowType(flags *pflag.FlagSet, typeName string, names ...string) {
+	for _, name := range names {
+		f := flags.Lookup(name)
+		f.Value = typedValue{f.Value, typeName}
+	}
+}
+
+type typedValue struct {
+	pflag.Value
+	typeName string
+}
+
+func (v typedValue) Type() string { return v.typeName }

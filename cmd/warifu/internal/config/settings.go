@@ -1,0 +1,195 @@
+package config
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+)
+
+// Setting is a configuration value that is also an environment variable and a
+// flag.
+type Setting struct {
+	Key, Help string
+	Dev       string // default of `warifu dev`
+	Serve     string // default of `warifu serve`
+}
+
+// Group is a set of related settings.
+type Group struct {
+	Title    string
+	Settings []Setting
+}
+
+// Groups holds every setting, in the order of the help.
+var Groups = []Group{
+	{"Server", []Setting{
+		{"listen", "address for the API, health checks and reflection", "127.0.0.1:8080", "127.0.0.1:8080"},
+		{"metrics_listen", "address for /metrics, and for /debug/pprof if it is a loopback address; empty disables it ('warifu dev' then uses a loopback API address)", "", "127.0.0.1:9090"},
+		{"public_path", "path prefix that a reverse proxy adds in front of this server, such as /warifu", "", ""},
+		{"docs", "serve the documentation at /docs/, without authentication", "true", "true"},
+		{"page_token_key_file", "file with a key of at least 16 bytes that signs page tokens; give all servers of a store the same key", "", ""},
+		{"directory_max_age", "reject API requests when the cache of tenants and keys is older than this (at least 10s); 0 keeps serving, so a revoked key works until the next reload", "0s", "0s"},
+		{"drain_delay", "how long to keep serving after SIGTERM while /readyz fails", "0s", "5s"},
+		{"shutdown_timeout", "how long requests in flight may take after the drain delay", "10s", "20s"},
+	}},
+	{"Store", []Setting{
+		{"data", "directory of the embedded store", "./warifu-data", "./warifu-data"},
+		{"store", "store URL: pebble:DIR, postgres://… or cockroach://…; empty selects the embedded store in the data directory", "", ""},
+		{"store_file", "file with the store URL, which keeps its password out of the process list and the environment", "", ""},
+		{"sweep_grace", "minimum time between a record's expiry and its deletion; at least 1h, or 1s for demos on the embedded store", "1h", "1h"},
+		{"sweep_period", "delay between sweeps of a shard, from 1s to 1h", "30s", "30s"},
+	}},
+	{"SQL store", []Setting{
+		{"store_conns", "database connections for requests", "16", "16"},
+		{"store_sweep_conns", "additional connections for sweeps and listings", "2", "2"},
+		{"store_isolation", "isolation level: read committed or serializable; empty selects the level that suits the database", "", ""},
+		{"store_timeout", "timeout for a store call, including its retries", "5s", "5s"},
+		{"store_connect_timeout", "timeout for opening a connection", "5s", "5s"},
+		{"store_acquire_timeout", "how long a call waits for a free connection", "250ms", "250ms"},
+		{"store_lock_timeout", "how long a call waits for a locked row before that event fails with OVERLOADED", "100ms", "100ms"},
+		{"on_history_loss", "action after a PostgreSQL failover that lost commits: alert (raise a finding) or mark (also set the restore mark)", HistoryLossAlert, HistoryLossAlert},
+		{"filter", "on or off: use a Bloom filter to skip the lookup for new events", FilterOn, FilterOn},
+		{"filter_memory", "memory for the Bloom filter", "64MiB", "64MiB"},
+	}},
+	{"TLS and encryption", []Setting{
+		{"tls_cert_file", "PEM file with the server certificate; enables TLS, and the server reloads it when it changes", "", ""},
+		{"tls_key_file", "PEM file with the certificate's private key", "", ""},
+		{"tls_client_ca_file", "PEM file with CA certificates; clients must present a certificate that one of them signed", "", ""},
+		{"insecure_listen", "allow plain HTTP on a non-loopback address, for use behind a proxy that terminates TLS", "false", "false"},
+		{"seal_key_files", "keys that encrypt results at rest, as comma-separated id=path pairs; new results use the first; empty disables encryption", "", ""},
+	}},
+	{"Quota", []Setting{
+		{"quota_requests", "default per-tenant rate limit in requests per second (0 = unlimited)", "0", "0"},
+		{"quota_items", "default per-tenant rate limit in claims and other batch items per second (0 = unlimited)", "0", "0"},
+		{"quota_live_leases", "default per-tenant limit on active leases (0 = unlimited)", "0", "0"},
+		{"quota_keys", "default per-tenant limit on retained records (0 = unlimited)", "0", "0"},
+		{"quota_bytes", "default per-tenant storage quota (0 = unlimited)", "0", "0"},
+		{"quota_in_doubt", "default per-tenant limit on in-doubt claims (0 = unlimited)", "0", "0"},
+	}},
+	{"Fail-open journal", []Setting{
+		{"journal", "directory where this server alone records unprotected runs, preferably not on the store's volume; with off, FAIL_OPEN consumers fail closed; empty means DATA/journal for the embedded store and off otherwise", "", ""},
+		{"journal_size", "size limit of the journal; when it is full, FAIL_OPEN consumers fail closed", "64MiB", "64MiB"},
+		{"journal_grace", "how long clients have to reconcile their unprotected runs before the server does (at least 1s); a half-full journal is reconciled sooner", "10m", "10m"},
+	}},
+	{"Backup", []Setting{
+		{"backup_dir", "directory for online backups of the embedded store; empty disables them", "", ""},
+		{"backup_every", "interval between automatic backups (0 = on request only)", "0s", "0s"},
+		{"backup_keep", "number of complete backups to keep", "7", "7"},
+	}},
+	{"Webhook", []Setting{
+		{"webhook_url", "URL that receives a POST when claims become in doubt; must be https, or http on loopback", "", ""},
+		{"webhook_secret_file", "file with one signing secret per line (whsec_ and 24-64 bytes in base64); list two during a rotation", "", ""},
+		{"webhook_allow_hosts", "comma-separated host names that may resolve to private addresses", "", ""},
+		{"webhook_include_event_ids", "send event IDs, which may be personal data, in addition to their hashes", "false", "false"},
+	}},
+	{"Console", []Setting{
+		{"console", "serve the admin console at /console/", "true", "false"},
+		{"public_url", "server URL as browsers see it, without a path, such as https://warifu.example.com; the OpenID Connect provider redirects to it", "", ""},
+		{"oidc_issuer", "issuer URL of the OpenID Connect provider; empty allows sign-in with API keys only", "", ""},
+		{"oidc_client_id", "OpenID Connect client ID", "", ""},
+		{"oidc_client_secret_file", "file with the OpenID Connect client secret", "", ""},
+		{"oidc_claim", "ID token claim that lists the user's groups", "groups", "groups"},
+		{"oidc_scopes", "space-separated scopes to request in addition to openid; some providers reject unknown scopes", "email profile groups", "email profile groups"},
+		{"oidc_group_keys", `comma-separated group=KEY_ID pairs; a user gets the permissions of the first matching group's key (write a comma in a name as \,)`, "", ""},
+	}},
+	{"Logging", []Setting{
+		{"log_level", "debug, info, warn or error", "warn", "info"},
+		{"log_format", "text, json or auto (text on a terminal, otherwise JSON)", system.LogAuto, system.LogAuto},
+		{"log_hash_key_file", "file with a key of at least 16 bytes that hashes event IDs in logs (see 'warifu claims hash'); empty uses a new random key at each start", "", ""},
+	}},
+}
+
+// Settings lists the settings of all groups.
+var Settings = func() (all []Setting) {
+	for _, g := range Groups {
+		all = append(all, g.Settings...)
+	}
+	return all
+}()
+
+// EnvPrefix starts the name of every variable that configures this program.
+const EnvPrefix = "WARIFU_"
+
+// Variable returns the name of the setting's environment variable.
+func (s Setting) Variable() string { return EnvPrefix + strings.ToUpper(s.Key) }
+
+// Flag returns the name of the setting's flag.
+func (s Setting) Flag() string { return strings.ReplaceAll(s.Key, "_", "-") }
+
+// Type returns the kind of value that the setting takes, for the help.
+func (s Setting) Type() string {
+	field, _ := input.Field(reflect.TypeFor[Config](), s.Key)
+	switch {
+	case input.IsSize(field.Tag):
+		return "size"
+	case field.Type == reflect.TypeFor[time.Duration]():
+		return "duration"
+	case reflect.Zero(field.Type).CanInt():
+		return "int"
+	case strings.HasSuffix(s.Key, "_file"):
+		return "file"
+	}
+	return field.Type.String()
+}
+
+// ServeDefault selects the defaults of `warifu serve`.
+func ServeDefault(s Setting) string { return s.Serve }
+
+// DevDefault selects the defaults of `warifu dev`.
+func DevDefault(s Setting) string { return s.Dev }
+
+// BindFlags adds --config and a flag for every setting, grouped in the help.
+func BindFlags(cmd *cobra.Command, defaultOf func(Setting) string) {
+	cmd.Flags().SortFlags = false
+	bindConfigFlag(cmd)
+	for _, g := range Groups {
+		for _, s := range g.Settings {
+			s.bind(cmd, defaultOf)
+			cmdline.SetFlagGroup(cmd, s.Flag(), g.Title)
+		}
+	}
+}
+
+// BindStoreFlags adds --config and the flags of the store settings.
+func BindStoreFlags(cmd *cobra.Command) {
+	bindConfigFlag(cmd)
+	for _, s := range Settings {
+		if strings.HasPrefix(s.Key, "store") {
+			s.bind(cmd, ServeDefault)
+		}
+	}
+}
+
+// BindSettings adds the flags of the named settings.
+func BindSettings(cmd *cobra.Command, keys ...string) {
+	for _, s := range Settings {
+		if slices.Contains(keys, s.Key) {
+			s.bind(cmd, ServeDefault)
+		}
+	}
+}
+
+func bindConfigFlag(cmd *cobra.Command) {
+	cmd.Flags().String("config", "", "YAML configuration file (WARIFU_CONFIG)")
+	cmdline.ShowType(cmd.Flags(), "file", "config")
+}
+
+// bind adds a flag that keeps its text, so that Load parses all layers alike.
+func (s Setting) bind(cmd *cobra.Command, defaultOf func(Setting) string) {
+	value := defaultOf(s)
+	if value == "0s" {
+		value = "0" // pflag leaves it out of the help
+	}
+	cmd.Flags().String(s.Flag(), value, s.Help+" ("+s.Variable()+")")
+	cmdline.ShowType(cmd.Flags(), s.Type(), s.Flag())
+	if s.Type() == "bool" {
+		cmd.Flags().Lookup(s.Flag()).NoOptDefVal = "true"
+	}
+}
