@@ -109,11 +109,11 @@ type Stream struct {
 	Duplicates Duplicates `yaml:"duplicates,omitempty" json:"duplicates"`
 
 	// ResultBytes is the size of results. 64.
-	ResultBytes *int `yaml:"result_bytes,omitempty" json:"result_bytes,omitempty"`
+	ResultBytes *int `yaml:"result_bytes,omitempty" json:"result_bytes,omitempty" unit:"bytes"`
 	// DigestBytes is the size of the digest of each event, 0 for none. 32.
-	DigestBytes *int `yaml:"digest_bytes,omitempty" json:"digest_bytes,omitempty"`
+	DigestBytes *int `yaml:"digest_bytes,omitempty" json:"digest_bytes,omitempty" unit:"bytes"`
 	// EventIDBytes is the length of event IDs, 33-512. 40.
-	EventIDBytes int `yaml:"event_id_bytes,omitempty" json:"event_id_bytes,omitempty"`
+	EventIDBytes int `yaml:"event_id_bytes,omitempty" json:"event_id_bytes,omitempty" unit:"bytes"`
 	// HandlerTime is how long work takes between grant and completion.
 	HandlerTime time.Duration `yaml:"handler_time,omitempty" json:"handler_time,omitempty"`
 	// Lease is what claims ask for; 0: the consumer's default.

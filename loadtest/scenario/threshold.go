@@ -5,11 +5,12 @@ import (
 	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/warifu/warifu/api/input"
 )
 
 // Metric is what a threshold is about.
@@ -63,21 +64,21 @@ var thresholdForm = regexp.MustCompile(`^(?:([a-z0-9-]+)?(?:/([a-z0-9-]+))?:)?\s
 func ParseThreshold(text string) (Threshold, error) {
 	parts := thresholdForm.FindStringSubmatch(strings.TrimSpace(text))
 	if parts == nil {
-		return Threshold{}, fmt.Errorf("threshold %q: it is like `intended_p99 < 250ms` or `stage/stream: achieved >= 98%%`", text)
+		return Threshold{}, fmt.Errorf("threshold %q: expected a form such as `intended_p99 < 250ms` or `stage/stream: achieved >= 98%%`", text)
 	}
 	t := Threshold{Text: text, Stage: parts[1], Stream: parts[2], Metric: Metric(parts[3]), Op: parts[4]}
 	var err error
 	switch {
 	case slices.Contains(times, t.Metric):
 		var d time.Duration
-		d, err = time.ParseDuration(parts[5])
+		d, err = input.Duration(parts[5])
 		t.Value = d.Seconds()
 	case slices.Contains(shares, t.Metric):
 		t.Value, err = parseShare(parts[5])
 	case slices.Contains(counts, t.Metric):
-		t.Value, err = strconv.ParseFloat(parts[5], 64)
+		t.Value, err = input.Float(parts[5])
 	default:
-		return Threshold{}, fmt.Errorf("threshold %q: there is no metric %q; it is one of %s", text, t.Metric, allMetrics())
+		return Threshold{}, fmt.Errorf("threshold %q: unknown metric %q; use one of %s", text, t.Metric, allMetrics())
 	}
 	if err := t.refusal(err, parts[5]); err != nil {
 		return Threshold{}, err
@@ -89,20 +90,20 @@ func ParseThreshold(text string) (Threshold, error) {
 func (t *Threshold) refusal(unread error, value string) error {
 	switch {
 	case unread != nil || !within(t.Value, 0, math.MaxFloat64):
-		return fmt.Errorf("threshold %q: %q is no value of %s", t.Text, value, t.Metric)
+		return fmt.Errorf("threshold %q: %q is not a valid value for %s", t.Text, value, t.Metric)
 	case slices.Contains(shares, t.Metric) && t.Value > 1:
-		return fmt.Errorf("threshold %q: %s is a share, at most 1 or 100%%", t.Text, t.Metric)
+		return fmt.Errorf("threshold %q: %s is a fraction, so its limit is 1 or 100%%", t.Text, t.Metric)
 	case slices.Contains(wholes, t.Metric) && (t.Stage != "" || t.Stream != ""):
-		return fmt.Errorf("threshold %q: %s is of the whole run, not of a stage or a stream", t.Text, t.Metric)
+		return fmt.Errorf("threshold %q: %s covers the whole run and takes no stage or stream", t.Text, t.Metric)
 	case slices.Contains(prices, t.Metric) && t.Stream != "":
-		return fmt.Errorf("threshold %q: what one stream costs is not known, only what all do together", t.Text)
+		return fmt.Errorf("threshold %q: CPU cost is measured for all streams together and takes no stream", t.Text)
 	}
 	return nil
 }
 
 func parseShare(text string) (float64, error) {
 	number, percent := strings.CutSuffix(text, "%")
-	v, err := strconv.ParseFloat(number, 64)
+	v, err := input.Float(number)
 	if percent {
 		v /= 100
 	}
@@ -137,7 +138,7 @@ func (t *Threshold) Holds(value float64) bool {
 func (t *Threshold) UnmarshalYAML(node *yaml.Node) error {
 	var text string
 	if err := node.Decode(&text); err != nil {
-		return fmt.Errorf("line %d: a threshold is text", node.Line)
+		return fmt.Errorf("line %d: a threshold must be a string; quote it if it contains a colon", node.Line)
 	}
 	parsed, err := ParseThreshold(text)
 	if err != nil {
