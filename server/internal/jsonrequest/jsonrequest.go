@@ -24,9 +24,11 @@ const (
 )
 
 // Unmarshal decodes data, which it does not modify. Enum names may be short and in
-// any letter case. An unknown enum value or a near miss of a field is a *fault.Fault.
+// any letter case. An unknown enum value, a value in the wrong format or a near miss of
+// a field is a *fault.Fault.
 // It returns the paths of up to 8 other unknown fields, safe for use in a header.
 func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
+	data = bytes.TrimPrefix(data, []byte("\ufeff")) // curl sends a file's byte order mark
 	s := schemaOf(into.ProtoReflect().Descriptor())
 	c := checker{scanner: scanner{data: data}, schema: s, present: make([]bool, len(s.all))}
 	invalid := c.object(&s.root)
@@ -46,7 +48,15 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 	if c.rewritten != nil {
 		data = c.rewritten
 	}
-	return c.ignored, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(data, into)
+	if err = (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, into); err == nil {
+		return c.ignored, nil
+	}
+	// protojson does not say which form it expects. Only a failed request pays for this pass.
+	again := checker{scanner: scanner{data: data}, schema: s, present: c.present, checkValues: true}
+	if invalid := again.object(&s.root); invalid != nil && !again.malformed {
+		return nil, invalid
+	}
+	return nil, err
 }
 
 // checker walks one request.
@@ -57,6 +67,8 @@ type checker struct {
 	rewritten []byte // a copy of data with short enum names replaced; nil if there are none
 	ignored   []string
 	wrapped   []wrappedField
+
+	checkValues bool
 }
 
 // wrappedField is a real field's name inside an unknown object.
@@ -104,6 +116,10 @@ func (c *checker) value(f *field, i int) *fault.Fault {
 	case f.enum != nil:
 		if !c.enum(f.enum) {
 			return fault.Invalid(f.element(i), f.enum.rule)
+		}
+	case c.checkValues && f.format != nil:
+		if !f.format.accepts(c.skip()) {
+			return fault.Invalid(f.element(i), f.format.rule)
 		}
 	default:
 		c.skip()

@@ -30,6 +30,7 @@ type field struct {
 
 	children map[string]*field // by JSON and proto name; nil for scalars, maps and well-known types
 	enum     *enum
+	format   *format // nil for enums, maps and messages with children
 }
 
 type enum struct {
@@ -58,7 +59,7 @@ func (s *schema) add(parent *field, message protoreflect.MessageDescriptor) {
 		d := message.Fields().Get(i)
 		f := &field{
 			index: len(s.all), name: d.JSONName(), path: parent.prefix + d.JSONName(), list: d.IsList(), parent: parent,
-			folded: fold(d.JSONName()), variants: variants(d),
+			folded: fold(d.JSONName()), variants: variants(d), format: formatOf(d),
 		}
 		if f.prefix = f.path + "."; f.list {
 			f.prefix = f.path + "[]."
