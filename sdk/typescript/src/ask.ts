@@ -88,7 +88,7 @@ export class Asker {
     if (full instanceof Failure) this.leave(event, closed, record, full);
     else if (full.decision === "DUPLICATE" || full.decision === "GRANTED") return full;
     const error = full instanceof Failure ? full.error() : undefined;
-    this.#core.config.logger.warn("warifu: a stored result could not be fetched", { consumer: event.consumer, error });
+    this.#core.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
     return without;
   }
 
@@ -115,7 +115,7 @@ export class Asker {
         return;
       }
       const fields = { consumer: event.consumer, error: answer.error() };
-      this.#core.config.logger.warn("warifu: a claim that nobody waits for may be granted", fields);
+      this.#core.config.logger.warn("warifu: an abandoned claim may be granted", fields);
     };
     this.#core.background(work());
   }

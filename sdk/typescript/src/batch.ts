@@ -200,7 +200,7 @@ export class Batcher<I, R extends object, O> {
     try {
       const replies = await sent(span, { timeoutMs }, (options) => this.#kind.send(items, options));
       if (replies.length !== batch.length) {
-        throw new Error(`${String(replies.length)} answers to ${String(batch.length)} items`);
+        throw new Error(`${String(replies.length)} responses for ${String(batch.length)} items`);
       }
       span?.end({ failed: false, value: undefined });
       return replies.map((reply) => (reply instanceof Failure ? reply : { reply, sentAtMs }));

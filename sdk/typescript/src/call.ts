@@ -2,51 +2,51 @@
 
 import type { Completion, Grant, Result, WarifuEvent } from "./event.js";
 
-/** What every call takes. */
+/** Options that every call accepts. */
 export interface CallOptions {
-  /** Ends the call for its caller: it throws CANCELED. */
+  /** Cancels the call, which then throws CANCELED. */
   readonly signal?: AbortSignal;
-  /** Bounds the call with all its tries: then it throws UNAVAILABLE. By default it is bounded by the retry policy alone. */
+  /**
+   * The time limit for the call, including retries. After it, the call throws UNAVAILABLE. By default only the retry
+   * policy limits the call.
+   */
   readonly timeoutMs?: number;
 }
 
-/** What belongs to one claim rather than to the event. */
+/** Options for one claim. */
 export interface ClaimOptions extends CallOptions {
   /**
-   * The attempt's UUID, for callers that keep it and may send the claim again themselves,
-   * after `outcomeUnknown` or a restart. It must be random, and used by one attempt only.
-   * By default each call makes its own.
+   * The attempt's UUID. Set it if you resend the claim yourself, after `outcomeUnknown` or a restart. It must be
+   * random and used for one attempt only. By default each call generates one.
    */
   readonly attemptId?: string;
   /**
-   * How long the attempt may work before others may take over: 1 s to 24 h, at most the
-   * consumer's maximum. By default the consumer's default (30 s). `do` extends it as long
-   * as its handler runs.
+   * How long the attempt holds the event before another attempt can take over: 1 s to 24 h, and at most the
+   * consumer's maximum. Default: the consumer's default lease (30 s). `do` extends the lease while its handler runs.
    */
   readonly leaseMs?: number;
   /**
-   * Lets the server wait up to so long (at most 30 s) for another attempt to end before
-   * it answers IN_PROGRESS. Such claims travel alone.
+   * How long the server waits for another attempt to finish before it returns IN_PROGRESS, at most 30 s. Claims that
+   * wait are not batched.
    */
   readonly waitMs?: number;
 }
 
 /**
- * Acts on one event. `signal` is aborted when the lease is lost (its reason is a
- * `WarifuError` of kind LEASE_LOST) and when the caller's is; the handler must then
- * change nothing more. What it returns or throws decides the event:
+ * Processes one event. `signal` aborts when the caller's signal does, or when the lease is lost. For a lost lease,
+ * its reason is a `WarifuError` of kind LEASE_LOST. After an abort, the handler must make no more changes.
  *
- * - a completion, or nothing: stored, and replayed to every duplicate;
- * - `throw reject(completion)`: refused for good; stored and replayed likewise;
- * - `throw retryable(error)`: nothing happened; the grant is given back at once;
- * - any other error: nobody knows how far it came; the lease is left to the consumer's
- *   policy (granted again, or in doubt).
+ * - Return a completion, or nothing, on success. Warifu stores it and replays it to every duplicate.
+ * - Throw `reject(completion)` to reject the event permanently. The rejection is also stored and replayed.
+ * - Throw `retryable(error)` if the handler had no effect. The client releases the grant at once.
+ * - Any other error means that the effect is unknown. When the lease expires, the consumer's policy decides whether
+ *   the event is granted again or is in doubt.
  */
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type Handler = (grant: Grant, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
 
-/** What the middleware and adapters need of a client. */
+/** The part of a client that the middleware and adapters use. */
 export interface Doer {
-  /** As a client's `do`. */
+  /** See `Client.do`. */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result>;
 }

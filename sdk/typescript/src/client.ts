@@ -28,16 +28,16 @@ import { Transitions, checkGrant } from "./transition.js";
 import { type Way, wayOf } from "./way.js";
 
 /**
- * Makes a client of one server for one tenant. It reports all faults of its options at
- * once, with a TypeError, and sends nothing, unless a journal has runs to reconcile: that
- * begins at once. A client is meant to be shared: calls that are made at the same time
- * travel together.
+ * Creates a client for one server and one tenant. Share it across the process, because it batches concurrent calls.
+ * It sends nothing before the first call, unless its journal has runs to reconcile.
+ *
+ * @throws TypeError that lists every invalid option.
  */
 export function createClient(options: ClientOptions = {}): Client {
   return new Client(options);
 }
 
-/** All calls of one client. See `createClient`. */
+/** A Warifu client. Create one with `createClient`. */
 export class Client implements Doer, AsyncDisposable {
   readonly #core: Core;
   readonly #policies: Policies;
@@ -62,28 +62,26 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Asks whether one new attempt may act on the event. The answer is data, whichever it
-   * is; an error means that the question was not answered, and then nobody may act. A
-   * grant is to be completed or released by its caller; see `do`, which does it, and
-   * `hold`.
+   * Requests permission for a new attempt to process the event. Every decision is a return value. If the call
+   * throws, there is no decision and the caller must not process the event. The caller must complete or release a
+   * grant. `do` handles this for you, and `hold` renews the lease.
    *
-   * Where nobody can be asked and the failure policy in force is FAIL_OPEN, the client
-   * answers itself: DUPLICATE or MISMATCH for what it saw completed, IN_PROGRESS for what
-   * it works on, and otherwise UNPROTECTED: the caller may act, without a lease or a
-   * fence, and says with the grant what became of it. `complete` journals that the effect
-   * finished, `release` that nothing happened; what nobody ends may have run. The journal
-   * is reconciled when the server is back.
+   * During an outage, if the failure policy is FAIL_OPEN, the client decides locally. It returns DUPLICATE or
+   * MISMATCH for an event that it saw completed, IN_PROGRESS for one that it is processing, and otherwise
+   * UNPROTECTED. An unprotected grant has no lease or fencing token. Call `complete` after the effect, or `release`
+   * if there was none. If you call neither, the journal records that the effect may have happened. The client
+   * reconciles the journal with the server after the outage.
    */
   claim(event: WarifuEvent, options?: ClaimOptions): Promise<Claim> {
     return this.#gate.call("claim", options, (scope) => this.#decide(scope, event, attemptOf(options), undefined));
   }
 
   /**
-   * Claims and, when granted, completes in one durable write. The grant then says
-   * `recorded`. Called before the effect it makes the effect happen at most once; called
-   * after it, a second effect is found out but not prevented.
+   * Claims the event and, if it is granted, completes it in the same durable write. The grant then has `recorded`
+   * set. Call it before the effect for at-most-once processing. Called after the effect, it detects a second effect
+   * but cannot prevent it.
    *
-   * UNPROTECTED has no grant here: it is journaled as a run that may have happened.
+   * An UNPROTECTED decision has no grant here. The journal records that the effect may have happened.
    */
   record(event: WarifuEvent, completion: Completion, options?: ClaimOptions): Promise<Claim> {
     return this.#gate.call("claim", options, async (scope) => {
@@ -101,25 +99,23 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Runs the handler at most once at a time for the event, and not again once it has
-   * completed. It claims, keeps the lease while the handler runs, and completes. Ack the
-   * message when the result is `accepted`; `disposition` and `dispositionOf` say what else.
+   * Claims the event, runs the handler while renewing the lease, and stores the completion. The handler does not run
+   * while another attempt holds the lease, or after the event is completed. Acknowledge the message if the result is
+   * `accepted`. For other cases, use `disposition` and `dispositionOf`.
    *
-   * The result is told apart by `decision`: GRANTED, this call ran the handler and its
-   * completion is stored; DUPLICATE, it was done before; IN_PROGRESS, MISMATCH, IN_DOUBT,
-   * TOO_OLD, the handler did not run; UNPROTECTED, it ran unprotected and that is
-   * journaled. `stored.outcome` is REJECTED when a handler refused the event for good.
+   * `result.decision` is GRANTED if this call ran the handler and stored its completion, DUPLICATE if the event was
+   * already completed, and UNPROTECTED if the handler ran during an outage and the run is journaled. For
+   * IN_PROGRESS, MISMATCH, IN_DOUBT and TOO_OLD, the handler did not run. `stored.outcome` is REJECTED if a handler
+   * rejected the event permanently.
    *
-   * It throws the handler's own error, or a `WarifuError` about the call: nack. With
-   * `applied` set the handler ran and its outcome was not stored, or that is not known.
-   * The exception is INVALID with the reason RESULT_OMITTED: the completion was invalid, and
-   * the event was completed with its outcome only.
+   * The caller's signal and `timeoutMs` do not cancel the completion. If the server does not confirm it, `do`
+   * resends it until the lease expires and then throws. The client keeps the completion in memory (64 MiB for all
+   * completions) and resends it for up to 24 hours. During that time, a redelivery to this client sends the
+   * completion instead of running the handler.
    *
-   * A completion does not end with the caller's signal or `timeoutMs`: a caller that goes
-   * away cannot lose it. While the server cannot be reached, or cannot say what it did,
-   * the completion is sent again. `do` throws when the lease is over; the client then keeps
-   * the completion in memory and resends it for up to 24 hours (64 MiB for all of them).
-   * Until then a redelivery to this client sends it instead of running the handler.
+   * @throws The handler's own error, or a `WarifuError`. Nack the message. If `applied` is set, the handler finished
+   *   but its outcome may not be stored. The exception is INVALID with the reason RESULT_OMITTED: the completion was
+   *   invalid, and the event was completed with its outcome only.
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const act = async (scope: Scope): Promise<Try<Result>> => {
@@ -137,14 +133,13 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Stores the outcome of a granted attempt. When it resolves it is durable, and every
-   * later claim is answered with it. STALE and RESULT_CONFLICT say that it was not stored;
-   * sending the same completion again is always safe, and worth it after INTERNAL and
-   * REPLY too. Unlike `do`, it does not keep resending after it has thrown.
+   * Stores the outcome of a granted attempt. Once it resolves, the outcome is durable and every later claim returns
+   * it. STALE and RESULT_CONFLICT mean that it was not stored. Resending the same completion is always safe, and can
+   * also help after INTERNAL and REPLY. Unlike `do`, it stops resending when it throws.
    *
-   * Of an unprotected grant it journals that the effect finished, asks nobody, and can be
-   * done once; UNAVAILABLE says that the journal cannot be written, which leaves a run that
-   * may have happened.
+   * For an unprotected grant, it records in the journal that the effect finished and does not call the server. You
+   * can do this only once. UNAVAILABLE then means that the journal write failed, so the run stays recorded as one
+   * that may have happened.
    */
   complete(grant: Grant, completion: Completion = {}, options?: CallOptions): Promise<void> {
     return this.#gate.call("complete", options, async (scope) => {
@@ -157,18 +152,17 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Lengthens the live lease of a grant: from now on by `leaseMs`, or by the consumer's
-   * default. It returns the grant with its new end, which is never before the old one and
-   * never beyond the consumer's maximum hold. STALE says that the lease was over, or that
-   * somebody else owns the event.
+   * Extends a live lease to `leaseMs` from now, or by the consumer's default lease. Returns the grant with its new
+   * expiry, which is never earlier than before and never exceeds the consumer's maximum hold time. STALE means that
+   * the lease has expired or another attempt owns the event.
    */
   extend(grant: ProtectedGrant, options?: CallOptions & { readonly leaseMs?: number }): Promise<ProtectedGrant> {
     return this.#gate.call("extend", options, (scope) => this.#extendProtected(scope, grant, options?.leaseMs));
   }
 
   /**
-   * Keeps the lease of a grant, for callers that do not use `do`: `await using lease =
-   * client.hold(claim.grant)`. `leaseMs` is as of the claim.
+   * Renews a grant's lease in the background, for callers that do not use `do`: `await using lease =
+   * client.hold(claim.grant)`. Pass the same `leaseMs` as for the claim.
    */
   hold(grant: ProtectedGrant, options: { readonly signal?: AbortSignal; readonly leaseMs?: number } = {}): Lease {
     const keeping = {
@@ -185,27 +179,25 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Gives a grant back without an outcome: the next claim is granted at once. Only a
-   * caller who knows that nothing happened should release. Of an unprotected grant it
-   * journals just that, and asks nobody.
+   * Releases a grant without an outcome, so that the next claim is granted at once. Release only if you know that
+   * the attempt had no effect. For an unprotected grant, it updates the journal and does not call the server.
    */
   release(grant: Grant, options?: CallOptions): Promise<void> {
     return this.#gate.call("release", options, (scope) => this.#releaseAny(scope, grant));
   }
 
-  /** Reads what is kept of one event and changes nothing. Its state is ABSENT when nothing is. */
+  /** Reads an event's record without changing it. The state is ABSENT if there is no record. */
   lookup(consumer: string, eventId: string, options?: CallOptions): Promise<EventRecord> {
     return this.#gate.call("lookup", options, (scope) => this.#transitions.lookup(scope, consumer, eventId));
   }
 
   /**
-   * The policy in force for a consumer. The first time it waits for the server's answer,
-   * at most the time of one try; later it is at hand, and at most as old as the server
-   * says (30 s). While the server cannot be asked, the last known policy holds. It throws
-   * when none was ever learned, or the server now refuses to tell.
+   * Returns a consumer's effective policy. The first call waits up to `tryTimeoutMs` for the server. Later calls use
+   * a cached copy, whose maximum age the server sets (30 s). During an outage it returns the last known policy. It
+   * throws if the client has never loaded the policy, or if the server now rejects the request.
    *
-   * The policies of 256 consumers are kept, each for an hour after its last use; beyond,
-   * this call asks the server each time, and claims go by the client's own.
+   * The client caches 256 consumers' policies, each for an hour after its last use. For further consumers, this
+   * method calls the server every time, and claims use the client's own `failurePolicy`.
    */
   policy(consumer: string, options?: CallOptions): Promise<Policy> {
     return this.#gate.call("policy", options, async (scope) => {
@@ -213,17 +205,17 @@ export class Client implements Doer, AsyncDisposable {
     });
   }
 
-  /** How many runs this client made without protection, and what became of them. */
+  /** Returns counts of this client's unprotected runs and of their reconciliation results. */
   unprotected(): UnprotectedStats {
     return this.#open.stats();
   }
 
   /**
-   * Waits for the calls under way, handlers of `do` included, and refuses new ones with
-   * CLOSED. To hurry it, abort the signals of the calls first. Then it resends pending
-   * completions and reconciles unprotected runs, each for `closeTimeoutMs`. It throws a
-   * `WarifuError` with the reason NOT_RECONCILED if runs remain, and otherwise NOT_RECORDED
-   * if completions do. It may be called more than once, and comes to the same each time.
+   * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort
+   * the calls' signals first. It then resends pending completions and reconciles unprotected runs, each for up to
+   * `closeTimeoutMs`. Repeated calls have the same result.
+   *
+   * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
    */
   close(): Promise<void> {
     this.#closing ??= this.#end();
@@ -247,7 +239,7 @@ export class Client implements Doer, AsyncDisposable {
     if (unrecorded !== undefined) throw unrecorded.error();
   }
 
-  /** As `close`. */
+  /** Calls `close`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }

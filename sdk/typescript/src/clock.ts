@@ -40,9 +40,9 @@ export function clockOf(monotonic: () => number, wall: () => number): () => numb
 }
 
 /**
- * The time by which leases end, in milliseconds: it never goes back, and passes also while
- * the machine sleeps. It began at the wall clock's time, where there was one, so that a
- * grant that is passed on ends at about the right time in another process too.
+ * Returns the time that lease expiry is measured against, in milliseconds. This clock is monotonic and keeps running
+ * while the machine sleeps. It starts at the wall clock's time if one is available, so a grant passed to another
+ * process expires at about the right time there too.
  */
 export const leaseClock: () => number = /* @__PURE__ */ clockOf(
   /* @__PURE__ */ ((begin) => () => begin + performance.now())(/* @__PURE__ */ Date.now() - /* @__PURE__ */ performance.now()),
@@ -144,7 +144,7 @@ export function deadline(ms: number, outer?: AbortSignal): Deadline {
   const stop = after(ms, () => {
     passed = true;
     end();
-    inner.abort(new DOMException("the time is over", "TimeoutError"));
+    inner.abort(new DOMException("timed out", "TimeoutError"));
   });
   const left = (): void => {
     stop();

@@ -77,7 +77,7 @@ export class Core {
     const { delayMinMs, delayMaxMs, logger } = this.config;
     const ms = f.retryAfterMs + f.spread * backoff(delayMinMs, delayMaxMs, n - 1);
     if (scope.deadline - leaseClock() <= ms) return false;
-    logger.debug("warifu: sending again", { op: f.op, reason: f.reason, code: f.code, try: n + 1, afterMs: ms });
+    logger.debug("warifu: retrying", { op: f.op, reason: f.reason, code: f.code, try: n + 1, afterMs: ms });
     // Timers let what they wake run one by one: those that failed together share one, so
     // that they meet in one request again. Their spread, and so their time, is the same.
     let wait = this.#waits.get(ms);
@@ -171,6 +171,6 @@ function reported(scope: Scope, last: Failure, received: Failure | undefined): F
 export function away(afterMs = awayRetryAfterMs): Failure {
   const f = answered("claim", "UNAVAILABLE");
   f.retryAfterMs = afterMs;
-  f.detail = "nobody has answered for a while, and the server was not asked";
+  f.detail = "the circuit breaker is open; no request was sent";
   return f;
 }

@@ -6,18 +6,16 @@ import type { Claim, Result } from "./event.js";
 import { found } from "./verdict.js";
 
 /**
- * What becomes of a message.
+ * What to do with a broker message.
  *
- * - KEEP: neither ack nor nack yet. The event may be acted on, and what that comes to
- *   decides.
- * - ACK: the sender may stop sending.
- * - NACK: let it come again, not before `delayMs` is over.
- * - DEAD_LETTER: put it where somebody looks. Coming again cannot help.
- * - PARK: keep it apart until an operator has resolved the event, or, where the broker
- *   cannot, nack it with `delayMs`.
+ * - KEEP: do not ack or nack yet. Process the event, and let its outcome decide.
+ * - ACK: acknowledge the message.
+ * - NACK: have the broker redeliver the message after `delayMs`.
+ * - DEAD_LETTER: move the message to a dead-letter queue. A redelivery cannot succeed.
+ * - PARK: set the message aside until an operator resolves the event. If the broker cannot do that, nack it with
+ *   `delayMs`.
  *
- * `delayMs` is at least what the server asked for, up to half more by chance, so that
- * messages do not come back together, and at most 15 minutes.
+ * `delayMs` is the delay that the server requested plus up to 50% of random jitter, and at most 15 minutes.
  */
 export type Action =
   | { readonly kind: "KEEP" | "ACK" | "DEAD_LETTER" }
@@ -49,8 +47,8 @@ const byKind: Partial<Record<ErrorKind, Rule>> = {
 };
 
 /**
- * Says what to do with a message after `claim`, `record` or `do` answered. After GRANTED
- * and UNPROTECTED of a claim that is KEEP: ack when the completion is acknowledged, or the
+ * Returns the action for a message after `claim`, `record` or `do` has returned. For a claim that is GRANTED or
+ * UNPROTECTED, the action is KEEP. Ack that message once the server has confirmed the completion, or once the
  * unprotected effect has finished.
  */
 export function disposition(answer: Claim | Result, spread = Math.random()): Action {
@@ -74,9 +72,8 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
 }
 
 /**
- * Says what to do with a message after a call for its event threw. A handler's own error
- * is nacked, whatever its calls for other events came to. A call's error counts also as
- * the cause of another one.
+ * Returns the action for a message after a call for its event has thrown. A handler's own error always gives NACK,
+ * even if it came from a call for another event. A call's error is also recognized as the `cause` of another error.
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
   const called = found(error, (e) => e instanceof WarifuError);

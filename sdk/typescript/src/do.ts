@@ -105,7 +105,7 @@ async function record<T>(hands: Hands, grant: Grant, completion: Completion, sto
 function tooLate(scope: Scope): Error {
   if (scope.signal?.aborted === true) return ended(scope, "do", false).error();
   const f = new Failure("do", "UNAVAILABLE");
-  f.detail = "the grant came when its lease was over";
+  f.detail = "the lease expired before the grant arrived";
   f.notApplied = true;
   return f.error();
 }
@@ -168,7 +168,7 @@ async function rounds(hands: Hands, scope: Scope, grant: ProtectedGrant, draft: 
     unknown ||= !left.notApplied;
     if (!(await awaitRound(hands.core, scope, left, round, untilMs))) break;
     const fields = { consumer: grant.consumer, error: left.error() };
-    hands.core.config.logger.warn("warifu: completing again", fields);
+    hands.core.config.logger.warn("warifu: resending a completion", fields);
     left = await hands.complete(scope, grant, draft);
   }
   if (left instanceof Failure && !conclusive(left)) {

@@ -2,32 +2,28 @@ import type { State } from "./event.js";
 import { durationText, messageOf } from "./text.js";
 
 /**
- * What an error means. "The server said no" and "nobody could be asked" never mix: only
- * UNAVAILABLE and OVERLOADED mean that the question is still open and may be asked again
- * as it is.
+ * The category of a `WarifuError`. A rejection by the server is never reported as an outage. UNAVAILABLE and
+ * OVERLOADED mean that there is no decision yet, and that you can retry the call unchanged.
  *
- * - UNAVAILABLE: the server or its store could not be asked, or its answer was lost. Do
- *   not act; let the message come again, not before `retryAfterMs`.
- * - OVERLOADED: the server, or this client's own queue, has too much to do already. As
- *   UNAVAILABLE, and send less.
- * - QUOTA_EXCEEDED: the tenant is over a quota, which `field` names. Completions are
- *   never refused for it.
- * - UNAUTHENTICATED: no API key, a wrong one, or a revoked one.
- * - PERMISSION_DENIED: the key is not allowed to do this, the tenant is suspended, or its
- *   administrator has to put something right first; the message says which.
- * - INVALID: the request breaks a limit or a rule; `field` and `limit` name both.
- * - UNKNOWN_CONSUMER: the tenant accepts declared consumers only.
- * - STALE: this attempt no longer owns the event, or it is too late; nothing was changed.
- * - RESULT_CONFLICT: this attempt completed before with another result; the first stays.
- * - ATTEMPT_ENDED: this attempt was released or forgotten; claim with a new attempt ID.
- * - LEASE_LOST: what aborts a handler's signal. Stop, and change nothing more.
- * - REPLY: something answered, but not about this event, or no server of this protocol.
- * - INTERNAL: a bug of the server; `requestId` leads to its log.
- * - CLOSED: the client was closed before the call began.
- * - CANCELED: the caller's own signal was aborted; `cause` is its reason.
- * - JOURNAL: the journal of unprotected runs cannot be used, or keeps runs that are not
- *   reconciled; `reason` says which, see `JournalReason`. A claim for want of a journal is
- *   UNAVAILABLE, and has this as its `cause`.
+ * - UNAVAILABLE: the server or its store is unreachable, or the response was lost. Do not process the event. Have
+ *   the message redelivered after `retryAfterMs`.
+ * - OVERLOADED: the server is overloaded, or this client's queue is full. Handle it like UNAVAILABLE, and send less.
+ * - QUOTA_EXCEEDED: the tenant has exceeded the quota that `field` names. Quotas never block completions.
+ * - UNAUTHENTICATED: the API key is missing, invalid or revoked.
+ * - PERMISSION_DENIED: the key lacks permission, the tenant is suspended, or a tenant administrator must fix a
+ *   problem first. The message gives the cause.
+ * - INVALID: the request breaks a limit or rule. See `field` and `limit`.
+ * - UNKNOWN_CONSUMER: the consumer is not declared, and the tenant accepts only declared consumers.
+ * - STALE: this attempt no longer owns the event, or the call came too late. Nothing was changed.
+ * - RESULT_CONFLICT: this attempt already completed with a different result. The first result is kept.
+ * - ATTEMPT_ENDED: this attempt was released or forgotten. Claim with a new attempt ID.
+ * - LEASE_LOST: the abort reason of a handler's signal when its lease is lost. Stop and make no more changes.
+ * - REPLY: the response is for a different event, or does not follow the protocol.
+ * - INTERNAL: the server hit a bug. Search its log for `requestId`.
+ * - CLOSED: the client was closed before the call started.
+ * - CANCELED: the caller's signal was aborted. `cause` is the abort reason.
+ * - JOURNAL: the journal of unprotected runs is unusable, or still has unreconciled runs. `reason` is a
+ *   `JournalReason`. A claim that fails because of the journal throws UNAVAILABLE, with this error as its `cause`.
  */
 export type ErrorKind =
   | "UNAVAILABLE"
@@ -48,25 +44,25 @@ export type ErrorKind =
   | "JOURNAL";
 
 const advice: Readonly<Record<ErrorKind, string>> = {
-  UNAVAILABLE: "no answer could be had; try again later",
-  OVERLOADED: "too much at once; slow down",
-  QUOTA_EXCEEDED: "the tenant is over a quota; try again later",
+  UNAVAILABLE: "service unavailable; try again later",
+  OVERLOADED: "overloaded; reduce the request rate",
+  QUOTA_EXCEEDED: "tenant quota exceeded; try again later",
   UNAUTHENTICATED: "the API key is missing, wrong or revoked",
-  PERMISSION_DENIED: "the API key does not allow this",
+  PERMISSION_DENIED: "permission denied",
   INVALID: "invalid request",
   UNKNOWN_CONSUMER: "the consumer is not declared",
   STALE: "this attempt no longer owns the event",
   RESULT_CONFLICT: "this attempt completed before with another result",
   ATTEMPT_ENDED: "this attempt was released or forgotten; make a new one",
-  LEASE_LOST: "the lease is lost",
-  REPLY: "the reply cannot be trusted",
-  INTERNAL: "internal error of the server",
+  LEASE_LOST: "lease lost",
+  REPLY: "invalid response",
+  INTERNAL: "internal server error",
   CLOSED: "the client is closed",
   CANCELED: "",
   JOURNAL: "",
 };
 
-/** The calls, as errors name them. */
+/** The operation that an error refers to. */
 export type Op =
   | "claim"
   | "complete"
@@ -79,10 +75,10 @@ export type Op =
   | "journal"
   | "inbox";
 
-/** The stricter of what a client and a consumer's policy say. */
+/** The effective failure policy: the stricter of the client's and the consumer's. */
 export type OnUnavailable = "FAIL_CLOSED" | "FAIL_OPEN";
 
-/** What is known of a failure. */
+/** The details of a `WarifuError`. */
 export interface ErrorFacts {
   readonly op: Op;
   readonly kind: ErrorKind;
@@ -100,38 +96,41 @@ export interface ErrorFacts {
   readonly cause?: unknown;
 }
 
-/** The failure of one call, as precise as it is known. The only class this package throws of its own. */
+/** The error that a failed call throws. */
 export class WarifuError extends Error {
   override readonly name = "WarifuError";
   /** The call that failed. */
   readonly op: Op;
-  /** What it means, and so what to do. */
+  /** The category of the error, which determines how to handle it. */
   readonly kind: ErrorKind;
-  /** The Connect code as a word ("invalid_argument"); empty where no error came from the server or the transport. */
+  /** The Connect code, such as "invalid_argument". Empty if the error did not come from the server or the transport. */
   readonly code: string;
-  /** The server's reason without its prefix ("INVALID_FIELD"), or empty. The client adds RESULT_OMITTED and NOT_RECORDED. */
+  /**
+   * The server's reason code without its prefix, such as "INVALID_FIELD", or empty. The client also uses
+   * RESULT_OMITTED, NOT_RECORDED and the values of `JournalReason`.
+   */
   readonly reason: string;
-  /** The text for people that came with the error. */
+  /** A human-readable description. */
   readonly detail: string;
-  /** What was wrong with the request ("event_id"), or the quota. */
+  /** The invalid request field, such as "event_id", or the exceeded quota. */
   readonly field: string;
-  /** The limit or rule that `field` breaks ("1-512 bytes"). */
+  /** The limit or rule that `field` breaks, such as "1-512 bytes". */
   readonly limit: string;
-  /** Leads to the server's log. */
+  /** Identifies the request in the server's log. */
   readonly requestId: string;
-  /** When asking again may help; 0 when nobody said. */
+  /** How long to wait before retrying, or 0 if unspecified. */
   readonly retryAfterMs: number;
-  /** The event's state, where the answer told it (STALE, RESULT_CONFLICT). */
+  /** The event's state, if the response included it (STALE and RESULT_CONFLICT). */
   readonly state: State;
   /**
-   * With UNAVAILABLE of a claim: the failure policy in force for its consumer, and
-   * FAIL_CLOSED where that gave no answer: the journal is full, the server refused, or
-   * the key is known. `policy` sets it too when the server cannot be reached.
+   * The consumer's effective failure policy, set when a claim is UNAVAILABLE. It is FAIL_CLOSED if the claim could
+   * not fail open because the journal is full, the server rejected it, or the client knows the event. `policy` also
+   * sets it when the server is unreachable.
    */
   readonly onUnavailable: OnUnavailable | undefined;
-  /** This call certainly changed nothing, on none of its tries. See `outcomeUnknown`. */
+  /** True if it is certain that no try of this call changed anything. See `outcomeUnknown`. */
   readonly notApplied: boolean;
-  /** Of `do`: its handler ran to its end, and what became of the completion is this error. */
+  /** True if the handler of `do` finished and this error is about storing its completion. */
   readonly applied: boolean;
 
   constructor(facts: ErrorFacts) {
@@ -151,10 +150,7 @@ export class WarifuError extends Error {
     this.applied = facts.applied ?? false;
   }
 
-  /**
-   * The call may or may not have been applied. Sending it again with the same attempt ID
-   * is safe and finds out.
-   */
+  /** True if the call may have been applied. To find out, resend it with the same attempt ID, which is safe. */
   get outcomeUnknown(): boolean {
     return !this.notApplied;
   }

@@ -1,62 +1,54 @@
 /** What is claimed, what is answered, and what is kept. */
 
-/** One business event of one consumer. */
+/** A business event, as seen by one consumer. */
 export interface WarifuEvent {
-  /** The logical handler: 1-128 characters of `[A-Za-z0-9._/-]`. */
+  /** The name of the logical handler that deduplicates the event: 1-128 characters of `[A-Za-z0-9._/-]`. */
   readonly consumer: string;
-  /**
-   * The event's own stable ID: 1-512 bytes of UTF-8, compared byte for byte. It must be
-   * the same on every redelivery.
-   */
+  /** The event's ID: 1-512 bytes of UTF-8, compared byte for byte. It must be the same on every redelivery. */
   readonly id: string;
   /**
-   * Fingerprints of the content, at most 8, no scheme twice. They tell a redelivery
-   * from another event that reuses the ID.
+   * Up to 8 fingerprints of the content, each under a different scheme. They distinguish a redelivery from a
+   * different event with the same ID.
    */
   readonly digests?: readonly Digest[];
   /**
-   * When the event was made; the same on every redelivery. With it, events older than
-   * what is remembered are found out (TOO_OLD).
+   * When the event was created. It must be the same on every redelivery. It lets the server detect an event that is
+   * older than the retention (TOO_OLD).
    */
   readonly time?: Date;
 }
 
 /** A fingerprint of an event's content under a named scheme. */
 export interface Digest {
-  /** 1-64 characters, with its version: "sha256/order.v2". */
+  /** The scheme's name with its version, such as "sha256/order.v2": 1-64 characters. */
   readonly scheme: string;
-  /** 1-64 bytes. */
+  /** The fingerprint: 1-64 bytes. */
   readonly value: Uint8Array;
 }
 
-/** The one answer to a claim. Only GRANTED lets the caller act, and UNPROTECTED. */
+/** The decision on a claim. Only GRANTED and UNPROTECTED allow the caller to process the event. */
 export type Decision = Claim["decision"];
 
-/** The state of an event as the server keeps it; UNKNOWN where an answer did not say. */
+/** The state of an event on the server. UNKNOWN means that the response did not include it. */
 export type State = "UNKNOWN" | "ABSENT" | "IN_PROGRESS" | "RELEASED" | "IN_DOUBT" | "COMPLETED" | "FORGOTTEN";
 
-/** Why a grant follows an earlier attempt's; NONE for the first grant of an event. */
+/** Why the event was granted again after an earlier attempt. NONE for the first grant. */
 export type Takeover = "NONE" | "LEASE_LAPSED" | "RELEASED";
 
-/**
- * How an event ended, for good: its effect happened, or it was refused for a business
- * reason. Both are replayed.
- */
+/** An event's final outcome: its effect happened, or it was rejected for a business reason. Both are replayed. */
 export type Outcome = "SUCCEEDED" | "REJECTED";
 
 /**
- * Why a completed event has no body to replay. The event is done all the same and must
- * not run again.
+ * Why a completed event has no body to replay. The event is still completed and must not run again.
  *
- * - TOO_LARGE: larger than the consumer's limit.
- * - SHREDDED: destroyed on purpose.
- * - BATCH_BUDGET: the bodies of one reply were larger than 1 MiB together, or this one
- *   longer than the 64 KiB that a client remembers by itself.
- * - STORE_FULL: the store was short of space and kept the outcome only.
- * - UNREADABLE: the server cannot decrypt it now, and may later; or it had no key to
- *   encrypt it with, and kept the outcome only.
- * - UNPROTECTED: the event was handled while the store could not be asked, and nobody
- *   knows what it left.
+ * - TOO_LARGE: the body exceeded the consumer's limit.
+ * - SHREDDED: the body was deliberately destroyed.
+ * - BATCH_BUDGET: the bodies in one response exceeded 1 MiB in total, or this body exceeded the 64 KiB that a client
+ *   caches.
+ * - STORE_FULL: the store was low on space and kept only the outcome.
+ * - UNREADABLE: the server cannot decrypt the body at present, or it had no encryption key and kept only the
+ *   outcome.
+ * - UNPROTECTED: the event was processed while the store was unavailable, and its result is unknown.
  */
 export type Omission =
   | "NONE"
@@ -67,10 +59,10 @@ export type Omission =
   | "UNREADABLE"
   | "UNPROTECTED";
 
-/** The right to act on one event. It is data, and may be kept and passed on. */
+/** Permission to process one event. It is plain data that you can keep and pass on. */
 export type Grant = ProtectedGrant | UnprotectedGrant;
 
-/** A grant of the server. */
+/** A grant from the server, with a lease and a fencing token. */
 export interface ProtectedGrant {
   readonly unprotected: false;
   readonly consumer: string;
@@ -78,24 +70,24 @@ export interface ProtectedGrant {
   /** The UUID of this attempt. */
   readonly attemptId: string;
   /**
-   * Strictly larger at every grant of an event. Pass it to your own resources and let
-   * them refuse a smaller one than they have seen.
+   * The fencing token, which increases with every grant of the event. Pass it to the resources that you write to,
+   * and have them reject a token lower than the highest that they have seen.
    */
   readonly fence: bigint;
-  /** 1 for the first attempt at this event. */
+  /** The attempt's number, starting at 1 for each event. */
   readonly attempt: number;
   readonly takeover: Takeover;
   /**
-   * When the lease ends at the latest, in milliseconds of `leaseClock()`: counted from
-   * when the request was sent, plus what the server says it waited before it decided,
-   * so that the true end is not earlier. 0 when `recorded` is set.
+   * When to treat the lease as expired, in `leaseClock()` milliseconds. It counts from when the request was sent,
+   * plus the wait that the server reports, so the lease never expires earlier on the server. It is 0 if `recorded`
+   * is set.
    */
   readonly leaseUntilMs: number;
-  /** The completion given with `record` is stored. */
+  /** True if the completion passed to `record` is stored. */
   readonly recorded: boolean;
 }
 
-/** A grant that nobody gave: there is no lease and no fence. */
+/** A grant for a run that fails open during an outage. It has no lease and no fencing token. */
 export interface UnprotectedGrant {
   readonly unprotected: true;
   readonly consumer: string;
@@ -104,103 +96,99 @@ export interface UnprotectedGrant {
   readonly attemptId: string;
 }
 
-/** The outcome of an attempt and what duplicates replay. */
+/** The outcome of an attempt, and the result to replay to duplicates. */
 export interface Completion {
-  /** SUCCEEDED when left out. */
+  /** Default: SUCCEEDED. */
   readonly outcome?: Outcome;
   /**
-   * At most the consumer's limit (256 KiB by default); a text is stored as UTF-8. A
-   * larger one is not stored: the event is completed with TOO_LARGE and the body's
-   * SHA-256.
+   * The result, up to the consumer's limit (256 KiB by default). A string is stored as UTF-8. A larger body is not
+   * stored, and the event is completed with TOO_LARGE and the body's SHA-256.
    */
   readonly body?: Uint8Array | string;
   /** At most 255 characters. */
   readonly contentType?: string;
-  /** At most 16 entries, 4 KiB together. */
+  /** At most 16 entries and 4 KiB in total. */
   readonly metadata?: Readonly<Record<string, string>>;
 }
 
-/** What the completing attempt left. */
+/** The stored outcome and result of a completed event. */
 export interface Stored {
   readonly outcome: Outcome;
   readonly body: Uint8Array;
   readonly contentType: string;
   readonly metadata: Readonly<Record<string, string>>;
-  /** Why `body` is empty. */
+  /** Why `body` was omitted, or NONE. */
   readonly omitted: Omission;
-  /** In the store's time; undefined for what this call completed. */
+  /** When the event was completed, by the store's clock. Undefined if this call completed it. */
   readonly completedAt: Date | undefined;
 }
 
 interface Answer {
-  /** The sender of the event may stop sending it. */
+  /** True if the sender can stop sending the event, so you can acknowledge the message. */
   readonly accepted: boolean;
-  /**
-   * The client answered from what it knows itself, while the server could not be asked
-   * or does not know of it yet.
-   */
+  /** True if the client decided from its own state, because the server was unavailable or does not have that state yet. */
   readonly local: boolean;
   /**
-   * Until when the event is remembered, in the store's time, as things stand; undefined
-   * when nothing is kept or it never expires.
+   * When the event's record is currently due to expire, by the store's clock. Undefined if there is no record or it
+   * never expires.
    */
   readonly expiresAt: Date | undefined;
 }
 
-/** This attempt may act until its lease ends. */
+/** This attempt may process the event until its lease expires. */
 export interface Granted extends Answer {
   readonly decision: "GRANTED";
   readonly grant: ProtectedGrant;
 }
 
-/** Done before: use the stored result and ack. */
+/** The event is already completed. Use the stored result and acknowledge the message. */
 export interface Duplicate extends Answer {
   readonly decision: "DUPLICATE";
   readonly stored: Stored;
-  /** It was this attempt that completed. */
+  /** True if this same attempt completed the event. */
   readonly ownAttempt: boolean;
 }
 
-/** Another attempt holds a live lease; come back later. */
+/** Another attempt holds a live lease. Retry later. */
 export interface InProgress extends Answer {
   readonly decision: "IN_PROGRESS";
-  /** When asking again may help; 0 when nobody said. */
+  /** How long to wait before retrying, or 0 if unspecified. */
   readonly retryAfterMs: number;
 }
 
-/** The event ID is known with other content; stop. */
+/** The event ID was already used for different content. Do not process the event. */
 export interface Mismatch extends Answer {
   readonly decision: "MISMATCH";
 }
 
-/** Nobody knows whether the effect happened; do not act. */
+/** It is unknown whether an earlier attempt had its effect. Do not process the event. */
 export interface InDoubt extends Answer {
   readonly decision: "IN_DOUBT";
-  /** When asking again may help; 0 when nobody said. */
+  /** How long to wait before retrying, or 0 if unspecified. */
   readonly retryAfterMs: number;
 }
 
-/** Older than what is remembered; do not treat it as new. */
+/** The event is so old that its record may have expired. Do not treat it as new. */
 export interface TooOld extends Answer {
   readonly decision: "TOO_OLD";
 }
 
 /**
- * Nobody can be asked and the policy is to fail open. Where there is a grant the caller
- * may act, and nothing keeps others from it. `record` has none.
+ * Warifu is unavailable and the policy is to fail open. If there is a grant, the caller may process the event, but
+ * other workers may process it too. `record` returns no grant.
  */
 export interface Unprotected extends Answer {
   readonly decision: "UNPROTECTED";
   readonly grant: UnprotectedGrant | undefined;
 }
 
-/** The answer to a claim, told apart by `decision`. */
+/** The result of a claim. Switch on `decision`. */
 export type Claim = Granted | Duplicate | InProgress | Mismatch | InDoubt | TooOld | Unprotected;
 
-/** A claim's answer that keeps its caller from acting, and gives it nothing. */
+/** A decision that neither allows processing nor has a stored result. */
 export type Refusal = InProgress | Mismatch | InDoubt | TooOld;
 
-/** This call ran the handler to its end, and its completion is stored. */
+/** This call ran the handler, and its completion is stored. */
 export interface Applied {
   readonly decision: "GRANTED";
   readonly accepted: true;
@@ -208,17 +196,17 @@ export interface Applied {
   readonly expiresAt: Date | undefined;
 }
 
-/** This call ran the handler to its end, unprotected, and that is journaled. */
+/** This call ran the handler without protection from duplicates, and the run is journaled. */
 export interface AppliedUnprotected {
   readonly decision: "UNPROTECTED";
   readonly accepted: true;
   readonly stored: Stored;
 }
 
-/** How an event ended for `do`, told apart by `decision`. */
+/** The result of `do`. Switch on `decision`. */
 export type Result = Applied | AppliedUnprotected | Duplicate | Refusal;
 
-/** What the server keeps of one event. */
+/** The server's record of one event. */
 export interface EventRecord {
   readonly state: Exclude<State, "UNKNOWN">;
   readonly attemptId: string;
@@ -228,12 +216,12 @@ export interface EventRecord {
   readonly digestSchemes: readonly string[];
   readonly claimedAt: Date | undefined;
   readonly grantedAt: Date | undefined;
-  /** In the store's time. */
+  /** When the lease expires, by the store's clock. */
   readonly leaseUntil: Date | undefined;
   readonly expiresAt: Date | undefined;
   readonly eventTime: Date | undefined;
-  /** With COMPLETED. */
+  /** The outcome and result, if the state is COMPLETED. */
   readonly stored: Stored | undefined;
-  /** A lapsed lease puts the event in doubt. */
+  /** True if lease expiry puts the event in doubt. */
   readonly hold: boolean;
 }

@@ -1,32 +1,29 @@
 /**
- * `@warifu/client/express`: idempotency keys for Express, and for anything else whose
- * handlers are `(req, res, next)` over Node's server.
+ * `@warifu/client/express`: idempotency keys for Express and other frameworks with `(req, res, next)` handlers on
+ * Node's HTTP server.
  *
  * ```ts
  * app.use(authenticate, idempotent({ backend: client, consumer: "orders-api", principal: (req) => req.account }));
  * app.use(express.json());
  * ```
  *
- * A request that comes again with the same `Idempotency-Key` gets the first one's
- * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, a stream, or one whose head the handler
- * flushes is sent as it is made, without its end until it is stored, and the connection
- * is cut when it is not. To a client of HTTP/1.0 a cut looks like an end, and to Node's
- * fetch too when the response says `Connection: close`.
+ * A request that repeats an `Idempotency-Key` gets the first response, and the handler does not run again. The
+ * middleware stores a response before it finishes sending it. If the response exceeds `responseBytesMax`, is a
+ * stream or has its headers flushed, it is sent as it is written and only its end is held back. If storing then
+ * fails, the middleware closes the connection. An HTTP/1.0 client mistakes that for a complete response. So does
+ * Node's fetch if the response has `Connection: close`.
  *
- * Put it before body parsers: it reads the body as it came, and parsers behind it find it
- * as if it had just come. A parser before it has to keep the bytes, as
- * `express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } })` does, or
- * `express.raw()`, or `rawBody: true` in NestJS. Where they are gone, every request is
- * answered 500 and the log names the fix. What changes a response for one client only belongs
- * before it too: authentication, CORS, compression.
+ * Mount the middleware before body parsers. It reads the raw body and leaves it readable for them. A parser that
+ * runs earlier must keep the bytes: use `express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } })`,
+ * `express.raw()`, or `rawBody: true` in NestJS. Otherwise every request gets a 500 response, and the log explains
+ * the fix. Also mount client-specific middleware earlier, such as authentication, CORS and compression.
  *
- * A handler that has begun is not ended because its client went away, and reads the body
- * all the same. Body parsers do not when they run later than the middleware by then: put
- * them directly behind it. What gives up by itself when the client is gone, as
- * `res.sendFile` and `pipeline` do, leaves the key as an error would. An error that it
- * passes on is answered by the error handlers behind it, and that answer is judged as any
- * other. Who takes the connection away (`res.socket`) takes the response away.
+ * A running handler continues if its client disconnects, and can still read the body. Body parsers skip the body if
+ * the client disconnects before they start, so mount them directly after this middleware. Functions that stop on a
+ * disconnect, such as `res.sendFile` and `pipeline`, leave the key in the same state as an error does.
+ *
+ * An error that the handler passes to `next` goes to your error handlers, and their response is treated like any
+ * other. If the handler takes over the connection (`res.socket`), the middleware cannot store the response.
  *
  * @module
  */
@@ -42,9 +39,9 @@ import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 export * from "./http/shared.js";
 
 /**
- * Returns the middleware.
+ * Creates the middleware.
  *
- * @throws TypeError that names all that is wrong with the options
+ * @throws TypeError that lists every invalid option.
  */
 export function idempotent(options: IdempotencyOptions<Request>): RequestHandler {
   const settings = settingsOf(options, nodeStatusMax);

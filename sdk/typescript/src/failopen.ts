@@ -127,7 +127,7 @@ class FailingOpen implements FailOpen {
       return opens ? this.#failOpen(q, policy, why) : this.#failClosed(q, policy, why);
     }
     const told = new Failure("claim", "UNAVAILABLE");
-    told.detail = "the store cannot be asked";
+    told.detail = "the store is unavailable";
     if (!closed || (this.#policies.own !== "FAIL_CLOSED" && policy.version === "")) return this.#failOpen(q, policy, told);
     // A server that does not know on_unavailable, or goes by another policy than the one
     // it told: a client is never looser than that.
@@ -216,7 +216,7 @@ class FailingOpen implements FailOpen {
     } catch (error) {
       // The journal takes it for unknown by itself, once this client is gone.
       if (r !== undefined) this.#unprotected.put(r);
-      this.#core.config.logger.warn("warifu: an unprotected run could not be journaled as unknown", { consumer: grant.consumer, error });
+      this.#core.config.logger.warn("warifu: cannot journal an unprotected run as unknown", { consumer: grant.consumer, error });
     }
   }
 
@@ -250,14 +250,14 @@ class FailingOpen implements FailOpen {
     const { runs } = this.#unprotected;
     const closed = await runs.close().then(
       () => undefined,
-      (e: unknown) => journalError("BROKEN", "it could not be closed", e),
+      (e: unknown) => journalError("BROKEN", "close failed", e),
     );
     if (open + waiting === 0) {
       if (closed !== undefined) throw closed;
       return;
     }
     const { place } = runs.journal;
-    const where = place === "" ? "lost, because the journal was in memory" : `kept in ${place} and reconciled by the next client that has it`;
+    const where = place === "" ? "lost because the journal was in memory" : `kept in ${place} for the next client to reconcile`;
     const detail = `${String(open + waiting)} unprotected runs are not reconciled; they are ${where}`;
     throw journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
   }
@@ -270,7 +270,7 @@ function unprotected(inHand: InHand | undefined): Claim {
 
 function stale(op: Op): Failure {
   const f = answered(op, "STALE");
-  f.detail = "the unprotected run has ended already, or is another client's";
+  f.detail = "the unprotected run has ended or belongs to another client";
   return f;
 }
 
@@ -278,7 +278,7 @@ function stale(op: Op): Failure {
 function notBegun(scope: Scope, why: Failure, e: unknown): Failure {
   if (scope.signal?.aborted === true) return ended(scope, "claim", !why.notApplied);
   why.cause = e;
-  return staysClosed(why, e instanceof Error ? e.message : "the run could not be journaled");
+  return staysClosed(why, e instanceof Error ? e.message : "cannot journal the run");
 }
 
 /** Adds to an outage why the claim does not fail open. */

@@ -116,7 +116,7 @@ export function failedCall(op: Op, error: unknown): Failure {
 
 /** The failure of one item of a batch that was not answered as it should be. */
 export function failedItem(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
-  return isItemError(result) ? itemFailure(op, result.value) : distrust(op, "an item without an answer");
+  return isItemError(result) ? itemFailure(op, result.value) : distrust(op, "an item has no result");
 }
 
 function isItemError(r: { readonly case?: string | undefined }): r is { readonly case: "error"; readonly value: ItemError } {

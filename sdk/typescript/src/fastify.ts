@@ -6,18 +6,18 @@
  * await app.register(idempotency, { backend: client, consumer: "orders-api", principal: (req) => req.account });
  * ```
  *
- * A request that comes again with the same `Idempotency-Key` gets the first one's
- * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, or a stream, is sent as it is made, without
- * its end until it is stored, and the connection is cut when it is not.
+ * A request that repeats an `Idempotency-Key` gets the first response, and the handler does not run again. The
+ * plugin stores a response before it finishes sending it. If the response exceeds `responseBytesMax` or is a stream,
+ * it is sent as it is written and only its end is held back. If storing then fails, the plugin closes the
+ * connection.
  *
- * It is for all routes of the instance that it is registered in, and for those declared
- * after it. Key, principal and body are looked at before the body is parsed: authenticate
- * in an `onRequest` hook. The key is claimed when the body has been parsed and validated,
- * before the handler, so that a request that is not valid uses up no key. Headers that
- * were set by then are made anew for every response; those of later hooks are the
- * handler's, and so is compression in an `onSend` hook. What is answered without the
- * handler passes `onSend` hooks by.
+ * The plugin applies to all routes of the instance that registers it, including routes declared later. It reads the
+ * key, principal and body before Fastify parses the body, so authenticate in an `onRequest` hook. It claims the key
+ * after parsing and validation, so an invalid request does not use up a key.
+ *
+ * Headers set before the claim are generated again for every response. Headers from later hooks, and compression in
+ * an `onSend` hook, count as part of the handler's response. Responses that the plugin sends without running the
+ * handler bypass `onSend` hooks.
  *
  * @module
  */
@@ -41,10 +41,7 @@ interface Begun {
   readonly found: Found;
 }
 
-/**
- * The plugin; `register` fails with a TypeError that names all that is wrong with the
- * options.
- */
+/** The Fastify plugin. If any options are invalid, `register` fails with a TypeError that lists them. */
 export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyRequest>> = (app, options, done) => {
   let settings: Reading<FastifyRequest>;
   try {

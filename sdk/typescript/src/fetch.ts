@@ -1,17 +1,17 @@
 /**
- * `@warifu/client/fetch`: idempotency keys for handlers of fetch requests, in workers,
- * Deno, Bun and Node.
+ * `@warifu/client/fetch`: idempotency keys for fetch handlers in workers, Deno, Bun and Node.
  *
  * ```ts
  * const createOrder = idempotent({ backend: client, consumer: "orders-api", principal }, handler);
  * export default { fetch: createOrder };
  * ```
  *
- * A request that comes again with the same `Idempotency-Key` gets the first one's
- * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, or a stream, is sent as it is made, without
- * its end until it is stored. Headers of an outer framework belong outside: all of the
- * response's are stored, but for those that never are.
+ * A request that repeats an `Idempotency-Key` gets the first response, and the handler does not run again. The
+ * wrapper stores a response before it finishes sending it. If the response exceeds `responseBytesMax` or is a
+ * stream, it is sent as it is written and only its end is held back.
+ *
+ * The wrapper stores all response headers except those that are never replayed. Add an outer framework's headers
+ * outside the wrapper.
  *
  * @module
  */
@@ -24,11 +24,10 @@ import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView }
 export * from "./http/shared.js";
 
 /**
- * Returns the handler under idempotency keys. It gets the request with its body from
- * memory and a signal that is aborted when the lease is lost; further arguments, such as
- * a worker's environment, are passed on.
+ * Wraps a handler with idempotency keys. The handler receives the request with a buffered body and a signal that
+ * aborts when the lease is lost. Further arguments, such as a worker's environment, are passed through.
  *
- * @throws TypeError that names all that is wrong with the options
+ * @throws TypeError that lists every invalid option.
  */
 export function idempotent<Rest extends readonly unknown[]>(
   options: IdempotencyOptions<Request>,

@@ -5,15 +5,15 @@
  * app.use("/orders/*", idempotent({ backend: client, consumer: "orders-api", principal: (c) => c.get("account") }));
  * ```
  *
- * A request that comes again with the same `Idempotency-Key` gets the first one's
- * response instead of a second run. A response is stored before its end is sent; one that
- * is larger than `responseBytesMax`, or a stream, is sent as it is made, without
- * its end until it is stored, and broken off when it is not.
+ * A request that repeats an `Idempotency-Key` gets the first response, and the handler does not run again. The
+ * middleware stores a response before it finishes sending it. If the response exceeds `responseBytesMax` or is a
+ * stream, it is sent as it is written and only its end is held back. If storing then fails, the middleware aborts
+ * the response.
  *
- * Put it before whatever reads the body: where it was read by something other than
- * `c.req.arrayBuffer()`, every request is answered 500. What changes a response for one
- * client only belongs before it too: authentication, CORS, compression. An error that the
- * handler throws is answered by `app.onError`, and that answer is judged as any other.
+ * Mount the middleware before anything that reads the body. If earlier code reads the body other than with
+ * `c.req.arrayBuffer()`, every request gets a 500 response. Mount client-specific middleware earlier, such as
+ * authentication, CORS and compression. An error that the handler throws goes to `app.onError`, whose response is
+ * treated like any other.
  *
  * @module
  */
@@ -31,9 +31,9 @@ import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView }
 export * from "./http/shared.js";
 
 /**
- * Returns the middleware. `release`, `fail`, `grantOf` and `signalOf` take the context.
+ * Creates the middleware. In handlers, pass the Hono context to `release`, `fail`, `grantOf` and `signalOf`.
  *
- * @throws TypeError that names all that is wrong with the options
+ * @throws TypeError that lists every invalid option.
  */
 export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Context<E>>): MiddlewareHandler<E> {
   const settings = settingsOf(options, webStatusMax);

@@ -1,13 +1,16 @@
 /**
- * Client for Warifu: who may act on an event, once. See `createClient`.
+ * The client for Warifu, an event deduplication and idempotency-key service. Start with `createClient`.
  *
- * At most one attempt holds a live lease of an event, and once a completion is
- * acknowledged every later claim is answered with it, as long as the event is remembered.
- * A lease cannot stop a worker that was paused from acting late, and a crash between an
- * effect and its completion leaves open whether it happened. So one effect for each event
- * takes one of these: write it in the transaction that notes the event
- * (`@warifu/client/pg`), let the resource refuse a `fence` that is not above the last one,
- * make the effect idempotent, or give a counterparty that deduplicates the event's ID.
+ * At most one attempt holds a live lease on an event. After the server confirms a completion, every later claim
+ * returns it until the event's record expires.
+ *
+ * A lease cannot stop a paused worker from acting late. After a crash between an effect and its completion, Warifu
+ * cannot know whether the effect happened. To get exactly one effect per event, do one of the following:
+ *
+ * - Write the effect in the transaction that records the event (`@warifu/client/pg`).
+ * - Have the resource check the fencing token and reject a `fence` that is not above the last one.
+ * - Make the effect idempotent.
+ * - Pass the event ID to a downstream service that deduplicates.
  *
  * @packageDocumentation
  */

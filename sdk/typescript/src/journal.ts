@@ -8,57 +8,59 @@ export const journalBytesDefault = 16 << 20;
 export const journalBytesMin = 64 << 10;
 
 /**
- * Keeps entries for one client, which alone decides what they are and when they go. A
- * journal is open when it is given to a client, and closed by that client. Implement it
- * over whatever keeps a value under a number: in IndexedDB, `put` is a transaction of
- * durability "strict", and resolves at its `complete` event.
+ * Stores one client's unprotected runs until they are reconciled with the server. Pass an open journal to the
+ * client, which manages the entries and closes it. You can implement a journal on any store that maps numbers to
+ * bytes. In IndexedDB, for example, `put` is a transaction with durability "strict" that resolves at its `complete`
+ * event.
  *
- * What it promises:
+ * An implementation must follow these rules:
  *
- * - When `put` has resolved, the entry is durable: after a crash at any moment `recover`
- *   gives it, or what was put under the same ID later. When `put` rejects, or the crash
- *   comes first, the entry may be there or not, whole or not at all.
- * - Calls take effect in the order in which they were made, also those that nobody
- *   waited for: after `put(1, a)` and `put(1, b)` it has b, or a, or neither, and b for
- *   certain once the second has resolved.
- * - `remove` may be lost in a crash. Then a run is reconciled once more, which does no
- *   harm; losing an entry would.
- * - It holds at most `bytesMax` bytes of `data` and 40 bytes for each entry at a time:
- *   the client sees to that.
+ * - When `put` resolves, the entry is durable. After any crash, `recover` returns it or a later entry with the same
+ *   ID. If `put` rejects or a crash comes first, the entry is either complete or absent.
+ * - Calls take effect in the order in which they were made, even if they are not awaited. After `put(1, a)` and
+ *   `put(1, b)`, the journal has b, a or neither. Once the second call resolves, it has b.
+ * - A crash may undo a `remove`. The run is then reconciled again, which is harmless.
  *
- * A call that rejects with a `WarifuError` of the reason FULL says that there is no space
- * now. After any error the claim fails closed, and the next one tries again.
+ * The client stays within `bytesMax`, counting each entry's `data` plus 40 bytes. To report a lack of space, reject
+ * with a `WarifuError` whose reason is FULL. After any error, the claim fails closed and the next claim tries the
+ * journal again.
  */
 export interface Journal {
-  /** Where it is, for messages to people; empty when what it holds is lost with the process. */
+  /** The journal's location, for error messages. Empty if the entries are lost when the process exits. */
   readonly place: string;
-  /** How many bytes the client may keep in it: at least 64 KiB. */
+  /** How many bytes the client may store, at least 64 KiB. */
   readonly bytesMax: number;
-  /** What an earlier client left, in ascending order of IDs. It is called once, first of all. */
+  /**
+   * Returns the entries that an earlier client left, in ascending ID order. The client calls it once, before any
+   * other method.
+   */
   recover(): readonly JournalEntry[];
-  /** Keeps an entry, in the place of the one of the same ID. Later IDs are larger. `data` is not changed any more. */
+  /**
+   * Stores an entry, replacing any with the same ID. New entries have increasing IDs. The client does not modify
+   * `data` afterwards.
+   */
   put(id: number, data: Uint8Array): Promise<void>;
-  /** Forgets entries; an ID that is not there is no error. */
+  /** Deletes entries. Unknown IDs are ignored. */
   remove(ids: readonly number[]): Promise<void>;
-  /** Waits for what is under way and gives the place back. No other call comes after it. */
+  /** Waits for operations in flight and releases the storage. The client makes no calls after it. */
   close(): Promise<void>;
 }
 
-/** One entry. */
+/** One journal entry. */
 export interface JournalEntry {
-  /** A safe integer above 0. */
+  /** A positive safe integer. */
   readonly id: number;
-  /** At most 1 MiB. It may hold event IDs and results in the clear. */
+  /** At most 1 MiB. It may contain unencrypted event IDs and results. */
   readonly data: Uint8Array;
 }
 
-/** What a journal is made with. */
+/** Options for a journal. */
 export interface JournalOptions {
-  /** At least 64 KiB; 16 MiB by default. When it is full, claims fail closed. */
+  /** The size limit, at least 64 KiB. Default: 16 MiB. When the journal is full, claims fail closed. */
   readonly bytesMax?: number;
 }
 
-/** The journal of a client that was given none: in memory, and lost with the process. */
+/** Creates an in-memory journal, which is the client's default. Its entries are lost when the process exits. */
 export function memoryJournal(options: JournalOptions = {}): Journal {
   // The client has all of it in memory anyway.
   const done = (): Promise<void> => Promise.resolve();
@@ -68,20 +70,19 @@ export function memoryJournal(options: JournalOptions = {}): Journal {
 /** The bound that the options ask for. It throws for one that cannot be. */
 export function journalBytes({ bytesMax = journalBytesDefault }: JournalOptions): number {
   if (!Number.isSafeInteger(bytesMax) || bytesMax < journalBytesMin) {
-    throw new TypeError(`warifu: journal: bytesMax must be a whole number, and ${String(journalBytesMin)} at least`);
+    throw new TypeError(`warifu: journal: bytesMax must be an integer of at least ${String(journalBytesMin)}`);
   }
   return bytesMax;
 }
 
 /**
- * Why a journal cannot be used.
+ * The reason for a JOURNAL error.
  *
- * - FULL: its bound or the disk's space is reached; it ends when runs are settled.
- * - BROKEN: it is closed, or its disk failed, for good.
- * - LOCKED: another client has it; give every one its own.
- * - DAMAGED: what it had acknowledged cannot be read. Move it away, examine it, and
- *   start with an empty one.
- * - NOT_RECONCILED: the client was closed, and runs remain in it.
+ * - FULL: the journal has reached its size limit, or the disk is full. Reconciling runs frees space.
+ * - BROKEN: the journal is closed, or its disk has failed permanently.
+ * - LOCKED: another client is using the journal. Give each client a separate one.
+ * - DAMAGED: an acknowledged entry is corrupt. Move the journal aside for inspection and start with an empty one.
+ * - NOT_RECONCILED: the client was closed with runs still in the journal.
  */
 export type JournalReason = "FULL" | "BROKEN" | "LOCKED" | "DAMAGED" | "NOT_RECONCILED";
 

@@ -1,4 +1,4 @@
-/** `do` for handlers that return a value: it is stored as JSON, and duplicates get it back. */
+/** A variant of `do` for handlers that return a value. The value is stored as JSON and returned to duplicates. */
 
 import type { ClaimOptions, Doer } from "./call.js";
 import { WarifuError } from "./error.js";
@@ -22,18 +22,20 @@ const rejectionsMax = 64;
 const rejectionNameMax = 64;
 
 /**
- * A kind of error that is a final business refusal. A handler that throws one, also as the
- * cause of another, rejects its event; it is stored as JSON under the name, and every
- * duplicate gets it back.
+ * Describes an error type that is a permanent business rejection. If a handler throws such an error, directly or as
+ * a `cause`, the event is rejected. The error is stored as JSON under `name` and returned to every duplicate.
  */
 export interface Rejection<E extends Error> {
-  /** Stored with the event: 1-64 bytes that stay the same as long as events are remembered, whatever the class is called. */
+  /**
+   * The stored name of the error type: 1-64 bytes. Keep it the same while events are retained, even if you rename
+   * the class.
+   */
   readonly name: string;
-  /** The error is of this kind. */
+  /** Reports whether the error is of this type. */
   is(error: unknown): error is E;
-  /** What is stored of it. */
+  /** Returns the value to store for the error. */
   encode(error: E): unknown;
-  /** Makes it of what was stored; what it throws means that it cannot. */
+  /** Rebuilds the error from the stored value, or throws if it cannot. */
   decode(value: unknown): E;
 }
 
@@ -45,31 +47,28 @@ export interface Codec<T> {
   decode(stored: unknown): T;
 }
 
-/** What `doJSON` takes beside the event and the handler. */
+/** Options for `doJSON`. */
 export interface JSONOptions<T, E extends Error> extends ClaimOptions {
-  /**
-   * Checks, or makes, the value from what was stored; what it throws means that the stored
-   * is no T. By default it is believed.
-   */
+  /** Validates or converts the stored value, and throws if it is not a T. By default the value is not checked. */
   readonly decode?: (value: unknown) => T;
   /** Gives duplicates the same type as the first caller. It takes precedence over `decode`. */
   readonly codec?: Codec<T>;
-  /** The errors of the handler that reject the event for good, and are given back to duplicates. */
+  /** The handler errors that reject the event permanently and are returned to duplicates. */
   readonly rejections?: readonly Rejection<E>[];
 }
 
-/** The event is done, by this call or before. */
+/** The event was completed, by this call or an earlier one. */
 export type Done = Applied | AppliedUnprotected | Duplicate;
 
 /**
- * How an event ended, told apart by `is`.
+ * The result of `doJSON`. Switch on `is`.
  *
- * - VALUE: what the handler returned, now or then.
- * - REJECTED: refused for good; `rejection` is the typed error where it is of a kind that
- *   was given, made of what was stored, for the first caller too.
- * - NO_RESULT: done, and its value cannot be given: omitted, over the limit, or no JSON of
- *   a T; `why` says which. Ack the message: it must not run again.
- * - REFUSED: the handler did not run; see `result.decision`.
+ * - VALUE: `value` is what the handler returned, in this call or an earlier one.
+ * - REJECTED: the event was rejected permanently. If the error is one of `rejections`, `rejection` is the typed
+ *   error. It is rebuilt from the stored form, also for the first caller.
+ * - NO_RESULT: the event is completed, but its value was omitted, is too large or cannot be decoded as a T. `why`
+ *   gives the cause. Acknowledge the message, because the event must not run again.
+ * - REFUSED: the handler did not run. See `result.decision`.
  */
 export type JSONResult<T, E extends Error> =
   | { readonly is: "VALUE"; readonly value: T; readonly result: Done }
@@ -78,13 +77,11 @@ export type JSONResult<T, E extends Error> =
   | { readonly is: "REFUSED"; readonly result: Refusal };
 
 /**
- * `do` for handlers that return a value. It throws as `do`. A value that JSON cannot write
- * comes to NO_RESULT: since the effect has happened the event is completed all the same,
- * without a body.
+ * Like `do`, but for a handler that returns a value. It throws the same errors. If the value cannot be encoded as
+ * JSON, the event is completed without a body, because its effect has happened. The result is then NO_RESULT.
  *
- * The first caller gets the handler's own value. Without a `codec`, a duplicate gets that value
- * after a JSON round trip: a Date becomes a string, a Map or Set becomes `{}`, and a class
- * instance becomes a plain object.
+ * The first caller gets the handler's own value. Without a `codec`, a duplicate gets that value after a JSON round
+ * trip: a Date becomes a string, a Map or Set becomes `{}`, and a class instance becomes a plain object.
  */
 export async function doJSON<T, E extends Error = never>(
   client: Doer,
@@ -128,7 +125,7 @@ function encoded(make: () => unknown): [completion: Completion, fault: string | 
     const value = make();
     // Of undefined and functions it is undefined, whatever the types say.
     const body = JSON.stringify(value, finite) as string | undefined;
-    if (body === undefined) throw new TypeError(`a value of type ${typeof value} is no JSON`);
+    if (body === undefined) throw new TypeError(`cannot encode a value of type ${typeof value} as JSON`);
     return [{ contentType: jsonType, body: utf8(body) }, undefined];
   } catch (error) {
     const why = messageOf(error);
@@ -138,7 +135,7 @@ function encoded(make: () => unknown): [completion: Completion, fault: string | 
 
 /** JSON would write null in its place, and duplicates would get that. */
 function finite(_: string, value: unknown): unknown {
-  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${String(value)} is no JSON`);
+  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`cannot encode ${String(value)} as JSON`);
   return value;
 }
 
@@ -158,9 +155,9 @@ function stored<T, E extends Error>(result: Done, options: JSONOptions<T, E>): J
 
 function read(s: Stored): unknown {
   if (s.omitted !== "NONE") throw new Error(`the body was omitted: ${s.omitted}`);
-  if (s.metadata[unencodableKey] !== undefined) throw new Error("it could not be encoded when it was made");
+  if (s.metadata[unencodableKey] !== undefined) throw new Error("the original value could not be encoded");
   const kind = (s.contentType.split(";")[0] ?? "").trim().toLowerCase();
-  if (kind !== jsonType) throw new Error(`it is stored as ${JSON.stringify(s.contentType.slice(0, 64))}, not as ${jsonType}`);
+  if (kind !== jsonType) throw new Error(`the stored content type is ${JSON.stringify(s.contentType.slice(0, 64))}, not ${jsonType}`);
   return JSON.parse(textOf(s));
 }
 

@@ -61,7 +61,7 @@ export class Keeper {
     });
     this.#beating = Promise.resolve();
     // A grant that says no end, as JavaScript's callers may have made it, has no lease.
-    if (!(leftMs > this.#marginMs)) this.#lose("its time ran out before it was extended");
+    if (!(leftMs > this.#marginMs)) this.#lose("it expired before renewal");
     else {
       this.#watch();
       this.#beating = this.#beat(leftMs);
@@ -100,7 +100,7 @@ export class Keeper {
   #watch(): void {
     this.#stopAlarm();
     this.#stopAlarm = alarm(this.#current.leaseUntilMs - this.#marginMs, () => {
-      this.#lose("its time ran out before it was extended");
+      this.#lose("it expired before renewal");
     });
   }
 
@@ -110,7 +110,7 @@ export class Keeper {
     this.#silence();
     const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail: why, notApplied: true, cause });
     this.#controller.abort(reason);
-    this.#client.logger.warn("warifu: a lease is lost", { consumer: this.#current.consumer, error: reason });
+    this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
 
   /**
@@ -127,11 +127,11 @@ export class Keeper {
       if (!(answer instanceof Failure)) {
         this.#watch();
       } else if (answer.kind === "STALE") {
-        this.#lose("it was taken over, or it ended", answer.error());
+        this.#lose("it expired or was taken over", answer.error());
         return;
       } else {
         const fields = { consumer: this.#current.consumer, error: answer.error() };
-        this.#client.logger.warn("warifu: a lease was not extended", fields);
+        this.#client.logger.warn("warifu: lease renewal failed", fields);
       }
       nextMs = nextBeat(this.#current.leaseUntilMs - leaseClock());
     }
@@ -149,11 +149,10 @@ interface Ending {
 }
 
 /**
- * A grant whose lease is kept: made by `hold`, for callers that do not use `do`.
+ * A grant whose lease is renewed in the background. `hold` returns one, for callers that do not use `do`.
  *
- * `await using` stops the heartbeats at the end of the block. It completes nothing and
- * releases nothing: what was neither completed nor released is left to the consumer's
- * policy when the lease ends, because nobody knows how far the work came.
+ * `await using` stops the renewals at the end of the block, but does not complete or release the grant. If you do
+ * neither, the effect is unknown, and the consumer's policy applies when the lease expires.
  */
 export class Lease implements AsyncDisposable {
   readonly #keeper: Keeper;
@@ -172,42 +171,45 @@ export class Lease implements AsyncDisposable {
     this.#ending = ending;
   }
 
-  /** The grant with the end of its lease as it is known. */
+  /** The grant, with the latest known lease expiry. */
   get grant(): ProtectedGrant {
     return this.#keeper.grant;
   }
 
-  /** Pass it to your own resources and let them refuse a smaller one than they have seen. */
+  /** The fencing token. Have the resources that you write to reject a token lower than the highest that they have seen. */
   get fence(): bigint {
     return this.#keeper.grant.fence;
   }
 
-  /** Aborted when the lease is lost: stop, and change nothing more. */
+  /** Aborts when the lease is lost. Stop and make no more changes. */
   get signal(): AbortSignal {
     return this.#keeper.signal;
   }
 
   /**
-   * The lease is not over, as far as is known. It is true to the clock also where the
-   * program was too busy for its timers, and `signal` comes late.
+   * True if the lease has not expired, as far as the client knows. It reads the clock, so it is accurate even if a
+   * blocked event loop delays `signal`.
    */
   get alive(): boolean {
     return this.#keeper.alive;
   }
 
-  /** Stops the heartbeats and stores the outcome; throws as the client's `complete`. */
+  /** Stops the renewals and stores the outcome. It throws the same errors as `Client.complete`. */
   async complete(completion: Completion = {}): Promise<void> {
     await this.#keeper.stop();
     await this.#ending.complete(this.#keeper.grant, completion);
   }
 
-  /** Stops the heartbeats and gives the grant back: nothing has happened. Throws as the client's `release`. */
+  /**
+   * Stops the renewals and releases the grant. Call it only if the attempt had no effect. It throws the same errors
+   * as `Client.release`.
+   */
   async release(): Promise<void> {
     await this.#keeper.stop();
     await this.#ending.release(this.#keeper.grant);
   }
 
-  /** Stops the heartbeats. */
+  /** Stops the renewals. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#keeper.stop();
   }

@@ -144,7 +144,7 @@ export function checkNames(op: Op, consumer: string, eventId: string, attemptId:
 }
 
 export function checkText(op: Op, field: string, text: string): Failure | undefined {
-  if (typeof text !== "string") return invalid(op, field, "a text"); // said by JavaScript's callers
+  if (typeof text !== "string") return invalid(op, field, "a string"); // said by JavaScript's callers
   return wellFormed(text) ? undefined : invalid(op, field, "valid UTF-8");
 }
 
@@ -160,7 +160,7 @@ function checkCompletion(op: Op, c: Completion): Failure | undefined {
   const { body } = c;
   if (typeof body === "string" && !wellFormed(body)) return invalid(op, "completion.result", "valid UTF-8");
   if (body !== undefined && typeof body !== "string" && !isBytes(body)) {
-    return invalid(op, "completion.result", "a text or bytes"); // said by JavaScript's callers
+    return invalid(op, "completion.result", "a string or bytes"); // said by JavaScript's callers
   }
   const outcome: string | undefined = c.outcome; // whatever JavaScript's callers say
   if (outcome !== undefined && outcome !== "SUCCEEDED" && outcome !== "REJECTED") {

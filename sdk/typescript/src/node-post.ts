@@ -76,7 +76,7 @@ function read(response: nodeHTTP.IncomingMessage, resolve: (reply: Reply) => voi
   });
   response.on("error", reject);
   response.on("close", () => {
-    reject(new Error("closed within the response"));
+    reject(new Error("closed during the response"));
   });
   response.on("end", () => {
     end(parts.joined());

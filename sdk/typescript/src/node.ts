@@ -1,5 +1,5 @@
 /**
- * What needs Node: a journal in files, and HTTP/2.
+ * Features that require Node: a file journal and an HTTP/2 transport.
  *
  * @packageDocumentation
  */

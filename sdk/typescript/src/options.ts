@@ -7,94 +7,94 @@ import type { FailurePolicy } from "./policy.js";
 import type { Reconciled } from "./settlement.js";
 import type { Tracing } from "./tracing.js";
 
-/** Everything has a default but the URL and the API key. */
+/** Options for `createClient`. Only the URL and the API key are required, and both can come from the environment. */
 export interface ClientOptions {
-  /** The server, "http://127.0.0.1:8080" for one. Default: WARIFU_URL, where there is an environment. */
+  /** The server's URL, such as "http://127.0.0.1:8080". Default: the environment variable WARIFU_URL. */
   readonly url?: string;
-  /** The credential, which also names the tenant. Default: WARIFU_API_KEY. */
+  /** The API key, which also identifies the tenant. Default: the environment variable WARIFU_API_KEY. */
   readonly apiKey?: string;
   /**
-   * Replaces the client's own way altogether: HTTP/2 by `http2Transport` of `@warifu/client/node`, or a
-   * server in the same process. The URL may then be missing, and the API key too, which
-   * is sent all the same where it is given.
+   * Replaces the built-in transport, for example with `http2Transport` from `@warifu/client/node` or an in-process
+   * server. `url` and `apiKey` are then optional and are not read from the environment. The client still sends
+   * `apiKey` if you set it.
    */
   readonly transport?: Transport;
   /**
-   * Makes the requests; `globalThis.fetch` for one, where a proxy or a test is set up for it.
-   * Default: Node's own HTTP client in Node, which takes half the time, and the global fetch
-   * elsewhere, and in a Node before 20.16.
+   * The function that sends requests. Pass `globalThis.fetch` if a proxy or a test stub is set up on it. Default:
+   * Node's HTTP client, which is faster, on Node 20.16 and newer, and the global fetch elsewhere.
    */
   readonly fetch?: typeof globalThis.fetch;
-  /** Bounds one try of one call; a call's own `timeoutMs` bounds all of them. Default: 5,000. */
+  /** The time limit for one try of a call. A call's `timeoutMs` limits all of its tries together. Default: 5,000. */
   readonly tryTimeoutMs?: number;
   readonly retry?: RetryPolicy;
   readonly batching?: Batching;
-  /** Default: AS_DECLARED. */
+  /** Whether claims fail open or closed during an outage. Default: AS_DECLARED. */
   readonly failurePolicy?: FailurePolicy;
   /**
-   * How many bytes of recently completed events of FAIL_OPEN consumers the client
-   * remembers, so that their duplicates are found also while nobody can be asked. 0:
-   * none. Default: 16 MiB. Clients without such consumers use none of it.
+   * The size of the cache of recently completed events, which detects duplicates during an outage. Only FAIL_OPEN
+   * consumers use it. 0 disables it. Default: 16 MiB.
    */
   readonly memoryBytes?: number;
   /** Where unprotected runs are kept until they are reconciled. Default: `memoryJournal()`. */
   readonly journal?: Journal;
-  /** Is told what became of each unprotected run, one after the other; again after a crash. */
+  /**
+   * Called with the reconciliation result of each unprotected run, one at a time. A run may be reported again after
+   * a crash.
+   */
   readonly onReconciled?: (reconciled: Reconciled) => void;
   /** How long `close` resends pending completions, and then how long it reconciles the journal. Default: 5,000. */
   readonly closeTimeoutMs?: number;
   /**
-   * Has `lookup` asked once more when it has no answer after so long, where the budget of
-   * resends pays for it; the first answer counts. Default: 0, never.
+   * Sends a second `lookup` request if the first has no response after this long and the retry budget allows it. The
+   * first response is used. Default: 0, which disables hedging.
    */
   readonly hedgingMs?: number;
   /**
-   * Where the client reports retries and lost leases; `console` fits. It is never given event
-   * IDs, results or keys. Default: nowhere.
+   * Receives reports of retries and lost leases. You can pass `console`. The client never logs event IDs, results or
+   * API keys. Default: no logging.
    */
   readonly logger?: Logger;
-  /** Has spans made of calls and requests: `tracing` of `@warifu/client/otel`. Default: none, at no cost. */
+  /** Creates spans for calls and requests. Pass `tracing()` from `@warifu/client/otel`. Default: no tracing. */
   readonly tracing?: Tracing;
 }
 
 /**
- * How a call without an answer is sent again, always with the same attempt ID. Received
- * refusals are never sent again.
+ * Configures retries of calls that got no decision. A retry always uses the same attempt ID. The client does not
+ * retry a definite rejection.
  *
- * A budget shared by all calls of the client keeps resends few when a server is down. It
- * counts calls, not requests: a resend costs one token, or two after a time-out; a success
- * earns a tenth. A client that has done little lately has 10 tokens, a busy one a tenth of
- * the calls that succeeded in the last 10 s, and completions half as many for themselves
- * when these are spent.
+ * All calls of a client share a retry budget, which limits the load on a failing server. The budget counts calls,
+ * not requests. A retry costs one token, or two after a timeout, and a success earns a tenth of a token. An idle
+ * client has 10 tokens, and a busy one has a tenth of its successful calls in the last 10 s. Completions have a
+ * further reserve of half that size.
  */
 export interface RetryPolicy {
-  /** How often a call is sent at most: 1-10. Default: 3. */
+  /** The maximum number of tries per call: 1-10. Default: 3. */
   readonly tries?: number;
   /**
-   * Before try n+1 the client waits a random share of min(`delayMaxMs`, `delayMinMs`·2ⁿ⁻¹),
-   * after what the server asked for. Default: 50.
+   * The initial backoff. Before try n+1, the client waits for any delay that the server requested, plus a random
+   * fraction of min(`delayMaxMs`, `delayMinMs`·2ⁿ⁻¹). Default: 50.
    */
   readonly delayMinMs?: number;
-  /** Default: 2,000, and at least `delayMinMs`. */
+  /** The maximum backoff. Default: 2,000, or `delayMinMs` if that is larger. */
   readonly delayMaxMs?: number;
 }
 
 /**
- * How concurrent calls share requests. A call goes out at once while a sender is free;
- * those that come while all are at work share the next request.
+ * Configures how concurrent calls are batched. A call is sent at once if a sender is free. Calls that arrive while
+ * all senders are busy share the next request.
  */
 export interface Batching {
-  /** How many calls one request carries at most: 1-500. Default: 500. */
+  /** The maximum number of calls in one request: 1-500. Default: 500. */
   readonly itemsMax?: number;
-  /** How many requests of a kind are under way at most: 1-64. Default: 2. */
+  /** The maximum number of requests in flight for each operation: 1-64. Default: 2. */
   readonly senders?: number;
 }
 
-/** What the client reports to. */
+/** Receives the client's log messages. */
 export interface Logger {
-  /** Of resends. */
+  /** Logs retries. */
   debug(message: string, fields: Readonly<Record<string, unknown>>): void;
-  /** Of what somebody may have to look at. */
+  /** Logs problems that may need attention. */
   warn(message: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
@@ -166,7 +166,7 @@ function faultsOf(c: Config): string[] {
     [c.hedgingMs >= 0, "hedging: must not be negative"],
     [/^[!-~]*$/.test(c.apiKey), "API key: not printable ASCII"],
     [c.transport !== undefined || isURL(c.url), "URL: want http(s)://host:port, as an argument or in WARIFU_URL"],
-    [c.transport !== undefined || c.apiKey !== "", "API key: missing; use apiKey or WARIFU_API_KEY"],
+    [c.transport !== undefined || c.apiKey !== "", "apiKey or WARIFU_API_KEY is required"],
   ];
   return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
 }

@@ -1,5 +1,5 @@
 /**
- * Spans of a client's calls and requests, by OpenTelemetry's API.
+ * OpenTelemetry tracing for a client's calls and requests.
  *
  * ```ts
  * import { createClient } from "@warifu/client";
@@ -8,9 +8,8 @@
  * const client = createClient({ tracing: tracing() });
  * ```
  *
- * Spans say what was asked for which consumer and how it ended. They never carry event IDs,
- * attempt IDs, digests, results, or texts that came from a handler, a server or something
- * between: those could hold any of them.
+ * Spans record the operation, the consumer and the outcome. They never contain event IDs, attempt IDs, digests or
+ * results. They also omit error text from handlers, servers and proxies, which could contain such data.
  *
  * @module
  */
@@ -21,9 +20,9 @@ import type { Tracing } from "./tracing.js";
 
 export type { Tracing, TracingOutcome, TracingSpan } from "./tracing.js";
 
-/** What spans are made with. */
+/** Options for `tracing`. */
 export interface TracingOptions {
-  /** Default: the global one, also where that is registered later. */
+  /** Default: the global provider, even if it is registered later. */
   readonly tracerProvider?: TracerProvider;
 }
 
@@ -31,23 +30,23 @@ export interface TracingOptions {
 const scope = "@warifu/client";
 
 /**
- * Makes the `tracing` option of a client: one span for each call, with those that `do`
- * makes below its own, and one for each request to the server that calls may share. Such a
- * request is a child of one of its calls, a sampled one if there is any, and linked to the
- * other sampled ones, at most 128; it takes that trace on to the server (W3C Trace Context,
- * whatever propagator is registered, and no baggage). Spans for each event can be many:
- * sample them.
+ * Creates the `tracing` option of a client. Each call gets a span, and the calls that `do` makes are children of its
+ * span. This can produce many spans, so use sampling.
  *
- * A handler works under the span of its `do`, where a context manager is registered that
- * follows asynchronous work. The spans of one call find each other without one.
+ * Each request to the server also gets a span. Because a request can carry several calls, its span is a child of one
+ * of them, preferably a sampled one. It links to at most 128 other sampled calls. The request propagates the trace
+ * to the server as W3C Trace Context without baggage, regardless of the registered propagator.
+ *
+ * If an asynchronous context manager is registered, a handler runs in the span of its `do`. The client's own spans
+ * do not need a context manager.
  */
 export function tracing(options: TracingOptions = {}): Tracing {
   return newTracing((options.tracerProvider ?? trace).getTracer(scope));
 }
 
 /**
- * The `around` option of a consumer: runs a message's attempts in the trace that its headers
- * name. It uses the global propagator and context manager.
+ * The `around` option of a consumer. It runs a message's attempts in the trace that the message's headers identify,
+ * using the global propagator and context manager.
  */
 export function continueTrace<T>(message: { readonly headers: Readonly<Record<string, string>> }, run: () => T): T {
   const headers = Object.fromEntries(Object.entries(message.headers).map(([name, value]) => [name.toLowerCase(), value]));

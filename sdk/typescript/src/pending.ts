@@ -154,7 +154,7 @@ export class Pending {
   /** Returns a failure if the completion is still pending. */
   async #deliver(scope: Scope, { grant, draft, expiresMs }: Entry): Promise<Failure | undefined> {
     if (leaseClock() >= expiresMs) {
-      this.#drop(grant, "it was pending for too long");
+      this.#drop(grant, "it was pending too long");
       return undefined;
     }
     const result = await this.#send(scope, grant, draft);

@@ -1,7 +1,6 @@
 /**
- * Makes the effect of an event and the note that it happened one transaction of the
- * caller's own database, by node-postgres. It needs no server, and shares its table with
- * the inbox of the Go SDK.
+ * An inbox for PostgreSQL, through node-postgres. It records an event and applies its effect in one transaction of
+ * your own database. It needs no Warifu server, and can share its table with the Go SDK's inbox.
  *
  * ```ts
  * const inbox = createInbox({ redeliveryWindowMs: 4 * 3_600_000 });
@@ -12,22 +11,19 @@
  * if (result.accepted) ack();
  * ```
  *
- * Of what a handler changes through the transaction it was given, and of nothing else: it
- * is committed exactly once for each event, as long as the event is remembered, together
- * with its outcome. Processes that are killed, replies that are lost and deliveries at the
- * same time change nothing about that. What a handler does elsewhere (mail, calls, another
- * database) happens once or more.
+ * Changes that a handler makes through the given transaction are committed exactly once per event, together with the
+ * outcome, for as long as the event is retained. This holds despite killed processes, lost responses and concurrent
+ * deliveries. Effects outside the transaction, such as email, API calls or writes to another database, happen at
+ * least once.
  *
- * The promise is the database's: one that loses commits after it has acknowledged them
- * loses record and effect together, and the next delivery makes both again. Nothing is
- * forgotten where no sweep runs.
+ * The guarantee depends on the database. If it loses an acknowledged commit, it loses both the record and the
+ * effect, and the next delivery applies both again. Expired records are deleted only if you run a sweep.
  *
- * Connections that break while they are idle in a pool are the pool's event "error", which
- * ends a process where nobody listens: `pool.on("error", …)`, as node-postgres has it. A
- * pooler before the database may give a connection for one transaction at a time: nothing
- * here outlives one, and no statement is prepared by a name.
+ * Listen for the pool's "error" event with `pool.on("error", …)`. node-postgres emits it when an idle connection
+ * breaks, and the process exits if there is no listener. Transaction-mode connection poolers work, because the inbox
+ * uses no session state or named prepared statements.
  *
- * `disposition` and `dispositionOf` of `@warifu/client` say what becomes of the message.
+ * Use `disposition` and `dispositionOf` from `@warifu/client` to decide what to do with the message.
  *
  * @module
  */

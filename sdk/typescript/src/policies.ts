@@ -125,7 +125,7 @@ export class Policies {
       return jittered(answer.refreshMs, Math.random());
     }
     if (k.failures === 0 && !this.#core.life.signal.aborted) {
-      this.#core.config.logger.warn("warifu: a policy could not be had", { consumer, error: answer.error() });
+      this.#core.config.logger.warn("warifu: cannot load a policy", { consumer, error: answer.error() });
     }
     if (!answer.open || k.policy.version === "") {
       const { onUnavailable } = k.policy;
@@ -226,9 +226,9 @@ interface Learned {
 function readPolicy(consumer: string, r: GetPolicyResponse): Try<Learned> {
   const fault = checkVersion("policy", r.protocolVersion);
   if (fault !== undefined) return fault;
-  if (r.consumer !== consumer) return distrust("policy", "the reply is about another consumer");
+  if (r.consumer !== consumer) return distrust("policy", "the policy is for another consumer");
   const m = r.policy;
-  if (m === undefined || r.version === "") return distrust("policy", "the reply has no policy");
+  if (m === undefined || r.version === "") return distrust("policy", "the policy is missing");
   const policy: Policy = {
     consumer,
     version: r.version,

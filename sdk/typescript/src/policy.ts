@@ -1,50 +1,49 @@
 import type { OnUnavailable } from "./error.js";
 
 /**
- * What a client wants while nobody can be asked. AS_DECLARED: what the consumer's policy
- * says, and FAIL_CLOSED as long as that is not known. FAIL_CLOSED: nobody may act, and
- * the message comes again. FAIL_OPEN: also for consumers whose policy could not be
- * learned; those that declare FAIL_CLOSED stay closed.
+ * What a client does during an outage of the server or its store.
+ *
+ * - AS_DECLARED: follow the consumer's policy, and fail closed while that policy is unknown.
+ * - FAIL_CLOSED: process nothing. Claims throw, and the broker redelivers the message.
+ * - FAIL_OPEN: follow the consumer's policy, and fail open while that policy is unknown. A consumer that declares
+ *   FAIL_CLOSED still fails closed.
  */
 export type FailurePolicy = "AS_DECLARED" | OnUnavailable;
 
 /**
- * How claims of one consumer are decided, as far as the client knows. What the server
- * applies by itself, such as the default lease, is here to be looked at.
+ * A consumer's policy, as last loaded by the client. Settings that the server enforces, such as the default lease,
+ * are for information only.
  */
 export interface Policy {
   readonly consumer: string;
   /**
-   * Changes whenever the policy does. Empty when the policy was never learned: then
-   * `onUnavailable` is the client's own, `hold` is set, because that is the safe thing
-   * to assume, and all else is 0 or false.
+   * Changes whenever the policy does. It is empty if the client has never loaded the policy. In that case
+   * `onUnavailable` is the client's own setting, `hold` is true as the safe assumption, and all other fields are 0
+   * or false.
    */
   readonly version: string;
-  /** The consumer has a policy of its own; otherwise it is the tenant's. */
+  /** True if the consumer has its own policy, and false if it uses the tenant's. */
   readonly declared: boolean;
-  /** The failure policy in force: the stricter of the client's and the consumer's. */
+  /** The effective failure policy: the stricter of the client's and the consumer's. */
   readonly onUnavailable: OnUnavailable;
-  /**
-   * An event whose lease lapses is in doubt until an operator resolves it; otherwise it
-   * is granted again.
-   */
+  /** If true, an event whose lease expires is in doubt until an operator resolves it. If false, it is granted again. */
   readonly hold: boolean;
-  /** What a claim without `leaseMs` is given. */
+  /** The lease for a claim without `leaseMs`. */
   readonly leaseDefaultMs: number;
-  /** The longest lease that a claim may ask for. */
+  /** The longest lease that a claim can request. */
   readonly leaseMaxMs: number;
-  /** How long one grant may be extended in all. */
+  /** The longest total time for which one grant can be extended. */
   readonly holdMaxMs: number;
-  /** How long the upstream can redeliver. */
+  /** The redelivery window: how long the upstream can redeliver an event. */
   readonly windowMs: number;
-  /** How long events are remembered. */
+  /** How long events are retained. */
   readonly retentionMs: number;
-  /** How many attempts an event has before it is in doubt; 0: any number. */
+  /** The number of attempts after which an event is in doubt. 0 means unlimited. */
   readonly attemptsMax: number;
-  /** The longest body that is stored. */
+  /** The largest body that is stored. */
   readonly resultBytesMax: number;
-  /** Claims without a digest are refused. */
+  /** If true, the server rejects claims without a digest. */
   readonly digestRequired: boolean;
-  /** Digests that share no scheme agree. */
+  /** If true, digests with no scheme in common count as a match. */
   readonly acceptNoCommonScheme: boolean;
 }

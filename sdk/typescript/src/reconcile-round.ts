@@ -148,7 +148,7 @@ export class Pass {
       const reply = await this.#core.rpc.reconcile({ items }, { signal, timeoutMs: this.#core.config.tryTimeoutMs });
       results = reply.results;
       fault = checkVersion("reconcile", reply.protocolVersion);
-      if (results.length !== items.length) fault ??= distrust("reconcile", "another number of answers than items");
+      if (results.length !== items.length) fault ??= distrust("reconcile", "wrong number of results");
     } catch (e) {
       fault = failedCall("reconcile", e);
     }
@@ -168,7 +168,7 @@ export class Pass {
         return false;
       }
       const error = f.error();
-      this.#core.config.logger.warn("warifu: an unprotected run cannot be reconciled and is dropped", { consumer, error });
+      this.#core.config.logger.warn("warifu: dropped an unprotected run that cannot be reconciled", { consumer, error });
       this.#tell({ ...told, settlement: "NOT_SETTLED", error });
       return true;
     }
@@ -180,7 +180,7 @@ export class Pass {
       a.eventId !== eventId ||
       a.attemptId !== attemptId
     ) {
-      this.#kept = distrust("reconcile", "the reply is about another run, or says nothing");
+      this.#kept = distrust("reconcile", "the result is empty or for another run");
       return false;
     }
     this.#tell({ ...told, settlement: settlementOf(a.settlement), state: stateOf(a.state), findingId: a.findingId });

@@ -81,7 +81,7 @@ export class Reconciler {
   async #pauseAfter(f: Failure, failures: number): Promise<boolean> {
     const { signal } = this.#core.life;
     if (failures === 0 && !signal.aborted) {
-      this.#core.config.logger.warn("warifu: unprotected runs cannot be reconciled now", { error: f.error() });
+      this.#core.config.logger.warn("warifu: cannot reconcile unprotected runs yet", { error: f.error() });
     }
     if (!(await sleep(againMinMs / 2, signal, true))) return false;
     const bound = backoff(againMinMs, againMaxMs, failures);

@@ -17,7 +17,7 @@ import { wordOf } from "./word.js";
 /** The only one this client speaks. */
 const protocolVersion = 1;
 
-const unasked = "the reply is about another event";
+const unasked = "the result is for another event";
 
 interface Echo {
   readonly consumer: string;
@@ -53,7 +53,7 @@ function unknown(op: Op, what: string, n: number): Failure {
 export function readClaim(asked: Asked, r: wire.ClaimResponse, sentAtMs: number): Try<Claim> {
   const fault = checkEcho("claim", r, asked.event.consumer, asked.event.id);
   if (fault !== undefined) return fault;
-  if (r.accepted === undefined) return distrust("claim", "the reply does not say whether the event is accepted");
+  if (r.accepted === undefined) return distrust("claim", "accepted is missing");
   const { accepted } = r;
   const local = false;
   const expiresAt = dateOf(r.expiresAt);
@@ -85,9 +85,9 @@ export function readClaim(asked: Asked, r: wire.ClaimResponse, sentAtMs: number)
 }
 
 function readGrant(asked: Asked, g: wire.Grant | undefined, sentAtMs: number): Try<ProtectedGrant> {
-  if (g === undefined || g.fence <= 0n) return distrust("claim", "a grant without a fence");
-  if (g.attemptId !== asked.attemptId) return distrust("claim", "a grant to another attempt");
-  if (g.recorded !== asked.recording) return distrust("claim", "a grant that does not fit the claim");
+  if (g === undefined || g.fence <= 0n) return distrust("claim", "the grant has no fence");
+  if (g.attemptId !== asked.attemptId) return distrust("claim", "the grant is for another attempt");
+  if (g.recorded !== asked.recording) return distrust("claim", "the grant does not match the claim");
   return {
     unprotected: false,
     consumer: asked.event.consumer,
@@ -149,7 +149,7 @@ interface Named {
 export function readComplete(g: Named, r: wire.CompleteResponse): Failure | undefined {
   const fault = checkEcho("complete", r, g.consumer, g.eventId);
   if (fault !== undefined) return fault;
-  if (r.accepted === undefined) return distrust("complete", "the reply does not say whether the event is accepted");
+  if (r.accepted === undefined) return distrust("complete", "accepted is missing");
   return readStatus("complete", r.status, r.state);
 }
 
@@ -171,7 +171,7 @@ export function readLookup(consumer: string, eventId: string, r: wire.LookupResp
   if (k?.consumer !== consumer || k.eventId !== eventId) return distrust("lookup", unasked);
   const state = wordOf(pb.State, k.state);
   if (state === undefined) {
-    return k.state === pb.State.UNSPECIFIED ? distrust("lookup", "the reply has no state") : unknown("lookup", "state", k.state);
+    return k.state === pb.State.UNSPECIFIED ? distrust("lookup", "the state is missing") : unknown("lookup", "state", k.state);
   }
   const stored = state === "COMPLETED" ? readStored("lookup", k.result) : undefined;
   if (stored instanceof Failure) return stored;

@@ -24,7 +24,7 @@ export function or<T>(work: Promise<T>, signal: AbortSignal | undefined): Promis
 export async function timely(work: Promise<void>): Promise<void> {
   const over = new AbortController();
   const late = sleep(endTimeoutMs, over.signal, true).then((slept) => {
-    if (slept) throw journalError("BROKEN", "it takes too long");
+    if (slept) throw journalError("BROKEN", "timed out");
   });
   try {
     await Promise.race([work, late]);

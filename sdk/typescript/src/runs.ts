@@ -81,7 +81,7 @@ export class Runs {
       try {
         item = unpacked(data);
       } catch (e) {
-        const what = "an entry cannot be read; move the journal away to examine it, and start with an empty one";
+        const what = "an entry is corrupt; move the journal aside and start with an empty one";
         throw journalError("DAMAGED", what, e);
       }
       this.#take({ id, item, bytes: entryBytes + data.length, state: "waiting" });
@@ -96,7 +96,7 @@ export class Runs {
   async begin(item: ReconcileItem, signal?: AbortSignal): Promise<Run> {
     signal?.throwIfAborted();
     if (!within(item)) {
-      throw journalError("", "a consumer, event ID, attempt ID or digest is beyond its limit");
+      throw journalError("", "a consumer, event ID, attempt ID or digest exceeds its limit");
     }
     const data = packed(item);
     const bytes = entryBytes + data.length + endRoom;
@@ -123,9 +123,9 @@ export class Runs {
   #reserve(run: Held): void {
     if (this.#closed) throw closed();
     if (this.#bytes + run.bytes > this.journal.bytesMax) {
-      throw journalError("FULL", `${String(this.#bytes)} bytes of unprotected runs wait or are under way`);
+      throw journalError("FULL", `${String(this.#bytes)} bytes of unprotected runs are not reconciled`);
     }
-    if (this.#unforgotten.size >= unforgottenMax) throw journalError("FULL", "too much waits for it");
+    if (this.#unforgotten.size >= unforgottenMax) throw journalError("FULL", "too many removals are pending");
     this.#take(run);
   }
 
@@ -190,7 +190,7 @@ export class Runs {
   #leave(run: Run): Held {
     if (this.#closed) throw closed();
     const held = this.#held.get(run.id);
-    if (held?.state !== "open") throw journalError("", "the run has ended already");
+    if (held?.state !== "open") throw journalError("", "the run has already ended");
     return held;
   }
 
@@ -294,7 +294,7 @@ export class Runs {
 }
 
 function closed(): WarifuError {
-  return journalError("BROKEN", "it is closed");
+  return journalError("BROKEN", "the journal is closed");
 }
 
 function ignored(): void {

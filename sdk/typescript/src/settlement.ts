@@ -6,47 +6,47 @@ import * as pb from "./gen/warifu/v1/claim_pb.js";
 import { wordOf } from "./word.js";
 
 /**
- * What became of an unprotected run when it was reconciled.
+ * The result of reconciling an unprotected run with the server.
  *
- * - NOT_SETTLED: the server refused the run for good, and it is not kept.
- * - COMPLETED: the run's own attempt had been granted, and is completed now.
- * - UNCHANGED: the server knew the run already, or has forgotten the event on purpose.
- * - RECORDED: nothing was known of the event; it is completed now.
- * - RAN_TWICE: another attempt completed the same content: two effects.
- * - CONFLICT: another attempt completed other content under this event ID.
- * - MAY_RUN_TWICE: another attempt has the event, and may run, or have run.
- * - CANNOT_TELL: the run is older than what is remembered.
- * - UNKNOWN_RUN: nobody knows whether it ran; the event is granted when it comes again.
- * - OTHER: settled, in a way that only a newer server knows.
+ * - NOT_SETTLED: the server rejected the run permanently, and the client dropped it.
+ * - COMPLETED: the server had granted the run's own attempt, and has now completed it.
+ * - UNCHANGED: the server already knew of the run, or the event was deliberately forgotten.
+ * - RECORDED: the server had no record of the event, and has now completed it.
+ * - RAN_TWICE: another attempt completed the same content, so the effect happened twice.
+ * - CONFLICT: another attempt completed different content under this event ID.
+ * - MAY_RUN_TWICE: another attempt holds the event, and may have run or may still run.
+ * - CANNOT_TELL: the run is older than the retention.
+ * - UNKNOWN_RUN: it is unknown whether the effect happened. The event is granted if it is redelivered.
+ * - OTHER: a newer server returned a result that this client does not know.
  */
 export type Settlement = Reconciled["settlement"];
 
-/** An unprotected run that the server has judged, told apart by `settlement`. */
+/** An unprotected run after reconciliation. Switch on `settlement`. */
 export type Reconciled = Settled | NotSettled;
 
 interface Told {
   readonly consumer: string;
   readonly eventId: string;
   readonly attemptId: string;
-  /** The effect finished. Otherwise nobody knows whether it did. */
+  /** True if the effect finished, and false if that is unknown. */
   readonly ran: boolean;
-  /** When the run was allowed to begin, by this machine's clock. */
+  /** When the run was allowed to start, by this machine's clock. */
   readonly at: Date;
 }
 
-/** A run that the server knows now. */
+/** A run that the server has reconciled. */
 export interface Settled extends Told {
   readonly settlement: Exclude<keyof typeof pb.Settlement, "UNSPECIFIED"> | "OTHER";
-  /** The event's now. */
+  /** The event's current state. */
   readonly state: State;
-  /** Names what an operator is asked to look at; empty for nothing. */
+  /** The ID of the finding that an operator should review, or empty if there is none. */
   readonly findingId: string;
 }
 
-/** A run that the server refused for good. */
+/** A run that the server rejected permanently. */
 export interface NotSettled extends Told {
   readonly settlement: "NOT_SETTLED";
-  /** The refusal. */
+  /** The server's error. */
   readonly error: WarifuError;
 }
 
@@ -55,21 +55,21 @@ export function settlementOf(s: pb.Settlement): Settled["settlement"] {
   return wordOf(pb.Settlement, s) ?? "OTHER";
 }
 
-/** What a client knows of the runs that it made without protection. */
+/** Statistics on a client's unprotected runs. */
 export interface UnprotectedStats {
-  /** Runs under way. */
+  /** The number of runs in flight. */
   readonly open: number;
-  /** Runs that ended and wait to be reconciled. */
+  /** The number of finished runs that await reconciliation. */
   readonly waiting: number;
-  /** When the first of those that wait began. */
+  /** When the oldest waiting run started. */
   readonly oldest: Date | undefined;
-  /** What the journal holds, of `bytesMax` at most. */
+  /** The size of the journal's entries, at most `bytesMax`. */
   readonly bytes: number;
   readonly bytesMax: number;
-  /** Runs that were not begun, because the journal had no room for them or failed. */
+  /** The number of runs that did not start because the journal was full or failed. */
   readonly refused: number;
-  /** The journal is closed, or failed when it was last written. */
+  /** True if the journal is closed or its last write failed. */
   readonly broken: boolean;
-  /** Runs that were reconciled, by what came of them. */
+  /** The number of reconciled runs, by result. */
   readonly settled: Readonly<Partial<Record<Settlement, number>>>;
 }

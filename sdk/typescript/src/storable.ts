@@ -35,5 +35,5 @@ function brokenLimit({ stored: { contentType, metadata } }: Draft): Failure | un
   const entries = Object.entries(metadata);
   const bytes = entries.reduce((n, [name, value]) => n + utf8(name + value).length, 0);
   if (entries.length <= 16 && bytes <= 4096 && !("" in metadata)) return undefined;
-  return invalid("complete", "completion.metadata", "at most 16 named entries, 4096 bytes together");
+  return invalid("complete", "completion.metadata", "at most 16 named entries and 4096 bytes in total");
 }

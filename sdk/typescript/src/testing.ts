@@ -1,6 +1,6 @@
 /**
- * `@warifu/client/testing`: what tests of programs that use the client need. A real server by
- * the `warifu dev` command is in `@warifu/client/testing/dev`.
+ * `@warifu/client/testing`: an in-memory server for testing programs that use the client. To test against a real
+ * server, use `@warifu/client/testing/dev`.
  */
 
 export type { TestClock } from "./testing/clock.js";

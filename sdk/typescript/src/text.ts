@@ -29,7 +29,7 @@ export function wellFormed(text: string): boolean {
   return isWellFormed?.call(text) ?? !/\p{Surrogate}/u.test(text);
 }
 
-/** A body as text. Throws a TypeError when it is no UTF-8. */
+/** Decodes a stored body as UTF-8. Throws a TypeError if it is not valid UTF-8. */
 export function textOf(stored: { readonly body: Uint8Array }): string {
   return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(stored.body);
 }

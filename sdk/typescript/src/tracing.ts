@@ -9,25 +9,25 @@ import type { Op } from "./error.js";
 import { Failure, type Try } from "./failure.js";
 import type { Scope } from "./scope.js";
 
-/** Makes the spans of a client; `tracing` of `@warifu/client/otel` makes one. Nothing of it may throw. */
+/** Creates a client's spans. `tracing` from `@warifu/client/otel` implements it. Its methods must not throw. */
 export interface Tracing {
-  /** Begins the span of one call below `parent`; undefined: below what is current here; null: below nothing. */
+  /** Starts the span of a call as a child of `parent`. Undefined selects the active span, and null starts a root span. */
   call(op: Op, consumer: string, parent: TracingSpan | null | undefined): TracingSpan;
-  /** Begins the span of one request, which carries calls with these spans. */
+  /** Starts the span of a request. `items` are the spans of the calls that it carries. */
   request(op: Op, items: readonly (TracingSpan | null | undefined)[]): TracingSpan;
 }
 
-/** One span. It is ended once. */
+/** A span. The client ends it exactly once. */
 export interface TracingSpan {
-  /** Does work under this span, and comes to what the work comes to. */
+  /** Runs `work` with this span active, and returns its result. */
   run<T>(work: () => Promise<T>): Promise<T>;
-  /** What tells the server which span its work is for. */
+  /** Returns the headers that propagate this span to the server. */
   headers(): Readonly<Record<string, string>>;
-  /** Says what it came to. */
+  /** Ends the span with the given outcome. */
   end(outcome: TracingOutcome): void;
 }
 
-/** What a call or request came to. All of it may hold an event's content, which spans do not get. */
+/** The outcome of a call or request. It may contain event data, which must not be copied to spans. */
 export type TracingOutcome =
   | { readonly failed: false; readonly value: unknown }
   | { readonly failed: true; readonly error: unknown };

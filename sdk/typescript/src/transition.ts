@@ -57,7 +57,7 @@ export class Transitions {
         const lease = (ms: number | undefined): object => (ms ? { lease: spanOf(ms) } : {});
         const request = { items: items.map((i) => ({ ...named(i.grant), ...lease(i.leaseMs) })) };
         const reply = await core.rpc.extend(request, options);
-        if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("another protocol version");
+        if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
         return reply.results.map(({ result: r }) => (r.case === "extend" ? r.value : failedItem("extend", r)));
       },
       read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
@@ -100,7 +100,7 @@ export class Transitions {
     scope.close();
     if (f !== undefined) {
       const fields = { consumer: grant.consumer, error: f.error() };
-      this.#core.config.logger.warn("warifu: a grant was not given back", fields);
+      this.#core.config.logger.warn("warifu: cannot release a grant", fields);
     }
     return f;
   }

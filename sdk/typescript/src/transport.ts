@@ -76,7 +76,7 @@ export function exchangeOf(url: string, post: Post): Exchange {
     const reply = await posted(post, base + path, all, body, timeoutMs, signal);
     if (reply.status !== 200) throw refusal(reply);
     if (reply.type !== contentType) throw new RPCError(`unsupported content type ${reply.type ?? ""}`, "unknown");
-    if (reply.body === undefined) throw new RPCError("the reply is too large", "resource_exhausted");
+    if (reply.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");
     return reply.body;
   };
 }

@@ -8,19 +8,19 @@ import { WarifuError } from "./error.js";
 import type { Completion } from "./event.js";
 import { messageOf } from "./text.js";
 
-/** Refuses an event for good; see `reject`. */
+/** Rejects an event permanently. See `reject`. */
 export class RejectError extends Error {
   override readonly name = "RejectError";
 
   constructor(
-    /** What is stored as REJECTED, and replayed to every duplicate. */
+    /** The completion that is stored as REJECTED and replayed to every duplicate. */
     readonly completion: Completion,
   ) {
-    super("warifu: the event was rejected for good");
+    super("warifu: the event was rejected permanently");
   }
 }
 
-/** Says that nothing has happened; see `retryable`. */
+/** Reports that a handler failed without any effect. See `retryable`. */
 export class RetryableError extends Error {
   override readonly name = "RetryableError";
 
@@ -30,27 +30,24 @@ export class RetryableError extends Error {
 }
 
 /**
- * Makes the error with which a handler refuses its event for good. The completion is
- * stored as REJECTED and replayed to every duplicate. A refusal that may change later
- * ("out of stock today") is `retryable` instead.
+ * Creates the error that a handler throws to reject its event permanently. The completion is stored as REJECTED and
+ * replayed to every duplicate. For a temporary condition, such as "out of stock today", use `retryable`.
  */
 export function reject(completion: Completion = {}): RejectError {
   return new RejectError({ ...completion, outcome: "REJECTED" });
 }
 
 /**
- * Marks a handler's error as one after which nothing has happened: the grant is given
- * back at once, and the next claim is granted. Without the mark an error leaves the lease
- * to the consumer's policy, because nobody knows how far the handler came.
+ * Marks a handler's error as having had no effect. The client releases the grant at once, and the next claim is
+ * granted. After an unmarked error the effect is unknown, so the consumer's policy applies when the lease expires.
  */
 export function retryable(cause: unknown): RetryableError {
   return new RetryableError(cause);
 }
 
 /**
- * The error carries the mark of `retryable`. Of an error that `do` threw it says whether
- * the handler of that `do` set the mark: nothing has happened, and the message may come
- * again at once.
+ * Reports whether the error was marked with `retryable`. For an error that `do` threw, it is true only if that
+ * call's own handler marked it. The handler then had no effect, and the message can be redelivered at once.
  */
 export function isRetryable(error: unknown): boolean {
   return (isObject(error) ? spent.get(error) : undefined) ?? verdictOf(error) instanceof RetryableError;

@@ -1,6 +1,6 @@
 /**
- * `@warifu/client/webhook`: the receiver of webhooks, or of other messages that are
- * posted until they are accepted, and the check of their sender.
+ * `@warifu/client/webhook`: a deduplicating receiver for webhooks and other messages that are posted until they are
+ * accepted. `checkAccepted` lets a sender verify the receiver's response.
  *
  * @module
  */
@@ -30,22 +30,22 @@ const metaBodyVaries = "http-body-varies";
 
 /** One webhook, or another message that is posted until it is accepted. */
 export interface Delivery {
-  /** The sender's. */
+  /** The ID that the sender gave the delivery. */
   readonly id: string;
-  /** Who sent it. */
+  /** The sender's name, as returned by the `sender` option. */
   readonly sender: string;
   readonly request: RequestView;
   readonly body: Uint8Array;
-  /** Has the fence. */
+  /** The grant, which holds the fencing token. */
   readonly grant: Grant;
 }
 
 /**
- * All but what has a default is required. A preset, such as `...stripeWebhook(secret)`, supplies
- * `sender`, `id` and `fingerprint`.
+ * Options for `createReceiver`. Options without a default are required. A preset, such as
+ * `...stripeWebhook(secret)`, supplies `sender`, `id` and `fingerprint`.
  *
- * Without a `fingerprint`, the body may change until a delivery is accepted. If the first body
- * was accepted, another one under its ID is rejected as a different event; `idOnly()` accepts it.
+ * Without a `fingerprint`, the body may change until a delivery is accepted. If the first body was accepted, another
+ * one under its ID is rejected as a different event; `idOnly()` accepts it.
  */
 export interface ReceiverOptions
   extends Pick<
@@ -53,44 +53,42 @@ export interface ReceiverOptions
     "backend" | "consumer" | "fingerprint" | "requestBytesMax" | "problemBase" | "logger" | "leaseMs"
   > {
   /**
-   * Checks who sent the request, by its signature for one, and names the sender: IDs of
-   * different senders are different events. What it throws, and an empty name, is
-   * answered 403; the error goes to the log.
+   * Authenticates the request, for example by its signature, and returns the sender's name. Each sender's IDs are
+   * deduplicated separately. If it throws or returns an empty name, the response is 403 and the error is logged.
    */
   readonly sender: (request: RequestView, body: Uint8Array) => string | Promise<string>;
-  /** Finds the delivery's ID, the same on every redelivery. */
+  /** Extracts the delivery's ID, which must be the same on every redelivery. */
   readonly id: KeySource<RequestView>;
   /**
-   * Acts on a delivery, and throws as a client's handler does: nothing and `reject` are
-   * accepted, now and when it comes again; `retryable` runs again; anything else is left
-   * to the consumer's policy. `signal` is aborted when the lease is lost.
+   * Processes a delivery, under the same rules as a handler of `do`. If it returns or throws `reject`, this delivery
+   * and its duplicates are accepted. After `retryable`, a redelivery runs it again. After any other error, the
+   * consumer's policy applies. `signal` aborts when the lease is lost.
    */
   readonly handle: (delivery: Delivery, signal: AbortSignal) => void | Promise<void>;
 }
 
 /**
- * Answers deliveries: 200 with `{"id":…,"accepted":true}` when the sender may stop, for the
- * first one and each repetition alike, and a problem with the same ID and
- * `"accepted":false` when it is to try again or to look into it. Senders check it with
- * `checkAccepted`.
+ * Handles deliveries. It responds to an accepted delivery and its duplicates with 200 and
+ * `{"id":…,"accepted":true}`. If the sender must retry or investigate, it responds with a problem document that has
+ * the same ID and `"accepted":false`. Senders can verify the response with `checkAccepted`.
  */
 export interface Receiver {
-  /** A handler of fetch requests. */
+  /** Handles a fetch request. */
   fetch(request: Request): Promise<Response>;
-  /** A handler of Node's server, of Express too. A body parser before it has to keep the bytes. */
+  /** Handles a request from Node's HTTP server or Express. A body parser that runs earlier must keep the raw bytes. */
   node(request: IncomingMessage, response: ServerResponse): Promise<void>;
 }
 
 /**
- * Makes a receiver.
+ * Creates a receiver.
  *
- * @throws TypeError that names all that is wrong with the options
+ * @throws TypeError that lists every invalid option.
  */
 export function createReceiver(options: ReceiverOptions): Receiver {
   const faults: string[] = [];
-  if (typeof options.sender !== "function") faults.push("a sender is missing: IDs of different senders must stay apart");
-  if (!hasMethod(options.id, "extract")) faults.push("id is missing");
-  if (typeof options.handle !== "function") faults.push("handle is missing");
+  if (typeof options.sender !== "function") faults.push("a sender is required to keep the IDs of different senders separate");
+  if (!hasMethod(options.id, "extract")) faults.push("id is required");
+  if (typeof options.handle !== "function") faults.push("handle is required");
   let settings: Reading<RequestView> | undefined;
   try {
     settings = settingsOf({ ...options, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // sender has its place
@@ -141,7 +139,7 @@ class Taker {
         event,
         async (grant, signal) => {
           client.removeEventListener("abort", leave); // the client's leaving ends nothing that has begun
-          if (!run.begun && call.signal.aborted) throw retryable(new Error("the client has left"));
+          if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
           run.begun = true;
           await this.o.handle({ id: d.id, sender: d.sender, request: view, body: d.body, grant }, signal);
           return differs ? { metadata: { [metaBodyVaries]: "true" } } : undefined;
@@ -196,7 +194,7 @@ class Taker {
     } catch (e) {
       error = e;
     }
-    this.s.logger.warn("warifu: a delivery without a sender", { consumer: this.s.consumer, error });
+    this.s.logger.warn("warifu: cannot authenticate a delivery's sender", { consumer: this.s.consumer, error });
     return "";
   }
 
@@ -219,7 +217,7 @@ function acceptedReply(id: string): Reply {
   return whole(200, headers, utf8(JSON.stringify({ id, accepted: true })));
 }
 
-/** What a response says of a delivery. Unless it is accepted the delivery is sent again. */
+/** Whether a response confirms a delivery. Resend the delivery unless it is accepted. */
 export type Acceptance =
   /** The sender may stop. */
   | { readonly accepted: true; readonly proof: true }
@@ -232,28 +230,27 @@ export type Acceptance =
 const answerBytesMax = 64 << 10;
 
 /**
- * Says whether a response proves that the delivery with this ID was accepted, so that its
- * sender may stop. Only a 2xx whose JSON body names the same ID as a string and has
- * "accepted" as the boolean true is proof: a status alone, "true", 1, or the answer to
- * another delivery are none. It reads the body.
+ * Checks whether a response proves that the delivery with this ID was accepted, so that the sender can stop
+ * retrying. The response must be a 2xx whose JSON body has the same ID as a string and `"accepted"` as the boolean
+ * true. A status alone, "true", 1 or another delivery's ID is not enough. This function consumes the body.
  */
 export async function checkAccepted(response: Response, id: string): Promise<Acceptance> {
   const none = (reason: string): Acceptance => ({
     accepted: false,
     proof: false,
-    reason: `the response is no proof that the delivery was accepted: ${reason}`,
+    reason: `the response gives no proof that the delivery was accepted: ${reason}`,
   });
   const read = await readStream(response.body, answerBytesMax);
   const status = `status ${String(response.status)}`;
-  if (read.read === "TOO_LARGE") return none(`it is longer than ${String(answerBytesMax)} bytes`);
-  if (read.read !== "BODY") return none("its body cannot be read");
+  if (read.read === "TOO_LARGE") return none(`the body exceeds ${String(answerBytesMax)} bytes`);
+  if (read.read !== "BODY") return none("the body cannot be read");
   if (id === "") return none("the delivery has no ID");
   const about = lookUp(read.body, ["id"]);
   if (about.found === "FAULT") return none(`${status}: ${about.fault}`);
-  if (about.found === "NOTHING" || about.value !== id) return none(`${status}, and the ID is not the delivery's`);
+  if (about.found === "NOTHING" || about.value !== id) return none(`${status}, and the ID does not match the delivery`);
   const said = lookUp(read.body, ["accepted"]);
   if (said.found === "FAULT") return none(`${status}: ${said.fault}`);
   if (said.found === "NOTHING" || typeof said.value !== "boolean") return none(`${status}, and accepted is not a boolean`);
   if (!said.value) return { accepted: false, proof: true };
-  return response.ok ? { accepted: true, proof: true } : none(`accepted, with ${status}`);
+  return response.ok ? { accepted: true, proof: true } : none(`accepted is true, but with ${status}`);
 }

@@ -188,7 +188,7 @@ export class Reader {
       else this.#high |= (b & 1) << 31;
       if (b < 128) return low;
     }
-    throw new Error("a number without an end");
+    throw new Error("unterminated varint");
   }
 
   uint(): number {
@@ -301,12 +301,12 @@ export class Reader {
         this.at += 4;
         break;
       default:
-        throw new Error("a field of no known kind");
+        throw new Error("unknown wire type");
     }
     if (tag < 8 || this.at > end) throw cut();
   }
 }
 
 function cut(): Error {
-  return new Error("a message that is cut or damaged");
+  return new Error("truncated or corrupt message");
 }

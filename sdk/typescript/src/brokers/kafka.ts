@@ -1,6 +1,6 @@
 /**
- * The consumer adapter for Apache Kafka, through `@platformatic/kafka`. It reads committed
- * records and commits only the settled prefix of each partition. `message.raw` is a `KafkaRecord`.
+ * The consumer adapter for Apache Kafka, through `@platformatic/kafka`. It reads committed records, and commits an
+ * offset only when all earlier records of the partition are finished. `message.raw` is a `KafkaRecord`.
  *
  * @module
  */

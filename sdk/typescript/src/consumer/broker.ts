@@ -68,7 +68,7 @@ export interface Session {
 /** Where a copy of a message goes. */
 export type Destination = "deadLetter" | "parking";
 
-/** A fetched message and the means to settle it. */
+/** A fetched message, with methods to acknowledge, release and forward it. */
 export interface Delivery {
   readonly message: Message;
   /** Deliveries with the same non-empty key run one at a time, in fetch order. */

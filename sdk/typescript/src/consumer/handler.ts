@@ -13,8 +13,8 @@ import type { Message } from "./broker.js";
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
 export interface MessageHandler {
   /**
-   * Returns how long events are retained, in all and after a resolution; undefined if that
-   * is unknown. The loop does not connect to the broker while this throws.
+   * Returns how long events are retained, in total and after a resolution, or undefined if that is unknown. The loop
+   * does not connect to the broker while this throws.
    */
   retention(consumer: string, signal: AbortSignal): Promise<{ retentionMs: number; windowMs: number } | undefined>;
   /** Makes one attempt. */

@@ -1,19 +1,18 @@
 import { utf8 } from "../text.js";
 
 /**
- * Why a document has no digest. The words are those of the cases in `sdk/vectors`, which
- * every language refuses alike.
+ * Why a document cannot be digested. All SDKs use the same kinds, which the cases in `sdk/vectors` define.
  *
- * - SYNTAX: not one JSON text (RFC 8259).
- * - UTF8: bytes that are not UTF-8, which readers replace by U+FFFD.
- * - SURROGATE: half of a surrogate pair, which is no character.
- * - DUPLICATE_KEY: a name twice in one object; readers differ in which they take.
- * - INTEGER: beyond ±(2^53-1), where doubles hold every second integer only.
- * - RANGE: a number too large for a double, or one that would become zero.
- * - DEPTH: nested deeper than {@link depthMax}.
- * - MISSING: without something the scheme includes.
- * - INTO_ARRAY: an array stands where a pointer of the scheme leads on.
- * - UNENCODABLE: no document says what a JavaScript value is; NaN and infinities too.
+ * - SYNTAX: the input is not exactly one JSON text (RFC 8259).
+ * - UTF8: the input is not valid UTF-8. Parsers would replace the invalid bytes with U+FFFD.
+ * - SURROGATE: a string has an unpaired surrogate.
+ * - DUPLICATE_KEY: an object has the same name twice. Parsers disagree on which value wins.
+ * - INTEGER: an integer is outside ±(2^53-1), where a double cannot represent every integer.
+ * - RANGE: a number overflows a double or underflows to zero.
+ * - DEPTH: the nesting is deeper than {@link depthMax}.
+ * - MISSING: the document lacks a value that the scheme includes.
+ * - INTO_ARRAY: one of the scheme's pointers leads into an array.
+ * - UNENCODABLE: a JavaScript value, such as NaN or Infinity, has no JSON representation.
  */
 export type DigestErrorKind =
   | "SYNTAX"
@@ -40,7 +39,7 @@ const kindTexts: Readonly<Record<DigestErrorKind, string>> = {
   UNENCODABLE: "cannot be encoded as JSON",
 };
 
-/** What is known of a refusal. */
+/** The details of a `DigestError`. */
 export interface DigestErrorFacts {
   readonly kind: DigestErrorKind;
   readonly pointer: string;
@@ -50,20 +49,20 @@ export interface DigestErrorFacts {
 }
 
 /**
- * Why a document has no digest. It names members and holds no values. The same document
- * will never have one.
+ * Reports that a document cannot be digested. It contains member names but no values. Retrying with the same
+ * document always fails.
  */
 export class DigestError extends Error {
   override readonly name = "DigestError";
   readonly kind: DigestErrorKind;
   /**
-   * Where in the document, as a JSON pointer: the value or member at fault, or the one
-   * being read; for MISSING and INTO_ARRAY the scheme's. Empty is the whole document.
+   * A JSON pointer to the invalid value or member, or to the one that was being parsed. For MISSING and INTO_ARRAY,
+   * it is the scheme's pointer. An empty string means the whole document.
    */
   readonly pointer: string;
-  /** The byte (of UTF-8) at which reading ended; undefined when all was read. */
+  /** The UTF-8 byte offset at which parsing stopped, or undefined if the whole document was parsed. */
   readonly offset: number | undefined;
-  /** Which scheme of a set refused the document; undefined where there was no choice. */
+  /** The scheme in a set that rejected the document, or undefined if there was only one scheme. */
   readonly scheme: string | undefined;
 
   constructor(facts: DigestErrorFacts) {

@@ -1,6 +1,5 @@
 /**
- * Makes the fingerprints that tell a redelivery of an event from another event that
- * reuses its ID.
+ * Computes digests: content fingerprints that distinguish a redelivery from a different event with the same ID.
  *
  * ```ts
  * import * as digest from "@warifu/client/digest";
@@ -9,30 +8,26 @@
  * const d = await orders.json(body); // { scheme: "jcs-sha256/order.v2", value: 32 bytes }
  * ```
  *
- * A document is read strictly, what the scheme selects is written in the canonical form
- * of RFC 8785, and the SHA-256 of that is the digest. So order of members, white space,
- * escapes and spellings of a number make no difference; order within arrays and every
+ * A scheme parses the document strictly, writes the selected parts as canonical JSON (RFC 8785) and hashes that with
+ * SHA-256. Member order, white space, escapes and number formatting do not affect the digest. Array order and every
  * character of a string do.
  *
- * What is refused: a digest that is the same for two contents hides a mismatch, so
- * nothing is guessed. A {@link DigestError} says what was refused and where: duplicate
- * names, lone surrogates, invalid UTF-8, what is not JSON or follows it, nesting below
- * {@link depthMax}, and in what is selected numbers that a double cannot hold: integers
- * beyond ±(2^53-1), however they are written, and magnitudes that overflow or become
- * zero. Numbers that are written with more digits than a double has are the double, as
- * RFC 8785 has it: give amounts as integers or as strings. So give the body as it came:
- * `JSON.parse` has rounded large integers, and taken the last of duplicate names, before
- * anything here could see them.
+ * Ambiguous input is rejected, because two contents with the same digest would hide a mismatch. A
+ * {@link DigestError} reports the problem and its location. The causes are invalid JSON, trailing data, duplicate
+ * names, lone surrogates, invalid UTF-8 and nesting deeper than {@link depthMax}. In the selected parts, numbers
+ * that overflow or underflow a double are also rejected, as are integers outside ±(2^53-1) in any notation.
  *
- * Schemes change: the name of a scheme stands for its schema and its selection. Whoever
- * changes what is selected, or what the fields mean, raises `version`: digests of
- * different schemes are never compared. To keep telling redeliveries while both are in
- * the field, send both for one retention: see {@link createSet}.
+ * Other numbers are rounded to the nearest double, as RFC 8785 specifies, so send amounts as integers or strings.
+ * Pass the body exactly as you received it. `JSON.parse` silently rounds large integers and drops duplicate names.
  *
- * Serialised protocol buffers and other encodings without a canonical form are not
- * content: the same message may come in other bytes.
+ * A scheme's name identifies its schema and selection. Increase `version` when you change the selection or the
+ * meaning of a field. Warifu never compares digests of different schemes, so send both for one retention period
+ * while you migrate. See {@link createSet}.
  *
- * Hashes are of WebCrypto, which browsers have on secure origins only (https, localhost).
+ * Do not digest serialized protocol buffers or other encodings without a canonical form. The same message can
+ * serialize to different bytes.
+ *
+ * Hashing uses WebCrypto, which browsers provide only on secure origins (HTTPS and localhost).
  *
  * @module
  */

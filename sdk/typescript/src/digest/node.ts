@@ -13,7 +13,7 @@ export interface NumberText {
 /** A Map, and no object: `__proto__` is a name like any other. */
 export type ObjectNode = ReadonlyMap<string, Node>;
 
-/** How deep arrays and objects may be nested. */
+/** The maximum nesting depth of arrays and objects. */
 export const depthMax = 128;
 
 /** Whether a node is an object. */

@@ -9,7 +9,7 @@ import { fromValue } from "./value.js";
 
 /** Names the algorithm: RFC 8785, then SHA-256. */
 const schemePrefix = "jcs-sha256/";
-/** The scheme of {@link raw}. */
+/** The name of the scheme that {@link raw} uses. */
 export const schemeRaw = "raw-sha256";
 /** The contract's bound for the name of a scheme. */
 const schemeBytesMax = 64;
@@ -19,58 +19,55 @@ const schemesMax = 8;
 const versionMax = 2 ** 31 - 1;
 
 /**
- * Describes a scheme. Everything counts when `include` and `optional` are empty; with
- * them, a document that has nothing of either is refused. Objects on the way to what
- * counts do not count themselves. Where what `exclude` names is missing there is nothing
- * to leave out.
+ * Configures a scheme. If `include` and `optional` are empty, the digest covers the whole document. Otherwise a
+ * document that has none of the listed values is rejected. The parent objects of a selected value are not themselves
+ * selected. An `exclude` pointer that matches nothing is ignored.
  *
- * Pointers lead through objects. An array counts as a whole or not at all: an index says
- * where something stands, not what it is, and a document whose array a pointer leads into
- * is refused.
+ * Pointers can traverse objects only. An array is selected whole or not at all, because an index does not identify
+ * an element. A document is rejected if a pointer leads into one of its arrays.
  */
 export interface SchemeConfig extends Selection {
   /**
-   * Names what the documents are, such as "order": characters of `[A-Za-z0-9._-]`. With
-   * `version` it makes the scheme "jcs-sha256/order.v2", of at most 64 bytes.
+   * The document type, such as "order", in characters of `[A-Za-z0-9._-]`. With `version` it forms the scheme's
+   * name, such as "jcs-sha256/order.v2", which is limited to 64 bytes.
    */
   readonly schema: string;
-  /** Of the schema and of the selection; 1 or more. */
+  /** The version of the schema and the selection, at least 1. */
   readonly version: number;
 }
 
-/** Makes digests. It does not change. */
+/** Computes digests under one scheme. It is immutable. */
 export interface Scheme {
-  /** "jcs-sha256/order.v2". */
+  /** The scheme's name, such as "jcs-sha256/order.v2". */
   readonly name: string;
   /**
-   * The digest of a JSON document: its bytes, or its text.
+   * Computes the digest of a JSON document, given as bytes or a string.
    *
-   * @throws {@link DigestError} for a document that has none (the promise is rejected)
+   * @throws {@link DigestError} if the document cannot be digested (as a rejected promise).
    */
   json(document: Uint8Array | string): Promise<Digest>;
   /**
-   * The digest of what `JSON.stringify` makes of a value. It refuses what that changes or
-   * leaves out in silence: undefined, functions, NaN, lone surrogates, and objects that
-   * are more than their members (a Map, an instance of a class) and have no `toJSON`. A
-   * bigint is the number. Bytes are refused too: documents go to `json`.
+   * Computes the digest of a value's `JSON.stringify` form. It rejects anything that `JSON.stringify` would silently
+   * change or omit: undefined, functions, NaN, lone surrogates, and objects such as a Map or a class instance that
+   * have no `toJSON`. A bigint is treated as a number. Byte arrays are rejected, so pass documents to `json`.
    *
-   * @throws {@link DigestError} for a value that has none (the promise is rejected)
+   * @throws {@link DigestError} if the value cannot be digested (as a rejected promise).
    */
   value(value: unknown): Promise<Digest>;
   /**
-   * The text whose SHA-256, in UTF-8, is the digest. With `lossless`, a number that would be
-   * rejected, such as a 64-bit ID, is copied as written; the result is then not RFC 8785.
+   * Returns the canonical text. The digest is the SHA-256 of its UTF-8 encoding. With `lossless`, a number that
+   * would be rejected, such as a 64-bit ID, is copied as written. The result then does not conform to RFC 8785.
    *
-   * @throws {@link DigestError} for a document that has none
+   * @throws {@link DigestError} if the document cannot be digested.
    */
   canonical(document: Uint8Array | string, options?: { readonly lossless?: boolean }): string;
 }
 
 /**
- * Makes a scheme.
+ * Creates a scheme.
  *
- * @throws TypeError with all faults of the configuration: bad names, bad pointers,
- * pointers that say the same twice, contradict each other or have no effect
+ * @throws TypeError that lists every configuration error: an invalid name, or pointers that are invalid, redundant,
+ *   contradictory or without effect.
  */
 export function createScheme(config: SchemeConfig): Scheme {
   return newScheme(config);
@@ -127,35 +124,34 @@ async function digestOf(scheme: string, content: Uint8Array<ArrayBuffer>): Promi
   return { scheme, value: new Uint8Array(await crypto.subtle.digest("SHA-256", content)) };
 }
 
-/** Digests of several schemes at once. It does not change. */
+/** Computes digests under several schemes at once. It is immutable. */
 export interface SchemeSet {
-  /** As {@link Scheme.json}, for each scheme, in their order. When one of them refuses the document there are none. */
+  /** Applies {@link Scheme.json} for each scheme, in order. It fails if any scheme rejects the document. */
   json(document: Uint8Array | string): Promise<Digest[]>;
-  /** As {@link Scheme.value}, for each scheme. */
+  /** Applies {@link Scheme.value} for each scheme, in order. */
   value(value: unknown): Promise<Digest[]>;
 }
 
 /**
- * Makes a set of 1-8 schemes, no name twice, to change a scheme without a gap. Two sides
- * that have a scheme in common compare that:
+ * Creates a set of 1-8 schemes with distinct names, for migrating between schemes. Warifu compares a claim with a
+ * record by the schemes that they have in common. To migrate:
  *
- * 1. All senders of claims give the old scheme.
- * 2. They are changed, one after the other, to give the set of old and new. Each event
- *    that is claimed under it is remembered with both.
- * 3. One retention after the last was changed nothing is remembered with the old one
- *    alone, and they may give the new scheme only.
+ * 1. Start with all clients sending the old scheme.
+ * 2. Update the clients to send a set of the old and new schemes. New records then store both digests.
+ * 3. One retention period after the last client was updated, no record has only the old digest. The clients can then
+ *    send only the new scheme.
  *
- * @throws TypeError for none, more than 8, or a name that is there twice
+ * @throws TypeError if there are no schemes, more than 8, or two with the same name.
  */
 export function createSet(...schemes: readonly Scheme[]): SchemeSet {
   if (schemes.length < 1 || schemes.length > schemesMax) {
-    throw new TypeError(`digest: new set: schemes must be 1-${String(schemesMax)}`);
+    throw new TypeError(`digest: new set: a set must have 1-${String(schemesMax)} schemes`);
   }
   const own: JSONScheme[] = [];
   for (const s of schemes) {
-    if (!(s instanceof JSONScheme)) throw new TypeError("digest: new set: a scheme is none of createScheme");
+    if (!(s instanceof JSONScheme)) throw new TypeError("digest: new set: every scheme must come from createScheme");
     if (own.some((other) => other.name === s.name)) {
-      throw new TypeError(`digest: new set: scheme ${s.name} is there twice: another selection needs another version`);
+      throw new TypeError(`digest: new set: scheme ${s.name} appears twice; give each selection a different version`);
     }
     own.push(s);
   }
@@ -181,24 +177,24 @@ function ofScheme(e: DigestError, scheme: string): DigestError {
 }
 
 /**
- * The digest of a whole JSON document: {@link Scheme.json} of a scheme without a
- * selection. Schema and version are as in {@link SchemeConfig}.
+ * Computes the digest of a whole JSON document, like {@link Scheme.json} without a selection. {@link SchemeConfig}
+ * describes `schema` and `version`.
  */
 export async function json(schema: string, version: number, document: Uint8Array | string): Promise<Digest> {
   return createScheme({ schema, version }).json(document);
 }
 
-/** {@link json} for what `JSON.stringify` makes of a value: see {@link Scheme.value}. */
+/** Like {@link json}, but for a value's `JSON.stringify` form. See {@link Scheme.value}. */
 export async function value(schema: string, version: number, v: unknown): Promise<Digest> {
   return createScheme({ schema, version }).value(v);
 }
 
 /**
- * The SHA-256 of the bytes as they are, or of a text as UTF-8, under the scheme
- * "raw-sha256": for content that redeliveries repeat byte for byte.
+ * Computes the SHA-256 of the bytes, or of a string's UTF-8 encoding, under the scheme "raw-sha256". Use it if
+ * redeliveries repeat the content byte for byte.
  *
- * @throws {@link DigestError} for a text with a lone surrogate; TypeError for what is
- * neither bytes nor a text, such as a body that was parsed (the promise is rejected)
+ * @throws {@link DigestError} if a string has a lone surrogate (as a rejected promise).
+ * @throws TypeError if the content is neither bytes nor a string, such as a parsed body (as a rejected promise).
  */
 export async function raw(content: Uint8Array | string): Promise<Digest> {
   if (typeof content !== "string") {
@@ -212,9 +208,9 @@ export async function raw(content: Uint8Array | string): Promise<Digest> {
 }
 
 /**
- * The canonical form of a whole JSON document.
+ * Returns the canonical form of a whole JSON document.
  *
- * @throws {@link DigestError} for a document that has none
+ * @throws {@link DigestError} if the document cannot be digested.
  */
 export function canonical(document: Uint8Array | string): string {
   return canonicalText(parse(document));

@@ -5,13 +5,13 @@ import { isArray, isObject, type Node } from "./node.js";
 /** How many pointers one scheme has at most. */
 const pointersMax = 256;
 
-/** Which parts of a document count. */
+/** Selects the parts of a document that the digest covers. */
 export interface Selection {
-  /** JSON pointers (RFC 6901) to what counts; a document without one of them is refused. */
+  /** JSON pointers (RFC 6901) to required values. A document that lacks one of them is rejected. */
   readonly include?: readonly string[];
-  /** As `include`, for what may be missing. */
+  /** Like `include`, but the values may be missing. */
   readonly optional?: readonly string[];
-  /** Pointers to what does not count, within what is included. */
+  /** Pointers to values to leave out of the included parts. */
   readonly exclude?: readonly string[];
 }
 

@@ -2,18 +2,18 @@
 
 import type { Transport } from "@connectrpc/connect";
 
-/** How to reach the server. */
+/** Options for `http2Transport`. */
 export interface HTTP2Options {
-  /** The server, "https://warifu.example" for one. */
+  /** The server's URL, such as "https://warifu.example". */
   readonly url: string;
   /** How long an idle connection stays open. Default: 15 minutes. */
   readonly idleConnectionTimeoutMs?: number;
 }
 
 /**
- * A transport for `createClient({ transport, apiKey })` in the place of fetch, over one
- * HTTP/2 connection. It needs `@connectrpc/connect-node`, and a server or proxy that
- * speaks HTTP/2; Warifu itself does, with and without TLS.
+ * Creates a transport for `createClient({ transport, apiKey })` that sends all requests over one HTTP/2 connection.
+ * It requires `@connectrpc/connect-node`, and a server or proxy that supports HTTP/2. Warifu supports it with and
+ * without TLS.
  */
 export function http2Transport(options: HTTP2Options): Transport {
   const { url: baseUrl, ...rest } = options;

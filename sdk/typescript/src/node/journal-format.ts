@@ -96,18 +96,18 @@ export function scan(b: Buffer): Scanned {
     at = end;
   }
   if (at < durable || (at < b.length && vouched(b, at, nonce))) {
-    throw new FormatError(false, `what was acknowledged cannot be read at byte ${String(at)}`);
+    throw new FormatError(false, `an acknowledged entry is corrupt at byte ${String(at)}`);
   }
   return { nonce, live };
 }
 
 function parseHeader(b: Buffer): { nonce: Buffer; durable: number } {
   if (b.length < headerBytes || b.toString("latin1", 0, magic.length) !== magic) {
-    throw new FormatError(false, "it does not begin like a journal");
+    throw new FormatError(false, "the file is not a journal");
   }
-  if (b.readUInt8(7) > version) throw new FormatError(true, "its format is of a newer version of this package");
+  if (b.readUInt8(7) > version) throw new FormatError(true, "a newer version of this package wrote the file");
   if (!checkOf(b.subarray(16, headerBytes)).equals(b.subarray(8, 16))) {
-    throw new FormatError(false, "its header cannot be read");
+    throw new FormatError(false, "the header is corrupt");
   }
   return { nonce: b.subarray(16, 24), durable: b.readUInt32LE(24) };
 }

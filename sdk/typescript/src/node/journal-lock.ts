@@ -35,7 +35,7 @@ export async function lock(dir: string): Promise<() => Promise<void>> {
     if (unlock !== undefined) return unlock;
     await sleep(2 * pauseMs * Math.random());
   }
-  throw journalError("LOCKED", `another client has ${dir}; give every client a directory of its own`);
+  throw journalError("LOCKED", `another client is using ${dir}; give each client a separate directory`);
 }
 
 async function tryLock(dir: string): Promise<(() => Promise<void>) | undefined> {
@@ -106,11 +106,11 @@ function addressOf(path: string): string {
   const near = relative(process.cwd(), path);
   const address = Buffer.byteLength(near) < Buffer.byteLength(path) ? near : path;
   if (process.platform === "win32") {
-    throw journalError("BROKEN", "this operating system has no lock for a directory, so there is no journal in files");
+    throw journalError("BROKEN", "file journals are not supported on this operating system, which has no directory lock");
   }
   if (Buffer.byteLength(address) > pathBytesMax) {
     const most = pathBytesMax - suffix.length - 9;
-    throw journalError("BROKEN", `the path of the directory is too long for a lock: ${String(most)} bytes are the most`);
+    throw journalError("BROKEN", `the directory path is too long for a lock; the limit is ${String(most)} bytes`);
   }
   return address;
 }

@@ -19,25 +19,23 @@ const emptyBytesMax = 64 << 10;
 const bytesMaxMost = 1 << 30;
 
 /**
- * Opens a journal in files in `directory`, which is made in an existing one where it is
- * not there. One client at a time may use it, and the next one reconciles what it left
- * first thing. It belongs on a local volume that outlives the process: two hosts that
- * share one do not see each other's lock.
+ * Opens a file journal in `directory`. It creates the directory if necessary, but not its parent. Only one client
+ * can use the journal at a time, and a new client starts by reconciling any runs left in it. Use a local volume that
+ * outlives the process. The lock does not work across hosts that share a volume.
  *
- * What was put is on disk before the client goes on. A tail that a crash tore was never
- * acknowledged, and is cut off. Nothing damaged is skipped or deleted.
+ * Each entry is on disk before the client continues. An incomplete last write from a crash was never acknowledged,
+ * so it is truncated. Corrupt entries are never skipped or deleted.
  *
- * The file is written anew when it is twice as large as `bytesMax`, so it and its
- * successor take at most three times that, and some MiB. It holds event IDs and results
- * in the clear, also settled ones for a while; only its owner may read it. There is none
- * on Windows.
+ * The file is compacted when it reaches twice `bytesMax`, so allow three times `bytesMax` plus a few MiB of disk
+ * space. It contains unencrypted event IDs and results, including reconciled ones until compaction. Only its owner
+ * can read it. File journals are not available on Windows.
  *
- * It throws a `WarifuError` of the reason LOCKED, DAMAGED or BROKEN, and a TypeError for
- * a `bytesMax` that cannot be.
+ * @throws WarifuError with the reason LOCKED, DAMAGED or BROKEN.
+ * @throws TypeError if `bytesMax` is invalid.
  */
 export async function fileJournal(directory: string, options: JournalOptions = {}): Promise<Journal> {
   const bytesMax = journalBytes(options);
-  if (bytesMax > bytesMaxMost) throw new TypeError(`warifu: journal: bytesMax must be ${String(bytesMaxMost)} at most`);
+  if (bytesMax > bytesMaxMost) throw new TypeError(`warifu: journal: bytesMax must be at most ${String(bytesMaxMost)}`);
   return openOn(osDisk, directory, bytesMax, await lockedDirectory(directory));
 }
 
@@ -47,7 +45,7 @@ async function lockedDirectory(directory: string): Promise<() => Promise<void>> 
     return await lock(directory);
   } catch (e) {
     if (e instanceof WarifuError) throw e;
-    throw journalError("BROKEN", `the directory ${directory} cannot be used: ${textOf(e)}`, e);
+    throw journalError("BROKEN", `cannot use the directory ${directory}: ${textOf(e)}`, e);
   }
 }
 
@@ -108,10 +106,10 @@ class FileJournal implements Journal {
     } catch (e) {
       await this.#file?.close().catch(() => undefined);
       if (e instanceof FormatError && !e.newer) {
-        const what = `${this.#path}: ${e.message}; move the directory away to examine it, and start with an empty one`;
+        const what = `${this.#path}: ${e.message}; move the directory aside for inspection and start with an empty one`;
         throw journalError("DAMAGED", what);
       }
-      throw journalError("BROKEN", `${this.#path} cannot be opened: ${textOf(e)}`, e);
+      throw journalError("BROKEN", `cannot open ${this.#path}: ${textOf(e)}`, e);
     }
   }
 
@@ -133,7 +131,7 @@ class FileJournal implements Journal {
   }
 
   #enqueue(changes: readonly Change[], bytes: number): Promise<void> {
-    if (this.#closed) return Promise.reject(journalError("BROKEN", "it is closed"));
+    if (this.#closed) return Promise.reject(journalError("BROKEN", "the journal is closed"));
     return new Promise((resolve, reject) => {
       this.#queue.push({ changes, bytes, resolve, reject });
       this.#writer ??= this.#write();
@@ -179,13 +177,13 @@ class FileJournal implements Journal {
 
   async #append(frame: Buffer): Promise<void> {
     const file = this.#file;
-    if (file === undefined) throw new Error("there is no file");
+    if (file === undefined) throw new Error("the journal file is not open");
     try {
       await file.write(frame, this.#size);
     } catch (e) {
       if (!noSpace(e)) throw e;
       await file.truncate(this.#size).catch(() => undefined); // what is left is no frame, and is written over
-      throw journalError("FULL", "the disk has no space", e);
+      throw journalError("FULL", "the disk is full", e);
     }
     await file.sync();
   }
@@ -198,7 +196,7 @@ class FileJournal implements Journal {
     } catch (e) {
       if (this.#broken !== undefined) throw e;
       if (this.#size + length <= 3 * this.bytesMax) return;
-      throw noSpace(e) ? journalError("FULL", "the disk has no space", e) : e;
+      throw noSpace(e) ? journalError("FULL", "the disk is full", e) : e;
     }
   }
 
@@ -238,7 +236,7 @@ class FileJournal implements Journal {
 
   /** Ends writing for good: after a sync that failed nobody knows what is on disk. */
   #break(cause: unknown): WarifuError {
-    this.#broken ??= journalError("BROKEN", `${this.#path} cannot be written until it is opened again`, cause);
+    this.#broken ??= journalError("BROKEN", `cannot write ${this.#path} until the journal is reopened`, cause);
     return this.#broken;
   }
 

@@ -115,7 +115,7 @@ class Traced implements TracingSpan {
       return;
     }
     this.span.setAttribute("error.type", handlers ? "handler" : "other");
-    this.span.setStatus({ code: SpanStatusCode.ERROR, message: handlers ? "the handler failed" : "the call threw" });
+    this.span.setStatus({ code: SpanStatusCode.ERROR, message: handlers ? "the handler failed" : "the call failed" });
   }
 }
 
@@ -128,7 +128,7 @@ function quietly<T>(work: () => T, otherwise: T): T {
   try {
     return work();
   } catch (error) {
-    diag.error("warifu: a span failed", error);
+    diag.error("warifu: tracing failed", error);
     return otherwise;
   }
 }

@@ -11,30 +11,28 @@ import { stateOf } from "./retry.js";
 import { savepoint } from "./sql/savepoint.js";
 
 /**
- * What became of an event, told apart by `decision`; the sender may stop sending it where
- * `accepted` is true.
+ * The result of applying an event. Switch on `decision`, and acknowledge the message if `accepted` is true.
  *
- * - GRANTED: this call ran the handler, and `stored` is what the record keeps.
- * - DUPLICATE: an earlier transaction did, and left `stored`.
- * - MISMATCH: the event ID is known with other content. Dead-letter the message.
- * - TOO_OLD: unknown, and so old that it may have been known and forgotten. Route it to
- *   review.
- * - IN_DOUBT: the record has no outcome, so somebody committed a transaction while its
- *   handler ran; most likely the handler itself. Nobody knows what of the effect is there:
- *   look at it, and delete the row or set its outcome (1 succeeded, 2 rejected).
+ * - GRANTED: this call ran the handler. `stored` is the recorded result.
+ * - DUPLICATE: an earlier transaction completed the event. `stored` is its result.
+ * - MISMATCH: the event ID was already used for different content. Dead-letter the message.
+ * - TOO_OLD: the event has no record, but is so old that its record may have expired. Send it for review.
+ * - IN_DOUBT: the record has no outcome, because the transaction was committed while its handler ran, most likely by
+ *   the handler itself. The effect may be partial. Inspect it, then delete the row or set its outcome (1 for
+ *   succeeded, 2 for rejected).
  */
 export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
 
 /**
- * Makes the effect by `tx`, the transaction. What it returns or throws decides the event:
+ * Applies an event's effect through the transaction `tx`.
  *
- * - a completion, or nothing: stored, and replayed to every duplicate;
- * - `throw reject(completion)`, or a completion that is REJECTED: refused for good, stored
- *   and replayed likewise. It must not have changed anything, unless `undoRejected` is set;
- * - any other error: nothing has happened, and nothing stays.
+ * - Return a completion, or nothing, on success. The inbox stores it and replays it to every duplicate.
+ * - Throw `reject(completion)`, or return a REJECTED completion, to reject the event permanently. The rejection is
+ *   also stored and replayed. The handler must not have changed anything, unless `undoRejected` is set.
+ * - Any other error discards the handler's changes and the record.
  *
- * It must not end the transaction nor release `tx`, and must await all that it asks of `tx`. `signal` is
- * aborted when the caller's is.
+ * The handler must await all of its queries, and must not end the transaction or release `tx`. `signal` aborts when
+ * the caller's signal does.
  */
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
@@ -69,7 +67,7 @@ export function checkCall(event: WarifuEvent, handler: unknown): void {
 /** Statements outside of a transaction would be committed one by one. */
 export async function checkTransaction(tx: TransactionClient, ask: Ask): Promise<void> {
   if (await isInTransaction(tx, ask)) return;
-  throw new TypeError("inbox: a transaction is needed, and this is a pool, or a connection outside of one");
+  throw new TypeError("inbox: apply requires a connection with an open transaction, not a pool or an idle connection");
 }
 
 /** Uses the driver's status, then CockroachDB's session variable, and a savepoint where neither exists. */
@@ -109,7 +107,7 @@ export async function applyEvent<C>(a: Application<C>): Promise<InboxResult> {
     return replay(rows[0], a.event);
   }
   // The database's own code for it, so that everybody's rules for running transactions again know it.
-  throw Object.assign(new Error("inbox: the record was there and gone again; run the transaction again"), { code: "40001" });
+  throw Object.assign(new Error("inbox: the record was deleted concurrently; retry the transaction"), { code: "40001" });
 }
 
 /** Whatever ends it early leaves nothing to be committed; undefined when the event is not new. */
@@ -129,7 +127,7 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
     const now = dateOf(reader(rows[0])("recorded_ms"));
     if (isTooOld(event.time, now.getTime(), settings.retentionMs + graceMs)) {
       const { rowCount } = await a.ask(settings.statements.forget, [key]);
-      if (rowCount !== 1) throw new Error("inbox: take back the record of an event that is too old: it is gone");
+      if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
       return { decision: "TOO_OLD", ...refused };
     }
     return await run(a, key, now);
@@ -148,7 +146,7 @@ async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Ap
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.ask(savepoint.set);
   const done = await verdict(a);
-  if (a.ended()) throw new Error("inbox: the handler ended the transaction; nobody knows what of the effect is there");
+  if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {
     if (done.outcome === "REJECTED") await a.ask(savepoint.undo);
@@ -158,7 +156,7 @@ async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Ap
   const { rowCount } = await a.ask(statements.complete, [key, ...completionValues(stored)]);
   if (rowCount !== 1) {
     throw new Error(
-      "inbox: store the outcome: the record is gone; the handler ended the transaction, or went back behind its beginning",
+      "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
     );
   }
   return { decision: "GRANTED", accepted: true, stored, expiresAt: undefined };

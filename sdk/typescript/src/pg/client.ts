@@ -3,11 +3,11 @@
 import { sleep } from "../clock.js";
 import { WarifuError } from "../error.js";
 
-/** What a statement came to. */
+/** The result of a statement. */
 export interface Answer {
   readonly rows: readonly unknown[];
   readonly rowCount: number | null;
-  /** "COMMIT", or "ROLLBACK" where the database made that of a COMMIT. */
+  /** The command tag. For a COMMIT, it is "ROLLBACK" if the database rolled back instead. */
   readonly command?: string;
 }
 
@@ -17,24 +17,24 @@ export interface Queryable {
   query(text: string, values?: unknown[]): Promise<Answer>;
 }
 
-/** A connection in which somebody has begun a transaction. */
+/** A connection with an open transaction. */
 export interface TransactionClient extends Queryable {
-  /** "T" in a transaction. Where it is missing, the database is asked by up to three statements. */
+  /** Returns "T" inside a transaction. Without this method, the inbox checks with up to three statements. */
   getTransactionStatus?(): string | null;
-  /** Closes the connection; of one that cannot run a statement any more, at once. */
+  /** Closes the connection, immediately if it can no longer run statements. */
   end?(): Promise<unknown>;
 }
 
-/** A connection of a pool. */
+/** A connection from a pool. */
 export interface PooledClient extends TransactionClient {
-  /** Gives it back; closes it where that is true. */
+  /** Returns the connection to the pool, or closes it if `destroy` is true. */
   release(destroy?: boolean): void;
   /**
    * Reports a connection that is lost while idle. With a synchronous standby, a wrapper must
    * also pass on node-postgres's "notice" event.
    */
   on?(event: "error", listener: (error: Error) => void): unknown;
-  /** Takes the listener away. */
+  /** Removes the listener. */
   off?(event: "error", listener: (error: Error) => void): unknown;
 }
 
@@ -44,9 +44,9 @@ export interface ConnectionPool {
   connect(): Promise<PooledClient>;
 }
 
-/** The connections of a pool, whose `connect` may take a callback instead. */
+/** The connection type of a pool, whose `connect` may also have a callback overload. */
 export type ClientOf<P extends ConnectionPool> = P extends {
-  /** With and without a callback. */
+  /** The promise and callback overloads. */
   connect: {
     /** Waits for a connection. */
     (): Promise<infer C>;
@@ -93,7 +93,7 @@ export class Late extends Error {}
 export async function bounded<T>(work: Promise<T>, ms: number, what: string): Promise<T> {
   const over = new AbortController();
   const late = sleep(ms, over.signal).then((slept) => {
-    if (slept) throw new Late(`inbox: ${what}: no answer within ${String(ms)} ms`);
+    if (slept) throw new Late(`inbox: ${what}: no response within ${String(ms)} ms`);
     return work;
   });
   try {

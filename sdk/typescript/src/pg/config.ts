@@ -5,40 +5,37 @@ import { durationText } from "../text.js";
 import type { Statements } from "./table.js";
 import { defaultTable, nameFault, statementsOf } from "./table.js";
 
-/** How an inbox is kept. */
+/** Configures an inbox. */
 export interface InboxConfig {
-  /** The table that `ddl` creates, with its schema or without ("app.seen"). Default: "warifu_inbox". */
+  /** The table that `ddl` creates, optionally with a schema ("app.seen"). Default: "warifu_inbox". */
   readonly table?: string;
   /**
-   * How long after the first delivery an event can still be delivered again, redrives of
-   * dead letters included: 1 s to 400 days. There is no default, because nobody else knows
-   * it; `warifu plan window` works it out.
+   * How long after its first delivery an event can be redelivered, including dead-letter redrives: 1 s to 400 days.
+   * It has no default, because it depends on your broker. `warifu plan window` calculates it.
    */
   readonly redeliveryWindowMs: number;
   /**
-   * How long an event is remembered at least; not less than `redeliveryWindowMs`.
-   * Default: twice that. Raised later, it does not bring back what the sweep has deleted
-   * by then.
+   * The minimum time for which an event is retained. It must be at least `redeliveryWindowMs`, and defaults to twice
+   * that. Raising it does not restore records that the sweep has already deleted.
    */
   readonly retentionMs?: number;
   /**
-   * The largest body that is stored, in bytes; of a larger one the outcome alone is, with
-   * TOO_LARGE. Default: 256 KiB, at most 16 MiB.
+   * The largest body to store, in bytes, at most 16 MiB. For a larger body, only the outcome is stored, with
+   * TOO_LARGE. Default: 256 KiB.
    */
   readonly maxBody?: number;
   /**
-   * Undoes what a handler changed before it rejected its event, by a savepoint, for two
-   * more statements an event. Without it a handler that rejects must not have changed
-   * anything. Default: false.
+   * Rolls back a handler's changes if it rejects its event. This uses a savepoint and costs two more statements per
+   * event. Without it, a handler must not change anything before it rejects. Default: false.
    */
   readonly undoRejected?: boolean;
-  /** How often `run` runs a transaction at most: 1-100. Default: 10. */
+  /** The maximum number of times that `run` tries a transaction: 1-100. Default: 10. */
   readonly attempts?: number;
-  /** The pause between two rounds of `runSweeper`. Default: 60,000. */
+  /** The delay between rounds of `runSweeper`. Default: 60,000. */
   readonly sweepEveryMs?: number;
-  /** How many records one statement of the sweep deletes at most: 1-10,000. Default: 500. */
+  /** The maximum number of records that one sweep statement deletes: 1-10,000. Default: 500. */
   readonly sweepBatch?: number;
-  /** Hears of sweeps that failed; `console` fits. Default: nobody. */
+  /** Receives reports of failed sweeps. You can pass `console`. Default: no logging. */
   readonly logger?: Pick<Logger, "warn">;
 }
 
@@ -94,17 +91,17 @@ function faultsOf(s: Settings): string[] {
     [nameFault(s.table) === undefined, nameFault(s.table) ?? ""],
     [
       s.redeliveryWindowMs >= windowMinMs && s.redeliveryWindowMs <= windowMaxMs,
-      `redeliveryWindowMs ${window}: give how long the upstream can deliver an event again, 1s to 400d`,
+      `redeliveryWindowMs ${window}: must be 1s to 400d; set it to how long the upstream can redeliver an event`,
     ],
     [
       s.retentionMs >= s.redeliveryWindowMs,
       `retentionMs ${retention} is shorter than the redelivery window of ${window}: a late redelivery would run again`,
     ],
-    [s.retentionMs <= 2 * windowMaxMs, `retentionMs ${retention}: at most 800d`],
-    [within(s.maxBody, maxBodyMax), `maxBody ${String(s.maxBody)}: 1 to ${String(maxBodyMax)} bytes`],
-    [within(s.attempts, attemptsMax), `attempts ${String(s.attempts)}: 1 to ${String(attemptsMax)}`],
-    [s.sweepEveryMs >= 1, `sweepEveryMs ${String(s.sweepEveryMs)}: at least 1`],
-    [within(s.sweepBatch, sweepBatchMax), `sweepBatch ${String(s.sweepBatch)}: 1 to ${String(sweepBatchMax)}`],
+    [s.retentionMs <= 2 * windowMaxMs, `retentionMs ${retention}: must be at most 800d`],
+    [within(s.maxBody, maxBodyMax), `maxBody ${String(s.maxBody)}: must be 1 to ${String(maxBodyMax)} bytes`],
+    [within(s.attempts, attemptsMax), `attempts ${String(s.attempts)}: must be 1 to ${String(attemptsMax)}`],
+    [s.sweepEveryMs >= 1, `sweepEveryMs ${String(s.sweepEveryMs)}: must be at least 1`],
+    [within(s.sweepBatch, sweepBatchMax), `sweepBatch ${String(s.sweepBatch)}: must be 1 to ${String(sweepBatchMax)}`],
   ];
   return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
 }

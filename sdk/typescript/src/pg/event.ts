@@ -75,7 +75,7 @@ export function checkCompletion(c: Completion): void {
   if (characters(contentType) > contentMax) throw invalid("content_type", "at most 255 characters");
   let size = 0;
   for (const [key, value] of entries) size += utf8(key).length + utf8(value).length;
-  if (entries.length > metadataMax || size > metadataSum) throw invalid("metadata", "at most 16 entries and 4 KiB together");
+  if (entries.length > metadataMax || size > metadataSum) throw invalid("metadata", "at most 16 entries and 4 KiB in total");
   // What would be stored as something else must not be replayed.
   if (!wellFormed(contentType)) throw invalid("content_type", "valid UTF-8");
   if (!entries.flat().every(wellFormed)) throw invalid("metadata", "valid UTF-8");
@@ -125,10 +125,10 @@ function compareBytes(a: Uint8Array, b: Uint8Array): number {
 /** Reads what `encodeMap` wrote, and throws where it is something else. */
 export function decodeMap(text: string): ReadonlyMap<string, string> {
   const value: unknown = JSON.parse(text);
-  if (typeof value !== "object" || value === null || Array.isArray(value)) throw new Error("no JSON object");
+  if (typeof value !== "object" || value === null || Array.isArray(value)) throw new Error("not a JSON object");
   const map = new Map<string, string>();
   for (const [key, entry] of Object.entries(value)) {
-    if (typeof entry !== "string") throw new Error("a value that is no text");
+    if (typeof entry !== "string") throw new Error("a value is not a string");
     map.set(key, entry);
   }
   return map;

@@ -13,16 +13,16 @@ const undoTimeoutMs = 5000;
  */
 export async function spoil(tx: TransactionClient, poison: string): Promise<void> {
   try {
-    await bounded(tx.query(poison), undoTimeoutMs, "spoil the transaction");
+    await bounded(tx.query(poison), undoTimeoutMs, "abort the transaction");
   } catch (error) {
     // The database's own answer, or nobody is there any more to commit anything.
     if (stateOf(error) !== undefined || isLost(error)) return;
-    if (tx.end === undefined) throw new Error("inbox: do not commit: the transaction could not be spoiled", { cause: error });
+    if (tx.end === undefined) throw new Error("inbox: cannot abort the transaction; do not commit it", { cause: error });
     // The statement has not reached the database, most likely because the handler left a
     // query open. Not the first choice: whoever retries from a savepoint of their own can
     // do so in a spoiled transaction, and not in one that is gone.
     tx.end().catch(() => undefined); // it is over either way
     return;
   }
-  throw new Error("inbox: do not commit: the transaction could not be spoiled");
+  throw new Error("inbox: cannot abort the transaction; do not commit it");
 }

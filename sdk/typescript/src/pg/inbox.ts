@@ -14,47 +14,44 @@ import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./table.js";
 import { ddl } from "./table.js";
 
-/** What belongs to one delivery rather than to the event. */
+/** Options for one delivery. */
 export interface DeliveryOptions {
   /**
-   * Ends the call for its caller, with CANCELED, or UNAVAILABLE where its reason is a
-   * TimeoutError. It is looked at before each statement; `run` also leaves one that is
-   * under way, and closes its connection. A COMMIT is never cut short.
+   * Cancels the call, which then throws CANCELED, or UNAVAILABLE if the abort reason is a TimeoutError. The inbox
+   * checks the signal before each statement. `run` also abandons a statement in flight and closes its connection. A
+   * COMMIT is never interrupted.
    */
   readonly signal?: AbortSignal;
 }
 
-/** Remembers events in a table of the caller's database. It may be shared; the transactions given to it may not. */
+/** Records events in a table of your database. Concurrent callers can share an inbox, but not a transaction. */
 export interface Inbox {
   /** How long events are retained. `createInbox` always sets it. */
   readonly retentionMs?: number;
 
   /**
-   * Runs `handler` when the event is new, and stores its outcome with it: both are in the
-   * transaction that the caller has begun on `client`, and are committed or rolled back
-   * together by the caller.
+   * Runs `handler` if the event is new, and stores its outcome. Both happen in the transaction that you have opened
+   * on `client`, so you commit or roll them back together.
    *
-   * When it returns: commit, and ack the message after that where `accepted` is true. The
-   * result is of the time after the commit; a rejection is stored, so that it has to be
-   * committed too.
+   * If it returns, commit, and then acknowledge the message if `accepted` is true. The result holds only after the
+   * commit. A rejection is stored too, so it must also be committed.
    *
-   * Commit after a duplicate as well: with a synchronous standby, that commit waits until the
-   * standby has the record. PostgreSQL reports a cancelled wait as success with a warning. If
-   * your commits can be cancelled, call `run` with the same event and handler before you ack.
+   * Commit after a duplicate as well. With a synchronous standby, that commit waits until the standby has the
+   * record. PostgreSQL reports a cancelled wait as success with a warning. If your commits can be cancelled, call
+   * `run` with the same event and handler before you ack.
    *
-   * When it throws: roll back, and do not ack. A COMMIT all the same leaves nothing that
-   * the handler did: after a handler has failed the database rolls back in its place.
+   * If it throws, roll back and do not acknowledge the message. After a handler has failed, even a COMMIT makes the
+   * database roll back.
    *
-   * While another transaction works on the same event, it waits for its end: as long as
-   * the connection's lock_timeout allows.
+   * If another transaction is processing the same event, the call waits for it, up to the connection's lock_timeout.
    *
-   * On one `client` one event comes after the other, or within another's handler: await
-   * each. With `undoRejected`, events at the same time would undo each other's changes.
+   * Await each call before you apply the next event on the same `client`. You can also nest a call inside another
+   * event's handler. With `undoRejected`, concurrent calls would undo each other's changes.
    *
-   * @throws WarifuError of kind INVALID when the event, or what the handler returned,
-   *   breaks a limit; TypeError outside of a transaction; otherwise the handler's or the
-   *   driver's own error. After one that `isRetryable` knows, run the whole transaction
-   *   again, as `run` does.
+   * @throws WarifuError of kind INVALID if the event or the completion breaks a limit.
+   * @throws TypeError if `client` has no open transaction.
+   * @throws The handler's or the driver's own error. If `isRetryable` returns true for it, retry the whole
+   *   transaction, as `run` does.
    */
   apply<C extends TransactionClient>(
     client: C,
@@ -64,19 +61,17 @@ export interface Inbox {
   ): Promise<InboxResult>;
 
   /**
-   * Is `apply` in a transaction of its own: it begins one, applies the event, commits, and
-   * runs all of it again when the database asks for that, at most `attempts` times.
-   * `handler` may therefore run more than once, but only one run is committed; it must not
-   * change anything outside of `tx`, and a `run` within it waits for a second connection of
-   * the pool: apply other events to `tx`. The isolation level is the connection's default
-   * (default_transaction_isolation); every level will do.
+   * Opens a transaction, calls `apply` and commits. After a retryable database error it repeats all of this, up to
+   * `attempts` times in total. `handler` can therefore run more than once, but only one run is committed. It must
+   * not change anything outside `tx`. To process another event inside it, call `apply` with `tx`, because a nested
+   * `run` waits for a second connection. The transaction uses the connection's default_transaction_isolation, and
+   * every level works.
    *
-   * What it returns is certain. A commit whose reply was lost is found out by applying the
-   * event again: then the result is DUPLICATE, whoever made the effect. Ack the message
-   * where `accepted` is true. A commit whose wait for a synchronous standby was cancelled
-   * counts as a failed attempt.
+   * A returned result is committed, so acknowledge the message if `accepted` is true. If the response to a commit is
+   * lost, `run` applies the event again to find out. The result is then DUPLICATE, even if this call had the effect.
+   * A commit whose wait for a synchronous standby was cancelled counts as a failed attempt.
    *
-   * @throws as `apply`, and WarifuError of kind UNAVAILABLE after the last attempt.
+   * @throws The same errors as `apply`, and WarifuError of kind UNAVAILABLE after the last attempt.
    */
   run<P extends ConnectionPool>(
     pool: P,
@@ -86,37 +81,36 @@ export interface Inbox {
   ): Promise<InboxResult>;
 
   /**
-   * The inbox for the events of one tenant, in the same table. The same event of two
-   * tenants is two events; `createInbox` returns the inbox of the tenant "".
+   * Returns an inbox for one tenant's events, in the same table. Tenants are deduplicated separately. `createInbox`
+   * returns the inbox of the tenant "".
    *
    * @param name - 1-128 characters of `[A-Za-z0-9._/-]`.
-   * @throws WarifuError of kind INVALID.
+   * @throws WarifuError of kind INVALID if the name is invalid.
    */
   forTenant(name: string): Inbox;
 
-  /** The statements that create this inbox's table; see `ddl`. */
+  /** Returns the statements that create this inbox's table. See `ddl`. */
   ddl(dialect?: Dialect): string;
 
   /**
-   * Deletes at most `limit` records (1-10,000; default: `sweepBatch`) that have been
-   * expired for an hour, by the database's clock, and returns how many it deleted. Several
-   * at once do no harm. Records without an outcome stay for people: see IN_DOUBT.
+   * Deletes up to `limit` records (1-10,000; default: `sweepBatch`) that expired at least an hour ago by the
+   * database's clock, and returns the number deleted. Concurrent sweeps are safe. Records without an outcome
+   * (IN_DOUBT) are kept for an operator.
    */
   sweep(db: Queryable, limit?: number): Promise<number>;
 
   /**
-   * Sweeps until `signal` is aborted, in batches of `sweepBatch` every `sweepEveryMs`, and
-   * returns then. What fails is logged and tried again in the next round. One process or
-   * all may run it. When the database's clock jumped ahead by more than an hour against
-   * this process, nothing is deleted for ten minutes, so that somebody can put it right.
+   * Sweeps every `sweepEveryMs`, in batches of `sweepBatch`, until `signal` aborts. It logs failures and retries in
+   * the next round. You can run it in one process or in all of them. If the database's clock jumps more than an hour
+   * ahead of this process's, it deletes nothing for ten minutes so that an operator can correct the clock.
    */
   runSweeper(pool: Queryable, options: { readonly signal: AbortSignal }): Promise<void>;
 }
 
 /**
- * Makes an inbox; it starts nothing and asks no database.
+ * Creates an inbox. It does not connect to the database or start background work.
  *
- * @throws TypeError with everything that is wrong with the configuration.
+ * @throws TypeError that lists every configuration error.
  */
 export function createInbox(config: InboxConfig): Inbox {
   return inboxOf(settingsOf(config), "");

@@ -47,7 +47,7 @@ function named<T>(what: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {
-    throw new Error(`inbox: read the ${what} of the record`, { cause });
+    throw new Error(`inbox: cannot read the record's ${what}`, { cause });
   }
 }
 
@@ -61,7 +61,7 @@ export function reader(row: unknown): { (column: string): string; raw(column: st
   const columns = new Map<string, unknown>(typeof row === "object" && row !== null ? Object.entries(row) : []);
   const read = (column: string): string => {
     const value = columns.get(column);
-    if (typeof value !== "string") throw new Error(`inbox: column ${column} came as ${typeof value}, and not as a text`);
+    if (typeof value !== "string") throw new Error(`inbox: column ${column} has type ${typeof value}, not string`);
     return value;
   };
   return Object.assign(read, { raw: (column: string): unknown => columns.get(column) });
@@ -71,13 +71,13 @@ function bytesOf(body: unknown): Uint8Array {
   if (body === null) return new Uint8Array();
   // A copy: what drivers give out may be a view of a buffer they share.
   if (isBytes(body)) return new Uint8Array(body);
-  throw new Error("inbox: the body came as no bytes; is the driver's parser for bytea another?");
+  throw new Error("inbox: the body is not a byte array; check the driver's type parser for bytea");
 }
 
 /** The database's time: milliseconds in digits. */
 export function dateOf(text: string): Date {
   const date = new Date(Number(text));
-  if (Number.isNaN(date.getTime())) throw new Error(`inbox: "${text}" is no time`);
+  if (Number.isNaN(date.getTime())) throw new Error(`inbox: "${text}" is not a valid time`);
   return date;
 }
 

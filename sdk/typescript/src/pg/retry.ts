@@ -22,11 +22,12 @@ const retryStates = [
 const depthMax = 16;
 
 /**
- * The whole transaction may be run again because of what the database said: serialization
- * failures and deadlocks, locks that could not be had in time, and connections that broke.
- * None of them says that an event is done, nor that a commit failed. What ORMs wrap as
- * `cause` is found too. Not to be mixed up with `isRetryable` of `@warifu/client`, which is
- * about a handler's mark.
+ * Reports whether a database error allows retrying the whole transaction: a serialization failure, a deadlock, a
+ * lock timeout or a broken connection. Such an error does not prove that the event is completed or that a commit
+ * failed. It also recognizes errors that an ORM wraps as `cause`.
+ *
+ * This differs from `isRetryable` in `@warifu/client`, which checks whether a handler marked its error with
+ * `retryable`.
  */
 export function isRetryable(error: unknown): boolean {
   const all = causes(error);

@@ -35,7 +35,7 @@ export interface Run {
 /** The one failure after which it is open what was done. */
 class CommitError extends Error {
   constructor(readonly reason: unknown) {
-    super("inbox: commit", { cause: reason });
+    super("inbox: commit failed", { cause: reason });
   }
 }
 
@@ -58,7 +58,7 @@ export async function runEvent(pool: ConnectionPool, run: Run): Promise<InboxRes
 }
 
 function givenUp(transactions: number, open: boolean, cause: unknown): WarifuError {
-  const detail = `given up after ${String(transactions)} transactions: ${messageOf(cause)}`;
+  const detail = `gave up after ${String(transactions)} transactions: ${messageOf(cause)}`;
   return new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: !open, cause });
 }
 
@@ -154,7 +154,7 @@ class Connection {
       throw new CommitError(new Error("inbox: the synchronous standby has not confirmed the commit", { cause: warnings[0] }));
     }
     // So the database ends a transaction in which a statement has failed: without an error.
-    if (answer.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back where it was to commit"));
+    if (answer.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back instead of committing"));
   }
 
   /** Closes what may be in a transaction still. */

@@ -74,7 +74,7 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
     // Not leaseClock, which follows the wall clock when that jumps, as the database's may with it.
     const waitMs = watch.look(dateOf(reader(rows[0])("now_ms")).getTime(), performance.now());
     if (waitMs > 0) {
-      throw new Error(`inbox: the database's clock jumped ahead; nothing is swept for ${String(Math.ceil(waitMs / 1000))} s`);
+      throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);
     }
     return sweepOnce(s, db, s.sweepBatch);
   };

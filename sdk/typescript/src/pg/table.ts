@@ -14,7 +14,7 @@ import { table } from "./sql/table.js";
 /** The table's name when none is given. */
 export const defaultTable = "warifu_inbox";
 
-/** The databases that there is a schema for, in their own words. */
+/** The SQL dialects for which `ddl` can generate a schema. */
 export type Dialect = "postgres" | "cockroach";
 
 const schemaVersion = 1;
@@ -29,7 +29,7 @@ export function nameFault(name: string): string | undefined {
   if (/^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$/.test(name) && base.length <= most && namespace.length <= nameMax) {
     return undefined;
   }
-  return `table "${name}": a name is 1-${String(most)} of [a-z0-9_], does not begin with a digit, and may have a schema before it`;
+  return `table "${name}": the name must be 1-${String(most)} characters from [a-z0-9_] and must not start with a digit; a schema prefix is optional`;
 }
 
 function split(name: string): readonly [namespace: string, base: string] {
@@ -43,15 +43,14 @@ function renamed(text: string, name: string): string {
 }
 
 /**
- * The statements that create the table, the same that `warifu inbox ddl` prints. They may
- * be run again: each leaves alone what is there.
+ * Returns the statements that create the table, as `warifu inbox ddl` prints them. They are safe to run again.
  *
- * @param name - with its schema or without ("app.seen"). Default: "warifu_inbox".
- * @throws TypeError for a name that would have to be quoted, or is too long.
+ * @param name - The table's name, optionally with a schema ("app.seen"). Default: "warifu_inbox".
+ * @throws TypeError if the name is too long or would need quoting.
  */
 export function ddl(dialect: Dialect = "postgres", name: string = defaultTable): string {
   // JavaScript's callers may say anything.
-  if (!Object.hasOwn(expiry, dialect)) throw new TypeError(`inbox: dialect "${dialect}": it is one of postgres, cockroach`);
+  if (!Object.hasOwn(expiry, dialect)) throw new TypeError(`inbox: dialect "${dialect}": must be postgres or cockroach`);
   const fault = nameFault(name);
   if (fault !== undefined) throw new TypeError(`inbox: ${fault}`);
   const steps = [table, expiry[dialect]].map((step) => `\n${renamed(step, name)};\n`);

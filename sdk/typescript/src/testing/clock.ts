@@ -3,23 +3,23 @@
 import type { Micros } from "./rules/record.js";
 
 /**
- * The clock that leases, expiry and retention follow. It begins at the client's time, or where
- * the test says, and stands still until it is moved. Clients keep their own time: a handler
- * notices that its lease was lost when its next heartbeat is answered.
+ * The server's clock, which controls lease expiry and record expiry. It starts at the client's time, or at the
+ * `start` option, and stays there until you move it. Clients use the process's clock, so a handler notices a lost
+ * lease only at its next lease renewal.
  */
 export interface TestClock {
-  /** The server's time. */
+  /** Returns the server's time. */
   now(): Date;
-  /** Moves the clock by so many milliseconds; back, where negative. */
+  /** Moves the clock forward by `ms` milliseconds, or back if `ms` is negative. */
   advance(ms: number): void;
-  /** Moves the clock to an instant, which may lie in its past. */
+  /** Sets the clock, possibly to an earlier time. */
   set(to: Date): void;
   /**
-   * Lets the clock go on with `Date.now()`, which fake timers simulate, until `stop`. It can
-   * still be moved, as the clocks of two machines never agree.
+   * Makes the clock advance with `Date.now()`, including under fake timers, until `stop`. You can still move it to
+   * simulate clock skew.
    */
   run(): void;
-  /** Lets the clock stand still where it is. */
+  /** Stops the clock at its current time. */
   stop(): void;
 }
 

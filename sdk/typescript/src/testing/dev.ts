@@ -1,7 +1,6 @@
 /**
- * `@warifu/client/testing/dev`: a real server for a test, by the `warifu dev` command.
- * It needs Node's processes, and so it is a module of its own: what tests in browsers and
- * workers use is in `@warifu/client/testing`.
+ * `@warifu/client/testing/dev`: starts a real server for a test with the `warifu dev` command. It requires Node. In
+ * browsers and workers, use `@warifu/client/testing`.
  */
 
 import { type ChildProcessByStdio, spawn } from "node:child_process";
@@ -13,34 +12,34 @@ import { join } from "node:path";
 import process from "node:process";
 import type { Readable } from "node:stream";
 
-/** How to start a server; nothing has to be given. */
+/** Options for `startDev`. All are optional. */
 export interface DevOptions {
-  /** The program. By default the environment's WARIFU_BINARY, or else `warifu` on the PATH. */
+  /** The path of the executable. Default: the environment variable WARIFU_BINARY, or else `warifu` on the PATH. */
   readonly binary?: string;
-  /** Further arguments of `warifu dev`, such as `["--log-level", "debug"]`. */
+  /** Extra arguments for `warifu dev`, such as `["--log-level", "debug"]`. */
   readonly args?: readonly string[];
   /**
-   * Further variables of its environment. It inherits this process's, but for WARIFU_ ones:
-   * they are about other servers.
+   * Extra environment variables. The server inherits this process's environment, except for WARIFU_ variables, which
+   * may refer to other servers.
    */
   readonly env?: Readonly<Record<string, string>>;
-  /** How long a start may take, in milliseconds. 30000 by default. */
+  /** The time limit for starting, in milliseconds. Default: 30,000. */
   readonly startTimeoutMs?: number;
 }
 
-/** A running server with a store of its own, which is gone with it. */
+/** A running server with a temporary store. */
 export interface DevServer extends AsyncDisposable {
-  /** Where clients find it, on loopback; the same after a restart. */
+  /** The server's loopback URL. It stays the same after a restart. */
   readonly url: string;
-  /** The key of its one tenant; the same after a restart. */
+  /** The API key of the server's only tenant. It stays the same after a restart. */
   readonly apiKey: string;
-  /** What it wrote to standard error so far, at most its last 64 KiB. */
+  /** Returns up to the last 64 KiB of the server's standard error. */
   log(): string;
-  /** Stops it in order, answering what is under way, and deletes its store. Never throws. */
+  /** Stops the server gracefully, finishing requests in flight, and deletes its store. It never throws. */
   stop(): Promise<void>;
-  /** Kills it, as `kill -9` does. Its store stays for `restart`. */
+  /** Kills the server, like `kill -9`. The store is kept for `restart`. */
   kill(): Promise<void>;
-  /** Starts it again over the same store, at the same address; stops it before if it runs. */
+  /** Starts the server again with the same store and address. If it is running, it is stopped first. */
   restart(): Promise<void>;
 }
 
@@ -54,11 +53,10 @@ interface Running {
 }
 
 /**
- * Starts `warifu dev` on a free port of loopback with a store in a temporary folder, and
- * returns when it answers. It ends with this process at the latest, also when that is killed
- * (on Windows: unless it is killed).
+ * Starts `warifu dev` on a free loopback port with a store in a temporary directory, and resolves when it is ready.
+ * The server exits when this process does. Except on Windows, that holds even if this process is killed.
  *
- * Throws when the program cannot be found or does not start; the message says why.
+ * It throws if the executable is not found or the server fails to start.
  *
  * ```ts
  * await using server = await startDev();
@@ -96,7 +94,7 @@ export async function startDev(options: DevOptions = {}): Promise<DevServer> {
     log: log.text,
     kill: () => end("SIGKILL"),
     restart: async () => {
-      if (!folders.has(folder)) throw new Error("warifu dev: it was stopped, and its store is deleted");
+      if (!folders.has(folder)) throw new Error("warifu dev: the server was stopped and its store was deleted");
       await end("SIGTERM");
       running = await launch(new URL(url).host);
     },
@@ -141,10 +139,10 @@ async function start(
 async function welcome(child: Child, timeoutMs: number): Promise<{ readonly url: string; readonly apiKey: string }> {
   return new Promise((resolve, reject) => {
     let said = "";
-    const timer = setTimeout(() => { reject(new Error(`it was not ready after ${String(timeoutMs)} ms`)); }, timeoutMs);
+    const timer = setTimeout(() => { reject(new Error(`the server was not ready after ${String(timeoutMs)} ms`)); }, timeoutMs);
     child.once("close", (code) => {
       clearTimeout(timer);
-      reject(new Error(`it ended with code ${String(code)}`));
+      reject(new Error(`the server exited with code ${String(code)}`));
     });
     child.stdout.setEncoding("utf8").on("data", (text: string) => {
       said = (said + text).slice(0, logMax);
@@ -166,7 +164,7 @@ function reason(binary: string, error: unknown, said: string): string {
   if (error instanceof Error && "code" in error && (error.code === "ENOENT" || error.code === "EACCES")) {
     return (
       `warifu dev: cannot start "${binary}" (${error.code}); install warifu, ` +
-      "or say where it is by the option `binary` or by the environment's WARIFU_BINARY"
+      "or set its path with the `binary` option or WARIFU_BINARY"
     );
   }
   return `warifu dev: ${error instanceof Error ? error.message : String(error)}${said === "" ? "" : `:\n${said}`}`;

@@ -10,10 +10,9 @@ import { sleep } from "../clock.js";
 import type { ClientOptions } from "../options.js";
 
 /**
- * A kind of call that clients make. A request carries up to 500 claims, completions or
- * extensions of callers who asked at the same time: what befalls one befalls all of them.
- * "claim" is `record` too, "extend" the heartbeats of `do` too; "policy" and "reconcile" are
- * made by clients on their own.
+ * An operation that clients send. One request carries up to 500 concurrent claims, completions or extensions, and a
+ * fault affects all of them. "claim" includes `record`, and "extend" includes the lease renewals of `do`. Clients
+ * send "policy" and "reconcile" in the background.
  */
 export type Call = "claim" | "complete" | "extend" | "release" | "lookup" | "policy" | "reconcile";
 
@@ -31,13 +30,13 @@ const kinds: Readonly<Record<string, Call>> = {
   Reconcile: "reconcile",
 };
 
-/** Something that goes wrong until it is over. */
+/** An injected fault. */
 export interface Fault {
-  /** Ends the fault early. Calling it again, or when it is over, does nothing. */
+  /** Ends the fault early. It does nothing if the fault has already ended. */
   end(): void;
   /**
-   * How many requests it has befallen so far; calls of the store for an outage of the store. A
-   * test whose fault befell nothing has shown nothing.
+   * The number of requests that the fault has affected, or of store calls for a store outage. Assert on it to check
+   * that your test exercised the fault.
    */
   readonly hits: number;
 }
@@ -83,17 +82,17 @@ class LinkFault implements Fault {
 }
 
 /**
- * The way from some clients to the server. The server's own is the one of all clients; what
- * befalls it befalls those of other links too.
+ * A simulated network path from clients to the server. Faults on a link affect only its clients. The server is
+ * itself a link, whose faults affect all clients.
  */
 export class Link {
-  /** For clients of any make: with the key as a bearer, it leads to the server without a network. */
+  /** An in-process transport to the server, for any Connect client. Send `apiKey` as a bearer token. */
   readonly transport: Transport;
   private readonly sent = new Map<Call, number>();
   private readonly faults: LinkFault[] = [];
 
   constructor(
-    /** The tenant's credential. */
+    /** The tenant's API key. */
     readonly apiKey: string,
     server: () => Running | undefined,
     private readonly outer?: Link,
@@ -102,43 +101,42 @@ export class Link {
     this.transport = routed(server, (call) => this.fate(call));
   }
 
-  /** A new client of the server on this link, to be closed by the test, after `heal` where something is to be settled. */
+  /** Creates a client on this link. The test must close it. Call `heal` first if the client has pending work to send. */
   client(options: Omit<ClientOptions, "transport" | "url"> = {}): Client {
     return createClient({ apiKey: this.apiKey, ...options, transport: this.transport });
   }
 
   /**
-   * Has the replies to the next `n` requests get lost: the server has applied them, and the
-   * client cannot know. With 0 it goes on until it is ended. `calls` are the kinds of calls it
-   * befalls; without any it is all of them, but for a bounded number not those that clients
-   * make on their own.
+   * Drops the responses to the next `n` requests after the server has applied them. If `n` is 0, the fault lasts
+   * until you end it. `calls` selects the affected operations. By default all are affected, except that a positive
+   * `n` skips "policy" and "reconcile".
    */
   loseReplies(n: number, ...calls: readonly Call[]): Fault {
     return this.add({ unheard: false, lost: true, delayMs: 0, calls, times: n });
   }
 
-  /** Has the next `n` requests find nobody: nothing of them is applied. `n` and `calls` are as for `loseReplies`. */
+  /** Fails the next `n` requests before they reach the server. See `loseReplies` for `n` and `calls`. */
   unavailable(n: number, ...calls: readonly Call[]): Fault {
     return this.add({ unheard: true, lost: false, delayMs: 0, calls, times: n });
   }
 
   /**
-   * Holds back the replies to the next `n` requests for `ms` of the client's time, or until the
-   * client has given up: like a lost reply, but late. `n` and `calls` are as for `loseReplies`.
+   * Delays the responses to the next `n` requests by `ms` on the client's clock, or until the client gives up. The
+   * server has already applied the requests. See `loseReplies` for `n` and `calls`.
    */
   slow(n: number, ms: number, ...calls: readonly Call[]): Fault {
     return this.add({ unheard: false, lost: false, delayMs: ms, calls, times: n });
   }
 
   /**
-   * How many requests clients have sent on this link, whatever became of them: of the given
-   * kinds, or of all that programs ask for. Callers who ask at the same time share a request.
+   * Returns the number of requests sent on this link for the given operations, including failed ones. By default it
+   * counts all operations except "policy" and "reconcile". Concurrent calls share a request.
    */
   requests(...calls: readonly Call[]): number {
     return (calls.length > 0 ? calls : asked).reduce((sum, call) => sum + (this.sent.get(call) ?? 0), 0);
   }
 
-  /** Ends all faults of this link, so that clients can settle what they still have to. */
+  /** Ends all faults on this link, so that clients can send their pending work. */
   heal(): void {
     for (const fault of this.faults.splice(0)) fault.end();
   }
@@ -171,7 +169,7 @@ function routed(server: () => Running | undefined, fateOf: (call: Call) => Fate)
   return {
     unary: async (method, signal, timeoutMs, header, input, values) => {
       const call = kinds[method.name];
-      if (call === undefined) throw new ConnectError(`no such call: ${method.name}`, Code.Unimplemented);
+      if (call === undefined) throw new ConnectError(`unknown method: ${method.name}`, Code.Unimplemented);
       const fate = fateOf(call);
       const running = server();
       if (fate.unheard || running === undefined) throw unheard();
@@ -187,7 +185,7 @@ function routed(server: () => Running | undefined, fateOf: (call: Call) => Fate)
         throw fate.lost || running.dead() ? lost() : error;
       }
     },
-    stream: () => Promise.reject(new ConnectError("there are no streams", Code.Unimplemented)),
+    stream: () => Promise.reject(new ConnectError("streaming is not supported", Code.Unimplemented)),
   };
 }
 
@@ -196,17 +194,17 @@ async function after(ms: number, signal: AbortSignal | undefined, timeoutMs: num
   if (ms <= 0) return;
   const over = timeoutMs !== undefined && timeoutMs > 0 && timeoutMs < ms;
   if (!(await sleep(over ? timeoutMs : ms, signal))) throw ConnectError.from(signal?.reason, Code.Canceled);
-  if (over) throw new ConnectError("the reply is late", Code.DeadlineExceeded);
+  if (over) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
 }
 
 /** The error of a connection that could not be made, as Node reports it. */
 function unheard(): ConnectError {
-  const cause = Object.assign(new Error("nobody is there"), { code: "ECONNREFUSED", syscall: "connect" });
+  const cause = Object.assign(new Error("connection refused"), { code: "ECONNREFUSED", syscall: "connect" });
   return new ConnectError("the server cannot be reached", Code.Unavailable, undefined, undefined, cause);
 }
 
 /** The error of a connection that broke off. */
 function lost(): ConnectError {
-  const cause = Object.assign(new Error("the reply is lost"), { code: "ECONNRESET", syscall: "read" });
-  return new ConnectError("the reply is lost", Code.Unavailable, undefined, undefined, cause);
+  const cause = Object.assign(new Error("the response was lost"), { code: "ECONNRESET", syscall: "read" });
+  return new ConnectError("the response was lost", Code.Unavailable, undefined, undefined, cause);
 }

@@ -23,47 +23,46 @@ import { forgotten, resolvedDone, resolvedRetry } from "./rules/verbs.js";
 import { serviceOf } from "./service.js";
 import { Store } from "./store.js";
 
-/** What a server begins with. */
+/** Options for `createMemoryServer`. */
 export interface MemoryServerOptions {
-  /** Where the server's clock begins. By default at the client's time. */
+  /** The initial time of the server's clock. Default: the client's time. */
   readonly start?: Date;
 }
 
 /**
- * Starts an in-memory server with one tenant. It decides as the real one does, and both pass
- * the same tests; it is not durable, charges no quotas, keeps no journal of its own, and adds
- * no jitter to what it tells callers to wait. Nothing has to be stopped.
+ * Creates an in-memory server with one tenant. It makes the same decisions as the real server, and both pass the
+ * same tests. It is not durable, enforces no quotas, keeps no journal and adds no jitter to retry delays. You do not
+ * need to stop it.
  *
  * ```ts
  * const server = createMemoryServer();
  * server.consumer("billing", { hold: true });
  * await using client = server.client();
  *
- * server.loseReplies(1, "complete"); // it was applied; nobody hears of it
- * server.unavailable(2);             // nothing was applied
- * server.slow(1, 60_000);            // of the client's clock
- * const down = server.unavailable(0);    // until down.end()
- * const outage = server.storeOutage();   // the server is there, its store is not
- * server.restart();                  // what was acknowledged is still there:
- * server.crash();                    // also when nothing had time to stop
+ * server.loseReplies(1, "complete");   // applies the request and drops the response
+ * server.unavailable(2);               // fails two requests without applying them
+ * server.slow(1, 60_000);              // delays a response, by the client's clock
+ * const down = server.unavailable(0);  // lasts until down.end()
+ * const outage = server.storeOutage(); // the server is up, but its store is down
+ * server.restart();                    // acknowledged writes survive a restart
+ * server.crash();                      // and a crash
  *
- * server.clock.advance(31_000);      // leases lapse
- * server.resolveDone("billing", "42");   // what an operator rules
- * server.lookup("billing", "42");    // what the server keeps
- * server.requests("claim");          // how often it was asked
+ * server.clock.advance(31_000);        // leases expire
+ * server.resolveDone("billing", "42"); // resolves an in-doubt event as an operator would
+ * server.lookup("billing", "42");      // reads the event's record
+ * server.requests("claim");            // counts requests
  * ```
  *
- * Leases, expiry and retention follow the server's clock. Time-outs, pauses before resends and
- * heartbeats follow the client's, which is the process's: use the fake timers of your test
- * runner, which everything here follows.
+ * Lease expiry and record expiry use the server's clock. Timeouts, backoff and lease renewals use the process's
+ * clock, which you can control with your test runner's fake timers.
  */
 export function createMemoryServer(options: MemoryServerOptions = {}): MemoryServer {
   return new MemoryServer(options);
 }
 
-/** See `createMemoryServer`. It is the way of all clients to it, too. */
+/** An in-memory server, and the link that all of its clients share. See `createMemoryServer`. */
 export class MemoryServer extends Link {
-  /** The only time that leases and retention follow. */
+  /** The clock that controls lease expiry and record expiry. */
   readonly clock: TestClock;
   private readonly time: ServerClock;
   private readonly store: Store;
@@ -82,9 +81,9 @@ export class MemoryServer extends Link {
   }
 
   /**
-   * Declares a consumer, or gives a declared one another policy, which holds for events that
-   * are new from now on. Throws a TypeError for a name that no request may have, and one that
-   * names every rule the policy breaks.
+   * Declares a consumer or replaces its policy. The policy applies to new events.
+   *
+   * @throws TypeError if the name is invalid, or one that lists every rule that the policy breaks.
    */
   consumer(name: string, policy: ConsumerPolicy): void {
     if (!isConsumer(name)) throw new TypeError(`warifu: consumer "${name}" must be ${consumerLimit}`);
@@ -92,18 +91,16 @@ export class MemoryServer extends Link {
   }
 
   /**
-   * A way of its own to the server, for clients of which something is to befall that others
-   * are spared: a worker that is cut off, for one. What befalls the server befalls its clients
-   * too.
+   * Creates a separate link, so that faults can affect only some clients, for example to partition one worker.
+   * Faults on the server still affect the link's clients.
    */
   newLink(): Link {
     return new Link(this.apiKey, () => this.running, this);
   }
 
   /**
-   * Takes the server's store away until the fault is ended: the server is there, and answers
-   * claims as the consumer's policy says, UNPROTECTED or unavailable. Nothing is applied
-   * meanwhile.
+   * Makes the store unavailable until the fault ends. The server stays up and applies nothing. Claims return
+   * UNPROTECTED or fail as unavailable, according to the consumer's policy.
    */
   storeOutage(): Fault {
     const { store } = this;
@@ -123,30 +120,30 @@ export class MemoryServer extends Link {
     return outage;
   }
 
-  /** Ends all faults of this link and outages of the store. */
+  /** Ends all faults on this link and all store outages. */
   override heal(): void {
     super.heal();
     for (const outage of this.outages.splice(0)) outage.end();
   }
 
-  /** How many claims wait for another attempt to end, right now. */
+  /** The number of claims that are currently waiting for another attempt to finish. */
   get waiting(): number {
     return this.store.watched;
   }
 
-  /** Starts the server anew over the same store. Who waits for another attempt is answered; leases and all else go on. */
+  /** Restarts the server with the same store. Waiting claims get a response. Leases and records are unaffected. */
   restart(): void {
     this.running.end(false);
     this.running = this.start();
   }
 
-  /** Kills the server and starts it anew: calls under way lose their replies, whether or not they were applied. */
+  /** Kills and restarts the server. Calls in flight lose their responses, whether or not they were applied. */
   crash(): void {
     this.running.end(true);
     this.running = this.start();
   }
 
-  /** What the server keeps of an event. No fault befalls it, and it is not among `requests`. */
+  /** Returns an event's record. Faults do not affect this method, and `requests` does not count it. */
   lookup(consumer: string, eventId: string): EventRecord {
     const record = recordReply({ consumer, eventId }, this.seen(consumer, eventId), this.store.now());
     const read = readLookup(consumer, eventId, create(LookupResponseSchema, { record, protocolVersion }));
@@ -155,25 +152,21 @@ export class MemoryServer extends Link {
   }
 
   /**
-   * Rules, as an operator does, that the effect of an event that is in doubt has happened:
-   * duplicates are answered with `done` from now on. Throws where that is not allowed, as the
-   * other rulings do.
+   * Resolves an in-doubt event as completed, as an operator would. Duplicates then receive `done`. Like
+   * `resolveRetry` and `forget`, it throws if the event's state does not allow the operation.
    */
   resolveDone(consumer: string, eventId: string, done: Completion = {}): void {
     this.rule("resolve", consumer, eventId, (found, now) => resolvedDone(found, keptOf(done), now));
   }
 
-  /**
-   * Rules, as an operator does, that the effect of an event that is in doubt or in progress has
-   * not happened: the next claim is granted.
-   */
+  /** Resolves an in-doubt or in-progress event as having had no effect, as an operator would. The next claim is granted. */
   resolveRetry(consumer: string, eventId: string): void {
     this.rule("resolve", consumer, eventId, resolvedRetry);
   }
 
   /**
-   * Drops content and result of an event, as an operator does who wants it to run again: the
-   * next claim is granted, with a larger fence.
+   * Drops an event's content and result so that it can run again, as an operator would. The next claim is granted
+   * with a larger fencing token.
    */
   forget(consumer: string, eventId: string): void {
     this.rule("forget", consumer, eventId, forgotten);
@@ -184,7 +177,7 @@ export class MemoryServer extends Link {
     this.store.change({ consumer, eventId }, (found, now) => {
       const entry = change(found, now);
       if (entry !== undefined) return { entry };
-      throw new Error(`warifu: ${verb} ${eventId} of ${consumer}, which is ${effective(found, now)}: not allowed there`);
+      throw new Error(`warifu: cannot ${verb} ${eventId} of ${consumer}: not allowed in state ${effective(found, now)}`);
     });
   }
 

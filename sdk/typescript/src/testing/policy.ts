@@ -6,39 +6,39 @@ import { skewOf } from "./rules/horizon.js";
 import type { Micros, Terms } from "./rules/record.js";
 
 /**
- * What a consumer declares. What is left out is the server's default: window 24 h, retention
- * twice the window, lease 30 s, leases that lapse are granted again, claims fail closed.
+ * A consumer's policy. Omitted fields use the server's defaults: a 24 h redelivery window, a retention of twice the
+ * window and a 30 s lease. By default, an event is granted again when its lease expires, and claims fail closed.
  */
 export interface ConsumerPolicy {
-  /** Puts an event in doubt when its lease lapses. */
+  /** Puts an event in doubt when its lease expires. */
   readonly hold?: boolean;
-  /** FAIL_OPEN answers UNPROTECTED while the store cannot be asked. */
+  /** With FAIL_OPEN, claims return UNPROTECTED while the store is unavailable. */
   readonly onUnavailable?: OnUnavailable;
-  /** Accepts `hold` together with FAIL_OPEN, which contradict each other. */
+  /** Allows `hold` together with FAIL_OPEN, although they conflict. */
   readonly acceptHoldFailOpen?: boolean;
-  /** How many attempts an event has before a lapsed lease puts it in doubt; 0: any number. */
+  /** The number of attempts after which lease expiry puts an event in doubt. 0 means unlimited. */
   readonly attemptsMax?: number;
-  /** How long the upstream can redeliver. */
+  /** The redelivery window: how long the upstream can redeliver an event. */
   readonly windowMs?: number;
-  /** How long events are remembered: at least the window. */
+  /** How long events are retained, at least `windowMs`. */
   readonly retentionMs?: number;
-  /** While duplicates come, an event is remembered for its retention from the last of them. */
+  /** Restarts an event's retention period at each duplicate. */
   readonly sliding?: boolean;
-  /** What a claim without a lease is given. */
+  /** The lease for a claim that does not request one. */
   readonly leaseMs?: number;
-  /** The longest lease; 24 h by default. */
+  /** The longest lease. Default: 24 h. */
   readonly leaseMaxMs?: number;
-  /** How long one grant may be extended in all; 24 h by default. */
+  /** The longest total time for which one grant can be extended. Default: 24 h. */
   readonly holdMaxMs?: number;
-  /** The longest result that is stored; 256 KiB by default. */
+  /** The largest result that is stored. Default: 256 KiB. */
   readonly resultBytesMax?: number;
-  /** Refuses claims without a digest. */
+  /** Rejects claims without a digest. */
   readonly digestRequired?: boolean;
-  /** Digests that share no scheme agree. Otherwise they are a mismatch. */
+  /** Treats digests with no scheme in common as a match. By default they are a mismatch. */
   readonly acceptNoCommonScheme?: boolean;
-  /** Refuses claims without an event time. */
+  /** Rejects claims without an event time. */
   readonly eventTimeRequired?: boolean;
-  /** Grants events that may have been known and forgotten as new. Otherwise they are TOO_OLD. */
+  /** Grants an event as new even if it is so old that its record may have expired. By default it is TOO_OLD. */
   readonly grantTooOld?: boolean;
 }
 
@@ -100,16 +100,16 @@ export function policyOf(p: ConsumerPolicy, declared: boolean, before: InForce |
 
 function faultsOf(p: Required<ConsumerPolicy>): string[] {
   const rules: readonly (readonly [good: boolean, fault: string])[] = [
-    [p.windowMs >= second && p.windowMs <= 400 * day, "windowMs must be 1 s-400 d"],
+    [p.windowMs >= second && p.windowMs <= 400 * day, "windowMs must be between 1 s and 400 d"],
     [p.retentionMs >= p.windowMs, "retentionMs must be at least windowMs"],
-    [p.leaseMaxMs >= second && p.leaseMaxMs <= day, "leaseMaxMs must be 1 s-24 h"],
-    [p.leaseMs >= second && p.leaseMs <= p.leaseMaxMs, "leaseMs must be 1 s-leaseMaxMs"],
+    [p.leaseMaxMs >= second && p.leaseMaxMs <= day, "leaseMaxMs must be between 1 s and 24 h"],
+    [p.leaseMs >= second && p.leaseMs <= p.leaseMaxMs, "leaseMs must be between 1 s and leaseMaxMs"],
     [p.holdMaxMs >= p.leaseMaxMs, "holdMaxMs must be at least leaseMaxMs"],
     [p.resultBytesMax >= 0 && p.resultBytesMax <= 512 << 10, "resultBytesMax must be 0-512 KiB"],
     [Number.isInteger(p.attemptsMax) && p.attemptsMax >= 0, "attemptsMax must be a whole number"],
     [
       !(p.hold && p.onUnavailable === "FAIL_OPEN") || p.acceptHoldFailOpen,
-      "hold and FAIL_OPEN contradict each other; set acceptHoldFailOpen to have both all the same",
+      "hold conflicts with FAIL_OPEN; set acceptHoldFailOpen to use both",
     ],
   ];
   return rules.flatMap(([good, fault]) => (good ? [] : [fault]));

@@ -52,7 +52,7 @@ export function invalid(field: string, limit: string): Refusal {
 /** What anything that was thrown is for the caller. What nobody meant is a bug, and says nothing. */
 export function refusalOf(error: unknown): Refusal {
   if (error instanceof Refusal) return error;
-  return new Refusal(Reason.INTERNAL, `a bug of the in-memory server: ${String(error)}`);
+  return new Refusal(Reason.INTERNAL, `internal error in the in-memory server: ${String(error)}`);
 }
 
 export const unauthenticated = new Refusal(
@@ -65,13 +65,13 @@ export const attemptEnded = new Refusal(
 );
 export const storeUnavailable = new Refusal(
   Reason.STORE_UNAVAILABLE,
-  "the store cannot answer now; nothing was applied, ask again after retry_after",
+  "the store is unavailable; nothing was applied; retry after retry_after",
 );
 export const keySeen = new Refusal(
   Reason.OVERLOADED,
   "the store failed after it found a record of this event; resend the request after retry_after",
 );
-export const callerGone = new Refusal(Reason.CANCELED, "the caller went away; nothing was applied");
+export const callerGone = new Refusal(Reason.CANCELED, "the client canceled the request; nothing was applied");
 
 type Meaning = readonly [code: Code, word: string, notApplied: boolean, retryAfterMs: number];
 

@@ -90,7 +90,7 @@ describe.each(ways)("%s", (_way, way) => {
     const rows: [name: string, listener: RequestListener, kind: ErrorKind, text?: string][] = [
       ["login page", page(200, "text/html", "<html>"), "REPLY"],
       ["JSON for a success", page(200, json, "{}"), "REPLY"],
-      ["empty success", page(200, proto, ""), "REPLY", "0 answers to 1 items"],
+      ["empty success", page(200, proto, ""), "REPLY", "0 responses for 1 items"],
       ["rubbish", page(200, proto, new Uint8Array([0xff, 0xff, 0xff])), "REPLY"],
       ["not found", page(404, "text/plain", "no"), "REPLY"],
       ["error of a program", page(500, "text/html", "<html>oops"), "REPLY"],

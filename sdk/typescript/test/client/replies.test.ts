@@ -20,18 +20,18 @@ function results(reply: unknown): readonly { result: { case?: string | undefined
 }
 
 const claimLies: Readonly<Record<string, readonly [edit: Edit<pb.ClaimResponse>, why: string]>> = {
-  consumer: [(r) => (r.consumer = "another"), "the reply is about another event"],
-  event: [(r) => (r.eventId = "another"), "the reply is about another event"],
+  consumer: [(r) => (r.consumer = "another"), "the result is for another event"],
+  event: [(r) => (r.eventId = "another"), "the result is for another event"],
   version: [(r) => (r.protocolVersion = 2), "protocol version 2 instead of 1"],
   "no version": [(r) => (r.protocolVersion = 0), "protocol version 0 instead of 1"],
-  accepted: [(r) => delete r.accepted, "the reply does not say whether the event is accepted"],
+  accepted: [(r) => delete r.accepted, "accepted is missing"],
   "no decision": [(r) => (r.decision = 0), "unknown decision DECISION_UNSPECIFIED"],
   "new decision": [(r) => (r.decision = 99 as pb.Decision), "unknown decision 99"], // as a newer server has it
-  "no grant": [(r) => delete r.grant, "a grant without a fence"],
-  "no fence": [(r) => (r.grant!.fence = 0n), "a grant without a fence"],
-  "negative fence": [(r) => (r.grant!.fence = -1n), "a grant without a fence"],
-  "other attempt": [(r) => (r.grant!.attemptId = "another"), "a grant to another attempt"],
-  recorded: [(r) => (r.grant!.recorded = !r.grant!.recorded), "a grant that does not fit the claim"],
+  "no grant": [(r) => delete r.grant, "the grant has no fence"],
+  "no fence": [(r) => (r.grant!.fence = 0n), "the grant has no fence"],
+  "negative fence": [(r) => (r.grant!.fence = -1n), "the grant has no fence"],
+  "other attempt": [(r) => (r.grant!.attemptId = "another"), "the grant is for another attempt"],
+  recorded: [(r) => (r.grant!.recorded = !r.grant!.recorded), "the grant does not match the claim"],
   "no result": [(r) => (r.decision = pb.Decision.DUPLICATE), "unknown outcome OUTCOME_UNSPECIFIED"],
   "new outcome": [
     (r) => {
@@ -102,16 +102,16 @@ test("a completion says whether its event is accepted", async () => {
 });
 
 test.each([
-  ["fewer", (all: unknown[]) => all.pop(), "1 answers to 2 items"],
-  ["more", (all: unknown[]) => all.push(create(pb.BatchClaimResultSchema)), "3 answers to 2 items"],
-  ["none", (all: unknown[]) => (all.length = 0), "0 answers to 2 items"],
+  ["fewer", (all: unknown[]) => all.pop(), "1 responses for 2 items"],
+  ["more", (all: unknown[]) => all.push(create(pb.BatchClaimResultSchema)), "3 responses for 2 items"],
+  ["none", (all: unknown[]) => (all.length = 0), "0 responses for 2 items"],
 ])("%s answers than items", async (_, change, why) => {
   const scene = new Scene();
   scene.edit = (reply) => { change(results(reply) as unknown[]); }; // the reply itself
   const both = [thrown(scene.client.claim(event("e"))), thrown(scene.client.claim(event("f")))];
   for (const error of await Promise.all(both)) {
     expect(error).toMatchObject({ kind: "REPLY", outcomeUnknown: true, code: "" });
-    expect(error.message).toBe(`warifu: claim: the reply cannot be trusted: ${why}`);
+    expect(error.message).toBe(`warifu: claim: invalid response: ${why}`);
   }
   await scene.client.close();
 });
@@ -120,7 +120,7 @@ test("an item without an answer is that item's failure", async () => {
   const scene = new Scene();
   scene.edit = (reply) => { results(reply)[0]!.result = { case: undefined }; };
   const [lost, had] = await Promise.all([thrown(scene.client.claim(event("e"))), scene.client.claim(event("f"))]);
-  expect(lost).toMatchObject({ kind: "REPLY", detail: "an item without an answer" });
+  expect(lost).toMatchObject({ kind: "REPLY", detail: "an item has no result" });
   expect(had.decision).toBe("GRANTED");
   await scene.client.close();
 });
@@ -148,7 +148,7 @@ test("every state of the contract is read, and no other", () => {
   };
   for (const [name, n] of Object.entries(pb.State)) {
     if (typeof n !== "number") continue;
-    expect(read(n)).toMatchObject(n === pb.State.UNSPECIFIED ? { kind: "REPLY", detail: "the reply has no state" } : { state: name });
+    expect(read(n)).toMatchObject(n === pb.State.UNSPECIFIED ? { kind: "REPLY", detail: "the state is missing" } : { state: name });
   }
   expect(read(7 as pb.State)).toMatchObject({ kind: "REPLY", detail: "unknown state 7" }); // as a newer server has it
 });

@@ -427,7 +427,7 @@ describe("lone claims", () => {
     expect(all.map((c) => c.decision === "DUPLICATE" && [c.stored.omitted, c.stored.body[0]])).toEqual([["NONE", 1], ["NONE", 2], ["NONE", 3]]);
     scene.before = (r) => { if (r.name === "Claim") throw refusal(Reason.PERMISSION_DENIED, { notApplied: true }); };
     expect(await scene.client.claim(event("0"))).toMatchObject({ decision: "DUPLICATE", stored: { omitted: "BATCH_BUDGET" } });
-    expect(scene.warned).toEqual(["warifu: a stored result could not be fetched"]);
+    expect(scene.warned).toEqual(["warifu: cannot fetch a stored result"]);
     scene.before = (r) => { if (r.name === "Claim") scene.server.forget("billing", "0"); };
     expect(await scene.client.claim(event("0"))).toMatchObject({ decision: "GRANTED" });
     await scene.client.close();

@@ -55,13 +55,13 @@ describe("doJSON", () => {
   ])("a value that has no JSON is done all the same: %s", async (_, value) => {
     expect(await doJSON(scene.client, event("e"), () => value)).toMatchObject({ is: "NO_RESULT", result: { accepted: true } });
     expect(await doJSON(scene.client, event("e"), ranTwice)).toMatchObject({
-      is: "NO_RESULT", why: "it could not be encoded when it was made", result: { stored: { metadata: { "warifu-unencodable": "true" } } },
+      is: "NO_RESULT", why: "the original value could not be encoded", result: { stored: { metadata: { "warifu-unencodable": "true" } } },
     });
   });
 
   test.each([
-    ["another type", { body: "1", contentType: "text/plain" }, 'it is stored as "text/plain", not as application/json'],
-    ["no type", { body: "1" }, 'it is stored as "", not as application/json'],
+    ["another type", { body: "1", contentType: "text/plain" }, 'the stored content type is "text/plain", not application/json'],
+    ["no type", { body: "1" }, 'the stored content type is "", not application/json'],
     ["rubbish", { body: "{", contentType: "application/json" }, "JSON"],
     ["no UTF-8", { body: new Uint8Array([0x22, 0xff, 0x22]), contentType: "application/json" }, "encod"],
     ["too large", { body: new Uint8Array(300 << 10), contentType: "application/json" }, "the body was omitted: TOO_LARGE"],

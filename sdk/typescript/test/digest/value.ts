@@ -152,12 +152,12 @@ describe("a set", () => {
   });
 
   test("is of 1-8 schemes, no name twice, and of this module's", () => {
-    expect(() => digest.createSet()).toThrow("schemes must be 1-8");
+    expect(() => digest.createSet()).toThrow("1-8 schemes");
     const nine = Array.from({ length: 9 }, (_, i) => digest.createScheme({ schema: "s", version: i + 1 }));
-    expect(() => digest.createSet(...nine)).toThrow("schemes must be 1-8");
+    expect(() => digest.createSet(...nine)).toThrow("1-8 schemes");
     expect(() => digest.createSet(...nine.slice(1))).not.toThrow();
-    expect(() => digest.createSet(older, older)).toThrow("scheme jcs-sha256/test.v1 is there twice");
-    expect(() => digest.createSet({ ...older })).toThrow("a scheme is none of createScheme");
+    expect(() => digest.createSet(older, older)).toThrow("scheme jcs-sha256/test.v1 appears twice");
+    expect(() => digest.createSet({ ...older })).toThrow("must come from createScheme");
   });
 });
 
@@ -183,7 +183,7 @@ describe("what is no content has no digest, and what is no part makes no key", (
   });
 
   test.each([undefined, null, 7, {}])("a key of %s", (part) => {
-    expect(() => digest.key("order", part as string)).toThrow(new TypeError("digest: key: part 1 is no string")); // whatever the types say
+    expect(() => digest.key("order", part as string)).toThrow(new TypeError("digest: key: part 1 must be a string")); // whatever the types say
   });
 });
 

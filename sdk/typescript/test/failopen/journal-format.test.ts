@@ -95,7 +95,7 @@ test("damage says what to do, and leaves the file as it is", async () => {
   const { file } = await written();
   file.writeUInt8(file.readUInt8(60) ^ 1, 60);
   const disk = MemoryDisk.of(path, file);
-  await expect(found(disk)).rejects.toThrow(/DAMAGED: dir\/runs.journal: .*at byte 32; move the directory away/);
+  await expect(found(disk)).rejects.toThrow(/DAMAGED: dir\/runs.journal: .*at byte 32; move the directory aside/);
   expect(disk.crashes(path).after).toEqual(file);
 });
 

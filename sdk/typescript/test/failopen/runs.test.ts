@@ -60,8 +60,8 @@ test.each([
   await runs.settled(two);
   await runs.settled(two); // again is no harm
   expect(pending(runs)).toEqual(["order-3 RAN 10"]);
-  for (const again of [runs.ran(d, completion(3, 1)), runs.voided(b)]) await expect(again).rejects.toThrow("ended already");
-  expect(() => { runs.unknown(a); }).toThrow("ended already");
+  for (const again of [runs.ran(d, completion(3, 1)), runs.voided(b)]) await expect(again).rejects.toThrow("already ended");
+  expect(() => { runs.unknown(a); }).toThrow("already ended");
   await runs.voided(e);
   await runs.settled(runs.pending(0, 9));
   expect(runs.stats()).toMatchObject({ waiting: 0, open: 0, bytes: 0, oldest: undefined });
@@ -92,7 +92,7 @@ test("after a restart what was under way may have run, the rest is as it was, an
   expect(next.id).toBe(Math.max(...shelf.map((e) => e.id)));
   expect(new Set(shelf.map((e) => e.id)).size).toBe(4);
   const damaged = new MapJournal([{ id: 1, data: new Uint8Array([0xff, 0xff]) }]);
-  expect(() => new Runs(damaged)).toThrow(/DAMAGED.*move the journal away/);
+  expect(() => new Runs(damaged)).toThrow(/DAMAGED.*move the journal aside/);
 });
 
 test("the bound refuses runs before they begin; those that began end all the same", async () => {
@@ -216,7 +216,7 @@ describe("a journal that fails", () => {
     await pass(9999);
     expect(runs.stats()).toMatchObject({ open: 1, waiting: 0 });
     await pass(1);
-    expect(await Promise.all([ended, voided])).toEqual([expect.stringContaining("it takes too long"), "voided"]);
+    expect(await Promise.all([ended, voided])).toEqual([expect.stringContaining("timed out"), "voided"]);
     runs.unknown(run);
     expect(pending(runs)).toEqual(["order-0 MAY_HAVE_RUN"]);
   });

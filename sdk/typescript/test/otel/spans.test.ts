@@ -75,7 +75,7 @@ describe("one trace", () => {
     await ended(rig.client.claim(event("e")));
     const claim = rig.one("warifu claim");
     expect(rig.all("warifu send claim").map((s) => [parentOf(s), endOf(s)])).toEqual([
-      [idOf(claim), ["STORE_UNAVAILABLE", "no answer could be had; try again later"]],
+      [idOf(claim), ["STORE_UNAVAILABLE", "service unavailable; try again later"]],
       [idOf(claim), undefined],
     ]);
     expect(endOf(claim)).toBe(undefined);
@@ -149,7 +149,7 @@ const fails = (error: unknown): Handler => () => {
   throw error;
 };
 const nothing: Handler = () => undefined;
-const answered = "no answer could be had; try again later";
+const answered = "service unavailable; try again later";
 const aborted = new AbortController();
 aborted.abort();
 /** An error of the client's, which a handler passes on. */
@@ -165,17 +165,17 @@ describe("a do says how it ended", () => {
     ["done", { attributes: done }],
     ["rejected", { handler: fails(reject()), attributes: done }],
     ["a server that is away", { fault: unavailable(true), text: answered, attributes: { ...plain, "error.type": "STORE_UNAVAILABLE", "warifu.not_applied": true } }],
-    ["a proxy", { fault: new ConnectError("x", Code.Unknown), text: "the reply cannot be trusted", attributes: { ...plain, "error.type": "unknown", "warifu.not_applied": false } }],
+    ["a proxy", { fault: new ConnectError("x", Code.Unknown), text: "invalid response", attributes: { ...plain, "error.type": "unknown", "warifu.not_applied": false } }],
     ["a handler", { handler: fails(new Error("x")), text: "the handler failed", attributes: handlers }],
     ["a handler that throws nothing", { handler: fails(undefined), text: "the handler failed", attributes: handlers }],
     ["a handler that may be called again", { handler: fails(retryable("x")), text: "the handler failed", attributes: handlers }],
     ["a handler with an error of another event", { handler: fails(passedOn), text: "the handler failed", attributes: handlers }],
     ["a completion without an answer", {
-      fault: new ConnectError("x", Code.PermissionDenied), at: "BatchComplete", text: "the API key does not allow this",
+      fault: new ConnectError("x", Code.PermissionDenied), at: "BatchComplete", text: "permission denied",
       attributes: { ...granted, "warifu.applied": true, "error.type": "permission_denied", "warifu.not_applied": false },
     }],
     ["a rejection without an answer", {
-      fault: new ConnectError("x", Code.PermissionDenied), at: "BatchComplete", handler: fails(reject()), text: "the API key does not allow this",
+      fault: new ConnectError("x", Code.PermissionDenied), at: "BatchComplete", handler: fails(reject()), text: "permission denied",
       attributes: { ...granted, "warifu.applied": true, "error.type": "permission_denied", "warifu.not_applied": false },
     }],
   ])("%s", async (_, { fault, at = "", handler = nothing, text, attributes }) => {

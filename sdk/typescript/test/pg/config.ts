@@ -40,7 +40,7 @@ test.each<[InboxConfig, readonly string[]]>([
 test("tenants and dialects that there are none of", () => {
   const inbox = createInbox({ redeliveryWindowMs: hour });
   for (const name of ["", "a b", "x".repeat(129)]) expect(() => inbox.forTenant(name)).toThrow("field tenant must be");
-  for (const dialect of ["oracle", "", "toString"]) expect(() => ddl(dialect as Dialect)).toThrow("it is one of"); // what JavaScript's callers may say
+  for (const dialect of ["oracle", "", "toString"]) expect(() => ddl(dialect as Dialect)).toThrow("must be postgres or cockroach"); // what JavaScript's callers may say
 });
 
 /** Where the time comes as text here, and as the driver has it in Go. */

@@ -123,7 +123,7 @@ describe("what cannot be read is an error, never absent or done", () => {
     ["outcome", { outcome: undefined }],
     ["omission", { omitted: "7" }],
     ["body", { body: "\\x00" }],
-    ["no time", { recorded_ms: "x" }],
+    ["not a valid time", { recorded_ms: "x" }],
   ])("%s", (says, change) => {
     expect(replay(row, event).decision).toBe("DUPLICATE");
     expect(() => replay({ ...row, ...change }, event)).toThrow(says);

@@ -62,8 +62,8 @@ test("bounded batches and rounds, pauses, failures that are logged, a clock that
   db.jumpMs = 0; // back again
   await after(60_000, 107, "");
   db.hangs = true;
-  await after(90_000, 108, "no answer within 30000 ms");
-  for (let i = 0; i < 5; i++) await after(90_000, 108, "no answer"); // it has a connection, and takes no other
+  await after(90_000, 108, "no response within 30000 ms");
+  for (let i = 0; i < 5; i++) await after(90_000, 108, "no response"); // it has a connection, and takes no other
   db.hangs = false;
   db.answer();
   await after(60_000, 109, "");

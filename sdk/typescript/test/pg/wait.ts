@@ -57,7 +57,7 @@ export function waitTests(open: OpenShop): void {
 
     const never = new Faulty(shop.pool, () => Promise.reject(Object.assign(new Error("serialize"), { code: "40001" })));
     const error = await thrownBy(run("E2", never));
-    expect(error).toMatchObject({ kind: "UNAVAILABLE", notApplied: false, detail: "given up after 4 transactions: serialize" });
+    expect(error).toMatchObject({ kind: "UNAVAILABLE", notApplied: false, detail: "gave up after 4 transactions: serialize" });
     expect([isRetryable(error), never.begun]).toEqual([true, 4]);
 
     const undone = new Faulty(shop.pool, (_, __, tx) => tx.query("ROLLBACK"));

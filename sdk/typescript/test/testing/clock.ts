@@ -209,7 +209,7 @@ describe("the clock", () => {
     for (const [policy, rule] of [
       [{ windowMs: 1 }, "windowMs must be"], [{ windowMs: hour, retentionMs: 1 }, "retentionMs must be"], [{ leaseMs: 1 }, "leaseMs must be"],
       [{ leaseMaxMs: hour * 25 }, "leaseMaxMs must be"], [{ holdMaxMs: 1 }, "holdMaxMs must be"], [{ resultBytesMax: 1 << 20 }, "resultBytesMax must be"],
-      [{ hold: true, onUnavailable: "FAIL_OPEN" }, "contradict each other"], [{ attemptsMax: 0.5 }, "attemptsMax must be"],
+      [{ hold: true, onUnavailable: "FAIL_OPEN" }, "hold conflicts with FAIL_OPEN"], [{ attemptsMax: 0.5 }, "attemptsMax must be"],
     ] as const) {
       expect(() => { server.consumer("x", policy); }).toThrow(rule);
     }

@@ -38,19 +38,19 @@ export function devTests(): void {
       await server.stop();
       await server.stop();
       await expect(client.claim({ ...event, attemptId: first })).rejects.toThrow();
-      await expect(server.restart()).rejects.toThrow("its store is deleted");
+      await expect(server.restart()).rejects.toThrow("its store was deleted");
     });
 
     it("says what to do when there is no program", async () => {
       await expect(startDev({ binary: "/nowhere/warifu" })).rejects.toThrow(
-        'cannot start "/nowhere/warifu" (ENOENT); install warifu, or say where it is by the option `binary` ' +
-          "or by the environment's WARIFU_BINARY",
+        'cannot start "/nowhere/warifu" (ENOENT); install warifu, or set its path with the `binary` option ' +
+          "or WARIFU_BINARY",
       );
     });
 
     it("says what the server said when it does not start", async () => {
-      await expect(startDev({ args: ["--log-level", "loud"] })).rejects.toThrow(/ended with code \d+:\n.*loud/s);
-      await expect(startDev({ env: { WARIFU_LOG_LEVEL: "loud" } })).rejects.toThrow(/ended with code \d+:\n.*loud/s);
+      await expect(startDev({ args: ["--log-level", "loud"] })).rejects.toThrow(/exited with code \d+:\n.*loud/s);
+      await expect(startDev({ env: { WARIFU_LOG_LEVEL: "loud" } })).rejects.toThrow(/exited with code \d+:\n.*loud/s);
     });
 
     it("gives up on what is not ready in time", async ({ onTestFinished }) => {
@@ -59,7 +59,7 @@ export function devTests(): void {
       const binary = join(folder, "silent");
       // Synchronous, or a process that another test spawns could inherit the open file (ETXTBSY).
       writeFileSync(binary, "#!/bin/sh\nexec sleep 600\n", { mode: 0o700 });
-      await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("it was not ready after 1 ms");
+      await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("not ready after 1 ms");
     });
 
     it("ends with its process, also when that is killed", async ({ expect }) => {

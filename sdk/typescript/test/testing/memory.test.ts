@@ -200,7 +200,7 @@ describe("operators", () => {
     const { server, rpc } = scene();
     server.consumer("c", { attemptsMax: 1 });
     await rpc.claim({ ...event, attemptId: own });
-    expect(() => { server.resolveDone("c", "e"); }).toThrow("resolve e of c, which is IN_PROGRESS: not allowed there");
+    expect(() => { server.resolveDone("c", "e"); }).toThrow("cannot resolve e of c: not allowed in state IN_PROGRESS");
     server.clock.advance(30_000);
     expect([server.lookup("c", "e").state, server.lookup("c", "e").attempt]).toEqual(["IN_DOUBT", 1]);
     server.resolveDone("c", "e", { body: "x", metadata: { b: "2", a: "1" }, outcome: "REJECTED" });
@@ -208,7 +208,7 @@ describe("operators", () => {
     expect(server.lookup("c", "e").stored).toMatchObject({ outcome: "REJECTED", metadata: { a: "1", b: "2" }, omitted: "NONE" });
     server.forget("c", "e");
     expect(server.lookup("c", "e").state).toBe("FORGOTTEN");
-    expect(() => { server.resolveRetry("c", "nothing"); }).toThrow("which is ABSENT");
+    expect(() => { server.resolveRetry("c", "nothing"); }).toThrow("state ABSENT");
     expect(server.requests("lookup")).toBe(0);
   });
 

@@ -62,7 +62,7 @@ export function claim(found: Found, asked: Asked, now: Micros): Decided {
   const step = decide(found, asked, now);
   const entry = step.write === undefined ? found : keep(step.write, now);
   const { answer } = step.write === undefined ? step : decide(entry, asked, now);
-  if (answer === undefined) throw new Error("a claim has no answer after its write");
+  if (answer === undefined) throw new Error("a claim has no decision after its write");
   return { entry, answer };
 }
 
@@ -175,7 +175,7 @@ function shot(entry: Entry, asked: Asked, now: Micros): Entry {
 
 /** What the lease monitor writes, and who meets the attempt cap. */
 export function inDoubt(found: Entry, now: Micros): Entry {
-  if (!lapsed(found, now)) throw new Error("only a lapsed lease leaves doubt");
+  if (!lapsed(found, now)) throw new Error("only an expired lease can put an event in doubt");
   return { ...found, state: "IN_DOUBT", endedAt: now };
 }
 
