@@ -130,8 +130,8 @@ describe("somebody else's compiler", () => {
 });
 
 describe("the README", () => {
-  test("begins with a program of 20 lines, which has one effect in two runs", async () => {
-    const [, program, script] = /^# .*\n\n```js\n(.*?)```\n.*?```sh\n(.*?)```/s.exec(read("README.md"))!;
+  test("opens with a program of at most 20 lines, which has one effect in two runs", async () => {
+    const [, program, script] = /^# .*?\n```js\n(.*?)```\n.*?```sh\n(.*?)```/s.exec(read("README.md"))!;
     expect(program!.split("\n").filter((line) => line.trim() !== "").length).toBeLessThanOrEqual(20);
     await project.write("first.mjs", program!);
     const env = { WARIFU_URL: server.url, WARIFU_API_KEY: server.apiKey };

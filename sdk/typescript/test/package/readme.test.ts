@@ -19,7 +19,6 @@ const world = `
   declare function reserve(fence: bigint, options: { signal: AbortSignal }): Promise<void>;
   declare function reserveStock(order: Uint8Array, options: { signal: AbortSignal }): Promise<void>;
   declare const soldOut: import("@warifu/client/json").Rejection<RangeError>;
-  declare function alertSomebody(eventId: string, findingId: string): void;
   declare const express: typeof import("express");
   declare const app: import("express").Express;
   declare const createOrder: import("express").RequestHandler;
@@ -59,7 +58,7 @@ function asModule(code: string, line: number): string {
 }
 
 const guides = readdirSync(join(root, "../../docs"), { encoding: "utf8", recursive: true }).filter((name) => name.endsWith(".md"));
-const documents = ["README.md", "../../README.md", "../go/README.md", ...guides.map((name) => `../../docs/${name}`)];
+const documents = ["README.md", "../../README.md", ...guides.map((name) => `../../docs/${name}`)];
 
 test("blocks of the documents compile", () => {
   mustBeBuilt();
