@@ -10,7 +10,7 @@ import (
 // and a key that is named twice.
 func CheckBatch(n int, key func(int) claim.Key) error {
 	if n > claim.BatchItemsMax {
-		return fmt.Errorf("%w: %d items, at most %d", ErrBatchTooLarge, n, claim.BatchItemsMax)
+		return fmt.Errorf("%w: %d items, the limit is %d", ErrBatchTooLarge, n, claim.BatchItemsMax)
 	}
 	if n < 2 {
 		return nil

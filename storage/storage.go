@@ -58,14 +58,14 @@ var (
 	ErrNotDurable = fmt.Errorf("the record is not replicated yet: %w", ErrUnknown)
 	// ErrFull: the store is short of space and refuses new claims; nothing was
 	// applied. Completions, extensions and releases are still taken.
-	ErrFull = errors.New("store is short of disk space and takes no new claims; free space or add some")
+	ErrFull = errors.New("store is low on disk space and rejects new claims; free up or add disk space")
 	// ErrClockSuspect: the store's clock jumped, and this answer would depend
 	// on an expiry or a lapsed lease. Nothing was applied. Retry later, or have
 	// an operator confirm the clock.
 	ErrClockSuspect = errors.New("the store's clock jumped and is not confirmed yet")
 	// ErrDamaged: what is stored cannot be read back. Nothing is answered from
 	// a damaged store; restore it.
-	ErrDamaged = errors.New("store is damaged")
+	ErrDamaged = errors.New("store is corrupt")
 	// ErrClosed: the store was closed; nothing was applied.
 	ErrClosed = errors.New("store is closed")
 	// ErrRepeatedKey: a batch names a key twice; a bug of the caller.
@@ -209,9 +209,9 @@ const LapseLimitMax = claim.BatchItemsMax
 func (l *LapseStep) Check(shards int) error {
 	switch {
 	case l.Shard < 0 || l.Shard >= shards:
-		return fmt.Errorf("lapsed: no shard %d of %d", l.Shard, shards)
+		return fmt.Errorf("find expired leases: shard %d does not exist; the shard count is %d", l.Shard, shards)
 	case l.Limit < 1 || l.Limit > LapseLimitMax:
-		return fmt.Errorf("lapsed: limit %d is not in 1–%d", l.Limit, LapseLimitMax)
+		return fmt.Errorf("find expired leases: limit %d must be between 1 and %d", l.Limit, LapseLimitMax)
 	}
 	return nil
 }
@@ -260,7 +260,7 @@ const TenantStepMax = 1000
 // Check refuses a step that no store takes; action is what it is a step of.
 func (t *TenantStep) Check(action string) error {
 	if t.Limit < 1 || t.Limit > TenantStepMax {
-		return fmt.Errorf("%s: limit %d is not in 1–%d", action, t.Limit, TenantStepMax)
+		return fmt.Errorf("%s: limit %d must be between 1 and %d", action, t.Limit, TenantStepMax)
 	}
 	return nil
 }

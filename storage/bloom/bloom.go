@@ -99,7 +99,7 @@ func (c Config) withDefaults() (Config, error) {
 	check(c.Capacity > 0, "Capacity %d is not positive", c.Capacity)
 	check(c.FalsePositives > 0 && c.FalsePositives < 1, "FalsePositives %v is not between 0 and 1", c.FalsePositives)
 	check(c.MemoryMaxBytes >= memoryMin, "MemoryMaxBytes %d is below %d", c.MemoryMaxBytes, memoryMin)
-	check(c.TenantShareMax > 0 && c.TenantShareMax <= 1, "TenantShareMax %v is not above 0 and at most 1", c.TenantShareMax)
+	check(c.TenantShareMax > 0 && c.TenantShareMax <= 1, "TenantShareMax %v must be above 0 and at most 1", c.TenantShareMax)
 	check(c.RetryAfter > 0, "RetryAfter %v is not positive", c.RetryAfter)
 	return c, errors.Join(faults...)
 }

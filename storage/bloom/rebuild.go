@@ -76,7 +76,7 @@ func (r *rebuilt) run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			r.cfg.Logger.WarnContext(ctx, "filter not rebuilt; trying again", slog.Any("error", err))
+			r.cfg.Logger.WarnContext(ctx, "filter rebuild failed; will retry", slog.Any("error", err))
 			if backoff.Sleep(ctx, r.cfg.RetryAfter) != nil {
 				return ctx.Err()
 			}

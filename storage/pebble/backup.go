@@ -33,7 +33,7 @@ const (
 )
 
 // ErrBackup says that a directory is no whole backup. Restore another one.
-var ErrBackup = errors.New("not a whole backup")
+var ErrBackup = errors.New("invalid backup")
 
 // Manifest is what a backup says of itself.
 type Manifest struct {
@@ -84,7 +84,7 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 	fs := s.cfg.FS
 	switch _, err := fs.Stat(dir); {
 	case err == nil:
-		return nil, fmt.Errorf("back up: %s is there already", dir)
+		return nil, fmt.Errorf("back up: %s already exists", dir)
 	case !errors.Is(err, os.ErrNotExist):
 		return nil, fmt.Errorf("back up: %w", err)
 	}
@@ -136,7 +136,7 @@ func (s *Store) flushAll(ctx context.Context) (of claim.Time, err error) {
 		case <-s.closing:
 			return 0, storage.ErrClosed
 		case <-ctx.Done():
-			return 0, fmt.Errorf("write out what is in memory: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
+			return 0, fmt.Errorf("flush the memtable: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
 		}
 		if wait == last {
 			return of, nil
@@ -221,11 +221,12 @@ func ReadManifest(fs vfs.FS, dir string) (*Manifest, error) {
 	m := &Manifest{}
 	switch err := json.Unmarshal(text, m); {
 	case err != nil || m.Sum != m.sum():
-		return nil, fmt.Errorf("%w: %s of %s is damaged", ErrBackup, ManifestName, dir)
+		return nil, fmt.Errorf("%w: %s in %s is corrupt", ErrBackup, ManifestName, dir)
 	case slices.ContainsFunc(m.Files, func(f ManifestFile) bool { return !isFileName(fs, f.Name) }):
-		return nil, fmt.Errorf("%w: %s of %s names a file that is not in it", ErrBackup, ManifestName, dir)
+		return nil, fmt.Errorf("%w: %s in %s lists a file outside the backup", ErrBackup, ManifestName, dir)
 	case m.Format != manifestFormat || m.Store != identityFormat:
-		return nil, fmt.Errorf("%w: %s has format %d of a store of format %d, and this binary knows %d and %d; use the one that wrote it",
+		return nil, fmt.Errorf(
+			"%w: %s has backup format %d and store format %d, but this binary supports %d and %d; use the version that wrote it",
 			ErrBackup, dir, m.Format, m.Store, manifestFormat, identityFormat)
 	}
 	return m, nil

@@ -296,7 +296,7 @@ func TestRefusedRestores(t *testing.T) {
 	if err := restore(ended, "again"); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if err := restore(t.Context(), "again"); err == nil || !strings.Contains(err.Error(), "delete it and restore again") {
+	if err := restore(t.Context(), "again"); err == nil || !strings.Contains(err.Error(), "delete the directory and restore again") {
 		t.Errorf("over half a restore: %v", err)
 	}
 	if _, err := Open(Config{Dir: "again", FS: fs, Clock: clock.Now}); !errors.Is(err, storage.ErrDamaged) {
@@ -324,7 +324,7 @@ func TestRefusedBackups(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	if _, err := s.Backup(t.Context(), "store", 0); err == nil || !strings.Contains(err.Error(), "there already") {
+	if _, err := s.Backup(t.Context(), "store", 0); err == nil || !strings.Contains(err.Error(), "already exists") {
 		t.Errorf("over the store itself: %v", err)
 	}
 	claimOne(t, s, "e", testRng())

@@ -115,7 +115,7 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 			if errors.Is(err, syscall.ENOSPC) || s.gate.refusesClaims() {
 				err = errors.Join(storage.ErrFull, err)
 			}
-			return fmt.Errorf("memory is full and is not written out: %w: %w", storage.ErrUnavailable, err)
+			return fmt.Errorf("the memtable is full and has not been flushed: %w: %w", storage.ErrUnavailable, err)
 		}
 		s.room.Wait()
 		s.freeze()
@@ -136,7 +136,7 @@ func (s *Store) apply(b *builder) *commit {
 	b.ops = s.syncer.buffer()
 	s.mu.last = m
 	if !s.mu.front.active.add(c.ops) {
-		s.cfg.Fatal("a commit that was just built cannot be read")
+		s.cfg.Fatal("cannot decode a newly built commit")
 	}
 	s.mu.front.active.meta = m
 	s.mu.leases.move(b.leases)

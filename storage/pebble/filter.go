@@ -159,7 +159,7 @@ func (s *Store) audit(hash uint64, key []byte) error {
 	s.filter.auditHit.Add(1)
 	s.filter.current = nil
 	s.filter.isReady.Store(false)
-	s.cfg.Logger.Error("the filter denied a stored key; it is dropped and rebuilt, and keys may have been granted twice since the last rebuild")
+	s.cfg.Logger.Error("the filter missed a stored key and is being rebuilt; keys may have been granted twice since the last rebuild")
 	select {
 	case s.filter.grow <- struct{}{}:
 	default:
@@ -192,7 +192,7 @@ func (s *Store) runFilter(ctx context.Context) error {
 		case errors.Is(err, storage.ErrDamaged):
 			return err
 		default:
-			s.cfg.Logger.Warn("filter rebuild failed; trying again", "cause", err)
+			s.cfg.Logger.Warn("filter rebuild failed; will retry", "cause", err)
 			retry.Reset(rebuildRetry)
 		}
 	}
@@ -253,7 +253,7 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 func (s *Store) estimateRecords() (n int64) {
 	levels, err := s.db.SSTables(pebble.WithProperties())
 	if err != nil {
-		s.cfg.Logger.Warn("tables cannot be counted; the filter may be built twice", "cause", err)
+		s.cfg.Logger.Warn("cannot estimate the number of keys; the filter may be built twice", "cause", err)
 		return 0
 	}
 	for _, tables := range levels {

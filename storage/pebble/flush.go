@@ -159,7 +159,7 @@ func (s *Store) flushFrozen(m *memtable) bool {
 		if err == nil {
 			break
 		}
-		s.cfg.Logger.Error("memory cannot be written out; trying again", "cause", err)
+		s.cfg.Logger.Error("memtable flush failed; will retry", "cause", err)
 		s.mu.Lock()
 		s.mu.flushFailed = err
 		s.room.Broadcast()
@@ -176,7 +176,7 @@ func (s *Store) flushFrozen(m *memtable) bool {
 	s.mu.Unlock()
 	close(m.flushed)
 	if err := s.wal.flushed(segment); err != nil {
-		s.cfg.Logger.Error("a part of the log that is no longer needed cannot be deleted; it is when the store is opened", "cause", err)
+		s.cfg.Logger.Error("cannot delete an obsolete log segment; it will be deleted when the store is next opened", "cause", err)
 	}
 	return true
 }
@@ -220,7 +220,7 @@ func (s *Store) flushDue(ctx context.Context, due int64) error {
 		case <-s.closing:
 			return storage.ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("write out what is due: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
+			return fmt.Errorf("flush pending writes: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
 		}
 	}
 }

@@ -21,7 +21,7 @@ func TestLaterFormatIsRefused(t *testing.T) {
 		alter func(t *testing.T, dir string)
 		says  string
 	}{
-		"layout": {laterIdentity, fmt.Sprintf("has format %d and this binary knows %d; use the binary that wrote it", identityFormat+1, identityFormat)},
+		"layout": {laterIdentity, fmt.Sprintf("has format %d but this binary supports %d", identityFormat+1, identityFormat)},
 		"engine": {laterEngine, "format"},
 	} {
 		t.Run(name, func(t *testing.T) {

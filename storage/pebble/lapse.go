@@ -192,7 +192,7 @@ func (s *Store) forgetLeases(stale []lease) {
 }
 
 // errLeasesUnknown: Run is about to find out.
-var errLeasesUnknown = fmt.Errorf("lapsed: the store was just opened and has not read all leases yet: %w", storage.ErrUnavailable)
+var errLeasesUnknown = fmt.Errorf("find expired leases: the store is still loading leases after startup: %w", storage.ErrUnavailable)
 
 const leaseCursor = 'l'
 

@@ -27,7 +27,7 @@ var (
 	indexLower  = []byte{indexPrefix}
 )
 
-var errBadKey = errors.New("a stored key is not one of ours")
+var errBadKey = errors.New("a stored key has an unknown format")
 
 // appendRecordKey encodes k. Event IDs are stored as they are: they need no
 // hash, records of one consumer lie together in the order of their IDs, and a

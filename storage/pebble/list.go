@@ -22,7 +22,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 	}
 	defer s.life.RUnlock()
 	if l.Limit < 1 || l.Limit > storage.ListLimitMax {
-		return page, fmt.Errorf("list: limit %d is not in 1–%d", l.Limit, storage.ListLimitMax)
+		return page, fmt.Errorf("list: limit %d must be between 1 and %d", l.Limit, storage.ListLimitMax)
 	}
 	lower, upper, err := listBounds(l)
 	if err != nil {
@@ -73,7 +73,7 @@ func listOne(v *view, states []claim.State, page *storage.Page) error {
 // listBounds returns the range of keys that a list may show.
 func listBounds(l storage.List) (lower, upper []byte, err error) {
 	if l.Prefix != "" && l.Consumer == "" {
-		return nil, nil, errors.New("list: a prefix needs a consumer")
+		return nil, nil, errors.New("list: a prefix requires a consumer")
 	}
 	lower = binary.BigEndian.AppendUint64([]byte{recordPrefix}, uint64(l.Tenant))
 	if l.Consumer != "" {

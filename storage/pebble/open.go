@@ -58,7 +58,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	lock, err := pebble.LockDirectory(cfg.Dir, cfg.FS)
 	if err != nil {
-		return nil, fmt.Errorf("open store: %s is in use by another process (or its lock cannot be taken): %w", cfg.Dir, err)
+		return nil, fmt.Errorf("open store: %s is in use by another process, or cannot be locked: %w", cfg.Dir, err)
 	}
 	s := &Store{cfg: cfg, lock: lock, closing: make(chan struct{}), seed: maphash.MakeSeed(), wal: newWAL(&cfg)}
 	s.room.L = &s.mu
@@ -102,7 +102,8 @@ func syncDir(fs vfs.FS, dir string) error {
 
 func (s *Store) open() error {
 	if _, err := s.cfg.FS.Stat(s.cfg.FS.PathJoin(s.cfg.Dir, restoringName)); err == nil && !s.cfg.restoring {
-		return fmt.Errorf("open store: %w: a restore into %s was not finished; delete the directory and restore again", storage.ErrDamaged, s.cfg.Dir)
+		return fmt.Errorf("open store: %w: a restore into %s did not finish; delete the directory and restore again",
+			storage.ErrDamaged, s.cfg.Dir)
 	}
 	known, err := s.readIdentity()
 	if err != nil {
@@ -130,7 +131,7 @@ func (s *Store) create() error {
 		return s.openFailed(err)
 	}
 	if holds {
-		return s.refuse("its identity file is missing but it holds claims")
+		return s.refuse("it contains claims but its identity file is missing")
 	}
 	if err := s.wal.begin(firstSegment); err != nil {
 		return fmt.Errorf("open store: %w", err)
@@ -275,7 +276,7 @@ func (s *Store) readIdentity() (known bool, err error) {
 		return false, s.refuse("its identity file cannot be read")
 	}
 	if id.Format != identityFormat {
-		return false, fmt.Errorf("open store: %s has format %d and this binary knows %d; use the binary that wrote it",
+		return false, fmt.Errorf("open store: %s has format %d but this binary supports %d; use the version that wrote it",
 			s.cfg.Dir, id.Format, identityFormat)
 	}
 	return true, nil

@@ -122,9 +122,9 @@ func (s *Store) flushNow(ctx context.Context) error {
 		select {
 		case <-next.flushed:
 		case <-s.closing:
-			return fmt.Errorf("write out what was purged: %w: the store is closed", storage.ErrUnknown)
+			return fmt.Errorf("flush the purge: %w: the store is closed", storage.ErrUnknown)
 		case <-ctx.Done():
-			return fmt.Errorf("write out what was purged: %w: %w", storage.ErrUnknown, context.Cause(ctx))
+			return fmt.Errorf("flush the purge: %w: %w", storage.ErrUnknown, context.Cause(ctx))
 		}
 		if next == target {
 			return nil

@@ -42,7 +42,7 @@ func (s *Store) recover() (meta, error) {
 		return meta{}, err
 	}
 	if err := s.cfg.FS.Remove(s.cfg.FS.PathJoin(s.cfg.Dir, flushName)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return meta{}, fmt.Errorf("remove what a flush left: %w", err)
+		return meta{}, fmt.Errorf("remove files left by an interrupted flush: %w", err)
 	}
 	last, mem, segment := m.meta, newMemtable(s.seed), m.segment
 	err = replay(s.cfg.FS, s.cfg.Dir, m.segment, m.seq, func(in uint64, c meta, ops []byte) error {

@@ -11,7 +11,7 @@ import (
 )
 
 // errLog is what is wrong with a log. A store with such a log is not opened.
-var errLog = errors.New("its log is damaged")
+var errLog = errors.New("the write-ahead log is corrupt")
 
 // replay reads the log from segment number on and calls each with every commit
 // after seq, in order, and the segment it is in. It fails with errLog where
@@ -49,9 +49,9 @@ func readSegment(fs vfs.FS, dir string, number uint64) ([]byte, uint64, error) {
 	case !ok:
 		return nil, 0, fmt.Errorf("%w: %s has no readable header", errLog, name)
 	case h.number != number:
-		return nil, 0, fmt.Errorf("%w: %s says that it is number %d", errLog, name, h.number)
+		return nil, 0, fmt.Errorf("%w: the header of %s has the wrong segment number %d", errLog, name, h.number)
 	case h.size != int64(len(data)):
-		return nil, 0, fmt.Errorf("%w: %s has %d bytes of %d", errLog, name, len(data), h.size)
+		return nil, 0, fmt.Errorf("%w: %s has %d bytes, expected %d", errLog, name, len(data), h.size)
 	}
 	return data, h.nonce, nil
 }
@@ -109,7 +109,7 @@ func (r *replayer) unused(fs vfs.FS, dir string, number uint64) error {
 	}
 	for off := framesFrom; off < len(data); off += blockBytes {
 		if f, ok := parseFrame(data[off:]); ok && f.nonce == h.nonce {
-			return fmt.Errorf("%w: %s goes on, and the one before it is not sealed", errLog, segmentName(number))
+			return fmt.Errorf("%w: %s contains commits, but the previous segment was not closed", errLog, segmentName(number))
 		}
 	}
 	return nil
@@ -126,9 +126,9 @@ func (r *replayer) find(nonce uint64, data []byte, off int) (frame, bool, error)
 		case r.next == 0 && f.first > r.seq+1:
 			return frame{}, false, fmt.Errorf("commits %d to %d are missing", r.seq+1, f.first-1)
 		case r.next != 0 && f.first != r.next:
-			return frame{}, false, fmt.Errorf("commit %d is missing: %d follows", r.next, f.first)
+			return frame{}, false, fmt.Errorf("commit %d is missing; the next commit is %d", r.next, f.first)
 		case at != off && at != off+f.size:
-			return frame{}, false, fmt.Errorf("the frame at %d is unreadable, another stands at %d", off, at)
+			return frame{}, false, fmt.Errorf("the frame at offset %d is unreadable, but a valid frame follows at %d", off, at)
 		default:
 			return f, true, nil
 		}
@@ -141,13 +141,13 @@ func (r *replayer) frame(number uint64, f frame) error {
 	r.next = f.first
 	for body := f.body; len(body) > 0; {
 		if len(body) < metaLen+4 {
-			return fmt.Errorf("%w: a frame is cut short", errLog)
+			return fmt.Errorf("%w: a frame is truncated", errLog)
 		}
 		m, err := parseMeta(body[:metaLen])
 		n := int(binary.LittleEndian.Uint32(body[metaLen:]))
 		body = body[metaLen+4:]
 		if err != nil || n > len(body) || m.seq != r.next {
-			return fmt.Errorf("%w: a frame does not hold what it says", errLog)
+			return fmt.Errorf("%w: a frame's contents do not match its header", errLog)
 		}
 		if m.seq > r.seq {
 			if err := r.each(number, m, body[:n]); err != nil {

@@ -88,9 +88,9 @@ func (r *RestoreConfig) unused() error {
 	case err != nil:
 		return err
 	case slices.Contains(names, restoringName):
-		return fmt.Errorf("%s is not empty: a restore into it was begun and not finished; delete it and restore again", r.Dir)
+		return fmt.Errorf("%s contains an unfinished restore; delete the directory and restore again", r.Dir)
 	case len(names) > 0:
-		return fmt.Errorf("%s is not empty: a store is not restored over another", r.Dir)
+		return fmt.Errorf("%s is not empty; restore into a new or empty directory", r.Dir)
 	}
 	return nil
 }

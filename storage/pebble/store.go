@@ -114,7 +114,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.FilterKeysMin, FilterKeysMinDefault)
 	setDefault(&c.FilterBytesMax, FilterBytesMaxDefault)
 	if c.Fatal == nil {
-		c.Fatal = func(message string) { panic("the store cannot go on: " + message) }
+		c.Fatal = func(message string) { panic("fatal store error: " + message) }
 	}
 	return c
 }
@@ -137,13 +137,13 @@ func (c Config) validate() error {
 		errs = append(errs, errors.New("pebble: SweepGrace is negative"))
 	}
 	if n := c.LogSegmentBytes; n != 0 && (n < logSegmentBytesMin || n%blockBytes != 0) {
-		errs = append(errs, fmt.Errorf("pebble: LogSegmentBytes is not a multiple of %d and at least %d", blockBytes, logSegmentBytesMin))
+		errs = append(errs, fmt.Errorf("pebble: LogSegmentBytes must be a multiple of %d and at least %d", blockBytes, logSegmentBytesMin))
 	}
 	if c.MemTableBytes > memTableBytesMax {
 		errs = append(errs, fmt.Errorf("pebble: MemTableBytes exceeds %d", memTableBytesMax))
 	}
 	if c.FreeBodiesMin > c.FreeClaimsMin {
-		errs = append(errs, errors.New("pebble: FreeBodiesMin exceeds FreeClaimsMin: claims must be refused first"))
+		errs = append(errs, errors.New("pebble: FreeBodiesMin must not exceed FreeClaimsMin, so that new claims are rejected before results"))
 	}
 	return errors.Join(errs...)
 }
@@ -279,7 +279,7 @@ func (s *Store) failed(action string, err error) error {
 
 func (s *Store) damaged(err error) error {
 	if s.damage.CompareAndSwap(nil, &err) {
-		s.cfg.Logger.Error("the store is damaged and answers nothing more; restore it from a backup", "cause", err)
+		s.cfg.Logger.Error("the store is corrupt and rejects all requests; restore it from a backup", "cause", err)
 	}
 	return err
 }

@@ -34,10 +34,10 @@ type candidates struct {
 // Sweep implements storage.Store.
 func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, error) {
 	if sw.Shard != 0 {
-		return storage.Swept{}, fmt.Errorf("sweep: shard %d of 1", sw.Shard)
+		return storage.Swept{}, fmt.Errorf("sweep: shard %d does not exist; the embedded store has one shard", sw.Shard)
 	}
 	if sw.Limit < 1 || sw.Limit > storage.SweepLimitMax {
-		return storage.Swept{}, fmt.Errorf("sweep: limit %d is not in 1–%d", sw.Limit, storage.SweepLimitMax)
+		return storage.Swept{}, fmt.Errorf("sweep: limit %d must be between 1 and %d", sw.Limit, storage.SweepLimitMax)
 	}
 	if err := s.enter(ctx, 0); err != nil {
 		return storage.Swept{}, err

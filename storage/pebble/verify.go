@@ -43,7 +43,7 @@ func VerifyBackup(ctx context.Context, fs vfs.FS, dir string) (m *Manifest, reco
 }
 
 func errChanged(name string) error {
-	return fmt.Errorf("%w: %s is not as it was written", ErrBackup, name)
+	return fmt.Errorf("%w: %s does not match the size or checksum in the manifest", ErrBackup, name)
 }
 
 // complete reports a file that the manifest does not name.
@@ -54,7 +54,7 @@ func (m *Manifest) complete(fs vfs.FS, dir string) error {
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(m.Files, func(f ManifestFile) bool { return f.Name == name }) {
-			return fmt.Errorf("%w: %s is not in its manifest", ErrBackup, name)
+			return fmt.Errorf("%w: %s is not listed in the manifest", ErrBackup, name)
 		}
 	}
 	return nil
@@ -159,11 +159,11 @@ const backupsLock = "LOCK.backups"
 // is in the folder is left alone.
 func HoldBackups(fs vfs.FS, dir string) (io.Closer, error) {
 	if err := makeDir(fs, dir); err != nil {
-		return nil, fmt.Errorf("make the folder of backups: %w", err)
+		return nil, fmt.Errorf("create the backup directory: %w", err)
 	}
 	lock, err := fs.Lock(fs.PathJoin(dir, backupsLock))
 	if err != nil {
-		return nil, fmt.Errorf("%s is used by another server (or its lock cannot be taken): each needs a folder of its own: %w", dir, err)
+		return nil, fmt.Errorf("%s is in use by another server, or cannot be locked; each server needs a separate backup directory: %w", dir, err)
 	}
 	return lock, nil
 }

@@ -101,7 +101,7 @@ func (w *wal) begin(number uint64) error {
 		err = syncDir(w.fs, w.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("begin log: %w", err)
+		return fmt.Errorf("start log: %w", err)
 	}
 	w.mu.cur = s
 	return nil
@@ -344,7 +344,7 @@ func segments(fs vfs.FS, dir string) ([]uint64, error) {
 		}
 		n, err := strconv.ParseUint(digits, 10, 64)
 		if err != nil || segmentName(n) != name {
-			return nil, fmt.Errorf("list log: %q is not a segment", name)
+			return nil, fmt.Errorf("list log: %q is not a log segment", name)
 		}
 		numbers = append(numbers, n)
 	}

@@ -49,7 +49,7 @@ func (s *Store) runWatch(ctx context.Context) error {
 		}
 		s.measureSpace()
 		if err := s.watchBeat(ctx); err != nil && !errors.Is(err, storage.ErrClosed) && ctx.Err() == nil {
-			s.cfg.Logger.Warn("the disk did not take a beat", "cause", err)
+			s.cfg.Logger.Warn("disk heartbeat write failed", "cause", err)
 		}
 		if err := s.damage.Load(); err != nil {
 			return *err
@@ -68,10 +68,10 @@ func (s *Store) watchBeat(ctx context.Context) error {
 	case <-stall.C:
 	}
 	s.gate.stalled.Store(true)
-	s.cfg.Logger.Error("the disk is stalled; claims are refused until it answers", "after", s.cfg.StallMax)
+	s.cfg.Logger.Error("the disk is stalled; claims are rejected until it responds", "after", s.cfg.StallMax)
 	err := <-came
 	s.gate.stalled.Store(false)
-	s.cfg.Logger.Warn("the disk answers again")
+	s.cfg.Logger.Warn("the disk is responding again")
 	return err
 }
 

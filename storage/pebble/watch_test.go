@@ -111,7 +111,7 @@ func TestFailedSyncIsFatal(t *testing.T) {
 	if !errors.As(err, &exit) {
 		t.Fatalf("the process ended with %v\n%s", err, out)
 	}
-	if strings.Contains(string(out), "acknowledged") || !strings.Contains(string(out), "the store cannot go on") {
+	if strings.Contains(string(out), "acknowledged") || !strings.Contains(string(out), "fatal store error") {
 		t.Fatalf("the process said: %s", out)
 	}
 }

@@ -17,13 +17,13 @@ const (
 
 func (t *Tenant) check() error {
 	if t.State < TenantActive || t.State > TenantDeleted {
-		return invalid("tenant.state", "is %d", t.State)
+		return invalid("tenant.state", "has the unknown value %d", t.State)
 	}
 	for _, n := range []int64{
 		t.RequestsPerSecond, t.ItemsPerSecond, t.LiveLeasesMax, t.KeysMax, t.BytesMax, t.InDoubtMax,
 	} {
 		if n < 0 {
-			return invalid("tenant.limits", "hold %d, which is negative", n)
+			return invalid("tenant.limits", "must not be negative, got %d", n)
 		}
 	}
 	return first(
@@ -35,22 +35,22 @@ func (t *Tenant) check() error {
 func (c *Consumer) check() error {
 	for _, d := range []time.Duration{c.Window, c.Retention, c.HoldMax, c.LeaseDefault, c.LeaseMax} {
 		if d < 0 {
-			return invalid("consumer", "has a length of time of %v", d)
+			return invalid("consumer", "has the invalid duration %v", d)
 		}
 	}
 	if len(c.Raises) > RaisesMax {
-		return invalid("consumer.raises", "are %d; at most %d", len(c.Raises), RaisesMax)
+		return invalid("consumer.raises", "has %d entries; the limit is %d", len(c.Raises), RaisesMax)
 	}
 	for i := 1; i < len(c.Raises); i++ {
 		if c.Raises[i].At < c.Raises[i-1].At {
-			return invalid("consumer.raises", "are not oldest first")
+			return invalid("consumer.raises", "must be ordered oldest first")
 		}
 	}
 	if err := CheckLabels(c.Labels); err != nil {
-		return invalid("consumer.labels", "break rules: %v", err)
+		return invalid("consumer.labels", "are invalid: %v", err)
 	}
 	if !slices.IsSorted(c.Labels) {
-		return invalid("consumer.labels", "are not sorted")
+		return invalid("consumer.labels", "must be sorted")
 	}
 	return first(
 		checkTenant("consumer.tenant", c.Tenant, 1), checkName("consumer.name", c.Name), checkText("consumer.note", c.Note, TextBytesMax),
@@ -60,20 +60,20 @@ func (c *Consumer) check() error {
 
 func checkDataKeys(field string, keys []DataKey) error {
 	if len(keys) > DataKeysMax {
-		return invalid(field, "are %d; at most %d", len(keys), DataKeysMax)
+		return invalid(field, "has %d entries; the limit is %d", len(keys), DataKeysMax)
 	}
 	for i := range keys {
 		k := &keys[i]
 		same := func(o DataKey) bool { return o.ID == k.ID }
 		switch {
 		case k.ID == 0 || slices.ContainsFunc(keys[:i], same):
-			return invalid(field, "hold the ID %d, which is 0 or taken", k.ID)
+			return invalid(field, "has the ID %d, which is zero or repeated", k.ID)
 		case k.Created < 0 || k.Shredded < 0:
-			return invalid(field, "hold an instant before 1970")
+			return invalid(field, "has a time before 1970")
 		case k.Shredded != 0 && len(k.Wrapped) != 0:
-			return invalid(field, "hold the shredded key %d, which is still there", k.ID)
+			return invalid(field, "still has key material for the shredded key %d", k.ID)
 		case k.Shredded == 0 && (len(k.Wrapped) == 0 || len(k.Wrapped) > WrappedBytesMax):
-			return invalid(field, "hold a wrapped key of %d bytes; it has 1–%d", len(k.Wrapped), WrappedBytesMax)
+			return invalid(field, "has a wrapped key of %d bytes; it must have 1 to %d", len(k.Wrapped), WrappedBytesMax)
 		case k.Shredded != 0 && k.KEK == "":
 			continue
 		}
@@ -105,9 +105,9 @@ func KeepsDataKeys(old, next *Stored) error {
 		at := slices.IndexFunc(after, func(o DataKey) bool { return o.ID == k.ID })
 		switch {
 		case at < 0 && k.Shredded == 0:
-			return invalid(next.Ref.String(), "loses the data key %d, which was not shredded", k.ID)
+			return invalid(next.Ref.String(), "would lose data key %d, which was not shredded", k.ID)
 		case at >= 0 && k.Shredded != 0 && after[at].Shredded == 0:
-			return invalid(next.Ref.String(), "has the data key %d again, which was shredded", k.ID)
+			return invalid(next.Ref.String(), "would restore data key %d, which was shredded", k.ID)
 		}
 	}
 	return nil
@@ -128,7 +128,7 @@ func dataKeysOf(s *Stored) ([]DataKey, error) {
 
 func (k *Key) check() error {
 	if len(k.Scopes) > ScopesMax {
-		return invalid("key.scopes", "are %d; at most %d", len(k.Scopes), ScopesMax)
+		return invalid("key.scopes", "has %d entries; the limit is %d", len(k.Scopes), ScopesMax)
 	}
 	for _, s := range k.Scopes {
 		if err := checkText("key.scopes", s, KindCharsMax); err != nil {
@@ -143,7 +143,7 @@ func (k *Key) check() error {
 
 func (f *Finding) check() error {
 	if f.State < FindingOpen || f.State > FindingResolved {
-		return invalid("finding.state", "is %d", f.State)
+		return invalid("finding.state", "has the unknown value %d", f.State)
 	}
 	if f.ID == (ID{}) {
 		return invalid("finding.id", "is missing")
@@ -157,7 +157,7 @@ func (f *Finding) check() error {
 
 func (j *Job) check() error {
 	if j.State < JobPending || j.State > JobCancelled {
-		return invalid("job.state", "is %d", j.State)
+		return invalid("job.state", "has the unknown value %d", j.State)
 	}
 	if j.ID == (ID{}) {
 		return invalid("job.id", "is missing")
@@ -170,7 +170,7 @@ func (j *Job) check() error {
 
 func (e *AuditEntry) check() error {
 	if e.Actor == "" || e.Action == "" {
-		return invalid("audit", "has no actor or no action")
+		return invalid("audit", "requires an actor and an action")
 	}
 	for field, text := range map[string]string{
 		"actor": e.Actor, "action": e.Action, "target": e.Target, "reason": e.Reason, "request_id": e.RequestID,
@@ -190,7 +190,7 @@ func (e *AuditEntry) check() error {
 func checkAudited(field string, doc json.RawMessage) error {
 	var compact bytes.Buffer
 	if len(doc) > 0 && json.Compact(&compact, doc) == nil && bytes.Contains(compact.Bytes(), []byte(`"wrapped_key":`)) {
-		return invalid(field, "shows a wrapped key")
+		return invalid(field, "must not contain a wrapped key")
 	}
 	return nil
 }

@@ -17,14 +17,15 @@ const (
 // what stands there, and they may be long.
 func CheckLabels(labels []string) error {
 	if n := len(labels); n > LabelsMax {
-		return fmt.Errorf("%d labels; at most %d", n, LabelsMax)
+		return fmt.Errorf("found %d labels; the limit is %d", n, LabelsMax)
 	}
 	var faults []error
 	for i, label := range labels {
 		if !validLabel(label) {
-			faults = append(faults, fmt.Errorf("labels[%d] is not 1-%d characters of [a-z0-9._-] that begin with one of [a-z0-9]", i, LabelCharsMax))
+			faults = append(faults, fmt.Errorf("labels[%d] must be 1-%d characters from [a-z0-9._-] and start with a letter or digit",
+				i, LabelCharsMax))
 		} else if first := slices.Index(labels, label); first != i {
-			faults = append(faults, fmt.Errorf("labels[%d] is labels[%d] again", i, first))
+			faults = append(faults, fmt.Errorf("labels[%d] repeats labels[%d]", i, first))
 		}
 	}
 	return errors.Join(faults...)

@@ -38,7 +38,7 @@ func invalid(field, format string, args ...any) error {
 // checkName refuses what is not 1–128 characters of [A-Za-z0-9._/-].
 func checkName(field, name string) error {
 	if name == "" || len(name) > NameCharsMax {
-		return invalid(field, "has %d characters; it has 1–%d", len(name), NameCharsMax)
+		return invalid(field, "has %d characters; it must have 1 to %d", len(name), NameCharsMax)
 	}
 	return checkChars(field, name)
 }
@@ -49,38 +49,38 @@ func checkChars(field, name string) error {
 		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '/' || c == '-' {
 			continue
 		}
-		return invalid(field, "has the character %q; it is of A–Z, a–z, 0–9, ., _, / and -", c)
+		return invalid(field, "contains %q; only letters, digits, '.', '_', '/' and '-' are allowed", c)
 	}
 	return nil
 }
 
 func checkText(field, text string, bytesMax int) error {
 	if len(text) > bytesMax {
-		return invalid(field, "has %d bytes; at most %d", len(text), bytesMax)
+		return invalid(field, "has %d bytes; the limit is %d", len(text), bytesMax)
 	}
 	if !utf8.ValidString(text) {
-		return invalid(field, "is not UTF-8")
+		return invalid(field, "is not valid UTF-8")
 	}
 	return nil
 }
 
 func checkKind(field, kind string) error {
 	if len(kind) > KindCharsMax {
-		return invalid(field, "has %d characters; at most %d", len(kind), KindCharsMax)
+		return invalid(field, "has %d characters; the limit is %d", len(kind), KindCharsMax)
 	}
 	return checkName(field, kind)
 }
 
 func checkJSON(field string, doc json.RawMessage) error {
 	if doc != nil && !json.Valid(doc) {
-		return invalid(field, "is not JSON")
+		return invalid(field, "is not valid JSON")
 	}
 	return nil
 }
 
 func checkTenant(field string, id, least claim.TenantID) error {
 	if id < least || id > TenantIDMax {
-		return invalid(field, "is %d; it is %d–%d", id, least, int64(TenantIDMax))
+		return invalid(field, "is %d; it must be between %d and %d", id, least, int64(TenantIDMax))
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func checkTenant(field string, id, least claim.TenantID) error {
 // CheckLease refuses what no store takes.
 func CheckLease(name, owner string, ttl time.Duration) error {
 	if ttl < LeaseMin || ttl > LeaseMax {
-		return invalid("lease.ttl", "is %v; it is %v–%v", ttl, LeaseMin, LeaseMax)
+		return invalid("lease.ttl", "is %v; it must be between %v and %v", ttl, LeaseMin, LeaseMax)
 	}
 	return first(checkName("lease.name", name), checkName("lease.owner", owner))
 }
@@ -99,7 +99,7 @@ func CheckLeaseName(name string) error { return checkName("lease.name", name) }
 // CheckCursor refuses what no store takes.
 func CheckCursor(name string, cursor []byte) error {
 	if len(cursor) > LeaseCursorMax {
-		return invalid("lease.cursor", "has %d bytes; at most %d", len(cursor), LeaseCursorMax)
+		return invalid("lease.cursor", "has %d bytes; the limit is %d", len(cursor), LeaseCursorMax)
 	}
 	return CheckLeaseName(name)
 }
@@ -111,7 +111,7 @@ func IsKeyID(id string) bool { return checkName("key.id", id) == nil }
 // CheckSeen refuses more keys than one call takes.
 func CheckSeen(n int) error {
 	if n > SeenMax {
-		return invalid("keys", "are %d; at most %d", n, SeenMax)
+		return invalid("keys", "has %d entries; the limit is %d", n, SeenMax)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func TenantNotes(id claim.TenantID) string { return fmt.Sprintf("tenant/%d/", id
 // CheckNote refuses what no store takes.
 func CheckNote(name string, doc []byte, ttl time.Duration) error {
 	if len(doc) > NoteDocMax {
-		return invalid("note.doc", "has %d bytes; at most %d", len(doc), NoteDocMax)
+		return invalid("note.doc", "has %d bytes; the limit is %d", len(doc), NoteDocMax)
 	}
 	return CheckNoteTTL(name, ttl)
 }
@@ -59,7 +59,7 @@ func CheckNoteSwap(name string, was, doc []byte, ttl time.Duration) error {
 // CheckNoteTTL refuses what no store takes.
 func CheckNoteTTL(name string, ttl time.Duration) error {
 	if ttl < NoteMin || ttl > NoteMax {
-		return invalid("note.ttl", "is %v; it is %v–%v", ttl, NoteMin, NoteMax)
+		return invalid("note.ttl", "is %v; it must be between %v and %v", ttl, NoteMin, NoteMax)
 	}
 	return CheckNoteName(name)
 }

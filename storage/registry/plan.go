@@ -37,7 +37,7 @@ func (c *Change) Prepare() (*Prepared, error) {
 		return nil, err
 	}
 	if size += n; size > ChangeBytesMax {
-		return nil, invalid("change", "has %d bytes; at most %d", size, ChangeBytesMax)
+		return nil, invalid("change", "has %d bytes; the limit is %d", size, ChangeBytesMax)
 	}
 	return p, p.check()
 }
@@ -69,15 +69,15 @@ func take[R any](p *Prepared, writes []Write[R], as func(*R) row) error {
 			return err
 		}
 		if w.Version = r.head().Version; w.Version < 0 || w.delete && w.Version == 0 {
-			return invalid(w.Ref.String(), "has version %d", w.Version)
+			return invalid(w.Ref.String(), "has the invalid version %d", w.Version)
 		}
 		if !w.delete {
 			doc, err := encode(r)
 			if err != nil {
-				return invalid(w.Ref.String(), "is no JSON: %v", err)
+				return invalid(w.Ref.String(), "cannot be encoded as JSON: %v", err)
 			}
 			if len(doc) > DocumentMax {
-				return invalid(w.Ref.String(), "has %d bytes; at most %d", len(doc), DocumentMax)
+				return invalid(w.Ref.String(), "has %d bytes; the limit is %d", len(doc), DocumentMax)
 			}
 			w.Doc = doc
 		}
@@ -96,7 +96,7 @@ func checkWrite(r row, w *write) error {
 
 func (p *Prepared) audit(entries []AuditEntry) (size int, err error) {
 	if len(entries) > ChangeAuditMax {
-		return 0, invalid("change.audit", "has %d entries; at most %d", len(entries), ChangeAuditMax)
+		return 0, invalid("change.audit", "has %d entries; the limit is %d", len(entries), ChangeAuditMax)
 	}
 	for n, e := range entries {
 		if err := e.check(); err != nil {
@@ -105,10 +105,10 @@ func (p *Prepared) audit(entries []AuditEntry) (size int, err error) {
 		e.Change, e.N = p.ID, n
 		doc, err := EncodeAudit(&e)
 		if err != nil {
-			return 0, invalid("audit", "is no JSON: %v", err)
+			return 0, invalid("audit", "cannot be encoded as JSON: %v", err)
 		}
 		if len(doc) > DocumentMax {
-			return 0, invalid("audit", "has %d bytes; at most %d", len(doc), DocumentMax)
+			return 0, invalid("audit", "has %d bytes; the limit is %d", len(doc), DocumentMax)
 		}
 		p.Audit, p.Docs = append(p.Audit, e), append(p.Docs, doc)
 		size += len(doc)
@@ -119,7 +119,7 @@ func (p *Prepared) audit(entries []AuditEntry) (size int, err error) {
 // check looks at all writes together.
 func (p *Prepared) check() error {
 	if len(p.writes) > ChangeRowsMax {
-		return invalid("change", "has %d rows; at most %d", len(p.writes), ChangeRowsMax)
+		return invalid("change", "has %d rows; the limit is %d", len(p.writes), ChangeRowsMax)
 	}
 	if len(p.writes)+len(p.Audit) == 0 {
 		return invalid("change", "is empty")
@@ -131,9 +131,9 @@ func (p *Prepared) check() error {
 		case i > 0 && w.Ref == p.writes[i-1].Ref:
 			return invalid(w.Ref.String(), "is written twice in one change")
 		case len(p.Audit) == 0 && (w.Ref.Kind.Loaded() || w.delete):
-			return invalid(w.Ref.String(), "is changed without an audit entry")
+			return invalid(w.Ref.String(), "cannot be changed without an audit entry")
 		case w.Label != "" && !w.delete && labels[w.Label]:
-			return invalid(w.Ref.String(), "has the name of another in this change")
+			return invalid(w.Ref.String(), "has the same name as another row in this change")
 		case !w.delete:
 			labels[w.Label] = true
 		}
@@ -227,7 +227,9 @@ func (p *Prepared) next(v *write, w *World) (Next, error) {
 	lost := live && old.unreadable() != nil
 	switch {
 	case lost && !v.ends():
-		return n, invalid(v.Ref.String(), "is stored in a form that this version of the program cannot read, and is not overwritten: delete it, or use the version that wrote it")
+		return n, invalid(v.Ref.String(),
+			"is stored in a format that this version cannot read, so it cannot be overwritten; delete it, "+
+				"or use the version that wrote it")
 	case live != (v.Version > 0), live && old.Version != v.Version, live && old.Tenant != v.Tenant:
 		return n, &ConflictError{v.Ref}
 	}
@@ -286,11 +288,11 @@ func (p *Prepared) guardTenant(v *write, old *Stored, w *World) error {
 	case old.Deleted:
 		return &ConflictError{v.Ref} // numbers are used once
 	case v.delete && old.State != int16(TenantDeleted):
-		return invalid(v.Ref.String(), "is deleted before its state is")
+		return invalid(v.Ref.String(), "cannot be removed until its state is deleted")
 	case !v.delete && old.State == int16(TenantDeleted):
-		return invalid(v.Ref.String(), "is deleted and does not change")
+		return invalid(v.Ref.String(), "is deleted and cannot be changed")
 	case !v.delete && old.State == int16(TenantDeleting) && v.State < int16(TenantDeleting):
-		return invalid(v.Ref.String(), "is being deleted, which is not taken back")
+		return invalid(v.Ref.String(), "is being deleted, which cannot be undone")
 	}
 	holder, taken := w.Holders[v.Label]
 	if v.delete || v.Label == "" || !taken || holder == v.Ref {

@@ -96,7 +96,7 @@ func newList[S ~uint8](kind Kind, scope Scope, states []S, last int16, cursor []
 	l := List{Kind: kind, Scope: scope, Cursor: cursor, Limit: limit}
 	for _, s := range states {
 		if s < 1 || int16(s) > last {
-			return l, invalid("states", "hold %d; they are 1–%d", s, last)
+			return l, invalid("states", "contains %d; states must be between 1 and %d", s, last)
 		}
 		l.States = append(l.States, int16(s))
 	}
@@ -111,17 +111,17 @@ func newList[S ~uint8](kind Kind, scope Scope, states []S, last int16, cursor []
 // Check refuses what no store answers.
 func (q *AuditQuery) Check() error {
 	if q.From < 0 || q.Until < 0 || q.Until != 0 && q.Until < q.From {
-		return invalid("audit", "from %d until %d is no range", q.From, q.Until)
+		return invalid("audit", "has an invalid time range from %d until %d", q.From, q.Until)
 	}
 	return checkPage(q.Scope, q.Limit)
 }
 
 func checkPage(s Scope, limit int) error {
 	if !s.platform && (s.tenant < 1 || s.tenant > TenantIDMax) {
-		return invalid("scope", "names neither a tenant nor the platform")
+		return invalid("scope", "must name a tenant or the platform")
 	}
 	if limit < 1 || limit > PageMax {
-		return invalid("limit", "is %d; it is 1–%d", limit, PageMax)
+		return invalid("limit", "is %d; it must be between 1 and %d", limit, PageMax)
 	}
 	return nil
 }

@@ -134,7 +134,7 @@ func TestErrorsNameWhatIsWrong(t *testing.T) {
 	c := registry.Change{ID: registry.ID{1}, Keys: []registry.Write[registry.Key]{registry.Put(registry.Key{ID: strings.Repeat("k", registry.NameCharsMax+1)})}}
 	_, err := c.Prepare()
 	var invalid *registry.InvalidError
-	if !errors.As(err, &invalid) || invalid.Field != "key.id" || !strings.Contains(err.Error(), "129 characters; it has 1–128") {
+	if !errors.As(err, &invalid) || invalid.Field != "key.id" || !strings.Contains(err.Error(), "129 characters; it must have 1 to 128") {
 		t.Errorf("%v", err)
 	}
 	conflict := error(&registry.ConflictError{Ref: registry.ConsumerRef(7, "c")})

@@ -39,7 +39,7 @@ func (h *Hash) UnmarshalText(text []byte) error { return fromHex(h[:], text) }
 
 func fromHex(dst, text []byte) error {
 	if hex.DecodedLen(len(text)) != len(dst) {
-		return fmt.Errorf("%d hexadecimal digits instead of %d", len(text), 2*len(dst))
+		return fmt.Errorf("found %d hexadecimal digits, expected %d", len(text), 2*len(dst))
 	}
 	_, err := hex.Decode(dst, text)
 	return err

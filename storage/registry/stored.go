@@ -144,7 +144,7 @@ func decode(s *Stored, r row) error {
 		r.head().Unknown = all
 	}
 	if got := r.stored(); got.Ref != s.Ref || got.Tenant != s.Tenant {
-		return fmt.Errorf("%w: %s holds %s", ErrDocument, s.Ref, got.Ref)
+		return fmt.Errorf("%w: row %s contains the document of %s", ErrDocument, s.Ref, got.Ref)
 	}
 	return nil
 }

@@ -87,5 +87,5 @@ func (s *Stored) unreadable() error {
 	case KindJob:
 		return decode(s, &Job{})
 	}
-	return fmt.Errorf("%w: %s is of no known kind", ErrDocument, s.Ref)
+	return fmt.Errorf("%w: %s has an unknown kind", ErrDocument, s.Ref)
 }

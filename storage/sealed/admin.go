@@ -30,11 +30,11 @@ var (
 	// tenant's.
 	ErrNoRow = errors.New("no such tenant or declared consumer")
 	// ErrKeysFull says that the row has KeysMax keys that were not shredded.
-	ErrKeysFull = fmt.Errorf("there are %d data keys already; shred old ones first", KeysMax)
+	ErrKeysFull = fmt.Errorf("the limit of %d data keys is reached; shred old keys first", KeysMax)
 )
 
 // errAgain: the row has changed since it was looked at.
-var errAgain = errors.New("others keep changing the row")
+var errAgain = errors.New("concurrent updates keep changing the row")
 
 // first makes the first key of whoever's keys a consumer's results are sealed
 // with, and not again for a while where that fails. Where another server was
@@ -49,7 +49,8 @@ func (r *Ring) first(ctx context.Context, tenant claim.TenantID, consumer string
 	err := r.tryFirst(ctx, tenant, consumer)
 	if err != nil {
 		r.rest(none, "", false)
-		r.cfg.Logger.WarnContext(ctx, "no data key can be made, and no result be stored", slog.String("owner", none.String()), slog.Any("error", err))
+		r.cfg.Logger.WarnContext(ctx, "cannot create a data key, so results cannot be stored",
+			slog.String("owner", none.String()), slog.Any("error", err))
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage
 		return nil, err
 	}
 	if len(found) != len(sent) {
-		return nil, fmt.Errorf("%w: the store answered %d of %d items", storage.ErrUnknown, len(found), len(sent))
+		return nil, fmt.Errorf("%w: the store returned %d of %d items", storage.ErrUnknown, len(found), len(sent))
 	}
 	for j := range found {
 		i := j
@@ -122,11 +122,11 @@ func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b
 	}
 	dk, err := s.keys.DataKey(ctx, key.Tenant, key.Consumer)
 	if err != nil {
-		return nil, noKey("seal a result", err)
+		return nil, noKey("encrypt a result", err)
 	}
 	w, err := sealCompletion(dk, key, b, c)
 	if err != nil {
-		return nil, fmt.Errorf("seal a result: %w", err)
+		return nil, fmt.Errorf("encrypt a result: %w", err)
 	}
 	s.count.sealed.Add(1)
 	s.count.plainBytes.Add(int64(len(c.Body)))

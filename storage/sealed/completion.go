@@ -49,11 +49,11 @@ func original(contentType string) string {
 // marked returns the sealed digest in a content type.
 func marked(contentType string) ([]byte, error) {
 	if len(contentType) < markerLen {
-		return nil, fmt.Errorf("%w: the seal of a result is cut off", storage.ErrDamaged)
+		return nil, fmt.Errorf("%w: an encrypted result's header is truncated", storage.ErrDamaged)
 	}
 	b, err := sumText.DecodeString(contentType[len(sealedPrefix):markerLen])
 	if err != nil {
-		return nil, fmt.Errorf("%w: the seal of a result cannot be read", storage.ErrDamaged)
+		return nil, fmt.Errorf("%w: an encrypted result's header cannot be read", storage.ErrDamaged)
 	}
 	return b, nil
 }
@@ -115,7 +115,7 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 		return nil, err
 	}
 	if copy(c.Sum[:], sum) != len(sum) || len(sum) != len(c.Sum) {
-		return nil, fmt.Errorf("%w: the digest of a result has %d bytes", storage.ErrDamaged, len(sum))
+		return nil, fmt.Errorf("%w: a result's digest has an invalid length of %d bytes", storage.ErrDamaged, len(sum))
 	}
 	if len(c.Body) > 0 {
 		c.Body, err = openBody(r, &mark, c.Body, c.Sum[:])
@@ -129,7 +129,7 @@ func openBody(r *row, mark *envelope, stored, sum []byte) ([]byte, error) {
 		return nil, err
 	}
 	if e.id != mark.id || (e.flags^mark.flags)&flagByFence != 0 {
-		return nil, fmt.Errorf("%w: a result and its digest are sealed differently", storage.ErrDamaged)
+		return nil, fmt.Errorf("%w: a result and its digest have different encryption headers", storage.ErrDamaged)
 	}
 	plain, err := r.open(&e, holdsBody, sum)
 	if err != nil || e.flags&flagZstd == 0 {

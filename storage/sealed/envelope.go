@@ -45,7 +45,7 @@ const (
 	holdsSum  = 's'
 )
 
-var errEnvelope = errors.New("it is no envelope of this version")
+var errEnvelope = errors.New("unrecognized encryption envelope format")
 
 // envelope is one that was parsed. Its slices are those it was parsed from.
 type envelope struct {
@@ -155,7 +155,7 @@ func (r *row) seal(dst []byte, flags, holds byte, plain, sum []byte) []byte {
 func (r *row) open(e *envelope, holds byte, sum []byte) ([]byte, error) {
 	plain, err := r.gcm.Open(nil, e.nonce, e.ciphertext, r.aad(e.head, holds, sum))
 	if err != nil {
-		return nil, fmt.Errorf("%w: a result does not belong where it is, or was changed", storage.ErrDamaged)
+		return nil, fmt.Errorf("%w: a result failed authentication; it was modified or belongs to another record", storage.ErrDamaged)
 	}
 	return plain, nil
 }

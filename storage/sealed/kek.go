@@ -30,7 +30,7 @@ type KEK interface {
 const kekLen = 32
 
 // ErrKEK says that a key-encryption key cannot be used as it is given.
-var ErrKEK = errors.New("a key-encryption key is 32 random bytes, as 64 hexadecimal digits or in base64")
+var ErrKEK = errors.New("a key-encryption key must be 32 random bytes, written as 64 hexadecimal digits or in base64")
 
 // ParseKEK returns the local key in the text of a file or a variable; blanks
 // around it do not count. A text that is no key is never part of the error.
@@ -92,7 +92,7 @@ func (k *LocalKEK) Wrap(_ context.Context, plain, aad []byte) ([]byte, error) {
 func (k *LocalKEK) Unwrap(_ context.Context, wrapped, aad []byte) ([]byte, error) {
 	plain, err := k.gcm.Open(nil, nil, wrapped, aad)
 	if err != nil {
-		return nil, fmt.Errorf("unwrap: not wrapped by the key-encryption key %q, or for another row", k.id)
+		return nil, fmt.Errorf("unwrap: the data key was not wrapped with key-encryption key %q, or belongs to another row", k.id)
 	}
 	return plain, nil
 }

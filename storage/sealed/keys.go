@@ -47,5 +47,5 @@ func (noKeys) DataKey(context.Context, claim.TenantID, string) (DataKey, error) 
 }
 
 func (noKeys) Open(context.Context, claim.TenantID, string, uint32) (DataKey, error) {
-	return DataKey{}, fmt.Errorf("%w: a result is sealed, and no key-encryption key is configured", storage.ErrUnavailable)
+	return DataKey{}, fmt.Errorf("%w: the result is encrypted, but no key-encryption key is configured", storage.ErrUnavailable)
 }

@@ -24,9 +24,9 @@ const (
 )
 
 const (
-	textUnavailable = "completed events are answered without their results, whose keys cannot be had now"
-	textDamaged     = "completed events are answered without their results, which do not open: they are damaged, or were changed"
-	textUnkept      = "events are completed without their results, because there is no key to seal them with; they are lost"
+	textUnavailable = "duplicates are returned without their results, because the data keys are unavailable"
+	textDamaged     = "duplicates are returned without their results, because the results are corrupt or were modified and cannot be decrypted"
+	textUnkept      = "events are completed but their results are lost, because no data key is available to encrypt them"
 )
 
 // notices logs causes, each at most once in NoticeEvery. A nil logger is told

@@ -121,7 +121,7 @@ func NewRing(c RingConfig) (*Ring, error) {
 	check(c.Clock != nil, "Clock is required")
 	check(c.CallTimeout > 0, "CallTimeout %v is not positive", c.CallTimeout)
 	check(c.RetryAfter > 0, "RetryAfter %v is not positive", c.RetryAfter)
-	check(len(c.KEKs) > 0, "KEKs are required: at least one")
+	check(len(c.KEKs) > 0, "at least one KEK is required")
 	r := &Ring{cfg: c, keks: map[string]KEK{}}
 	for _, k := range c.KEKs {
 		check(r.keks[k.ID()] == nil, "two KEKs have the ID %q", k.ID())
@@ -145,10 +145,11 @@ func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer stri
 			return r.secret(ctx, o, k)
 		}
 		if err := r.making.do(ctx, o, func() error { return r.first(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
-			return DataKey{}, fmt.Errorf("make a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // nothing was sealed, whatever became of the key
+			return DataKey{}, fmt.Errorf("create a data key: %w: %v",
+				storage.ErrUnavailable, err) //nolint:errorlint // nothing was sealed, whatever became of the key
 		}
 	}
-	return DataKey{}, fmt.Errorf("make a data key: %w (others keep shredding it)", storage.ErrUnavailable)
+	return DataKey{}, fmt.Errorf("create a data key: %w (new keys keep being shredded concurrently)", storage.ErrUnavailable)
 }
 
 // Open implements KeyRing.
@@ -160,7 +161,7 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 			return DataKey{}, ErrShredded
 		}
 		if err := r.lookFor(ctx, asked); err != nil {
-			return DataKey{}, fmt.Errorf("look for a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // only read
+			return DataKey{}, fmt.Errorf("look up a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // only read
 		}
 		known := r.table.Load()
 		if o, k, ok = known.find(tenant, consumer, id); !ok && known.doubtful(tenant, consumer) {
@@ -168,7 +169,7 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 		}
 		if !ok {
 			r.noteGone(asked)
-			r.cfg.Logger.WarnContext(ctx, "results are sealed with a data key that is gone",
+			r.cfg.Logger.WarnContext(ctx, "results are encrypted with a data key that no longer exists",
 				slog.Int64("tenant", int64(tenant)), slog.String("consumer", consumer), slog.Int64("data_key", int64(id)))
 			return DataKey{}, ErrShredded
 		}

@@ -435,7 +435,7 @@ func TestSecretsStaySecret(t *testing.T) {
 			t.Errorf("%q is printed:\n%s", secret, printed)
 		}
 	}
-	if !strings.Contains(b.log.String(), "unwrapped") {
+	if !strings.Contains(b.log.String(), "cannot unwrap") {
 		t.Errorf("the failure is not in the log: %s", b.log)
 	}
 }

@@ -116,7 +116,7 @@ func New(c Config) (*Store, error) {
 		faults = append(faults, errors.New("sealed: Store is required"))
 	}
 	if c.Keys == nil && !c.WritePlain {
-		faults = append(faults, errors.New("sealed: Keys are required, or WritePlain"))
+		faults = append(faults, errors.New("sealed: Keys is required unless WritePlain is set"))
 	}
 	if c.Logger != nil && c.Clock == nil {
 		faults = append(faults, errors.New("sealed: Clock is required with Logger"))

@@ -39,12 +39,12 @@ func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if dk, ok = r.mu.secrets[id]; !ok { // shredded meanwhile, or dropped with all others
-		return DataKey{}, fmt.Errorf("unwrap a data key: %w (it has just been dropped)", storage.ErrUnavailable)
+		return DataKey{}, fmt.Errorf("unwrap a data key: %w (the key was just evicted from the cache)", storage.ErrUnavailable)
 	}
 	return dk, nil
 }
 
-var errResting = errors.New("it failed a moment ago and is not asked again yet")
+var errResting = errors.New("a recent attempt failed; waiting before the next retry")
 
 func (r *Ring) unwrap(ctx context.Context, id secretID, k registry.DataKey) error {
 	kek := r.keks[k.KEK]
@@ -59,11 +59,12 @@ func (r *Ring) unwrap(ctx context.Context, id secretID, k registry.DataKey) erro
 	plain, err := kek.Unwrap(ctx, k.Wrapped, id.place(k.ID))
 	dk := DataKey{ID: k.ID}
 	if err == nil && (len(plain) != len(dk.secret) || copy(dk.secret[:], plain) != len(plain)) {
-		err = fmt.Errorf("a data key has %d bytes", len(plain))
+		err = fmt.Errorf("the data key has an invalid length of %d bytes", len(plain))
 	}
 	if err != nil {
 		r.rest(id, k.KEK, ctx.Err() != nil)
-		r.cfg.Logger.WarnContext(ctx, "a data key cannot be unwrapped", slog.String("kek", k.KEK), slog.String("owner", id.String()), slog.Any("error", err))
+		r.cfg.Logger.WarnContext(ctx, "cannot unwrap a data key",
+			slog.String("kek", k.KEK), slog.String("owner", id.String()), slog.Any("error", err))
 		return err
 	}
 	r.keepSecret(id, dk)
@@ -150,7 +151,7 @@ func (f *flights[K]) do(ctx context.Context, key K, run func() error) error {
 			return context.Cause(ctx)
 		}
 	}
-	mine := &flight{done: make(chan struct{}), err: errors.New("the caller that did it has ended")}
+	mine := &flight{done: make(chan struct{}), err: errors.New("the concurrent call for this key was aborted")}
 	f.flying[key] = mine
 	f.mu.Unlock()
 	defer func() {

@@ -60,7 +60,7 @@ func grow(small []byte) ([]byte, error) {
 	}
 	body, err := dec.DecodeAll(small, nil)
 	if err != nil {
-		return nil, fmt.Errorf("%w: a result does not decompress: %v", storage.ErrDamaged, err) //nolint:errorlint // no caller knows zstd's errors
+		return nil, fmt.Errorf("%w: cannot decompress a result: %v", storage.ErrDamaged, err) //nolint:errorlint // no caller knows zstd's errors
 	}
 	return body, nil
 }

@@ -13,11 +13,11 @@ import (
 const readyTimeout = 2 * time.Second
 
 // ErrVersion says that the database is older than the store supports.
-var ErrVersion = errors.New("the database is too old")
+var ErrVersion = errors.New("the database version is too old")
 
 // errReadOnly: a connection that was made to a primary, or before somebody made
 // the database read-only.
-var errReadOnly = errors.New("the database takes no writes")
+var errReadOnly = errors.New("the database is read-only")
 
 // ErrEncoding says that texts are not stored as UTF-8.
 var ErrEncoding = errors.New("the database's encoding is not UTF8")
@@ -42,17 +42,17 @@ func (s *Store) check(ctx context.Context) error {
 		oldest = version{CockroachMajorMin, CockroachMinorMin}
 	}
 	if v := parseVersion(announced); !v.atLeast(oldest) {
-		return fmt.Errorf("sqlstore: %w: %q, at least %d.%d is needed", ErrVersion, announced, oldest.major, oldest.minor)
+		return fmt.Errorf("sqlstore: %w: found %q, but %d.%d or later is required", ErrVersion, announced, oldest.major, oldest.minor)
 	}
 	if s.dialect == Postgres && encoding != "UTF8" {
-		return fmt.Errorf("sqlstore: %w: it is %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
+		return fmt.Errorf("sqlstore: %w: found %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
 	}
 	if err := s.try(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
 		return err
 	}
 	// The schema or a standby may be missing. Claims repeat this before they return.
 	if err := s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, false) }); err != nil {
-		s.cfg.Logger.DebugContext(ctx, "the clock is not compared with other servers yet", "error", err)
+		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 
 // ErrMismatch says that the database is not what its URL says, or is set up in a way
 // that the store does not work with.
-var ErrMismatch = errors.New("the database is not as configured")
+var ErrMismatch = errors.New("database configuration mismatch")
 
 var errPoolerFound = errors.New("a connection pooler was detected; reconnecting")
 
@@ -51,7 +51,7 @@ func newConnector(c Config, why purpose, r *route) (*connector, error) {
 	}
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return nil, fmt.Errorf("sqlstore: read the URL: %w", err)
+		return nil, fmt.Errorf("sqlstore: parse the URL: %w", err)
 	}
 	conn := config.ConnConfig
 	k := &connector{route: r, dialect: dialect, config: config}
@@ -183,7 +183,7 @@ func (k *connector) parameterError(name string) error {
 // checkDialect rejects a connection to another kind of database.
 func (k *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
 	if got := announced(conn.PgConn()); got != k.dialect {
-		return fmt.Errorf("sqlstore: %w: the URL says %s, the server is %s", ErrMismatch, k.dialect, got)
+		return fmt.Errorf("sqlstore: %w: the URL scheme is for %s, but the server is %s", ErrMismatch, k.dialect, got)
 	}
 	return nil
 }

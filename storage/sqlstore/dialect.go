@@ -55,7 +55,7 @@ func Supported(url string) bool {
 func parseURL(url string) (Dialect, string, error) {
 	scheme, rest, ok := strings.Cut(url, "://")
 	if !ok {
-		return "", "", fmt.Errorf("sqlstore: the store is named by a URL that begins with cockroach:// or postgres://")
+		return "", "", fmt.Errorf("sqlstore: the store URL must start with cockroach:// or postgres://")
 	}
 	switch scheme {
 	case "cockroach", "cockroachdb":
@@ -63,7 +63,7 @@ func parseURL(url string) (Dialect, string, error) {
 	case "postgres", "postgresql":
 		return Postgres, "postgres://" + rest, nil
 	}
-	return "", "", fmt.Errorf("sqlstore: scheme %q; it is cockroach or postgres", scheme)
+	return "", "", fmt.Errorf("sqlstore: unsupported scheme %q; use cockroach or postgres", scheme)
 }
 
 // version is major and minor of a server.

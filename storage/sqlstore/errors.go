@@ -138,7 +138,7 @@ func sqlState(err error) string {
 // cause, which may claim that nothing was applied.
 type afterCommitError struct{ error }
 
-var errClockChanged = afterCommitError{errors.New("other servers use another time")}
+var errClockChanged = afterCommitError{errors.New("this server's store time differs from that of other servers")}
 
 // outcome is what a call that is given up says about itself.
 func outcome(e effect, c class, sent bool, err error) error {

@@ -114,14 +114,14 @@ func (i *Inspection) read(ctx context.Context, conn *pgx.Conn) error {
 		return fmt.Errorf("sqlstore: read the isolation level: %w", err)
 	}
 	if err := conn.QueryRow(ctx, "SHOW transaction_read_only").Scan(&readOnly); err != nil {
-		return fmt.Errorf("sqlstore: read whether it is read-only: %w", err)
+		return fmt.Errorf("sqlstore: check whether the database is read-only: %w", err)
 	}
 	i.Isolation, i.ReadOnly = Isolation(isolation), readOnly == "on"
 	if i.Dialect != Postgres {
 		return nil
 	}
 	if err := conn.QueryRow(ctx, postgresConnections).Scan(&i.Connections.Max, &i.Connections.InUse); err != nil {
-		return fmt.Errorf("sqlstore: read the limit of connections: %w", err)
+		return fmt.Errorf("sqlstore: read the connection limit: %w", err)
 	}
 	return nil
 }

@@ -197,7 +197,7 @@ func postgresScans(text string) (found scans, err error) {
 		return scans{}, fmt.Errorf("read the plan: %w", err)
 	}
 	if len(explained) != 1 || explained[0].Plan.Type == "" {
-		return scans{}, errors.New("read the plan: it has no node")
+		return scans{}, errors.New("read the plan: the plan is empty")
 	}
 	explained[0].Plan.walk(func(n *planNode) {
 		switch n.Type {
@@ -253,7 +253,7 @@ func withExamples(sql string) (string, error) {
 	types := parameterTypes(sql)
 	for i, t := range types {
 		if examples[t] == "" {
-			return "", fmt.Errorf("no example of $%d, whose type is %q", i+1, t)
+			return "", fmt.Errorf("no sample value for $%d of type %q", i+1, t)
 		}
 	}
 	return parameters.ReplaceAllStringFunc(sql, func(use string) string {
@@ -293,7 +293,7 @@ var (
 // behind it what of that. A text that is not a plan is an error.
 func cockroachScans(text string) (found scans, err error) {
 	if !cockroachPlan.MatchString(text) {
-		return scans{}, errors.New("read the plan: the text is not one of CockroachDB's plans")
+		return scans{}, errors.New("read the plan: the output is not a CockroachDB query plan")
 	}
 	table := "claims" // a full scan of something unnamed is not a good plan
 	for line := range strings.Lines(text) {

@@ -151,7 +151,7 @@ func TestExamplesAreSQL(t *testing.T) {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	for _, p := range got.Plans {
-		if p.Err == nil || !strings.Contains(p.Err.Error(), "not one of CockroachDB's plans") {
+		if p.Err == nil || !strings.Contains(p.Err.Error(), "not a CockroachDB query plan") {
 			t.Errorf("%s: %v", p.Statement, p.Err)
 		}
 	}

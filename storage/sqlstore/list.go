@@ -60,10 +60,10 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 
 func newListing(l storage.List) (*listing, error) {
 	if l.Limit < 1 || l.Limit > storage.ListLimitMax {
-		return nil, fmt.Errorf("list: limit %d is not in 1–%d", l.Limit, storage.ListLimitMax)
+		return nil, fmt.Errorf("list: limit %d must be between 1 and %d", l.Limit, storage.ListLimitMax)
 	}
 	if l.Prefix != "" && l.Consumer == "" {
-		return nil, errors.New("list: a prefix needs a consumer")
+		return nil, errors.New("list: a prefix requires a consumer")
 	}
 	after, err := decodePosition(listCursor, l.Cursor)
 	if err != nil {

@@ -119,7 +119,7 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 }
 
 // errMade: the change was made before, and the transaction has nothing to do.
-var errMade = errors.New("made before")
+var errMade = errors.New("the change was already applied")
 
 // world begins the change: it waits until no other is under way, and reads what
 // Plan has to see. Each statement behind the first sees what was committed

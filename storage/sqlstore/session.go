@@ -69,7 +69,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 		return s, nil
 	}
 	if slices.Contains(offs, strings.ToLower(s.pinned["synchronous_commit"])) {
-		return s, fmt.Errorf("sqlstore: %w: with synchronous_commit=off what was acknowledged can be lost", ErrMismatch)
+		return s, fmt.Errorf("sqlstore: %w: synchronous_commit=off can lose acknowledged writes; turn it on", ErrMismatch)
 	}
 	force("client_min_messages", "warning") // a missed replication is only a warning
 	// A client that vanishes within a pipeline holds its locks until the

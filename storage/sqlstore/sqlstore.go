@@ -125,10 +125,10 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	check(c.URL != "", "the URL is missing")
 	check(c.Isolation == "" || c.Isolation == ReadCommitted || c.Isolation == Serializable,
-		"isolation %q; it is %q or %q", c.Isolation, ReadCommitted, Serializable)
+		"isolation is %q; it must be %q or %q", c.Isolation, ReadCommitted, Serializable)
 	check(c.SweepGrace > 0, "SweepGrace %v is not positive", c.SweepGrace)
 	check(c.Clock != nil || c.SweepGrace > c.CallTimeout+c.SweepTimeout,
-		"SweepGrace %v; it must be longer than CallTimeout and SweepTimeout together, %v: a late statement must find the record that it is late for",
+		"SweepGrace is %v; it must exceed CallTimeout plus SweepTimeout (%v), so that a delayed statement still finds its record",
 		c.SweepGrace, c.CallTimeout+c.SweepTimeout)
 	check(c.Retries > 0, "Retries %d is not positive", c.Retries)
 	check(c.Conns > 0 && c.SweepConns > 0, "Conns %d and SweepConns %d; both must be positive", c.Conns, c.SweepConns)

@@ -16,10 +16,10 @@ import (
 // what its grace has passed is looked at.
 func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, error) {
 	if sw.Shard < 0 || sw.Shard >= shards {
-		return storage.Swept{}, fmt.Errorf("sweep: no shard %d of %d", sw.Shard, shards)
+		return storage.Swept{}, fmt.Errorf("sweep: shard %d does not exist; the shard count is %d", sw.Shard, shards)
 	}
 	if sw.Limit < 1 || sw.Limit > storage.SweepLimitMax {
-		return storage.Swept{}, fmt.Errorf("sweep: limit %d is not in 1–%d", sw.Limit, storage.SweepLimitMax)
+		return storage.Swept{}, fmt.Errorf("sweep: limit %d must be between 1 and %d", sw.Limit, storage.SweepLimitMax)
 	}
 	after, err := decodePosition(sweepCursor, sw.Cursor)
 	if err != nil {

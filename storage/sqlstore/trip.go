@@ -145,7 +145,7 @@ func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.
 			return again, cmp.Or(unreplicated, outcome(e, c, sent, err))
 		}
 		previous = err
-		s.cfg.Logger.DebugContext(ctx, "database call is run again", "try", n+1, "error", err)
+		s.cfg.Logger.DebugContext(ctx, "retrying a database call", "try", n+1, "error", err)
 	}
 }
 

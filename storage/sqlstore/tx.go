@@ -19,7 +19,7 @@ const restartsMax = 5
 
 // errAgain: the transaction is to be run again, though the database has not
 // said so. It looks as if it had.
-var errAgain error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "what was read has changed since"}
+var errAgain error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
 
 // txRunner runs a transaction of several statements to its end: committed, or
 // undone and run again. There are two, because the databases commit in different

@@ -75,10 +75,10 @@ func (m *Migrator) take(ctx context.Context) (*lease, error) {
 			err = pause(waiting, min(m.cfg.Lease/10, pollMax))
 		}
 		if err != nil && waiting.Err() != nil && ctx.Err() == nil && holder != "" {
-			return nil, fmt.Errorf("%w by %q, still after %s", ErrHeld, holder, m.cfg.WaitMax)
+			return nil, fmt.Errorf("%w by %q; gave up after %s", ErrHeld, holder, m.cfg.WaitMax)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("take the lease: %w", err)
+			return nil, fmt.Errorf("acquire the lease: %w", err)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func (l *lease) release(ctx context.Context) {
 	defer cancel()
 	released := func(now row) bool { return !l.isOf(now) }
 	if err := l.set(ctx, "release the lease", released, releaseLease, l.owner, l.fence); err != nil {
-		l.m.cfg.Logger.WarnContext(ctx, "lease not released; it lapses", slog.Any("error", err))
+		l.m.cfg.Logger.WarnContext(ctx, "cannot release the migration lease; it will expire", slog.Any("error", err))
 	}
 }
 

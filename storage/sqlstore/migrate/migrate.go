@@ -34,16 +34,18 @@ var (
 	ErrOld = errors.New("the schema is too old")
 	// ErrChanged: a file that was applied is not the file of this binary. Bring
 	// back the file as it was, and write a new one for the change.
-	ErrChanged = errors.New("a migration that was applied has changed since")
+	ErrChanged = errors.New("a migration has changed since it was applied")
 	// ErrHeld: another process was migrating for all of Config.WaitMax. Look at
 	// it, or wait longer.
-	ErrHeld = errors.New("the lease on the schema is held")
+	ErrHeld = errors.New("the migration lease is held")
 	// ErrLeaseLost: another process migrates now, or this one could not reach
 	// the database for the length of its lease. Nothing is broken: run again.
-	ErrLeaseLost = errors.New("the lease on the schema was lost")
+	ErrLeaseLost = errors.New("the migration lease was lost")
 	// ErrHalfApplied: CockroachDB committed a statement and then could not carry
 	// out all of it (XXA00). Nothing was recorded. Somebody has to look.
-	ErrHalfApplied = errors.New("CockroachDB applied the statement in part (XXA00); compare the table with the file, undo or finish it by hand, then migrate again")
+	ErrHalfApplied = errors.New(
+		"CockroachDB applied only part of the statement (XXA00); compare the table with the migration file, " +
+			"undo or finish the change manually, then migrate again")
 )
 
 // Defaults of Config.
@@ -90,10 +92,10 @@ type Migrator struct{ cfg Config }
 func New(c Config) (*Migrator, error) {
 	var faults []error
 	if c.DB == nil {
-		faults = append(faults, errors.New("no DB"))
+		faults = append(faults, errors.New("DB is required"))
 	}
 	if len(c.Steps) == 0 {
-		faults = append(faults, errors.New("no Steps"))
+		faults = append(faults, errors.New("at least one step is required"))
 	}
 	for i, s := range c.Steps {
 		if i > 0 && after(c.Steps[i-1]) != before(s) || i == 0 && before(s) != (position{}) {
@@ -104,13 +106,13 @@ func New(c Config) (*Migrator, error) {
 		c.Lease = LeaseDefault
 	}
 	if c.Lease < leaseMin {
-		faults = append(faults, fmt.Errorf("a Lease of %s is shorter than %s", c.Lease, leaseMin))
+		faults = append(faults, fmt.Errorf("a Lease of %s is shorter than the minimum of %s", c.Lease, leaseMin))
 	}
 	if c.WaitMax == 0 {
 		c.WaitMax = WaitMaxDefault
 	}
 	if c.WaitMax < 0 {
-		faults = append(faults, fmt.Errorf("a WaitMax of %s", c.WaitMax))
+		faults = append(faults, fmt.Errorf("WaitMax is %s; it must not be negative", c.WaitMax))
 	}
 	if c.Owner == "" {
 		c.Owner = "warifu"

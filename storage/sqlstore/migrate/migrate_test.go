@@ -126,10 +126,10 @@ func TestChangedFiles(t *testing.T) {
 		file, text string
 		refused    string // as part of the error; empty: it is not
 	}{
-		"another statement": {"001_things.sql", strings.Replace(things, "'none'", "'some'", 1), "statement 1 of 001_things.sql is not what ran"},
-		"the second":        {"001_things.sql", strings.Replace(things, "things (name)", "things (name, id)", 1), "statement 2 of 001_things.sql is not"},
+		"another statement": {"001_things.sql", strings.Replace(things, "'none'", "'some'", 1), "statement 1 of 001_things.sql differs"},
+		"the second":        {"001_things.sql", strings.Replace(things, "things (name)", "things (name, id)", 1), "statement 2 of 001_things.sql differs"},
 		"one more":          {"001_things.sql", things + "DROP TABLE IF EXISTS things;\n", "statement 3 of 001_things.sql was added"},
-		"one fewer":         {"004_more.sql", files["004_more.sql"][:strings.LastIndex(files["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql ran and is no longer"},
+		"one fewer":         {"004_more.sql", files["004_more.sql"][:strings.LastIndex(files["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql was applied but is no longer"},
 		"not of dialect":    {"003_zones.cockroach.sql", "-- only: so\nDROP TABLE IF EXISTS zones;\n", ""},
 		"a comment":         {"001_things.sql", "-- Better words.\n" + strings.ReplaceAll(things, "-- of the thing", "-- its name"), ""},
 		"line ends":         {"001_things.sql", strings.ReplaceAll(things, "\n", "\r\n"), ""},
@@ -223,7 +223,7 @@ func TestNewChecks(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"everything": {Config{Lease: time.Millisecond, WaitMax: -1}, "no DB\nno Steps\na Lease of 1ms is shorter than 100ms\na WaitMax of -1ns"},
+		"everything": {Config{Lease: time.Millisecond, WaitMax: -1}, "DB is required\nat least one step is required\na Lease of 1ms is shorter than the minimum of 100ms\nWaitMax is -1ns"},
 		"a hole":     {Config{DB: pool, Steps: append(append([]Step{}, steps[:3]...), steps[4:]...)}, "step 004.1 does not follow"},
 		"no start":   {Config{DB: pool, Steps: steps[1:]}, "step 001.2 does not follow"},
 	} {

@@ -16,9 +16,9 @@ var printRecord string
 
 const printHead = `-- Warifu schema, %s, steps %s to %s.
 --
--- Run it in autocommit mode and stop at the first error: what follows a statement
--- records that it ran. Running it again is safe, and so is ` + "`warifu migrate up`" + `
--- after it. A migrator that runs meanwhile loses its lease and stops.
+-- Run this script in autocommit mode and stop at the first error, because each
+-- statement is recorded as applied right after it. It is safe to run the script again
+-- or to run ` + "`warifu migrate up`" + ` afterwards. A concurrent migration loses its lease and stops.
 `
 
 // Print writes steps as a script that leaves what Up leaves, for databases that

@@ -123,15 +123,15 @@ func (m *Migrator) compare(at position, ran []Step) error {
 		was, ok := stored[s.ID()]
 		switch {
 		case ok && was.SHA256 != s.SHA256:
-			return fmt.Errorf("%w: statement %d of %s is not what ran as %s", ErrChanged, s.Statement, s.File, was.File)
+			return fmt.Errorf("%w: statement %d of %s differs from the one applied from %s", ErrChanged, s.Statement, s.File, was.File)
 		case !ok && at.covers(s):
-			return fmt.Errorf("%w: statement %d of %s was added to it", ErrChanged, s.Statement, s.File)
+			return fmt.Errorf("%w: statement %d of %s was added later", ErrChanged, s.Statement, s.File)
 		}
 		delete(stored, s.ID())
 	}
 	for _, was := range ran {
 		if _, left := stored[was.ID()]; left && was.Version <= m.known() {
-			return fmt.Errorf("%w: statement %d of %s ran and is no longer in it", ErrChanged, was.Statement, was.File)
+			return fmt.Errorf("%w: statement %d of %s was applied but is no longer in the file", ErrChanged, was.Statement, was.File)
 		}
 	}
 	return nil
