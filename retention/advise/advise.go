@@ -92,18 +92,21 @@ func Of(o *Observation) Advice {
 		a.lengthen(o)
 	case o.Ages.Total() < SamplesMin:
 		a.Verdict = NotEnough
-		a.Why = fmt.Sprintf("%d redeliveries were seen; fewer than %d say little of the rarest", o.Ages.Total(), SamplesMin)
+		a.Why = fmt.Sprintf("too few redeliveries were observed (%d); a recommendation needs at least %d", o.Ages.Total(), SamplesMin)
 	case o.Watched < WindowsMin*o.Window:
 		a.Verdict = NotEnough
-		a.Why = fmt.Sprintf("redeliveries were watched for %s; what may take a whole window, %s, was not seen yet", window.Text(o.Watched.Truncate(time.Second)), window.Text(o.Window))
+		a.Why = fmt.Sprintf("redeliveries were observed for %s; a recommendation needs one full window of %s",
+			window.Text(o.Watched.Truncate(time.Second)), window.Text(o.Window))
 	default:
 		a.shorten(o)
 	}
 	if o.Upstream == 0 && a.Verdict == Shorten {
-		a.Notes = append(a.Notes, "the settings of the upstream are not known here: what it has not done yet it may still do; give them, and no less than their window is recommended")
+		a.Notes = append(a.Notes,
+			"the upstream may redeliver later than observed so far; give its window to keep the recommendation at or above it")
 	}
 	if !o.EventTimes {
-		a.Notes = append(a.Notes, "claims may leave out event_time: redeliveries that came without one after their key was forgotten were granted as new, and are in none of these numbers")
+		a.Notes = append(a.Notes, "event_time is optional for this consumer; "+
+			"a redelivery without it that arrives after its record expired is granted as new and is not counted here")
 	}
 	return a
 }
@@ -120,13 +123,15 @@ func (a *Advice) lengthen(o *Observation) {
 	need := max(o.Window+time.Second, o.Upstream)
 	switch {
 	case o.TooOld.Total() > 0:
-		a.Why = fmt.Sprintf("%d answered TOO_OLD, up to %s beyond the horizon: redeliveries come after they are forgotten, or events are that old when they first come",
+		a.Why = fmt.Sprintf("%d of the claims got TOO_OLD, up to %s past the age limit; either redeliveries arrive after their records expire, "+
+			"or events are that old on first delivery",
 			o.TooOld.Total(), window.Text(o.TooOld.Max.Truncate(time.Second)))
 	case o.Late > 0:
-		a.Why = fmt.Sprintf("%d came after the window, up to %s after the first claim; only the rest of the retention caught them",
+		a.Why = fmt.Sprintf("%d of the redeliveries arrived after the window, up to %s after the first claim; "+
+			"only the longer retention prevented a second run",
 			o.Late, window.Text(o.Ages.Max.Truncate(time.Second)))
 	default:
-		a.Why = fmt.Sprintf("the settings of the upstream come to a window of %s", window.Text(o.Upstream))
+		a.Why = fmt.Sprintf("the upstream's settings require a window of %s", window.Text(o.Upstream))
 	}
 	if o.Late > 0 {
 		need = max(need, o.Ages.Max)
@@ -136,7 +141,9 @@ func (a *Advice) lengthen(o *Observation) {
 	}
 	if a.Window = roundUp(need); a.Window > claim.WindowMax {
 		a.Window = claim.WindowMax
-		a.Notes = append(a.Notes, fmt.Sprintf("%s would be needed, and no window is longer than %s: find out why events come that late", window.Text(need.Truncate(time.Second)), window.Text(claim.WindowMax)))
+		a.Notes = append(a.Notes, fmt.Sprintf(
+			"the observed delays need a window of %s, but the maximum is %s; investigate why events arrive so late",
+			window.Text(need.Truncate(time.Second)), window.Text(claim.WindowMax)))
 	}
 	a.Retention = max(o.Retention, retain(a.Window))
 }
@@ -145,12 +152,13 @@ func (a *Advice) lengthen(o *Observation) {
 func (a *Advice) shorten(o *Observation) {
 	enough := roundUp(max(Headroom*a.P999, o.Ages.Max, o.Upstream, claim.WindowMin))
 	if float64(enough) > shortenShare*float64(o.Window) {
-		a.Why = fmt.Sprintf("redeliveries come up to %s after the first claim, and all but one in a thousand within %s: the window fits",
+		a.Why = fmt.Sprintf("the window fits: the latest redelivery arrived %s after the first claim, and 99.9 %% arrived within %s",
 			window.Text(o.Ages.Max.Truncate(time.Second)), window.Text(a.P999.Truncate(time.Second)))
 		return
 	}
 	a.Verdict, a.Window, a.Retention = Shorten, enough, retain(enough)
-	a.Why = fmt.Sprintf("all but one redelivery in a thousand came within %s, and the last after %s; this is %d times the one, and no less than the other",
+	a.Why = fmt.Sprintf("99.9 %% of redeliveries arrived within %s and the latest after %s; "+
+		"the recommended window covers the latest and %d times the 99.9th percentile",
 		window.Text(a.P999.Truncate(time.Second)), window.Text(o.Ages.Max.Truncate(time.Second)), Headroom)
 }
 

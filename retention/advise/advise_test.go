@@ -77,16 +77,16 @@ func TestAdvice(t *testing.T) {
 		retention time.Duration
 		says      string
 	}{
-		{"Nothing", Observation{}, NotEnough, 4 * time.Hour, 8 * time.Hour, "0 redeliveries"},
-		{"OneSampleShort", Observation{Ages: ages(999, time.Minute), Watched: 9 * day}, NotEnough, 4 * time.Hour, 8 * time.Hour, "999 redeliveries"},
-		{"WindowNotWatched", Observation{Ages: enough, Watched: 4*time.Hour - 1}, NotEnough, 4 * time.Hour, 8 * time.Hour, "not seen yet"},
-		{"Shorten", Observation{Ages: enough, Watched: 4 * time.Hour}, Shorten, 6 * time.Minute, 12 * time.Minute, "one redelivery in a thousand"},
-		{"NotBelowTheSettings", Observation{Ages: enough, Watched: day, Upstream: 2 * time.Hour}, Shorten, 2 * time.Hour, 4 * time.Hour, "thousand"},
-		{"NotBelowTheLargest", Observation{Ages: ages(9999, 3*time.Minute, 1, 2*time.Hour), Watched: day}, Shorten, 2 * time.Hour, 4 * time.Hour, "last after 2h"},
+		{"Nothing", Observation{}, NotEnough, 4 * time.Hour, 8 * time.Hour, "observed (0)"},
+		{"OneSampleShort", Observation{Ages: ages(999, time.Minute), Watched: 9 * day}, NotEnough, 4 * time.Hour, 8 * time.Hour, "observed (999)"},
+		{"WindowNotWatched", Observation{Ages: enough, Watched: 4*time.Hour - 1}, NotEnough, 4 * time.Hour, 8 * time.Hour, "one full window"},
+		{"Shorten", Observation{Ages: enough, Watched: 4 * time.Hour}, Shorten, 6 * time.Minute, 12 * time.Minute, "99.9th percentile"},
+		{"NotBelowTheSettings", Observation{Ages: enough, Watched: day, Upstream: 2 * time.Hour}, Shorten, 2 * time.Hour, 4 * time.Hour, "99.9th percentile"},
+		{"NotBelowTheLargest", Observation{Ages: ages(9999, 3*time.Minute, 1, 2*time.Hour), Watched: day}, Shorten, 2 * time.Hour, 4 * time.Hour, "the latest after 2h"},
 		{"NotWorthIt", Observation{Ages: ages(1000, 91*time.Minute), Watched: day}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
 		{"SettingsFit", Observation{Ages: enough, Watched: day, Upstream: 4 * time.Hour}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
 		{"SettingsOutgrown", Observation{Upstream: 5 * time.Hour}, Lengthen, 5 * time.Hour, 10 * time.Hour, "settings"},
-		{"OneLate", Observation{Ages: ages(1, 4*time.Hour+time.Second), Late: 1}, Lengthen, 4*time.Hour + 15*time.Minute, 8*time.Hour + 30*time.Minute, "came after the window"},
+		{"OneLate", Observation{Ages: ages(1, 4*time.Hour+time.Second), Late: 1}, Lengthen, 4*time.Hour + 15*time.Minute, 8*time.Hour + 30*time.Minute, "arrived after the window"},
 		{"OneTooOld", Observation{TooOld: ages(1, time.Minute)}, Lengthen, 8*time.Hour + 15*time.Minute, 16*time.Hour + 30*time.Minute, "TOO_OLD"},
 		{"BeyondEveryWindow", Observation{TooOld: ages(1, 400*day)}, Lengthen, claim.WindowMax, 2 * claim.WindowMax, "TOO_OLD"},
 		{"AtTheWindow", Observation{Ages: ages(1000, 4*time.Hour), Watched: day}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},

@@ -39,7 +39,7 @@ const (
 
 // ErrMoving says that a record kept changing while it was to be written. The step
 // may be made again.
-var ErrMoving = errors.New("a record keeps changing; try again")
+var ErrMoving = errors.New("a record keeps changing during the update; try again")
 
 // Step is what one step found or did.
 type Step struct {

@@ -107,7 +107,7 @@ func (p *draft) finite() error {
 	for _, s := range p.Sections {
 		for _, f := range s.Figures {
 			if !(f.Value >= 0 && f.Value <= math.MaxFloat64) {
-				return &size.SettingError{Setting: "from", Why: fmt.Sprintf("%s comes to %v", f.Name, f.Value)}
+				return &size.SettingError{Setting: "from", Why: fmt.Sprintf("the measurement gives %s the invalid value %v", f.Name, f.Value)}
 			}
 		}
 	}
@@ -192,11 +192,13 @@ func (p *draft) traffic() error {
 	p.average = d.Peak / d.PeakFactor
 	p.fresh = p.average * (1 - share)
 	p.add("Traffic",
-		figure("peak_per_second", d.Peak, size.UnitPerSecond, Given, "as given", "claims at the busiest moment, duplicates included"),
+		figure("peak_per_second", d.Peak, size.UnitPerSecond, Given, "as given", "claims per second at peak, including duplicates"),
 		figure("average_per_second", p.average, size.UnitPerSecond, given(p.raw.PeakFactor != 0), "as given, or 3", "%.0f ÷ %.4g, the peak factor", d.Peak, d.PeakFactor),
-		figure("duplicates", share, size.UnitCount, basis, "as given, or by the decisions of the load test", "share of claims that are redeliveries"),
-		figure("events_per_second", p.fresh, size.UnitPerSecond, worse(given(p.raw.PeakFactor != 0), basis), "", "%.0f × (1 − %.3g): new events, which are what is stored", p.average, share),
-		figure("result_bytes", p.result, size.UnitBytes, resultBasis, "as given, or the scenario's", "of a stored result on average"),
+		figure("duplicates", share, size.UnitCount, basis, "as given, or as measured in the load test",
+			"fraction of claims that are redeliveries"),
+		figure("events_per_second", p.fresh, size.UnitPerSecond, worse(given(p.raw.PeakFactor != 0), basis), "",
+			"%.0f × (1 − %.3g); only new events are stored", p.average, share),
+		figure("result_bytes", p.result, size.UnitBytes, resultBasis, "as given, or from the scenario", "average size of a stored result"),
 	)
 	return nil
 }

@@ -21,7 +21,8 @@ func (p *draft) database() error {
 		cpu, basis, source = l.DatabaseCPU, measured, p.m.About
 	}
 	if cpu == 0 {
-		p.Warnings = append(p.Warnings, "the database's CPU was not measured: run the load test with a database of its own (lab), or give --database-cpu")
+		p.Warnings = append(p.Warnings,
+			"the database's CPU was not measured; run the load test with a dedicated database (lab), or set --database-cpu")
 		return nil
 	}
 	// Every copy of a row is written by a node of its own; what CockroachDB adds to that
@@ -48,16 +49,24 @@ func (p *draft) cluster(cores float64) error {
 		node = Given
 	}
 	p.add("Database",
-		figure("nodes", float64(c.Nodes), size.UnitCount, Extrapolated, ratios.UtilisationMost.Source, "enough that cores stay below %.0f %%, storage within its ratios, and each copy has a node", 100*ratios.UtilisationMost.Value),
-		figure("node_vcpus", float64(c.VCPUsPerNode), unitCores, node, ratios.VCPUsRecommended.Source, "of a node; %v is the least, %v is recommended, %v is the most", ratios.VCPUsLeast.Value, ratios.VCPUsRecommended.Value, ratios.VCPUsMost.Value),
+		figure("nodes", float64(c.Nodes), size.UnitCount, Extrapolated, ratios.UtilisationMost.Source,
+			"enough nodes to keep CPU below %.0f %%, keep storage within the published ratios, and give each copy a node",
+			100*ratios.UtilisationMost.Value),
+		figure("node_vcpus", float64(c.VCPUsPerNode), unitCores, node, ratios.VCPUsRecommended.Source,
+			"vCPUs per node; minimum %v, recommended %v, maximum %v",
+			ratios.VCPUsLeast.Value, ratios.VCPUsRecommended.Value, ratios.VCPUsMost.Value),
 		figure("database_memory", c.Memory, size.UnitBytes, Published, ratios.MemoryPerVCPU.Source, "%d vCPU × 4 GiB", c.VCPUs),
-		figure("database_storage_most", c.Storage, size.UnitBytes, Published, ratios.StoragePerVCPU.Source, "what so many vCPUs should have at most; needed are %.4g", p.Disk),
+		figure("database_storage_most", c.Storage, size.UnitBytes, Published, ratios.StoragePerVCPU.Source,
+			"the recommended maximum for this many vCPUs; the plan needs %.4g bytes", p.Disk),
 		figure("database_iops", c.IOPS, size.UnitPerSecond, Published, ratios.IOPSPerVCPU.Source, "%d vCPU × 500", c.VCPUs),
 		figure("database_bandwidth", c.Bandwidth, "B/s", Published, ratios.BandwidthPerVCPU.Source, "%d vCPU × 30 MB/s", c.VCPUs),
-		figure("database_connections_most", float64(c.Connections), size.UnitCount, Published, ratios.ConnectionsPerVCPU.Source, "active at once: %d vCPU × 4", c.VCPUs),
+		figure("database_connections_most", float64(c.Connections), size.UnitCount, Published, ratios.ConnectionsPerVCPU.Source,
+			"maximum active connections: %d vCPU × 4", c.VCPUs),
 	)
 	if p.Connections > c.Connections {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("%d connections are more than %d, the most that %d vCPU should have active: larger batches or shorter trips", p.Connections, c.Connections, c.VCPUs))
+		p.Warnings = append(p.Warnings, fmt.Sprintf(
+			"%d connections exceed the recommended maximum of %d for %d vCPU; use larger batches or reduce database latency",
+			p.Connections, c.Connections, c.VCPUs))
 	}
 	return nil
 }
@@ -83,6 +92,7 @@ func (p *draft) connections() error {
 	}
 	each := int(math.Ceil(float64(n) / float64(p.serving)))
 	p.Connections = each * p.Replicas
-	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961", "%s, carried by %d of %d: %d for each server", text, p.serving, p.Replicas, each))
+	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961",
+		"%s, carried by %d of %d servers, so %d per server", text, p.serving, p.Replicas, each))
 	return nil
 }

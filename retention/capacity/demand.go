@@ -96,20 +96,23 @@ func (d *Demand) check(m *Measurement) error {
 			faults = append(faults, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 		}
 	}
-	demand(m != nil && len(m.Points) > 0 && len(m.Levels) > 0, "from", "there is no measurement")
-	demand(d.Peak >= 1 && d.Peak <= 1e8, "peak", "%v claims a second are not within 1-100,000,000, or missing", d.Peak)
+	demand(m != nil && len(m.Points) > 0 && len(m.Levels) > 0, "from", "missing; give a load test measurement")
+	demand(d.Peak >= 1 && d.Peak <= 1e8, "peak", "%v claims per second is not within 1-100,000,000", d.Peak)
 	demand(d.PeakFactor >= 1 && d.PeakFactor <= 1000, "peak_factor", "%v is not within 1-1000", d.PeakFactor)
 	if d.Duplicates != nil {
-		demand(*d.Duplicates >= 0 && *d.Duplicates < 1, "duplicates", "a share of %v is not from 0 to below 1", *d.Duplicates)
+		demand(*d.Duplicates >= 0 && *d.Duplicates < 1, "duplicates",
+			"%v is out of range; give a fraction that is at least 0 and below 1", *d.Duplicates)
 	} else {
-		demand(m == nil || m.Duplicates >= 0 && m.Duplicates < 1, "duplicates", "the load test had nothing but redeliveries: give the share")
+		demand(m == nil || m.Duplicates >= 0 && m.Duplicates < 1, "duplicates",
+			"the load test contained only duplicates; give the fraction that you expect")
 	}
 	demand(slices.Contains([]string{StoreEmbedded, StorePostgreSQL, StoreCockroachDB}, d.Store), "store", "%q is not one of embedded, postgresql, cockroachdb", d.Store)
-	demand(d.VCPUsPerReplica >= 0.5 && d.VCPUsPerReplica <= vCPUsMost, "vcpus_per_replica", "%v are not within 0.5-%d", d.VCPUsPerReplica, vCPUsMost)
+	demand(d.VCPUsPerReplica >= 0.5 && d.VCPUsPerReplica <= vCPUsMost, "vcpus_per_replica", "%v is not within 0.5-%d",
+		d.VCPUsPerReplica, vCPUsMost)
 	demand(d.Utilisation >= 0.05 && d.Utilisation <= 0.95, "utilisation", "%v is not within 0.05-0.95", d.Utilisation)
-	demand(*d.Spare >= 0 && *d.Spare <= 100, "spare", "%d are not within 0-100", *d.Spare)
-	demand(d.Store != StoreEmbedded || *d.Spare == 0, "spare", "the embedded store has one server: none can be spare")
-	demand(d.DatabaseCPU >= 0 && d.DatabaseCPU <= 1, "database_cpu", "%v µs for a claim are not within 0-1,000,000", d.DatabaseCPU*1e6)
+	demand(*d.Spare >= 0 && *d.Spare <= 100, "spare", "%d is not within 0-100", *d.Spare)
+	demand(d.Store != StoreEmbedded || *d.Spare == 0, "spare", "the embedded store has one server, so the value must be 0")
+	demand(d.DatabaseCPU >= 0 && d.DatabaseCPU <= 1, "database_cpu", "%v µs per claim is not within 0-1,000,000", d.DatabaseCPU*1e6)
 	demand(d.TripTime >= 0 && d.TripTime <= time.Minute, "trip_time", "%v is not within 0-1m", d.TripTime)
 	if err := d.checkStored(); err != nil {
 		faults = append(faults, err...)

@@ -12,18 +12,18 @@ func (p *Plan) Markdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Capacity for %s claims/s at peak\n\n", Amount(p.Demand.Peak, ""))
 	fmt.Fprintf(&b, "Store: %s. Measured: %s.\n\n", p.Demand.Store, p.From.About)
-	b.WriteString("| what | how much |\n|---|---|\n")
+	b.WriteString("| resource | requirement |\n|---|---|\n")
 	for _, line := range p.Summary() {
 		fmt.Fprintf(&b, "| %s | %s |\n", line[0], line[1])
 	}
 	if len(p.Warnings) > 0 {
-		b.WriteString("\n## Mind\n\n")
+		b.WriteString("\n## Warnings\n\n")
 		for _, text := range p.Warnings {
 			fmt.Fprintf(&b, "- %s\n", cell(text))
 		}
 	}
 	for _, s := range p.Sections {
-		fmt.Fprintf(&b, "\n## %s\n\n| figure | value | basis | how |\n|---|---:|---|---|\n", s.Name)
+		fmt.Fprintf(&b, "\n## %s\n\n| figure | value | basis | calculation |\n|---|---:|---|---|\n", s.Name)
 		for _, f := range s.Figures {
 			fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", f.Name, Amount(f.Value, string(f.Unit)), f.Basis, cell(f.Explained()))
 		}
@@ -34,7 +34,9 @@ func (p *Plan) Markdown(w io.Writer) error {
 }
 
 // Legend says what the bases mean.
-const Legend = "Bases: measured – in the load test, at such a rate; given – by whoever asked; published – by the makers of what it is about; rule – a rule of thumb or a default; extrapolated – beyond what was measured, or on another store."
+const Legend = "Basis: *measured* comes from the load test, *given* from your input, " +
+	"*published* from vendor or Warifu documentation, and *rule* from a rule of thumb or a default. *extrapolated* is " +
+	"beyond the measured range, or was measured on another store."
 
 // cell keeps a text within one cell of a table.
 func cell(text string) string {
@@ -53,18 +55,18 @@ func (f *Figure) Explained() string {
 func (p *Plan) Summary() [][2]string {
 	lines := [][2]string{
 		{"servers", fmt.Sprintf("%d × %s vCPU, %s of memory each", p.Replicas, Amount(p.VCPUsPerReplica, ""), Amount(p.MemoryPerServer, "B"))},
-		{"disk of the store", Amount(p.Disk, "B") + ", all copies"},
-		{"filter", Amount(p.FilterBytes, "B") + " in each server"},
+		{"store disk", Amount(p.Disk, "B") + " for all copies"},
+		{"filter", Amount(p.FilterBytes, "B") + " per server"},
 		{"sweep", Amount(p.SweepPerSecond, "") + " rows/s"},
 	}
 	if p.IOPS > 0 {
 		lines = append(lines, [2]string{"IOPS", Amount(p.IOPS, "") + p.iopsOf()})
 	}
 	if p.Connections > 0 {
-		lines = append(lines, [2]string{"connections to the database", strconv.Itoa(p.Connections)})
+		lines = append(lines, [2]string{"database connections", strconv.Itoa(p.Connections)})
 	}
 	if c := p.Cluster; c != nil {
-		lines = append(lines, [2]string{"database", fmt.Sprintf("%d nodes × %d vCPU, %s of memory and %s of storage at most, together",
+		lines = append(lines, [2]string{"database", fmt.Sprintf("%d nodes × %d vCPU, in total %s of memory and at most %s of storage",
 			c.Nodes, c.VCPUsPerNode, Amount(c.Memory, "B"), Amount(c.Storage, "B"))})
 	}
 	return lines
@@ -72,9 +74,9 @@ func (p *Plan) Summary() [][2]string {
 
 func (p *Plan) iopsOf() string {
 	if p.Cluster != nil {
-		return ", as the database's makers advise"
+		return ", as recommended by Cockroach Labs"
 	}
-	return " syncs of the store's disk at most, and what compactions do"
+	return " disk syncs per second at most, plus compaction I/O"
 }
 
 // Amount is a figure to three digits, with its unit.

@@ -20,14 +20,18 @@ func (p *draft) memory() error {
 	}
 	p.MemoryPerServer = (process + p.FilterBytes) * memoryRoom
 	p.add("Memory",
-		figure("process_bytes", process, size.UnitBytes, basis, p.m.About, "the most that the server's process took, its filter left out; 512 MiB where it is not known"),
-		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "", "(process + filter) × %.1f: a filter is built anew beside the old one, and bursts need buffers", memoryRoom),
+		figure("process_bytes", process, size.UnitBytes, basis, p.m.About,
+			"peak memory of the server process without its filter; 512 MiB if not measured"),
+		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "",
+			"(process + filter) × %.1f, which leaves memory for filter rebuilds and bursts", memoryRoom),
 	)
 	l, basis := p.everyday()
 	if l.NetworkIn > 0 || l.NetworkOut > 0 {
 		p.add("Network",
-			figure("network_in", p.d.Peak*l.NetworkIn*8, "bit/s", basis, p.m.About, "%.0f claims/s × %.0f bytes × 8, as at %.0f/s, to all servers", p.d.Peak, l.NetworkIn, l.Rate),
-			figure("network_out", p.d.Peak*l.NetworkOut*8, "bit/s", basis, p.m.About, "%.0f claims/s × %.0f bytes × 8, as at %.0f/s, from all servers", p.d.Peak, l.NetworkOut, l.Rate),
+			figure("network_in", p.d.Peak*l.NetworkIn*8, "bit/s", basis, p.m.About,
+				"%.0f claims/s × %.0f bytes × 8 (measured at %.0f/s), total for all servers", p.d.Peak, l.NetworkIn, l.Rate),
+			figure("network_out", p.d.Peak*l.NetworkOut*8, "bit/s", basis, p.m.About,
+				"%.0f claims/s × %.0f bytes × 8 (measured at %.0f/s), total for all servers", p.d.Peak, l.NetworkOut, l.Rate),
 		)
 	}
 	return nil

@@ -135,7 +135,7 @@ func TestEmbeddedIsOneServer(t *testing.T) {
 	}
 	d := demand()
 	d.Peak = 300_000
-	warned(t, plan(t, d, measured(capacity.StoreEmbedded)), "one server of 8 vCPU was not measured, only one of 4")
+	warned(t, plan(t, d, measured(capacity.StoreEmbedded)), "8 vCPU, but the load test measured only 4")
 	d.Peak = 1e8
 	refusedFor(t, d, measured(capacity.StoreEmbedded), "peak")
 	one := 1
@@ -156,7 +156,7 @@ func TestCockroachDBWasNotMeasured(t *testing.T) {
 		}
 	}
 	warned(t, p, "nothing here was measured on CockroachDB")
-	warned(t, p, "the load test ran on postgresql, and the plan is for cockroachdb")
+	warned(t, p, "the load test ran on postgresql but the plan is for cockroachdb")
 	// 100,000 × 50 µs × 3 copies are 15 cores, at 80 % of 4 vCPU five nodes; disk is
 	// 1.944e9 × 1093 × 3 × 1.5, and 4 × 320 GiB a node hold that in seven.
 	if c := p.Cluster; c == nil || c.Nodes != 7 || c.VCPUs != 28 || p.IOPS != 14_000 || figures(p)["database_cores"].Value != 15 {
@@ -176,7 +176,7 @@ func TestBeyondIsExtrapolated(t *testing.T) {
 			t.Errorf("%s: %s", name, f[name].Basis)
 		}
 	}
-	warned(t, p, "a server would do 8.3 times what was measured")
+	warned(t, p, "8.3 times the highest measured rate")
 	d = demand()
 	d.Peak, d.VCPUsPerReplica = 100, 4 // below all that was measured
 	if b := figures(plan(t, d, measured(capacity.StorePostgreSQL)))["syncs_per_second"].Basis; b != capacity.Extrapolated {
@@ -188,13 +188,13 @@ func TestWarnings(t *testing.T) {
 	t.Parallel()
 	half, large := 0.5, 4096.0
 	for says, edit := range map[string]func(*capacity.Demand, *capacity.Measurement){
-		"10 % duplicates and the plan has 50 %": func(d *capacity.Demand, _ *capacity.Measurement) { d.Duplicates = &half },
-		"results of 50 bytes were measured":     func(d *capacity.Demand, _ *capacity.Measurement) { d.ResultBytes = &large },
+		"10 % duplicates but the plan has 50 %": func(d *capacity.Demand, _ *capacity.Measurement) { d.Duplicates = &half },
+		"results of 50 bytes":                   func(d *capacity.Demand, _ *capacity.Measurement) { d.ResultBytes = &large },
 		"measure more stages":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[1:] },
-		"does not say which store":              func(d *capacity.Demand, m *capacity.Measurement) { d.Store, m.Store = capacity.StorePostgreSQL, "" },
-		"trips to the store were not measured":  func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].Trips = 0 },
+		"does not name its store":               func(d *capacity.Demand, m *capacity.Measurement) { d.Store, m.Store = capacity.StorePostgreSQL, "" },
+		"store calls were not measured":         func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].Trips = 0 },
 		"the database's CPU was not measured":   func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].DatabaseCPU = 0 },
-		"stopped keeping up at 40000/s":         func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee = 40_000 },
+		"saturated at 40000/s":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee = 40_000 },
 		"shared a machine":                      func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
 	} {
 		d, m := demand(), measured(capacity.StorePostgreSQL)

@@ -21,7 +21,7 @@ const (
 )
 
 // ErrMeasurement says that this is no measurement that a plan can be made from.
-var ErrMeasurement = errors.New("not a measurement: give what `warifu plan capacity --from report.json -o json` writes")
+var ErrMeasurement = errors.New("not a valid measurement; use the output of `warifu plan capacity --from report.json -o json`")
 
 // Reference is the measurement that comes with the program: scenario "calibrate", the
 // embedded store, on the machine that About names. It says how plans look; what another
@@ -38,7 +38,7 @@ func Reference() *Measurement {
 // ErrMeasurement, with a reason.
 func ReadMeasurement(text []byte) (*Measurement, error) {
 	if len(text) > MeasurementBytesMax {
-		return nil, fmt.Errorf("%w: %d bytes are more than %d", ErrMeasurement, len(text), MeasurementBytesMax)
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrMeasurement, len(text), MeasurementBytesMax)
 	}
 	var plan struct {
 		From json.RawMessage `json:"from"`
@@ -63,14 +63,14 @@ func ReadMeasurement(text []byte) (*Measurement, error) {
 // check refuses what no load test measures.
 func (m *Measurement) check() error {
 	if len(m.Points) == 0 || len(m.Levels) == 0 || len(m.Points) > measuredPointsMax || len(m.Levels) > measuredPointsMax {
-		return fmt.Errorf("%d points and %d levels are not within 1-%d", len(m.Points), len(m.Levels), measuredPointsMax)
+		return fmt.Errorf("found %d points and %d levels; each count must be within 1-%d", len(m.Points), len(m.Levels), measuredPointsMax)
 	}
 	if len(m.About) > measuredTextMax || len(m.Store) > measuredTextMax || len(m.Doubts) > measuredTextMax {
-		return errors.New("its words are too long")
+		return errors.New("a text field or the list of caveats is too long")
 	}
 	for _, d := range m.Doubts {
 		if len(d) > measuredTextMax {
-			return errors.New("its words are too long")
+			return errors.New("a caveat is too long")
 		}
 	}
 	numbers := []float64{
@@ -88,7 +88,7 @@ func (m *Measurement) check() error {
 	}
 	for _, n := range numbers {
 		if !(n >= 0 && n <= measuredNumberMax) {
-			return fmt.Errorf("it has the number %v", n)
+			return fmt.Errorf("the value %v is out of range", n)
 		}
 	}
 	return model.Check(m.Points)

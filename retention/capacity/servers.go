@@ -86,14 +86,18 @@ func (p *draft) servers() error {
 	}
 	each := p.perServer(p.batch)
 	if !(each > 0) {
-		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf("%v × %v are less than a server uses at rest, %.3f", d.VCPUsPerReplica, d.Utilisation, cost.Idle)}
+		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf(
+			"%v vCPU × %v utilisation is less than the %.3f vCPU that an idle server uses", d.VCPUsPerReplica, d.Utilisation, cost.Idle)}
 	}
 	serving := max(1, math.Ceil(d.Peak/each-1e-9))
 	if d.Store == StoreEmbedded && serving > 1 {
-		return &size.SettingError{Setting: "peak", Why: fmt.Sprintf("one server of %d vCPU does %.0f claims/s, and the embedded store has no second: split tenants over several installations, or take a database", vCPUsMost, each)}
+		return &size.SettingError{Setting: "peak", Why: fmt.Sprintf(
+			"one server with %d vCPU handles %.0f claims/s, and the embedded store supports only one server; "+
+				"split tenants across installations, or use a database", vCPUsMost, each)}
 	}
 	if serving > serversMost {
-		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf("that takes %.0f servers: take larger ones", serving)}
+		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf(
+			"the plan needs %.0f servers of this size; choose larger servers", serving)}
 	}
 	p.Replicas, p.serving, p.busiest = int(serving)+*d.Spare, int(serving), d.Peak/serving
 	p.VCPUsPerReplica, p.VCPUs = d.VCPUsPerReplica, float64(p.Replicas)*d.VCPUsPerReplica
@@ -117,7 +121,7 @@ func (p *draft) serverFigures(each float64) {
 	d, cost, micro := p.d, &p.cost, p.perClaim(p.batch)*1e6
 	shared, spread := "", ""
 	if p.batch > 0 {
-		shared = fmt.Sprintf(" + %.2f ÷ %.1f claims in each of %s", cost.Batch*1e6, p.batch, cost.By)
+		shared = fmt.Sprintf(" + %.2f ÷ %.1f claims per batch (%s)", cost.Batch*1e6, p.batch, cost.By)
 	}
 	if cost.Determined {
 		spread = fmt.Sprintf(", ± %.2f", cost.Spread*1e6/max(p.m.RateMost, 1))
@@ -128,28 +132,32 @@ func (p *draft) serverFigures(each float64) {
 	}
 	grown := ""
 	if p.grown {
-		grown = ": doubled until one server takes the peak"
+		grown = ", doubled until one server handles the peak"
 	}
 	size1 := worse(p.rated(each), p.sized())
 	p.add("Servers",
-		figure("claim_cpu", micro, unitMicro, p.rated(0), p.m.About, "of a server for a claim%s: %.2f%s%s", withCompletion(p.m), cost.Claim*1e6, shared, spread),
-		figure("rest_cpu", cost.Idle, unitCores, worse(rest, p.rated(0)), source, "of a server with nothing to do"),
-		figure("utilisation", d.Utilisation, size.UnitCount, given(p.raw.Utilisation != 0), "as given, or 0.6", "how busy cores may be at peak with %d of the servers gone", *d.Spare),
-		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, given(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4", "the size of a server%s", grown),
+		figure("claim_cpu", micro, unitMicro, p.rated(0), p.m.About, "server CPU per claim%s: %.2f%s%s",
+			withCompletion(p.m), cost.Claim*1e6, shared, spread),
+		figure("rest_cpu", cost.Idle, unitCores, worse(rest, p.rated(0)), source, "CPU used by an idle server"),
+		figure("utilisation", d.Utilisation, size.UnitCount, given(p.raw.Utilisation != 0), "as given, or 0.6",
+			"target CPU utilisation at peak; servers down: %d", *d.Spare),
+		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, given(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4",
+			"vCPUs per server%s", grown),
 		figure("claims_per_server", each, size.UnitPerSecond, size1, "", "%s", p.whyEach(micro)),
-		figure("servers", float64(p.Replicas), size.UnitCount, p.rated(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, and %d spare", d.Peak, each, p.serving, *d.Spare),
+		figure("servers", float64(p.Replicas), size.UnitCount, p.rated(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
+			d.Peak, each, p.serving, *d.Spare),
 		figure("vcpus", p.VCPUs, unitCores, worse(p.rated(p.busiest), p.sized()), "", "%d servers × %.4g", p.Replicas, d.VCPUsPerReplica),
 	)
 	l, basis := p.everyday()
 	p.add("Servers", figure("claims_in_flight", d.Peak*l.P50.Seconds(), size.UnitCount, basis, "Little 1961",
-		"%.0f a second × %v, the median of intended latency at %.0f/s in the place of its mean", d.Peak, l.P50.Round(time.Microsecond), l.Rate))
+		"%.0f claims/s × %v, the median intended latency at %.0f/s (used in place of the mean)", d.Peak, l.P50.Round(time.Microsecond), l.Rate))
 }
 
 func (p *draft) whyEach(micro float64) string {
 	d := p.d
-	cpu := fmt.Sprintf("(%.4g vCPU × %.2f − %.3f at rest) ÷ %.2f µs", d.VCPUsPerReplica, d.Utilisation, p.cost.Idle, micro)
+	cpu := fmt.Sprintf("(%.4g vCPU × %.2f − %.3f idle) ÷ %.2f µs", d.VCPUsPerReplica, d.Utilisation, p.cost.Idle, micro)
 	if found := p.foundKnee(); found > 0 && found < p.perCPU(p.batch) {
-		return fmt.Sprintf("%.0f/s, the knee that was found with %.4g vCPU, × %.4g ÷ %.4g × %.2f; its CPU alone would allow %s = %.0f/s",
+		return fmt.Sprintf("%.0f/s (the knee measured with %.4g vCPU) × %.4g ÷ %.4g × %.2f; CPU alone would allow %s = %.0f/s",
 			p.m.Knee, p.m.Cores, d.VCPUsPerReplica, p.m.Cores, d.Utilisation, cpu, p.perCPU(p.batch))
 	}
 	return cpu
@@ -171,17 +179,20 @@ func (p *draft) knee() error {
 	p.Knee = k
 	filled := ""
 	if k.Basis == model.BasisFull {
-		filled = fmt.Sprintf("; calls as full as was measured × %d", GatherFactor)
+		filled = fmt.Sprintf("; assumes %d × the measured claims per call", GatherFactor)
 		if p.m.CallsBounded {
-			filled = "; calls full, as the scenario bounds them"
+			filled = "; assumes the largest batches that the scenario allows"
 		}
 	}
 	if p.m.Knee > 0 {
-		p.add("Servers", figure("knee_measured", p.m.Knee, size.UnitPerSecond, p.rated(0), p.m.About, "the highest rate that the ramp kept up, with %.0f cores", p.m.Cores))
+		p.add("Servers", figure("knee_measured", p.m.Knee, size.UnitPerSecond, p.rated(0), p.m.About,
+			"the highest rate sustained during the ramp, with %.0f cores", p.m.Cores))
 	}
 	p.add("Servers",
-		figure("knee_per_server", k.Rate, size.UnitPerSecond, worse(p.rated(k.Rate), p.sized()), "", "%s%s; CPU alone", k.Arithmetic(), filled),
-		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, worse(p.rated(k.Rate), p.sized()), "", "%.0f ÷ %.0f: share of the knee at peak, with %d gone", p.busiest, k.Rate, *p.d.Spare),
+		figure("knee_per_server", k.Rate, size.UnitPerSecond, worse(p.rated(k.Rate), p.sized()), "", "%s%s; considers only CPU",
+			k.Arithmetic(), filled),
+		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, worse(p.rated(k.Rate), p.sized()), "",
+			"%.0f ÷ %.0f, peak load as a fraction of the knee; servers down: %d", p.busiest, k.Rate, *p.d.Spare),
 	)
 	return nil
 }

@@ -17,7 +17,7 @@ func (p *draft) record() (size.Measured, Basis) {
 		// The run's records carried its results; the plan's carry others.
 		of := p.m.Growth.Record(d.Store)
 		of.Bytes -= p.m.ResultBytes
-		of.Source = fmt.Sprintf("%s; its results of %.0f bytes taken off", of.Source, p.m.ResultBytes)
+		of.Source = fmt.Sprintf("%s; minus %.0f bytes of results", of.Source, p.m.ResultBytes)
 		return of, Measured
 	case d.Store == StoreEmbedded:
 		return size.Embedded(), Published
@@ -43,14 +43,19 @@ func (p *draft) storage() error {
 		beyond = Measured
 	}
 	p.add("Storage",
-		figure("keys", float64(s.Keys), size.UnitCount, given(p.raw.PeakFactor != 0), "docs/retention.md#sizing", "%.0f events/s × (%v + %v of grace)", p.fresh, s.Load.Retention, s.Load.SweepGrace),
-		figure("record_bytes", record.Bytes, size.UnitBytes, basis, record.Source, "one record in the store %s, without its result", record.Store),
-		figure("disk_bytes", p.Disk, size.UnitBytes, beyond, "docs/retention.md#sizing", "%d keys × (%.0f + %.0f) × %d copies × %.3g for what is not compacted yet",
+		figure("keys", float64(s.Keys), size.UnitCount, given(p.raw.PeakFactor != 0), "docs/retention.md#sizing",
+			"%.0f events/s × (%v + %v sweep grace)", p.fresh, s.Load.Retention, s.Load.SweepGrace),
+		figure("record_bytes", record.Bytes, size.UnitBytes, basis, record.Source, "size of one record without its result; store: %s",
+			record.Store),
+		figure("disk_bytes", p.Disk, size.UnitBytes, beyond, "docs/retention.md#sizing",
+			"%d keys × (%.0f + %.0f) × %d copies × %.3g overhead for uncompacted data",
 			s.Keys, record.Bytes, p.result, s.Load.Replication, s.Load.Overhead),
-		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/retention.md", "1.5 × what expires, so that a sweep that fell behind catches up"),
+		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/retention.md",
+			"1.5 × the expiry rate, so that a delayed sweep catches up"),
 	)
 	if p.m.LogMost > 0 && p.m.Store == d.Store {
-		p.add("Storage", figure("log_bytes", p.m.LogMost, size.UnitBytes, p.rated(0), p.m.About, "the most that the store's own log took: on top of the disk, and it does not grow with the keys"))
+		p.add("Storage", figure("log_bytes", p.m.LogMost, size.UnitBytes, p.rated(0), p.m.About,
+			"peak size of the write-ahead log; it adds to disk_bytes and does not grow with the number of keys"))
 	}
 	p.filter(s.Filter, s.Keys)
 	return p.disk()
@@ -62,10 +67,10 @@ const embeddedFilterBits = 16
 
 func (p *draft) filter(f size.Filter, keys int64) {
 	p.FilterBytes = float64(f.Bytes)
-	why := "−keys × ln p ÷ (ln 2)² ÷ 8, in each server"
+	why := "−keys × ln p ÷ (ln 2)² ÷ 8, on each server"
 	if p.d.Store == StoreEmbedded {
 		p.FilterBytes = math.Max(p.FilterBytes, float64(keys)*embeddedFilterBits/8)
-		why = "16 bits a key: the embedded store's own, as it is after it has grown"
+		why = "16 bits per key, the largest size of the embedded store's filter"
 	}
 	p.add("Storage", figure("filter_bytes", p.FilterBytes, size.UnitBytes, Rule, "docs/retention.md#sizing", "%s", why))
 }
@@ -75,14 +80,15 @@ func (p *draft) disk() error {
 	l, basis := p.everyday()
 	if l.Written > 0 {
 		p.add("Storage", figure("written_bytes_per_second", p.d.Peak*l.Written, "B/s", basis, p.m.About,
-			"%.0f claims/s × %.0f bytes to the disk for each as at %.0f/s, compactions included", p.d.Peak, l.Written, l.Rate))
+			"%.0f claims/s × %.0f bytes written per claim (measured at %.0f/s), including compactions", p.d.Peak, l.Written, l.Rate))
 	}
 	if l.Trips == 0 {
-		p.Warnings = append(p.Warnings, "trips to the store were not measured: there are no IOPS and no connections in this plan")
+		p.Warnings = append(p.Warnings, "store calls were not measured, so the plan omits IOPS and connections")
 		return nil
 	}
 	p.IOPS = p.d.Peak * l.Trips
 	p.add("Storage", figure("syncs_per_second", p.IOPS, size.UnitPerSecond, basis, p.m.About,
-		"%.0f claims/s × %.4f trips for each as at %.0f/s; a trip that writes waits for one sync, and several may share it: so many at most. What compactions read and write comes on top", p.d.Peak, l.Trips, l.Rate))
+		"%.0f claims/s × %.4f store calls per claim (measured at %.0f/s); an upper bound, because calls can share a sync; "+
+			"excludes compaction I/O", p.d.Peak, l.Trips, l.Rate))
 	return nil
 }

@@ -127,7 +127,7 @@ func (c *Config) validate() error {
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
-	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it is %v–%v", c.Period, PeriodMin, PeriodMax)
+	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
 	if c.OnPut == nil {
 		c.OnPut = func(claim.TenantID, int64) {}
 	}
@@ -171,7 +171,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	first := false
 	m.once.Do(func() { first = true })
 	if !first {
-		return errors.New("lease monitor: Run was called before")
+		return errors.New("lease monitor: Run was already called")
 	}
 	defer m.end(ctx)
 	for fails := 0; ; {
@@ -185,7 +185,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 			fails = 0
 		default:
 			if fails++; fails == logAfter { // and not again until a look succeeds
-				m.cfg.Logger.WarnContext(ctx, "the lease monitor goes on later", "error", err)
+				m.cfg.Logger.WarnContext(ctx, "lease monitor pass failed; will retry", "error", err)
 			}
 		}
 		delay := max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, fails))

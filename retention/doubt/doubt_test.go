@@ -160,7 +160,7 @@ func TestClockSuspect(t *testing.T) {
 	if m := w.watch(t, 5); !m.Counters().ClockSuspect || m.Counters().Put != 0 {
 		t.Errorf("counters are %+v", m.Counters())
 	}
-	if n := strings.Count(w.log.String(), "goes on later"); n != 1 {
+	if n := strings.Count(w.log.String(), "pass failed"); n != 1 {
 		t.Errorf("%d lines say so", n)
 	}
 	w.want(t, req.Key, claim.InProgress)

@@ -232,7 +232,7 @@ func (l *ledger) find(ctx context.Context, c cause) (*registry.Finding, error) {
 	for range findingPagesMax {
 		page, err := l.registry.Findings(ctx, q)
 		if err != nil {
-			return nil, fmt.Errorf("look for a finding: %w", err)
+			return nil, fmt.Errorf("look up a finding: %w", err)
 		}
 		for i := range page.Findings {
 			if page.Findings[i].ID == c.id() {

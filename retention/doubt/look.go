@@ -66,17 +66,17 @@ func (m *Monitor) look(ctx context.Context) error {
 }
 
 // errLost: another server watches the shard now.
-var errLost = errors.New("the shard is another server's now")
+var errLost = errors.New("another server has taken over the shard")
 
 // takeShards takes what nobody watches, and learns how far the others are.
 func (m *Monitor) takeShards(ctx context.Context) error {
 	stats, err := m.cfg.Store.Stats(ctx)
 	if err != nil {
-		return fmt.Errorf("look at the store: %w", err)
+		return fmt.Errorf("read store statistics: %w", err)
 	}
 	all, err := m.cfg.Registry.Leases(ctx)
 	if err != nil {
-		return fmt.Errorf("look at the leases: %w", err)
+		return fmt.Errorf("list shard leases: %w", err)
 	}
 	if len(m.watches) != stats.Shards {
 		m.watches = make([]*watch, stats.Shards)
@@ -174,7 +174,7 @@ func (w *watch) step(ctx context.Context, k kind) (claim.Time, error) {
 		found, err = w.cfg.Store.Lapsed(ctx, ask)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("find lapsed leases: %w", err)
+		return 0, fmt.Errorf("find expired leases: %w", err)
 	}
 	var due []claim.Record
 	for i := range found.Records {
@@ -210,7 +210,8 @@ func (m *Monitor) end(ctx context.Context) {
 	}
 	faults = append(faults, m.ledger.flushAll(ctx, m.cfg.Clock()))
 	if err := errors.Join(faults...); err != nil {
-		m.cfg.Logger.WarnContext(ctx, "the lease monitor ended without giving all shards back or writing all findings; others take the shards when their leases are over", "error", err)
+		m.cfg.Logger.WarnContext(ctx, "lease monitor stopped before releasing all shards or writing all findings; "+
+			"other servers take over when the shard leases expire", "error", err)
 	}
 }
 

@@ -36,7 +36,7 @@ const (
 )
 
 // errOutboxFull is why the webhook is not told of claims.
-var errOutboxFull = errors.New("too much waits to be delivered")
+var errOutboxFull = errors.New("the webhook outbox is full")
 
 // outbox is what a shard's webhook messages wait in.
 type outbox struct {
@@ -105,7 +105,7 @@ func slotID(shard, n int) registry.ID {
 // fill writes a slot's row.
 func (w *watch) fill(ctx context.Context, s *slot, params []byte) error {
 	if err := w.writeSlot(ctx, s, registry.JobRunning, params); err != nil {
-		return fmt.Errorf("write down what the webhook is to be told: %w", err)
+		return fmt.Errorf("write to the webhook outbox: %w", err)
 	}
 	s.full, s.offered, s.batch = true, false, nil
 	return nil
@@ -114,7 +114,7 @@ func (w *watch) fill(ctx context.Context, s *slot, params []byte) error {
 // empty frees a slot.
 func (w *watch) empty(ctx context.Context, s *slot) error {
 	if err := w.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
-		return fmt.Errorf("take out what the webhook was told: %w", err)
+		return fmt.Errorf("remove messages from the webhook outbox: %w", err)
 	}
 	s.full, s.offered, s.batch, s.waiting = false, false, nil, nil
 	return nil
@@ -185,7 +185,7 @@ func (m *Monitor) settle(ctx context.Context) {
 		if err == nil {
 			continue
 		}
-		m.failed(ctx, "free the outbox", err)
+		m.failed(ctx, "clear the webhook outbox", err)
 		again := done[i : i+1]
 		if away(err) { // each would be waited for: claims come first
 			again = done[i:]
@@ -228,7 +228,7 @@ func (m *Monitor) free(ctx context.Context, d *settled) error {
 	case errors.Is(err, errLost):
 		m.watches[d.shard], err = nil, nil
 	case errors.Is(err, registry.ErrInvalid): // it cannot be read any more, and stays as it is
-		m.failed(ctx, "free the outbox", err)
+		m.failed(ctx, "clear the webhook outbox", err)
 		err = nil
 	}
 	return err
@@ -288,7 +288,7 @@ func (w *watch) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, e
 	for range jobPagesMax {
 		page, err := w.cfg.Registry.Jobs(ctx, q)
 		if err != nil {
-			return nil, fmt.Errorf("read what the webhook is to be told: %w", err)
+			return nil, fmt.Errorf("read the webhook outbox: %w", err)
 		}
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == jobKind {
@@ -305,7 +305,7 @@ func (w *watch) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, e
 			return rows, nil
 		}
 	}
-	return nil, errors.New("read what the webhook is to be told: there are too many jobs")
+	return nil, errors.New("read the webhook outbox: too many jobs to scan")
 }
 
 // finish puts in doubt what a row announces and was not put, and returns what is.
@@ -321,14 +321,14 @@ func (w *watch) finish(ctx context.Context, row *registry.Job) (batch []claim.Re
 	}
 	found, err := w.cfg.Store.Get(ctx, keys)
 	if err != nil {
-		return nil, fmt.Errorf("look at announced claims: %w", err)
+		return nil, fmt.Errorf("read the claims in the webhook outbox: %w", err)
 	}
 	var due []claim.Record
 	for i := range found {
 		f := &found[i]
 		switch fence := fences[keys[i]]; {
 		case f.Err != nil:
-			return nil, fmt.Errorf("look at announced claims: %w", f.Err)
+			return nil, fmt.Errorf("read the claims in the webhook outbox: %w", f.Err)
 		case same(f, fence):
 			batch = append(batch, f.Record)
 		case f.Record.Fence == fence && take(&f.Record, f.Now):

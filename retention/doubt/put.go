@@ -52,7 +52,7 @@ func (w *watch) announce(ctx context.Context, due []claim.Record) (batch []claim
 			s = w.outbox.free()
 			var params []byte
 			if params, batch = encodeSlot(w.shard, due); len(batch) == 0 {
-				return nil, nil, errors.New("write down an event: it is too large")
+				return nil, nil, errors.New("write to the webhook outbox: the event is too large")
 			}
 			w.outbox.unsure = true
 			if err := w.fill(ctx, s, params); err != nil {
@@ -89,7 +89,7 @@ func (w *watch) write(ctx context.Context, batch []claim.Record) (written []clai
 	}
 	found, err := w.cfg.Store.Replace(ctx, swaps)
 	if err != nil {
-		return nil, fmt.Errorf("put in doubt: %w", err)
+		return nil, fmt.Errorf("mark claims as in doubt: %w", err)
 	}
 	var put []claim.Record
 	var faults []error
@@ -106,7 +106,7 @@ func (w *watch) write(ctx context.Context, batch []claim.Record) (written []clai
 	}
 	w.noted(ctx, put)
 	if len(faults) > 0 {
-		return nil, fmt.Errorf("put %d of %d claims in doubt: %w", len(faults), len(batch), faults[0])
+		return nil, fmt.Errorf("mark %d of %d claims as in doubt: %w", len(faults), len(batch), faults[0])
 	}
 	return written, nil
 }
@@ -124,7 +124,7 @@ func (w *watch) noted(ctx context.Context, put []claim.Record) {
 		r := &put[i]
 		tenants[r.Key.Tenant]++
 		if i < logLinesMax {
-			w.cfg.Logger.WarnContext(ctx, "a claim is in doubt: nobody knows whether its effect happened", "tenant", int64(r.Key.Tenant),
+			w.cfg.Logger.WarnContext(ctx, "claim is in doubt: its lease expired and its outcome is unknown", "tenant", int64(r.Key.Tenant),
 				"consumer", r.Key.Consumer, "event", w.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(why(r)))
 		}
 	}

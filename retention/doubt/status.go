@@ -80,7 +80,7 @@ func (m *Monitor) looked(err error) {
 // failed notes what goes wrong and holds nothing up.
 func (m *Monitor) failed(ctx context.Context, action string, err error) {
 	m.count(func(c *Counters) { c.Failures++ })
-	m.cfg.Logger.WarnContext(ctx, "the lease monitor goes on without", "action", action, "error", err)
+	m.cfg.Logger.WarnContext(ctx, "lease monitor action failed; continuing", "action", action, "error", err)
 }
 
 func (m *Monitor) count(f func(*Counters)) {

@@ -45,7 +45,7 @@ type Shift struct {
 func Begin(ctx context.Context, r Registry, name, owner string) (*Shift, []byte, error) {
 	lease, held, err := r.Lease(ctx, name, owner, LeaseTTL)
 	if err != nil {
-		return nil, nil, fmt.Errorf("take the lease: %w", err)
+		return nil, nil, fmt.Errorf("acquire the shard lease: %w", err)
 	}
 	if !held {
 		return nil, nil, nil
@@ -65,7 +65,7 @@ type Kept struct {
 func (s *Shift) Prolong(ctx context.Context) (Kept, error) {
 	lease, held, err := s.registry.Lease(ctx, s.name, s.owner, LeaseTTL)
 	if err != nil {
-		return Kept{}, fmt.Errorf("keep the lease: %w", err)
+		return Kept{}, fmt.Errorf("renew the shard lease: %w", err)
 	}
 	if !held || lease.Fence == s.fence {
 		return Kept{Held: held}, nil
@@ -79,7 +79,7 @@ func (s *Shift) Prolong(ctx context.Context) (Kept, error) {
 func (s *Shift) Save(ctx context.Context, cursor []byte) (held bool, err error) {
 	held, err = s.registry.SaveCursor(ctx, s.name, s.fence, cursor)
 	if err != nil {
-		return false, fmt.Errorf("save how far the shard is: %w", err)
+		return false, fmt.Errorf("save the shard's progress: %w", err)
 	}
 	return held, nil
 }
@@ -93,7 +93,7 @@ func (s *Shift) End(ctx context.Context, cursor []byte) error {
 		return err
 	}
 	if err := s.registry.Unlease(ctx, s.name, s.fence); err != nil {
-		return fmt.Errorf("end the lease: %w", err)
+		return fmt.Errorf("release the shard lease: %w", err)
 	}
 	return nil
 }

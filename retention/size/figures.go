@@ -32,24 +32,26 @@ const (
 func (s *Size) Figures() []Figure {
 	l := &s.Load
 	return []Figure{
-		{"keys", float64(s.Keys), UnitCount, "events per second × (retention + sweep grace): what came while each of them stays", exampleAt},
-		{"record_bytes", l.Record.Bytes, UnitBytes, "one record in the store " + l.Record.Store, l.Record.Source},
-		{"result_bytes", l.ResultBytes, UnitBytes, "what results add to a record on average", "as given"},
-		{"replication", float64(l.Replication), UnitCount, "copies that the store keeps", "as given, or the store's default"},
-		{"overhead", l.Overhead, UnitCount, "room for what is deleted or rewritten and not yet compacted or vacuumed", "as given, or a rule of thumb"},
+		{"keys", float64(s.Keys), UnitCount, "events per second × (retention + sweep grace)", exampleAt},
+		{"record_bytes", l.Record.Bytes, UnitBytes, "size of one record; store: " + l.Record.Store, l.Record.Source},
+		{"result_bytes", l.ResultBytes, UnitBytes, "average size of a stored result", "as given"},
+		{"replication", float64(l.Replication), UnitCount, "number of copies that the store keeps", "as given, or the store's default"},
+		{"overhead", l.Overhead, UnitCount, "allowance for deleted or rewritten data that is not yet compacted or vacuumed",
+			"as given, or a rule of thumb"},
 		{"stored_bytes", float64(s.Bytes), UnitBytes, "keys × (record bytes + result bytes) × replication × overhead", exampleAt},
-		{"filter_bits", float64(s.Filter.Bits), UnitBits, "−keys × ln p / (ln 2)², p being the share of new keys that are taken for seen", filterAt},
-		{"filter_bytes", float64(s.Filter.Bytes), UnitBytes, "the same in bytes of memory; the embedded store's own filter takes 10 bits a key, and up to 1.6 times that after it has grown", filterAt},
+		{"filter_bits", float64(s.Filter.Bits), UnitBits, "−keys × ln p / (ln 2)², where p is the Bloom filter's false positive rate", filterAt},
+		{"filter_bytes", float64(s.Filter.Bytes), UnitBytes,
+			"filter size in memory; the embedded store's filter uses 10 to 16 bits per key", filterAt},
 		{"filter_hashes", float64(s.Filter.Hashes), UnitCount, "bits per key × ln 2", filterAt},
-		{"expired_per_second", s.SweptPerSecond, UnitPerSecond, "in the long run as many expire as are claimed", designAt},
-		{"sweep_per_second", s.SweepPerSecond, UnitPerSecond, "1.5 × that, so that a sweep that fell behind catches up", designAt},
+		{"expired_per_second", s.SweptPerSecond, UnitPerSecond, "in a steady state, records expire as fast as they are created", designAt},
+		{"sweep_per_second", s.SweepPerSecond, UnitPerSecond, "1.5 × expired_per_second, so that a delayed sweep catches up", designAt},
 	}
 }
 
 // Figures explains what waits; messages and bytes are those of Waiting.
 func (b Backlog) Figures(messages, bytes int64) []Figure {
 	return []Figure{
-		{"waiting_messages", float64(messages), UnitCount, "(in − out) per second × how long", exampleAt},
-		{"waiting_bytes", float64(bytes), UnitBytes, "waiting messages × bytes of one", exampleAt},
+		{"waiting_messages", float64(messages), UnitCount, "(in − out) per second × duration", exampleAt},
+		{"waiting_bytes", float64(bytes), UnitBytes, "waiting messages × bytes per message", exampleAt},
 	}
 }

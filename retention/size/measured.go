@@ -31,7 +31,7 @@ func PostgreSQL() Measured {
 func CockroachDB() Measured {
 	return Measured{
 		Store: "cockroachdb", Bytes: PostgreSQL().Bytes,
-		Source: "not measured on CockroachDB: PostgreSQL's figure stands in; measure yours and give record_bytes",
+		Source: "not measured on CockroachDB; this is the PostgreSQL figure, so measure your cluster and set record_bytes",
 	}
 }
 

@@ -120,14 +120,17 @@ func (l Load) validate() error {
 			faults = append(faults, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 		}
 	}
-	demand(l.EventsPerSecond > 0 && l.EventsPerSecond <= rateMax, "events_per_second", "%v is not within 0-%.0f, or missing", l.EventsPerSecond, rateMax)
-	demand(l.Retention > 0 && l.Retention <= retentionMax, "retention", "%v is not within 0-%v, or missing", l.Retention, retentionMax)
+	demand(l.EventsPerSecond > 0 && l.EventsPerSecond <= rateMax, "events_per_second",
+		"%v is not within the allowed range; give a value above 0 and at most %.0f", l.EventsPerSecond, rateMax)
+	demand(l.Retention > 0 && l.Retention <= retentionMax, "retention",
+		"%v is not within the allowed range; give a value above 0 and at most %v", l.Retention, retentionMax)
 	demand(l.SweepGrace >= 0 && l.SweepGrace <= claim.WindowMax, "sweep_grace", "%v is not within 0-%v", l.SweepGrace, claim.WindowMax)
-	demand(l.Record.Bytes > 0 && l.Record.Bytes <= recordBytesMax, "record_bytes", "%v is not within 0-%d, or missing: give it, or the store", l.Record.Bytes, recordBytesMax)
+	demand(l.Record.Bytes > 0 && l.Record.Bytes <= recordBytesMax, "record_bytes",
+		"%v is not within the allowed range; give a value above 0 and at most %d, or choose a store", l.Record.Bytes, recordBytesMax)
 	demand(l.ResultBytes >= 0 && l.ResultBytes <= claim.ResultBytesMax, "result_bytes", "%v is not within 0-%d", l.ResultBytes, claim.ResultBytesMax)
 	demand(l.Replication >= 1 && l.Replication <= replicationMax, "replication", "%d is not within 1-%d", l.Replication, replicationMax)
 	demand(l.Overhead >= 1 && l.Overhead <= overheadMax, "overhead", "%v is not within 1-%d", l.Overhead, overheadMax)
-	demand(l.FalsePositives >= 1e-9 && l.FalsePositives <= 0.5, "false_positives", "%v is not within 1e-9-0.5", l.FalsePositives)
+	demand(l.FalsePositives >= 1e-9 && l.FalsePositives <= 0.5, "false_positives", "%v is not between 1e-9 and 0.5", l.FalsePositives)
 	return errors.Join(faults...)
 }
 
@@ -145,7 +148,8 @@ func Bytes(keys int64, perRecord float64, replication int, overhead float64) (in
 // whole rounds up, and refuses what cannot be said exactly.
 func whole(setting, what string, n float64) (int64, error) {
 	if !(n >= 0 && n <= exactMax) {
-		return 0, &SettingError{Setting: setting, Why: fmt.Sprintf("comes to more %s than can be counted exactly (%d)", what, int64(exactMax))}
+		return 0, &SettingError{Setting: setting, Why: fmt.Sprintf("results in more %s than can be counted exactly (the limit is %d)",
+			what, int64(exactMax))}
 	}
 	return int64(math.Ceil(n)), nil
 }

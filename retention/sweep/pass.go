@@ -79,11 +79,11 @@ func (p *pass) run(ctx context.Context) (err error) {
 // look reads how far all shards are, and notes it for the counters.
 func (s *Sweeper) look(ctx context.Context) (stats storage.Stats, leases []registry.Lease, now claim.Time, err error) {
 	if stats, err = s.cfg.Store.Stats(ctx); err != nil {
-		return stats, nil, 0, fmt.Errorf("look at the store: %w", err)
+		return stats, nil, 0, fmt.Errorf("read store statistics: %w", err)
 	}
 	all, err := s.cfg.Registry.Leases(ctx)
 	if err != nil {
-		return stats, nil, 0, fmt.Errorf("look at the leases: %w", err)
+		return stats, nil, 0, fmt.Errorf("list shard leases: %w", err)
 	}
 	leases = shift.Sort(all.Leases, stats.Shards, leaseName)
 	s.looked(leases, all.Now, stats.SweepGrace)

@@ -125,14 +125,14 @@ func (s *Sweeper) paused(ctx context.Context) (*holds, error) {
 	for range pausePagesMax {
 		page, err := s.cfg.Registry.Jobs(ctx, q)
 		if err != nil {
-			return nil, fmt.Errorf("look whether sweeps are paused: %w", err)
+			return nil, fmt.Errorf("check whether sweeps are paused: %w", err)
 		}
 		held.take(&page)
 		if q.Cursor = page.Cursor; q.Cursor == nil {
 			return &held, nil
 		}
 	}
-	return nil, errors.New("look whether sweeps are paused: there are too many running jobs")
+	return nil, errors.New("check whether sweeps are paused: too many running jobs to scan")
 }
 
 // pausing is what the oldest of the jobs, which are newest first, says; nil where
@@ -143,12 +143,12 @@ func (h *holds) pausing() *Pausing {
 		return nil
 	case len(h.jobs) == 0:
 		f := &h.unreadable[len(h.unreadable)-1]
-		return &Pausing{Reason: f.Ref.String() + " cannot be read and may be a pause; resuming deletes it", Since: f.Created}
+		return &Pausing{Reason: f.Ref.String() + " is unreadable and is treated as a pause; resuming deletes it", Since: f.Created}
 	}
 	j := &h.jobs[len(h.jobs)-1]
 	var p pauseParams
 	if err := json.Unmarshal(j.Params, &p); err != nil { // it pauses all the same
-		p.Reason = "not known"
+		p.Reason = "unknown"
 	}
 	return &Pausing{Actor: p.Actor, Reason: p.Reason, Since: j.Created}
 }

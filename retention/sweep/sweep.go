@@ -112,11 +112,11 @@ func (c *Config) validate() error {
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
-	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it is %v–%v", c.Period, PeriodMin, PeriodMax)
+	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
 	if c.Window == 0 {
 		c.Window = claim.WindowDefault
 	}
-	refuse(c.Window < WindowMin, "Window is %v; at least %v", c.Window, WindowMin)
+	refuse(c.Window < WindowMin, "Window is %v; it must be at least %v", c.Window, WindowMin)
 	if c.ClaimRate == nil {
 		c.ClaimRate = func() float64 { return -1 }
 	}
@@ -161,7 +161,7 @@ func (s *Sweeper) Run(ctx context.Context) error {
 		case errors.Is(err, storage.ErrClosed):
 			return err
 		case err != nil && !errors.Is(err, ErrPaused):
-			s.cfg.Logger.WarnContext(ctx, "sweeping goes on later", "error", err)
+			s.cfg.Logger.WarnContext(ctx, "sweep failed; will retry", "error", err)
 		}
 		wait := s.cfg.Period
 		if err == nil && !done.Complete { // shards have had their turn, and have more

@@ -106,7 +106,7 @@ func NewCourier(cfg CourierConfig) (*Courier, error) {
 		faults = append(faults, errors.New("the Pause function is missing"))
 	}
 	if err := errors.Join(faults...); err != nil {
-		return nil, fmt.Errorf("courier: %w", err)
+		return nil, fmt.Errorf("webhook dispatcher: %w", err)
 	}
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Float64
@@ -272,9 +272,9 @@ func (c *Courier) noticed(ctx context.Context, err error) {
 	})
 	switch down := c.down.Swap(err != nil); {
 	case err != nil && !down:
-		c.cfg.Logger.WarnContext(ctx, "the webhook's receiver does not take messages; they are sent again", "error", err)
+		c.cfg.Logger.WarnContext(ctx, "webhook delivery failed; will retry", "error", err)
 	case err == nil && down:
-		c.cfg.Logger.InfoContext(ctx, "the webhook's receiver takes messages again")
+		c.cfg.Logger.InfoContext(ctx, "webhook delivery recovered")
 	}
 }
 

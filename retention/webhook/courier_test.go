@@ -83,7 +83,7 @@ func TestRetries(t *testing.T) {
 	if out.Delivered != 1 || out.Failed != 0 || (counters != webhook.Counters{Delivered: 1, Failures: 3}) {
 		t.Errorf("%+v, counters are %+v", out, counters)
 	}
-	if strings.Count(log, "does not take messages") != 1 || strings.Count(log, "takes messages again") != 1 {
+	if strings.Count(log, "delivery failed") != 1 || strings.Count(log, "delivery recovered") != 1 {
 		t.Errorf("the log is\n%s", log)
 	}
 }

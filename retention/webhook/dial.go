@@ -13,7 +13,7 @@ import (
 
 // ErrPrivate is that a name leads to where messages must not go. Allow the host by
 // its name if that is meant.
-var ErrPrivate = errors.New("the host leads to a private address, and is not one that may")
+var ErrPrivate = errors.New("webhook host resolves to an address that is not allowed")
 
 // addressesMax bounds how many addresses of one name are tried.
 const addressesMax = 4
@@ -60,9 +60,9 @@ func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, erro
 		addrs[i] = addr
 		switch {
 		case local(host) && !addr.IsLoopback(): // http is for this machine alone
-			return nil, fmt.Errorf("%w: %s is not this machine", ErrPrivate, host)
+			return nil, fmt.Errorf("%w: %s must resolve to a loopback address", ErrPrivate, host)
 		case !local(host) && !allowed && !public(addr):
-			return nil, fmt.Errorf("%w: %s", ErrPrivate, host)
+			return nil, fmt.Errorf("%w: %s has a private address and is not in webhook_allow_hosts", ErrPrivate, host)
 		}
 	}
 	return addrs[:min(len(addrs), addressesMax)], nil
@@ -77,7 +77,7 @@ func (s *Sender) lookup(ctx context.Context, host string) ([]netip.Addr, error) 
 		return nil, fmt.Errorf("look up %s: %w", host, err)
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("look up %s: it has no address", host)
+		return nil, fmt.Errorf("look up %s: no addresses found", host)
 	}
 	return slices.Clone(addrs), nil
 }

@@ -31,14 +31,14 @@ func (Secret) GoString() string { return "webhook.Secret{********}" }
 func ParseSecret(text string) (Secret, error) {
 	encoded, ok := strings.CutPrefix(text, secretPrefix)
 	if !ok {
-		return Secret{}, fmt.Errorf("a secret begins with %s", secretPrefix)
+		return Secret{}, fmt.Errorf("the secret must start with %s", secretPrefix)
 	}
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
-		return Secret{}, errors.New("a secret is base64 behind " + secretPrefix) // the cause would show a part of it
+		return Secret{}, errors.New("the secret must be valid base64 after " + secretPrefix) // the cause would show a part of it
 	}
 	if n := len(key); n < SecretBytesMin || n > SecretBytesMax {
-		return Secret{}, fmt.Errorf("a secret has %d bytes; it has %d–%d", n, SecretBytesMin, SecretBytesMax)
+		return Secret{}, fmt.Errorf("the secret has %d bytes; it must have %d to %d", n, SecretBytesMin, SecretBytesMax)
 	}
 	return Secret{key}, nil
 }
@@ -56,7 +56,7 @@ func ParseSecrets(text string) (secrets []Secret, err error) {
 		secrets = append(secrets, s)
 	}
 	if n := len(secrets); n < 1 || n > SecretsMax {
-		return nil, fmt.Errorf("there are %d secrets; there are 1–%d, one on each line", n, SecretsMax)
+		return nil, fmt.Errorf("found %d secrets; give 1 to %d, one per line", n, SecretsMax)
 	}
 	return secrets, nil
 }

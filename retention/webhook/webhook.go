@@ -74,16 +74,16 @@ func New(cfg Config) (*Sender, error) {
 	u, err := parseURL(cfg.URL)
 	faults := []error{err}
 	if n := len(cfg.Secrets); n < 1 || n > SecretsMax {
-		faults = append(faults, fmt.Errorf("there are %d secrets; there are 1–%d", n, SecretsMax))
+		faults = append(faults, fmt.Errorf("found %d secrets; give 1 to %d", n, SecretsMax))
 	}
 	for i := range cfg.Secrets {
 		if len(cfg.Secrets[i].key) == 0 {
-			faults = append(faults, errors.New("a secret is empty; ParseSecret makes them"))
+			faults = append(faults, errors.New("a secret is empty; create secrets with ParseSecret"))
 		}
 	}
 	for _, host := range cfg.Allow {
 		if host == "" || strings.ContainsAny(host, "/*: ") && net.ParseIP(host) == nil {
-			faults = append(faults, fmt.Errorf("%q is no name of a host; write it as in the URL, without scheme and port", host))
+			faults = append(faults, fmt.Errorf("%q is not a valid host name; write it as in the URL, without scheme or port", host))
 		}
 	}
 	if cfg.Clock == nil {
@@ -114,13 +114,13 @@ func parseURL(raw string) (*url.URL, error) {
 	u, err := url.Parse(raw)
 	switch {
 	case err != nil || u.Host == "" || u.Hostname() == "":
-		return nil, errors.New("the URL is none; it is like https://example.com/hook")
+		return nil, errors.New("the URL is not valid; use the form https://example.com/hook")
 	case u.User != nil:
-		return nil, errors.New("the URL has a user or a password; who sends is known by the signature")
+		return nil, errors.New("the URL must not contain a user or password; the receiver authenticates requests by their signature")
 	case u.Fragment != "":
-		return nil, errors.New("the URL has a fragment, which is not sent")
+		return nil, errors.New("the URL must not contain a fragment")
 	case u.Scheme != "https" && (u.Scheme != "http" || !local(u.Hostname())):
-		return nil, fmt.Errorf("the URL is not https; http is for %q, 127.0.0.1 and ::1 alone", "localhost")
+		return nil, fmt.Errorf("the URL must use https; http is allowed only for %q, 127.0.0.1 and ::1", "localhost")
 	}
 	return u, nil
 }
@@ -139,9 +139,9 @@ type FailureError struct {
 // Error implements error.
 func (f *FailureError) Error() string {
 	if f.Status/100 == 3 {
-		return fmt.Sprintf("the receiver answered %d; redirects are not followed", f.Status)
+		return fmt.Sprintf("the receiver responded with status %d; redirects are not followed", f.Status)
 	}
-	return fmt.Sprintf("the receiver answered %d", f.Status)
+	return fmt.Sprintf("the receiver responded with status %d", f.Status)
 }
 
 // unreachedError is that there was no answer. Its cause may repeat what the receiver
@@ -156,7 +156,7 @@ func (u *unreachedError) Error() string {
 	if len(text) > unreachedBytesMax {
 		text = strings.ToValidUTF8(text[:unreachedBytesMax], "") + " ..."
 	}
-	return "reach the receiver: " + text
+	return "cannot reach the receiver: " + text
 }
 
 func (u *unreachedError) Unwrap() error { return u.cause }
@@ -167,7 +167,7 @@ func (u *unreachedError) Unwrap() error { return u.cause }
 func (s *Sender) Send(ctx context.Context, m Message) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url.String(), bytes.NewReader(m.Body))
 	if err != nil {
-		return errors.New("make the request: the URL cannot be used")
+		return errors.New("create the request: invalid URL")
 	}
 	at := s.cfg.Clock().Unix()
 	req.Header.Set("Content-Type", "application/json")

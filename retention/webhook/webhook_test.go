@@ -144,7 +144,7 @@ func TestTwoSecrets(t *testing.T) {
 	}
 }
 
-// verify is what the documentation shows receivers.
+// verify is an independent Standard Webhooks verifier.
 func verify(secret string, h http.Header, body []byte, now time.Time) error {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
 	if err != nil {

@@ -51,10 +51,10 @@ func (k Kafka) terms(d *draft) {
 	d.Upstream = "Kafka"
 	k.MaxPollInterval = d.orDefault("max_poll_interval", k.MaxPollInterval, kafkaPollDefault)
 	k.log(d)
-	d.count("in hand", k.MaxPollInterval, kafkaConsumerAt,
-		"a record of the last poll may claim as late as max.poll.interval.ms after it, when the group gives it to another")
+	d.count("processing time", k.MaxPollInterval, kafkaConsumerAt,
+		"the consumer may claim a record up to max.poll.interval.ms after it polled the record")
 	if k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 {
-		d.warn("offsets that somebody moves back by hand are not covered; replay_horizon says how far that may go")
+		d.warn("the window does not cover manual offset rewinds; set replay_horizon to the furthest rewind that you allow")
 	}
 }
 
@@ -67,36 +67,41 @@ func (k Kafka) check(d *draft) {
 		d.within("topic_retention", k.Retention, 0, durationMax)
 	}
 	if k.OffsetReset == ResetUnknown || k.OffsetReset > ResetNone {
-		d.refuse("offset_reset", "missing: earliest, latest or none; the default depends on the client: latest in Java and librdkafka, earliest in franz-go and Warifu's adapters")
+		d.refuse("offset_reset",
+			"missing; give earliest, latest or none (Java and librdkafka default to latest, franz-go and Warifu's adapters to earliest)")
 	}
 	if k.ReplayHorizon > 0 && k.LagMax > k.ReplayHorizon {
-		d.refuse("replay_horizon", "%s is shorter than lag_max: a group that lags so far is given older records", Text(k.ReplayHorizon))
+		d.refuse("replay_horizon", "%s is shorter than lag_max; a group with that much lag receives older records", Text(k.ReplayHorizon))
 	}
 	switch {
 	case k.ReplayHorizon > 0:
 	case k.Compacted:
-		d.refuse("replay_horizon", "missing: a compacted topic keeps the newest record of each key for ever; say how far back the group is ever set")
+		d.refuse("replay_horizon", "missing; a compacted topic keeps the latest record of each key forever, "+
+			"so give the age of the oldest record that the group may read")
 	case k.Retention <= 0:
-		d.refuse("topic_retention", "missing or without bound: give the topic's retention.ms, or replay_horizon, how far back the group is ever set")
+		d.refuse("topic_retention",
+			"missing or unlimited; give the topic's retention.ms, or set replay_horizon to the age of the oldest record that "+
+				"the group may read")
 	}
 }
 
 // log counts how old the oldest record is that the group can be given again.
 func (k Kafka) log(d *draft) {
 	life := k.life(d)
-	why := "the log, or replay_horizon, ends earlier"
+	why := "topic retention or replay_horizon sets the bound"
 	switch {
 	case k.ReplayHorizon > 0 && (len(life) == 0 || k.ReplayHorizon < sumOf(life)):
-		d.count("replay horizon", k.ReplayHorizon, "declared", "no older record is ever delivered: a promise, and no setting of Kafka keeps it")
+		d.count("replay horizon", k.ReplayHorizon, "declared",
+			"you guarantee that the group never reads an older record; Kafka does not enforce this")
 		for _, t := range life {
-			d.compare(t.Name, t.Value, t.Source, "replay_horizon is shorter than the life of the log")
+			d.compare(t.Name, t.Value, t.Source, "replay_horizon is shorter than the time the topic keeps records")
 		}
 	case k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 && k.LagMax > 0 && k.LagMax < sumOf(life):
-		d.warn("lag_max counts only if the client does not reset to earliest, which franz-go and Warifu's adapters do by default")
+		d.warn("lag_max is a bound only if the client does not reset to earliest, which franz-go and Warifu's adapters do by default")
 		d.count("lag", k.LagMax, kafkaConsumerAt,
-			"a record is delivered again until the group commits past it, which it does within this of its being written")
+			"a record can be redelivered until the group commits past it, at most this long after it was written")
 		for _, t := range life {
-			d.compare(t.Name, t.Value, t.Source, "the group's lag is bounded lower, and it never begins at the oldest record by itself")
+			d.compare(t.Name, t.Value, t.Source, "lag_max is shorter, and the group never resets to the oldest record automatically")
 		}
 		return
 	default:
@@ -104,7 +109,7 @@ func (k Kafka) log(d *draft) {
 			d.count(t.Name, t.Value, t.Source, "%s", t.Why)
 		}
 		if k.OffsetReset == ResetEarliest {
-			why = "a group whose offsets are lost or expired begins at the oldest record (auto.offset.reset=earliest)"
+			why = "a group whose offsets are lost or expired restarts at the oldest record (auto.offset.reset=earliest)"
 		}
 	}
 	if k.LagMax > 0 {
@@ -122,9 +127,9 @@ func (k Kafka) life(d *draft) []Term {
 	}
 	segment := d.orDefault("segment", k.Segment, kafkaSegmentDefault)
 	return []Term{
-		{Name: "topic retention", Value: k.Retention, Source: kafkaTopicAt, Why: "retention.ms, from when the newest record of a segment was written"},
-		{Name: "segment", Value: segment, Source: kafkaTopicAt, Why: "segment.ms: the oldest record of a segment is that much older, and goes with it"},
-		{Name: "retention check", Value: kafkaCheck, Source: kafkaBrokerAt, Why: "log.retention.check.interval.ms, as Kafka has it: brokers look only so often"},
+		{Name: "topic retention", Value: k.Retention, Source: kafkaTopicAt, Why: "retention.ms, counted from the newest record in a segment"},
+		{Name: "segment", Value: segment, Source: kafkaTopicAt, Why: "segment.ms; the oldest record in a segment can be this much older than the newest"},
+		{Name: "retention check", Value: kafkaCheck, Source: kafkaBrokerAt, Why: "brokers check for expired segments at this interval (default log.retention.check.interval.ms)"},
 	}
 }
 

@@ -39,9 +39,9 @@ func (n NATS) terms(d *draft) {
 	if len(n.BackOff) == 0 {
 		n.BackOff = []time.Duration{d.orDefault("ack_wait", n.AckWait, natsAckWaitDefault)}
 	} else if n.AckWait > 0 {
-		d.warn("ack_wait is not a term: backoff overrides it")
+		d.warn("ack_wait is not counted, because backoff overrides it")
 	}
-	d.warn("a consumer that reports progress (InProgress) has its time to acknowledge begin anew; give the longest that it takes with all of them")
+	d.warn("InProgress restarts the acknowledgement timer; if the consumer sends it, give the longest total time that one delivery can take")
 	inHand := n.longest()
 	scheduled := n.MaxDeliver > 0 && n.LongestWait > 0 && !n.Recreated
 	if scheduled {
@@ -51,29 +51,30 @@ func (n NATS) terms(d *draft) {
 	lengthened := n.lengthened()
 	byAge := add(n.MaxAge, inHand)
 	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), lengthened) < byAge) {
-		d.count("deliveries", tries, natsBackOffAt, "%s, the last one in the consumer's hands included", n.words())
-		d.count("waiting", waits, natsConsumersAt, "%d × (at most %s of delay asked for + at most %s until somebody pulls)",
+		d.count("deliveries", tries, natsBackOffAt, "%s, including the processing time of the last one", n.words())
+		d.count("waiting", waits, natsConsumersAt, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
 			n.MaxDeliver, Text(n.NakDelayMax), Text(n.LongestWait))
 		if lengthened > 0 {
-			d.count("backoff on delays", lengthened, natsBackOffAt, "the server adds a delivery's backoff, less the first backoff, to the delay that the consumer asks for")
+			d.count("backoff on delays", lengthened, natsBackOffAt,
+				"NATS adds each delivery's backoff, minus the first backoff value, to the consumer's NAK delay")
 		}
 		if n.MaxAge > 0 {
-			d.compare("stream max age", n.MaxAge, natsStreamsAt, "max_deliver ends earlier")
+			d.compare("stream max age", n.MaxAge, natsStreamsAt, "max_deliver is reached first")
 		}
-		d.warn("a consumer that is deleted and made anew from the beginning of the stream is not covered; recreated says that it may be")
+		d.warn("the window does not cover a consumer that is recreated and reads the stream from the start; set recreated if that can happen")
 		return
 	}
 	d.count("stream max age", n.MaxAge, natsStreamsAt, "the stream removes a message this long after it was stored, acknowledged or not")
 	d.warn("a message with the header Nats-TTL: never outlives max_age and is not covered; keep the stream's allow_msg_ttl off")
-	d.count("in hand", inHand, natsBackOffAt, "the last delivery may claim only when its time to acknowledge is nearly over")
+	d.count("processing time", inHand, natsBackOffAt, "the consumer may claim the last delivery just before its acknowledgement timeout expires")
 	switch {
 	case n.MaxDeliver == 0:
 	case n.Recreated:
-		d.compare("deliveries", tries, natsBackOffAt, "a consumer that is made anew has counted nothing yet")
+		d.compare("deliveries", tries, natsBackOffAt, "a recreated consumer restarts the delivery count")
 	case n.LongestWait == 0:
-		d.compare("deliveries", tries, natsBackOffAt, "%s end a message only if it never waits; give longest_wait to have them count", n.words())
+		d.compare("deliveries", tries, natsBackOffAt, "%s are a bound only if the message never waits; set longest_wait to count them", n.words())
 	default:
-		d.compare("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age ends earlier")
+		d.compare("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age is reached first")
 	}
 }
 
@@ -85,16 +86,16 @@ func (n NATS) check(d *draft) {
 	d.atMost("max_deliver", n.MaxDeliver, countMax)
 	d.list("backoff", n.BackOff, time.Millisecond)
 	if n.MaxDeliver > 0 && len(n.BackOff) > n.MaxDeliver {
-		d.refuse("max_deliver", "%d is less than the %d values of backoff; JetStream refuses that", n.MaxDeliver, len(n.BackOff))
+		d.refuse("max_deliver", "%d is less than the %d values of backoff, which JetStream rejects", n.MaxDeliver, len(n.BackOff))
 	}
 	switch {
 	case n.MaxAge > 0:
 	case n.Recreated:
-		d.refuse("max_age", "missing: a consumer that is made anew is given all that the stream has, however old")
+		d.refuse("max_age", "missing; without it, a recreated consumer receives messages of any age")
 	case n.MaxDeliver == 0:
-		d.refuse("max_deliver", "is without end, and so is the stream: set max_deliver and longest_wait, or the stream's max_age")
+		d.refuse("max_deliver", "unlimited, and the stream has no max_age; set max_deliver and longest_wait, or set max_age")
 	case n.LongestWait == 0:
-		d.refuse("longest_wait", "missing: without the stream's max_age a message waits for as long as nobody pulls; say how long that is, or set max_age")
+		d.refuse("longest_wait", "missing; give the longest time that a message waits for a consumer to pull it, or set the stream's max_age")
 	}
 }
 
@@ -126,5 +127,5 @@ func (n NATS) words() string {
 	if len(n.BackOff) == 1 {
 		return plural(n.MaxDeliver, "delivery", "deliveries") + " of " + Text(n.BackOff[0])
 	}
-	return plural(n.MaxDeliver, "delivery", "deliveries") + " by the backoff list, whose last value, " + Text(n.BackOff[len(n.BackOff)-1]) + ", repeats"
+	return plural(n.MaxDeliver, "delivery", "deliveries") + " with the backoff list (the last value, " + Text(n.BackOff[len(n.BackOff)-1]) + ", repeats)"
 }

@@ -53,22 +53,27 @@ func (r RabbitMQ) terms(d *draft) {
 	}
 	r.ConsumerTimeout = d.orDefault("consumer_timeout", r.ConsumerTimeout, rabbitConsumerTimeoutDefault)
 	if r.ConsumerTimeout < rabbitConsumerTimeoutMin {
-		d.warn("consumer_timeout: RabbitMQ does not support less than %s, so that is counted (%s)", Text(rabbitConsumerTimeoutMin), rabbitTimeoutAt)
+		d.warn("consumer_timeout is raised to %s, the shortest value that RabbitMQ supports (%s)",
+			Text(rabbitConsumerTimeoutMin), rabbitTimeoutAt)
 		r.ConsumerTimeout = rabbitConsumerTimeoutMin
 	}
-	d.warn("a copy that the consumer publishes to delay a message restarts the delivery count and the TTL; give such rounds in cycles and dead_letter_ttls")
+	d.warn("if the consumer republishes a message to delay it, the delivery count and the TTL restart; " +
+		"describe such retries with cycles and dead_letter_ttls")
 	if r.Classic {
-		d.warn("consumer_timeout: since RabbitMQ 4.3 only quorum queues have it; a consumer of a classic queue has to keep it by itself")
+		d.warn("since RabbitMQ 4.3, consumer_timeout applies only to quorum queues; " +
+			"the consumer of a classic queue must enforce the timeout itself")
 	}
 	if r.QueueTTL > 0 {
-		d.warn("queue_ttl (x-expires) ends a queue that nobody uses; while a consumer is there it bounds nothing, so it is not a term (%s)", rabbitTTLAt)
+		d.warn("queue_ttl (x-expires) is not counted, because it deletes only unused queues and has no effect while a consumer is "+
+			"attached (%s)", rabbitTTLAt)
 	}
 	r.passes(d)
 	if len(r.DeadLetterTTLs) > 0 {
 		round := sum(r.DeadLetterTTLs)
 		d.count("dead-letter queues", times(r.Cycles, round), rabbitCycleAt,
-			"%s × %s, the TTLs of all these queues together", plural(r.Cycles, "round", "rounds"), Text(round))
-		d.warn("dead letters go round %s because the consumer counts x-death and stops: RabbitMQ itself ends only cycles in which nothing was rejected (%s)",
+			"%s × %s, the sum of the dead-letter queues' TTLs", plural(r.Cycles, "round", "rounds"), Text(round))
+		d.warn("the consumer must check x-death and stop after a message is dead-lettered %s; "+
+			"RabbitMQ only breaks cycles that contain no rejection (%s)",
 			plural(r.Cycles, "time", "times"), rabbitCycleAt)
 	}
 }
@@ -81,20 +86,21 @@ func (r RabbitMQ) check(d *draft) {
 	d.atMost("delivery_limit", r.DeliveryLimit, countMax)
 	d.atMost("cycles", r.Cycles, rabbitCyclesMax)
 	if r.DeliveryLimit > 0 && (r.Classic || r.NoDeliveryLimit) {
-		d.refuse("delivery_limit", "is given for a queue that has none")
+		d.refuse("delivery_limit", "cannot be set for a classic queue or together with no_delivery_limit")
 	}
 	if slices.Contains(r.DeadLetterTTLs, 0) {
-		d.refuse("dead_letter_ttls", "has a queue without a TTL, which keeps dead letters for ever; set x-message-ttl there")
+		d.refuse("dead_letter_ttls", "a queue without a TTL keeps dead letters forever; set x-message-ttl on every queue in the cycle")
 	}
 	d.list("dead_letter_ttls", r.DeadLetterTTLs, 0)
 	if len(r.DeadLetterTTLs) > 0 && r.Cycles == 0 {
-		d.refuse("cycles", "missing: a consumer that rejects again and again sends dead letters round for ever; say how often it does, by x-death")
+		d.refuse("cycles",
+			"missing; give the number of dead-letter cycles after which the consumer stops retrying (it can count them with x-death)")
 	}
 	if len(r.DeadLetterTTLs) == 0 && r.Cycles > 0 {
-		d.refuse("dead_letter_ttls", "missing: what goes round waits somewhere")
+		d.refuse("dead_letter_ttls", "missing; cycles requires the TTLs of the queues that dead letters wait in")
 	}
 	if (r.Classic || r.NoDeliveryLimit || r.LongestWait == 0) && r.MessageTTL == 0 {
-		d.refuse("message_ttl", "missing, and nothing else ends redelivery: set it, or both a delivery limit and longest_wait")
+		d.refuse("message_ttl", "missing, so redelivery is unbounded; set it, or set both a delivery limit and longest_wait")
 	}
 }
 
@@ -105,26 +111,27 @@ func (r RabbitMQ) passes(d *draft) {
 	limited := !r.Classic && !r.NoDeliveryLimit
 	if limited && limit == 0 {
 		limit = rabbitDeliveryLimitDefault
-		d.warn("delivery_limit is not given: %d is assumed, which only RabbitMQ 4.0 and later have", limit)
+		d.warn("delivery_limit is not set; assuming %d, the default since RabbitMQ 4.0 (earlier versions have no default limit)", limit)
 	}
 	byTTL := times(n, add(r.MessageTTL, r.ConsumerTimeout))
 	byLimit := times(n, times(limit+1, add(r.ConsumerTimeout, r.LongestWait)))
 	const ttlName, limitName = "message TTL", "deliveries"
-	ttlWhy := "%s × (%s, which a requeue does not prolong + %s in the consumer's hands)"
+	ttlWhy := "%s × (%s TTL, which a requeue does not extend + %s consumer timeout)"
 	if limited && r.LongestWait > 0 && (r.MessageTTL == 0 || byLimit < byTTL) {
 		d.count(limitName, byLimit, rabbitLimitAt, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
 			plural(n, "pass", "passes"), limit+1, Text(r.ConsumerTimeout), Text(r.LongestWait))
-		d.warn("since RabbitMQ 4.3 a nack that requeues does not count for the delivery limit: a consumer that does so is not bounded by it (%s)", rabbitLimitAt)
+		d.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
+			"so this window does not cover consumers that use it (%s)", rabbitLimitAt)
 		if r.MessageTTL > 0 {
-			d.compare(ttlName, byTTL, rabbitTTLAt, "the delivery limit ends earlier")
+			d.compare(ttlName, byTTL, rabbitTTLAt, "the delivery limit is reached first")
 		}
 		return
 	}
 	d.count(ttlName, byTTL, rabbitTTLAt, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
 	if limited && r.LongestWait > 0 {
-		d.compare(limitName, byLimit, rabbitLimitAt, "the TTL ends earlier")
+		d.compare(limitName, byLimit, rabbitLimitAt, "the TTL expires first")
 	} else if limited {
 		d.compare(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitAt,
-			"%d deliveries of %s end a message only if it never waits; give longest_wait to have them count", limit+1, Text(r.ConsumerTimeout))
+			"%d deliveries of %s are a bound only if the message never waits; set longest_wait to count them", limit+1, Text(r.ConsumerTimeout))
 	}
 }

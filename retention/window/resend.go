@@ -27,6 +27,7 @@ func (r WithResend) terms(d *draft) {
 	}
 	switch r.Settings.(type) {
 	case SQS, RabbitMQ, Kafka, NATS:
-		d.warn("producer_resend is not given: an event that its producer sends again later, as an outbox relay does after an outage, is not covered")
+		d.warn("producer_resend is not set, so the window does not cover events that a producer sends again later, " +
+			"as an outbox relay does after an outage")
 	}
 }

@@ -32,13 +32,14 @@ func Retain(window, wanted time.Duration) (Retention, error) {
 	}
 	if r.Value < window {
 		return Retention{}, &SettingError{Setting: "retention", Why: fmt.Sprintf(
-			"%s is shorter than the redelivery window of %s: a message would be forgotten while it can still come, and act again; set %s or more, better %s",
+			"%s is shorter than the redelivery window of %s, so a redelivered event could be processed again; "+
+				"set at least %s (%s is recommended)",
 			Text(r.Value), Text(window), Text(window), Text(times(RetentionPerWindow, window)))}
 	}
 	r.Skew = claim.Skew(window, r.Value)
 	if r.Skew < claim.SkewMax {
 		r.Warnings = append(r.Warnings, fmt.Sprintf(
-			"event times may be only %s ahead of the store's clock: half of what retention exceeds the window by; %s needs a retention of %s",
+			"event times may be at most %s ahead of the store's clock (half of retention minus window); to allow %s, set a retention of %s",
 			Text(r.Skew), Text(claim.SkewMax), Text(add(window, 2*claim.SkewMax))))
 	}
 	return r, nil

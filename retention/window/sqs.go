@@ -53,14 +53,14 @@ func (s SQS) terms(d *draft) {
 	s.VisibilityTimeout = d.orDefault("visibility_timeout", s.VisibilityTimeout, sqsVisibilityDefault)
 	pass := s.pass(d)
 	s.redrive(d, pass)
-	d.count("in hand", s.VisibilityTimeout, sqsVisibilityAt,
-		"the last delivery may claim only when its visibility timeout is nearly over")
+	d.count("processing time", s.VisibilityTimeout, sqsVisibilityAt,
+		"the consumer may claim the last delivery just before its visibility timeout expires")
 }
 
 func (s SQS) check(d *draft) {
 	d.optional("visibility_timeout", s.VisibilityTimeout, time.Second, sqsVisibilityMax)
 	if s.MessageRetention == 0 {
-		d.refuse("message_retention", "missing: give the queue's MessageRetentionPeriod; SQS has 4d where nobody set it")
+		d.refuse("message_retention", "missing; give the queue's MessageRetentionPeriod (the SQS default is 4d)")
 	}
 	d.optional("message_retention", s.MessageRetention, sqsRetentionMin, sqsRetentionMax)
 	d.optional("dlq_retention", s.DLQRetention, sqsRetentionMin, sqsRetentionMax)
@@ -69,35 +69,37 @@ func (s SQS) check(d *draft) {
 	d.atMost("redrives", s.Redrives, sqsRedrivesMax)
 	d.optional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
 	if s.Redrives > 0 && s.DLQRetention == 0 {
-		d.refuse("dlq_retention", "missing: messages are moved back for as long as the dead-letter queue keeps them")
+		d.refuse("dlq_retention", "missing; redrives requires the dead-letter queue's MessageRetentionPeriod")
 	}
 }
 
 // pass is how long the source queue can deliver one message.
 func (s SQS) pass(d *draft) time.Duration {
 	const age, receives = "queue retention", "receives"
-	ageWhy := "SQS deletes a message this long after it was sent, however often it was received"
+	ageWhy := "SQS deletes a message this long after it was sent, regardless of its receive count"
 	if s.MaxReceives > 0 && s.LongestWait > 0 {
 		s.NackDelayMax = d.orDefault("nack_delay_max", s.NackDelayMax, nackDelayDefault)
 	}
 	tries := times(s.MaxReceives, add(add(s.VisibilityTimeout, s.NackDelayMax), s.LongestWait))
 	switch {
 	case s.MaxReceives == 0:
-		d.count(age, s.MessageRetention, sqsQuotasAt, "%s; no max_receives ends it earlier", ageWhy)
+		d.count(age, s.MessageRetention, sqsQuotasAt, "%s; max_receives is not set", ageWhy)
 	case s.LongestWait == 0:
 		d.count(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
 		d.compare(receives, tries, sqsQueuesAt,
-			"%d receives × %s end a message only if it never waits; give longest_wait to have them count", s.MaxReceives, Text(s.VisibilityTimeout))
+			"%d receives × %s are a bound only if the message never waits; set longest_wait to count them",
+			s.MaxReceives, Text(s.VisibilityTimeout))
 	case tries >= s.MessageRetention:
 		d.count(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
-		d.compare(receives, tries, sqsQueuesAt, "the queue's retention ends earlier")
+		d.compare(receives, tries, sqsQueuesAt, "the queue's retention expires first")
 	default:
 		d.count(receives, tries, sqsQueuesAt,
 			"%d receives × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
 			s.MaxReceives, Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
-		d.compare(age, s.MessageRetention, sqsQuotasAt, "receives end earlier")
+		d.compare(age, s.MessageRetention, sqsQuotasAt, "max_receives is reached first")
 		if !s.FIFO {
-			d.warn("a standard queue can deliver a message again that was deleted: counting on max_receives leaves that out; leave longest_wait out to cover it")
+			d.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +
+				"omit longest_wait to cover it")
 		}
 		return tries
 	}
@@ -108,23 +110,27 @@ func (s SQS) pass(d *draft) time.Duration {
 // old one, with a new time of sending, so each begins a pass of its own.
 func (s SQS) redrive(d *draft, pass time.Duration) {
 	if s.DLQRetention == 0 {
-		d.warn("dlq_retention is not given: messages that are redriven from a dead-letter queue are not covered")
+		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
 		return
 	}
 	n := max(1, s.Redrives)
 	if s.FIFO {
 		d.count("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
-			"%d × (a pass of %s + %s): moving a message to a FIFO dead-letter queue starts its retention anew", n, Text(pass), Text(s.DLQRetention))
+			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
+			n, Text(pass), Text(s.DLQRetention))
 		if n > 1 && pass < s.MessageRetention { // counted by receives: as many waits as receives
-			d.count("back and forth", times(n-1, s.LongestWait), sqsRedriveAt,
-				"%d × %s: a pass between two redrives waits once more than it receives, before the first and after the last", n-1, Text(s.LongestWait))
+			d.count("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
+				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}
 	} else {
 		d.count("dead-letter queue", times(n, s.DLQRetention), sqsDLQAt,
-			"%d × %s, the pass before included: a standard dead-letter queue counts from when the message was first sent", n, Text(s.DLQRetention))
+			"%d × %s, including the time in the source queue; a standard dead-letter queue counts from the original send time",
+			n, Text(s.DLQRetention))
 		if s.DLQRetention <= pass {
-			d.warn("the dead-letter queue keeps messages no longer than the queue may: some are deleted as they arrive there")
+			d.warn("the dead-letter queue's retention is no longer than the time a message can spend in the source queue, " +
+				"so some messages expire on arrival")
 		}
 	}
-	d.warn("messages are moved back %s at most: a redrive makes a new message of an old one (%s), so each further one adds to the window", plural(n, "time", "times"), sqsRedriveAt)
+	d.warn("the window assumes that a message is redriven at most %s; a redrive resets the message's age (%s), "+
+		"so each further one extends the window", plural(n, "time", "times"), sqsRedriveAt)
 }

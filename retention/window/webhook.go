@@ -45,11 +45,12 @@ func (w Webhook) terms(d *draft) {
 	attempts := len(delays) + 1
 	d.count("delays", sum(delays), webhookAt, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
 	d.count("attempts", times(attempts, w.AttemptTimeout), webhookExampleAt,
-		"%s × %s: the next delay begins when an attempt has failed, and that can be its time-out", plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
+		"%s × %s; each attempt can run until its timeout before the next delay starts",
+		plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
 	if w.Resend > 0 {
-		d.count("resend by hand", w.Resend, "declared", "the last moment to send the event again, and the whole schedule follows")
+		d.count("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
 	} else {
-		d.warn("resend is not given: events that somebody sends again by hand are not covered")
+		d.warn("resend is not set, so the window does not cover manual resends")
 	}
 }
 
@@ -62,13 +63,13 @@ func (w Webhook) check(d *draft) {
 	d.list("delays", w.Delays, 0)
 	switch formula := w.Initial > 0 || w.Factor != 0 || w.DelayMax > 0 || w.Attempts > 0; {
 	case formula && len(w.Delays) > 0:
-		d.refuse("delays", "are given beside a formula; give one of them")
+		d.refuse("delays", "cannot be combined with initial, factor, delay_max or attempts")
 	case !formula && len(w.Delays) == 0:
-		d.refuse("delays", "missing: give the sender's list, or initial and attempts; a sender that tries once has attempts 1")
+		d.refuse("delays", "missing; give the sender's list of delays, or initial and attempts (use attempts 1 for a sender that never retries)")
 	case formula && w.Attempts == 0:
-		d.refuse("attempts", "missing: a sender that never stops has no window")
+		d.refuse("attempts", "missing; give the total number of attempts, because unlimited retries have no window")
 	case formula && w.Initial == 0 && w.Attempts > 1:
-		d.refuse("initial", "missing: the first delay of the formula")
+		d.refuse("initial", "missing; give the delay before the first retry")
 	}
 	if w.Factor != 0 && !(w.Factor >= 1 && w.Factor <= webhookFactorMax) { // NaN as well
 		d.refuse("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)

@@ -83,7 +83,7 @@ func (e Explicit) check(d *draft) {
 
 func (e Explicit) terms(d *draft) {
 	d.Upstream = "explicit duration"
-	d.count("declared window", time.Duration(e), "", "as given; nothing was worked out")
+	d.count("declared window", time.Duration(e), "", "as given")
 }
 
 // draft is a window under way.
@@ -125,7 +125,7 @@ func (d *draft) optional(setting string, value, least, most time.Duration) {
 // list refuses a list once, however long it is and whatever is wrong with it.
 func (d *draft) list(setting string, values []time.Duration, least time.Duration) {
 	if len(values) > listMax {
-		d.refuse(setting, "has %d values; at most %d", len(values), listMax)
+		d.refuse(setting, "has %d values; the limit is %d", len(values), listMax)
 		return
 	}
 	for _, v := range values {
@@ -148,7 +148,7 @@ func (d *draft) orDefault(setting string, value, fallback time.Duration) time.Du
 	if value != 0 {
 		return value
 	}
-	d.warn("%s is not given: %s is assumed", setting, Text(fallback))
+	d.warn("%s is not set; assuming %s", setting, Text(fallback))
 	return fallback
 }
 
@@ -165,11 +165,11 @@ func (d *draft) finish() {
 	}
 	switch {
 	case d.Total > claim.WindowMax:
-		d.refuse("window", "comes to more than %s, the longest there is; most of it is %q, %s: bound that",
+		d.refuse("window", "exceeds the maximum of %s; the largest term is %q at %s, so reduce that first",
 			Text(claim.WindowMax), largest.Name, Text(largest.Value))
 	case d.Total < claim.WindowMin:
-		d.warn("the settings come to %s; the shortest window is %s", Text(d.Total), Text(claim.WindowMin))
-		d.count("shortest window", claim.WindowMin-d.Total, "claim.WindowMin", "no window is shorter than %s", Text(claim.WindowMin))
+		d.warn("the settings add up to %s, so the minimum window of %s applies", Text(d.Total), Text(claim.WindowMin))
+		d.count("shortest window", claim.WindowMin-d.Total, "claim.WindowMin", "raises the window to the minimum of %s", Text(claim.WindowMin))
 		d.Total = claim.WindowMin
 	}
 }

@@ -21,7 +21,7 @@ func TestRetentionDemo(t *testing.T) {
 	f := newFolder(t)
 	f.setenv("WARIFU_BIN="+f.path("warifu"), "TMPDIR="+f.dir)
 	got := f.finish(f.command("bash", script))
-	if got.Code != 0 || !strings.HasSuffix(got.Stdout, "All of it was seen.\n") {
+	if got.Code != 0 || !strings.HasSuffix(got.Stdout, "All checks passed.\n") {
 		t.Fatalf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 	if left, err := filepath.Glob(f.path("tmp.*")); err != nil || len(left) > 0 {

@@ -35,16 +35,21 @@ func CockroachDB() Cockroach {
 		return size.Figure{Name: name, Value: value, Unit: unit, Why: why, Source: source}
 	}
 	return Cockroach{
-		MemoryPerVCPU:      figure("memory_per_vcpu", 4<<30, size.UnitBytes, "less means smaller caches, and queries that go to disk or run out of memory", cockroachHardware),
-		StoragePerVCPU:     figure("storage_per_vcpu", 320<<30, size.UnitBytes, "more than a vCPU can compact and replicate is not served well", cockroachHardware),
-		IOPSPerVCPU:        figure("iops_per_vcpu", 500, size.UnitPerSecond, "operations of disk that a busy vCPU asks for", cockroachHardware),
-		BandwidthPerVCPU:   figure("bandwidth_per_vcpu", 30e6, unitBytesPerSecond, "bytes of disk that a busy vCPU asks for", cockroachHardware),
-		ConnectionsPerVCPU: figure("connections_per_vcpu", 4, size.UnitCount, "active connections of all services together: more only wait for each other", cockroachConnection),
-		VCPUsLeast:         figure("vcpus_per_node_least", 4, size.UnitCount, "with fewer, work in the background starves what clients ask for", cockroachHardware),
-		VCPUsRecommended:   figure("vcpus_per_node_recommended", 8, size.UnitCount, "the least that is recommended", cockroachHardware),
-		VCPUsMost:          figure("vcpus_per_node_most", 64, size.UnitCount, "the most that its makers test", cockroachHardware),
-		NodeBytesMost:      figure("storage_per_node_most", 10<<40, size.UnitBytes, "a larger node takes too long to replace", cockroachHardware),
-		UtilisationMost:    figure("utilisation_most", 0.8, size.UnitCount, "CPU that is above this persistently is as good as full", cockroachMonitoring),
+		MemoryPerVCPU: figure("memory_per_vcpu", 4<<30, size.UnitBytes,
+			"less memory means smaller caches, and queries that spill to disk or run out of memory", cockroachHardware),
+		StoragePerVCPU: figure("storage_per_vcpu", 320<<30, size.UnitBytes,
+			"the most data that one vCPU can compact and replicate", cockroachHardware),
+		IOPSPerVCPU:      figure("iops_per_vcpu", 500, size.UnitPerSecond, "disk operations that a busy vCPU needs", cockroachHardware),
+		BandwidthPerVCPU: figure("bandwidth_per_vcpu", 30e6, unitBytesPerSecond, "disk bandwidth that a busy vCPU needs", cockroachHardware),
+		ConnectionsPerVCPU: figure("connections_per_vcpu", 4, size.UnitCount,
+			"active connections across all services; more connections only add queueing", cockroachConnection),
+		VCPUsLeast: figure("vcpus_per_node_least", 4, size.UnitCount,
+			"with fewer vCPUs, background work starves client requests", cockroachHardware),
+		VCPUsRecommended: figure("vcpus_per_node_recommended", 8, size.UnitCount, "the recommended minimum", cockroachHardware),
+		VCPUsMost:        figure("vcpus_per_node_most", 64, size.UnitCount, "the largest size that Cockroach Labs tests", cockroachHardware),
+		NodeBytesMost:    figure("storage_per_node_most", 10<<40, size.UnitBytes, "a larger node takes too long to replace", cockroachHardware),
+		UtilisationMost: figure("utilisation_most", 0.8, size.UnitCount, "sustained CPU use above this level counts as overload",
+			cockroachMonitoring),
 	}
 }
 

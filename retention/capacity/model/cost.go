@@ -62,9 +62,9 @@ func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	if by == "" {
 		by = measuredBatch(points)
 	}
-	f.demand(dot(rates, rates) > 0, "points", "a cost needs a point with a rate")
-	f.demand(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is none of none, calls, syncs", by)
-	f.demand(by == BatchNone || has(points, by), "points", "not all points with a rate have %s", by)
+	f.demand(dot(rates, rates) > 0, "points", "at least one point must have a rate above 0")
+	f.demand(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is not one of none, calls, syncs", by)
+	f.demand(by == BatchNone || has(points, by), "points", "every point with a rate must also have %s", by)
 	if f != nil {
 		return Cost{}, f.err()
 	}

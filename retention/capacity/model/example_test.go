@@ -26,9 +26,9 @@ func ExamplePredict() {
 		fmt.Println("-", n)
 	}
 	// Output:
-	// (1.00 cores × 0.95 − 0.020 at rest) ÷ (10.00 µs a claim + 80.00 µs ÷ 64.0 claims in each of calls) = 82667 claims/s, 51667 to 95067
-	// - 3 points fit 3 coefficients exactly: ± 15 % is stated, not measured
-	// - full batches are 6 times the largest that were measured
+	// (1.00 cores × 0.95 − 0.020 idle) ÷ (10.00 µs per claim + 80.00 µs ÷ 64.0 claims per batch (calls)) = 82667 claims/s, 51667 to 95067
+	// - 3 points fit 3 coefficients exactly, so the error of ± 15 % is assumed, not measured
+	// - full batches are 6 times the largest measured batch
 }
 
 func ExampleLinear() {
@@ -41,7 +41,7 @@ func ExampleLinear() {
 	rate, _ := l.FullAt(1, 0.95)
 	fmt.Printf("%.0f claims/s fill a core to 95 %%\n", rate)
 	// Output:
-	// 0.148 cores + 12.67 µs a claim (exact by construction, so nothing is known about its error)
+	// 0.148 cores + 12.67 µs per claim (exact fit, so the error is unknown)
 	// 63316 claims/s fill a core to 95 %
 }
 
@@ -61,8 +61,8 @@ func ExampleFindKnee() {
 	}
 	// Output:
 	// between 40000 and 80000/s, estimated at 47500/s
-	// - 59.4 % of 80000/s were answered, and 95.0 % are asked for
-	// - intended p99 was 4s, and 1s is allowed
+	// - 59.4 % of 80000/s got a response, below the required 95.0 %
+	// - intended p99 was 4s, above the limit of 1s
 }
 
 // The benchmark of N. Gunther's book: users and scripts per hour.
@@ -83,7 +83,7 @@ func ExamplePool_Arithmetic() {
 	waiting, err := model.QueueBound(20_000, 250*time.Millisecond)
 	fmt.Println(waiting, "may wait", err)
 	// Output:
-	// 1600 trips/s × 5ms × 1.50 = 12 connections <nil>
+	// 1600 store calls/s × 5ms × 1.50 = 12 connections <nil>
 	// 5000 may wait <nil>
 }
 

@@ -51,7 +51,7 @@ func FitGrowth(samples []Sample) (Growth, error) {
 	if err != nil {
 		return Growth{}, err
 	}
-	f.demand(line.Slope > 0, "samples", "bytes do not grow with keys: %.1f bytes a key", line.Slope)
+	f.demand(line.Slope > 0, "samples", "the store size does not grow with the number of keys (%.1f bytes per key)", line.Slope)
 	g.Line = line
 	for _, s := range samples {
 		g.Swing, g.KeysMost = max(g.Swing, s.Bytes-line.At(s.Keys)), max(g.KeysMost, s.Keys)
@@ -110,9 +110,10 @@ func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 // Record is the slope as what one record takes, for size.Of. What is there anyway
 // is left out, so it is for many keys.
 func (g *Growth) Record(store string) size.Measured {
-	how := "all samples of the run, through the sawtooth of compaction"
+	how := "all samples of the run, including those between compactions"
 	if g.Settled {
-		how = "samples after writing out and compacting"
+		how = "samples taken after a flush and compaction"
 	}
-	return size.Measured{Store: store, Bytes: g.Line.Slope, Source: fmt.Sprintf("measured: bytes per key by least squares over %s (%d of them)", how, len(g.Line.Residuals))}
+	return size.Measured{Store: store, Bytes: g.Line.Slope, Source: fmt.Sprintf(
+		"measured: bytes per key, by least squares over %s (%d samples)", how, len(g.Line.Residuals))}
 }

@@ -68,12 +68,12 @@ func TestGrowthOfTwoSamples(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	r := g.Record("embedded")
-	if r.Bytes != g.Line.Slope || r.Store != "embedded" || !strings.Contains(r.Source, "after writing out") || !strings.Contains(r.Source, "(2 of them)") {
+	if r.Bytes != g.Line.Slope || r.Store != "embedded" || !strings.Contains(r.Source, "after a flush") || !strings.Contains(r.Source, "(2 samples)") {
 		t.Errorf("%+v", r)
 	}
 	// One settled sample makes no line: all are used.
 	g, err = FitGrowth([]Sample{{1000, 5e5, true}, {2000, 9e5, false}})
-	if err != nil || g.Settled || !strings.Contains(g.Record("").Source, "sawtooth") {
+	if err != nil || g.Settled || !strings.Contains(g.Record("").Source, "between compactions") {
 		t.Errorf("%+v, %v", g, err)
 	}
 }

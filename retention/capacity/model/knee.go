@@ -63,11 +63,12 @@ func FindKnee(points []Point, rule Rule) (Knee, error) {
 	rule.Achieved = cmp.Or(rule.Achieved, AchievedDefault)
 	rule.P99 = cmp.Or(rule.P99, P99Default)
 	var f faults
-	f.demand(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v is not within 0-1, 0 excluded", rule.Achieved)
+	f.demand(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v must be above 0 and at most 1", rule.Achieved)
 	f.demand(rule.P99 > 0 && rule.P99 <= latencyMax, "p99", "%v is not within 0-%v", rule.P99, latencyMax)
-	f.demand(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times", "%v is not above 1, and not 0 for none", rule.P50Times)
+	f.demand(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times",
+		"%v must be above 1, or 0 to disable the check", rule.P50Times)
 	stages := slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Offered == 0 })
-	f.demand(len(stages) > 0, "points", "a knee needs a stage with an offered rate")
+	f.demand(len(stages) > 0, "points", "finding the knee requires a stage with an offered rate")
 	if err := joinCheck(f, points); err != nil {
 		return Knee{}, err
 	}
@@ -103,13 +104,14 @@ func (r Rule) find(stages []Point) Knee {
 // misses is what a stage fell short of, in words; none: it kept up.
 func (r Rule) misses(p, lowest *Point) (why []string) {
 	if p.Rate < r.Achieved*p.Offered {
-		why = append(why, fmt.Sprintf("%.1f %% of %.0f/s were answered, and %.1f %% are asked for", 100*p.Rate/p.Offered, p.Offered, 100*r.Achieved))
+		why = append(why, fmt.Sprintf("%.1f %% of %.0f/s got a response, below the required %.1f %%",
+			100*p.Rate/p.Offered, p.Offered, 100*r.Achieved))
 	}
 	if p.P99 > r.P99 {
-		why = append(why, fmt.Sprintf("intended p99 was %v, and %v is allowed", p.P99, r.P99))
+		why = append(why, fmt.Sprintf("intended p99 was %v, above the limit of %v", p.P99, r.P99))
 	}
 	if times := float64(p.P50) / float64(lowest.P50); r.P50Times > 0 && lowest.P50 > 0 && times > r.P50Times {
-		why = append(why, fmt.Sprintf("intended p50 was %.1f times that of the lowest stage, and %.1f times is allowed", times, r.P50Times))
+		why = append(why, fmt.Sprintf("intended p50 was %.1f times that of the lowest stage, above the limit of %.1f", times, r.P50Times))
 	}
 	return why
 }

@@ -27,7 +27,7 @@ func TestKnee(t *testing.T) {
 		{"order does not matter", []Point{mid, low}, Rule{}, 2000, 0, 1998, "", 0},
 		{"throughput", []Point{low, mid, stage(4000, 2800, 500*ms, 900*ms)}, Rule{}, 2000, 4000, 2800, "70.0 % of 4000/s", 0},
 		{"just enough", []Point{low, stage(2000, 1900, 3*ms, 20*ms)}, Rule{}, 2000, 0, 1900, "", 0},
-		{"one less", []Point{low, stage(2000, 1899, 3*ms, 20*ms)}, Rule{}, 1000, 2000, 1899, "were answered", 0},
+		{"one less", []Point{low, stage(2000, 1899, 3*ms, 20*ms)}, Rule{}, 1000, 2000, 1899, "got a response", 0},
 		{"latency at its limit", []Point{low, stage(2000, 2000, 3*ms, time.Second)}, Rule{}, 2000, 0, 2000, "", 0},
 		// From 10 ms to 1 s is half of the way from 10 ms to 100 s, by factors.
 		{"latency", []Point{low, stage(3000, 2990, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "intended p99 was 1m40s", 0},

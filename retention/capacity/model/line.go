@@ -53,7 +53,7 @@ func LinearFrom(idle float64, points []Point) (Line, error) {
 	x := column(points, func(p *Point) float64 { return p.Rate })
 	y := column(points, func(p *Point) float64 { return p.ServerCPU - idle })
 	solved, ok := leastSquares([][]float64{x}, y)
-	f.demand(ok, "points", "a line from rest needs a point with a rate")
+	f.demand(ok, "points", "at least one point must have a rate above 0")
 	if err := f.err(); err != nil {
 		return Line{}, err
 	}
@@ -72,7 +72,7 @@ func lineOf(points []Point, of func(*Point) float64) (Line, error) {
 // fitLine names what x is, for errors.
 func fitLine(setting, what string, x, y []float64) (Line, error) {
 	var f faults
-	f.demand(distinct(x) >= 2, setting, "a line needs two different %s, and there are %d", what, distinct(x))
+	f.demand(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
 	if f != nil {
 		return Line{}, f.err()
 	}
@@ -83,7 +83,7 @@ func fitLine(setting, what string, x, y []float64) (Line, error) {
 		mean += y[i] / float64(len(y))
 	}
 	solved, ok := leastSquares([][]float64{ones, x}, y)
-	f.demand(ok, setting, "%s are too near each other for a line", what)
+	f.demand(ok, setting, "%s are too close together for a linear fit", what)
 	if f != nil {
 		return Line{}, f.err()
 	}
@@ -175,9 +175,9 @@ func Share(server, generator *Line, cores, utilisation float64) (Stop, bool) {
 
 // String is the line with what it is worth.
 func (l *Line) String() string {
-	worth := "exact by construction, so nothing is known about its error"
+	worth := "exact fit, so the error is unknown"
 	if l.Determined {
-		worth = fmt.Sprintf("R² %.3f, ± %.2f µs, %d beyond what it needs", l.R2, l.SlopeError*1e6, l.Freedom)
+		worth = fmt.Sprintf("R² %.3f, ± %.2f µs, %d degrees of freedom", l.R2, l.SlopeError*1e6, l.Freedom)
 	}
-	return fmt.Sprintf("%.3f cores + %.2f µs a claim (%s)", l.Intercept, l.MicrosecondsPerClaim(), worth)
+	return fmt.Sprintf("%.3f cores + %.2f µs per claim (%s)", l.Intercept, l.MicrosecondsPerClaim(), worth)
 }

@@ -26,7 +26,7 @@ func InFlight(perSecond float64, latency time.Duration) (float64, error) {
 func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
 	var f faults
 	f.within("in_flight", inFlight, 0, rateMax)
-	f.demand(latency > 0 && latency <= latencyMax, "latency", "%v is not within 0-%v, 0 excluded", latency, latencyMax)
+	f.demand(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
 	if err := f.err(); err != nil {
 		return 0, err
 	}
@@ -52,8 +52,9 @@ type Pool struct {
 func (p Pool) Connections() (int, error) {
 	p.Headroom = cmp.Or(p.Headroom, HeadroomDefault)
 	var f faults
-	f.demand(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v is not within 0-%v, or missing", p.TripsPerSecond, rateMax)
-	f.demand(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v is not within 0-%v, or missing", p.TripTime, latencyMax)
+	f.demand(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v must be above 0 and at most %v",
+		p.TripsPerSecond, rateMax)
+	f.demand(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v must be above 0 and at most %v", p.TripTime, latencyMax)
 	f.within("headroom", p.Headroom, 1, 100)
 	if err := f.err(); err != nil {
 		return 0, err
@@ -67,7 +68,8 @@ func (p Pool) Arithmetic() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%.0f trips/s × %v × %.2f = %d connections", p.TripsPerSecond, p.TripTime, cmp.Or(p.Headroom, HeadroomDefault), n), nil
+	return fmt.Sprintf("%.0f store calls/s × %v × %.2f = %d connections",
+		p.TripsPerSecond, p.TripTime, cmp.Or(p.Headroom, HeadroomDefault), n), nil
 }
 
 // QueueBound is how many may wait, so that the last of them waits no longer than

@@ -53,7 +53,7 @@ type Point struct {
 // *size.SettingError and names what it is about: points[2].rate.
 func Check(points []Point) error {
 	var f faults
-	f.demand(len(points) <= pointsMax, "points", "%d are more than %d", len(points), pointsMax)
+	f.demand(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
 	if f != nil {
 		return f.err()
 	}

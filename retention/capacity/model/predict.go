@@ -92,9 +92,9 @@ type Prediction struct {
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
 	var f faults
-	f.demand(a.Cores >= least && a.Cores <= coresMax, "cores", "%v is not within %v-%d, or missing", a.Cores, least, coresMax)
-	f.demand(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v is not within 0-1, 0 excluded", a.Utilisation)
-	f.demand(a.Spread > 0 && a.Spread < 1, "spread", "%v is not within 0-1, both excluded", a.Spread)
+	f.demand(a.Cores >= least && a.Cores <= coresMax, "cores", "%v is not within %v-%d", a.Cores, least, coresMax)
+	f.demand(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v must be above 0 and at most 1", a.Utilisation)
+	f.demand(a.Spread > 0 && a.Spread < 1, "spread", "%v must be above 0 and below 1", a.Spread)
 	f.measured("claims_per_batch_max", a.ClaimsPerBatchMax, rateMax)
 	cost, err := FitCost(points, a.Idle, a.By)
 	if err != nil {
@@ -105,10 +105,12 @@ func Predict(points []Point, a Assumption) (Prediction, error) {
 	}
 	a.By = cost.By
 	p := Prediction{Assumption: a, Cost: cost}
-	f.demand(p.spare() > 0, "cores", "%.3f × %.2f are less than the server uses at rest, %.3f", a.Cores, a.Utilisation, cost.Idle)
+	f.demand(p.spare() > 0, "cores", "%.3f cores × %.2f utilisation is less than the %.3f cores that an idle server uses",
+		a.Cores, a.Utilisation, cost.Idle)
 	if a.By != BatchNone {
 		p.Gather = fitGather(points, a.By)
-		f.demand(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max", "%v is less than was measured, %.1f", a.ClaimsPerBatchMax, p.Gather.Most)
+		f.demand(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max",
+			"%v is less than the measured %.1f", a.ClaimsPerBatchMax, p.Gather.Most)
 	}
 	if f != nil {
 		return Prediction{}, f.err()
@@ -190,13 +192,16 @@ func (p *Prediction) note(points int) {
 		}
 	}
 	c := &p.Cost
-	say(!p.Measured, "%d points fit %d coefficients exactly: ± %.0f %% is stated, not measured", points, points-c.Freedom, 100*p.Assumption.Spread)
-	say(c.Idle == 0, "cost at rest came out as, or was taken for, nothing")
-	say(c.By == BatchNone, "batches were not measured: a claim is taken to cost the same at every rate, and the true rate is likely higher")
-	say(c.By != BatchNone && !c.Split, "the points do not tell the cost of a claim from that of one of the %s: batches are held at %.1f claims, and the true rate is likely higher; measure with batches of other sizes", c.By, p.Gather.Most)
-	say(c.Split && c.ClaimError > c.Claim/4, "the cost of a claim is known to ± %.0f %% only: measure more windows", 100*c.ClaimError/c.Claim)
-	say(p.Basis == BasisFull && p.ClaimsPerBatch > 4*p.Gather.Most, "full batches are %.0f times the largest that were measured", p.ClaimsPerBatch/p.Gather.Most)
-	say(p.Extrapolated > 4, "the rate is %.0f times the highest that was measured", p.Extrapolated)
+	say(!p.Measured, "%d points fit %d coefficients exactly, so the error of ± %.0f %% is assumed, not measured",
+		points, points-c.Freedom, 100*p.Assumption.Spread)
+	say(c.Idle == 0, "idle CPU use was measured or assumed to be zero")
+	say(c.By == BatchNone, "batches were not measured, so a claim is assumed to cost the same at every rate; the true rate is likely higher")
+	say(c.By != BatchNone && !c.Split, "the data cannot separate the cost per claim from the cost of %s, "+
+		"so batches are fixed at %.1f claims and the true rate is likely higher; measure with other batch sizes", c.By, p.Gather.Most)
+	say(c.Split && c.ClaimError > c.Claim/4, "the cost per claim is only known to ± %.0f %%; measure more windows", 100*c.ClaimError/c.Claim)
+	say(p.Basis == BasisFull && p.ClaimsPerBatch > 4*p.Gather.Most, "full batches are %.0f times the largest measured batch",
+		p.ClaimsPerBatch/p.Gather.Most)
+	say(p.Extrapolated > 4, "the rate is %.0f times the highest measured rate", p.Extrapolated)
 }
 
 const unitCores, unitMicroseconds size.Unit = "cores", "µs"
@@ -206,29 +211,30 @@ func (p *Prediction) Arithmetic() string {
 	c := &p.Cost
 	batch := ""
 	if c.Batch > 0 {
-		batch = fmt.Sprintf(" + %.2f µs ÷ %.1f claims in each of %s", c.Batch*1e6, p.ClaimsPerBatch, c.By)
+		batch = fmt.Sprintf(" + %.2f µs ÷ %.1f claims per batch (%s)", c.Batch*1e6, p.ClaimsPerBatch, c.By)
 	}
-	return fmt.Sprintf("(%.2f cores × %.2f − %.3f at rest) ÷ (%.2f µs a claim%s) = %.0f claims/s, %.0f to %.0f",
+	return fmt.Sprintf("(%.2f cores × %.2f − %.3f idle) ÷ (%.2f µs per claim%s) = %.0f claims/s, %.0f to %.0f",
 		p.Assumption.Cores, p.Assumption.Utilisation, c.Idle, c.Claim*1e6, batch, p.Rate, p.Low, p.High)
 }
 
 // Figures explains a prediction.
 func (p *Prediction) Figures() []size.Figure {
-	how := "stated, for want of residuals"
+	how := "assumed, because the fit has no residuals"
 	if p.Measured {
-		how = "95 % by residuals"
+		how = "95 % interval from the residuals"
 	}
 	c := &p.Cost
 	const run = "measured in the run"
 	return []size.Figure{
-		{Name: "cores", Value: p.Assumption.Cores, Unit: unitCores, Why: "what the server has", Source: "as given"},
-		{Name: "utilisation", Value: p.Assumption.Utilisation, Why: "how busy they are at the knee", Source: "as given, or a rule of thumb"},
-		{Name: "idle_cores", Value: c.Idle, Unit: unitCores, Why: "what the server uses at rest", Source: run},
-		{Name: "claim_cost", Value: c.Claim * 1e6, Unit: unitMicroseconds, Why: "CPU of one claim, without its share of a batch", Source: run},
-		{Name: "batch_cost", Value: c.Batch * 1e6, Unit: unitMicroseconds, Why: "CPU of what claims share: " + string(c.By), Source: run},
+		{Name: "cores", Value: p.Assumption.Cores, Unit: unitCores, Why: "cores available to the server", Source: "as given"},
+		{Name: "utilisation", Value: p.Assumption.Utilisation, Why: "CPU utilisation at the knee", Source: "as given, or a rule of thumb"},
+		{Name: "idle_cores", Value: c.Idle, Unit: unitCores, Why: "CPU used by an idle server", Source: run},
+		{Name: "claim_cost", Value: c.Claim * 1e6, Unit: unitMicroseconds, Why: "CPU per claim, excluding the batch cost", Source: run},
+		{Name: "batch_cost", Value: c.Batch * 1e6, Unit: unitMicroseconds, Why: "CPU per batch; batches are " + string(c.By), Source: run},
 		{Name: "claims_per_batch", Value: p.ClaimsPerBatch, Why: "at the knee; " + string(p.Basis), Source: "extrapolated"},
 		{Name: "knee_rate", Value: p.Rate, Unit: size.UnitPerSecond, Why: p.Arithmetic(), Source: "extrapolated"},
-		{Name: "knee_rate_low", Value: p.Low, Unit: size.UnitPerSecond, Why: how + ", and batches no larger than measured", Source: "extrapolated"},
+		{Name: "knee_rate_low", Value: p.Low, Unit: size.UnitPerSecond, Why: how + ", with batches no larger than measured",
+			Source: "extrapolated"},
 		{Name: "knee_rate_high", Value: p.High, Unit: size.UnitPerSecond, Why: how, Source: "extrapolated"},
 	}
 }

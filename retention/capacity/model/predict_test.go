@@ -114,9 +114,9 @@ func TestPredictKnowsWhatItCannotTell(t *testing.T) {
 		rate   float64
 		says   string
 	}{
-		{"batches of one size", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 2000, Calls: 200, ServerCPU: 0.2}}, 9500, "do not tell"},
-		{"calls cost all", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 3000, Calls: 200, ServerCPU: 0.2}}, 0.95 / 1e-3 * 15, "do not tell"},
-		{"cost grows faster than claims", []Point{{Rate: 1000, Calls: 300, ServerCPU: 0.1}, {Rate: 2000, Calls: 350, ServerCPU: 0.3}}, 0.95 * 5e6 / (1000*0.1 + 2000*0.3), "do not tell"},
+		{"batches of one size", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 2000, Calls: 200, ServerCPU: 0.2}}, 9500, "cannot separate"},
+		{"calls cost all", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 3000, Calls: 200, ServerCPU: 0.2}}, 0.95 / 1e-3 * 15, "cannot separate"},
+		{"cost grows faster than claims", []Point{{Rate: 1000, Calls: 300, ServerCPU: 0.1}, {Rate: 2000, Calls: 350, ServerCPU: 0.3}}, 0.95 * 5e6 / (1000*0.1 + 2000*0.3), "cannot separate"},
 		{"no batches", []Point{{Rate: 1000, ServerCPU: 0.1}, {Rate: 2000, ServerCPU: 0.2}}, 9500, "were not measured"},
 	} {
 		p, err := Predict(tt.points, Assumption{Cores: 1, ClaimsPerBatchMax: 1000})
@@ -133,7 +133,7 @@ func TestPredictKnowsWhatItCannotTell(t *testing.T) {
 		t.Fatal(err)
 	}
 	notes := strings.Join(p.Notes, "\n")
-	for _, want := range []string{"stated, not measured", "at rest", "largest that were measured", "highest that was measured"} {
+	for _, want := range []string{"assumed, not measured", "idle CPU", "largest measured batch", "highest measured rate"} {
 		if !strings.Contains(notes, want) {
 			t.Errorf("%q does not say %q", notes, want)
 		}

@@ -93,7 +93,8 @@ func checkLoads(loads []Load) error {
 		f.within(fmt.Sprintf("loads[%d].n", i), l.N, 1, loadMax)
 		f.within(fmt.Sprintf("loads[%d].x", i), l.X, least, rateMax)
 	}
-	f.demand(distinct(n) >= loadsMin, "loads", "the law has three coefficients and needs %d different loads; there are %d", loadsMin, distinct(n))
+	f.demand(distinct(n) >= loadsMin, "loads",
+		"the Universal Scalability Law has three coefficients and needs %d different loads; found %d", loadsMin, distinct(n))
 	return f.err()
 }
 

@@ -56,8 +56,8 @@ func TestPlanRetention(t *testing.T) {
 	f, plans := planning(t)
 	got := f.do("plan", "retention", "orders", "--tenant", "shop", "--upstream-window", "1d")
 	for _, line := range []string{
-		"verdict LENGTHEN because", "redelivery window 4h 5h", "retention 8h 10h", "redeliveries 7 since 2026-11-30T12:00:00Z, by all servers",
-		"99.9 % within 1h", "oldest 5h", "after the window 1", "too old 2", "beyond the horizon 1h", "too old for the past 3", "under 2s 6", "more 1", "note: mind this",
+		"verdict LENGTHEN because", "redelivery window 4h 5h", "retention 8h 10h", "redeliveries 7 since 2026-11-30T12:00:00Z, counted by all servers",
+		"99.9 % within 1h", "longest delay 5h", "after the window 1", "too old 2", "too old by up to 1h", "too old (earlier limit) 3", "under 2s 6", "longer 1", "note: mind this",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(got.Stdout), " "), line) {
 			t.Errorf("no %q in\n%s%s", line, got.Stdout, got.Stderr)
@@ -77,9 +77,9 @@ func TestPlanRetentionWords(t *testing.T) {
 	t.Parallel()
 	f, plans := planning(t)
 	plans.plan.Redeliveries.Shared, plans.plan.Declared = false, false
-	f.do("plan", "retention", "orders").Want(t, exit.OK, "by this server, since its start", "")
+	f.do("plan", "retention", "orders").Want(t, exit.OK, "by this server since it started", "")
 	plans.plan.Redeliveries = nil
-	f.do("plan", "retention", "orders").Want(t, exit.OK, "nothing was seen under this policy", "")
+	f.do("plan", "retention", "orders").Want(t, exit.OK, "no redeliveries were observed", "")
 	f.do("plan", "retention", "orders").Want(t, exit.OK, "not declared", "")
 	plans.fail = refusal(warifuv1.Reason_REASON_NOT_FOUND)
 	f.do("plan", "retention", "orders").Want(t, exit.NotFound, "", "refused")

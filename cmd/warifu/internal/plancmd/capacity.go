@@ -37,38 +37,39 @@ const outputMarkdown = "markdown"
 func newPlanCapacity(sys *system.System) *cobra.Command {
 	var f capacityFlags
 	cmd := &cobra.Command{
-		Use: "capacity", Short: "What to buy for a load, from what a load test measured", Args: cobra.NoArgs,
-		Long: `Works out servers, memory, disk, IOPS, connections, sweep rate and filter for a
-peak, from the report of 'warifu loadtest run' (loadtest/scenarios/calibrate.yaml
-is made for it), the retention formulas (docs/retention.md), and the ratios that
-CockroachDB's makers publish. Every figure has its arithmetic beside it, and says
-whether it was measured or is extrapolated.
+		Use: "capacity", Short: "Plan servers, memory and disk from a load test report", Args: cobra.NoArgs,
+		Long: `Calculate the servers, memory, disk, IOPS, database connections, sweep rate and
+filter size that a peak load needs. The peak is in claims per second and includes
+duplicates. The cost of completing those claims is included.
 
-A peak is claims a second, duplicates included. Completions come with them.`,
+The plan uses a report from 'warifu loadtest run', the sizing formulas, and the
+ratios that Cockroach Labs publishes. Create the report with the scenario
+loadtest/scenarios/calibrate.yaml. Each figure shows its calculation and whether
+it was measured or extrapolated. See docs/capacity.md.`,
 		Example: `  warifu plan capacity --from report.json --peak 20000 --peak-factor 4 --retention 14d
   warifu plan capacity --from report.json --peak 20000 --window 7d --store cockroachdb -o markdown`,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.from, "from", "", "the report of a load test (JSON)")
-	flags.StringVarP(&f.out, "output", "o", output.Table, "table, json, yaml or markdown")
-	flags.Float64Var(&f.demand.Peak, "peak", 0, "claims a second at the busiest moment")
-	flags.Float64Var(&f.demand.PeakFactor, "peak-factor", 0, "peak ÷ average; 0: 3")
-	flags.Float64Var(&f.duplicates, "duplicates", 0, "share of claims that are redeliveries, 0-1; default: as measured")
-	flags.Var(daysFlag{&f.demand.Retention}, "retention", "how long events are remembered")
-	flags.Var(daysFlag{&f.window}, "window", "the redelivery window, in the place of --retention: twice as long")
-	flags.Var(daysFlag{&f.demand.SweepGrace}, "sweep-grace", "how long expired records stay at least; default 1h")
-	flags.Float64Var(&f.result, "result-bytes", 0, "of a stored result on average; default: as measured")
-	flags.StringVar(&f.demand.Store, "store", "", "embedded, postgresql or cockroachdb; default: the load test's")
-	flags.Float64Var(&f.demand.RecordBytes, "record-bytes", 0, "what a record takes without its result; 0: as measured")
-	flags.IntVar(&f.demand.Copies, "copies", 0, "that the store keeps; 0: 1, and 3 for cockroachdb")
-	flags.Float64Var(&f.demand.Overhead, "overhead", 0, "1-100: what is not compacted yet; 0: 1.5")
-	flags.Float64Var(&f.demand.FalsePositives, "false-positives", 0, "share of new keys that the filter takes for seen; 0: 0.01")
-	flags.Float64Var(&f.demand.VCPUsPerReplica, "vcpus-per-replica", 0, "the size of a server; 0: 4")
-	flags.Float64Var(&f.demand.Utilisation, "utilisation", 0, "how busy cores may be at peak; 0: 0.6")
-	flags.IntVar(&f.spare, "spare", 0, "servers that may be gone at peak; default 1, and 0 for embedded")
-	flags.Float64Var(&f.databaseUS, "database-cpu", 0, "µs of the database's CPU for a claim; 0: as measured")
-	flags.Var(daysFlag{&f.demand.TripTime}, "trip-time", "how long a call of the database takes where it will run; 0: as measured")
-	flags.IntVar(&f.demand.VCPUsPerNode, "vcpus-per-node", 0, "the size of a node of the database; 0: 8")
+	flags.StringVar(&f.from, "from", "", "JSON report from 'warifu loadtest run' (required)")
+	flags.StringVarP(&f.out, "output", "o", output.Table, "output format: table, json, yaml or markdown")
+	flags.Float64Var(&f.demand.Peak, "peak", 0, "claims per second at peak, including duplicates (required)")
+	flags.Float64Var(&f.demand.PeakFactor, "peak-factor", 0, "ratio of peak to average load (default 3)")
+	flags.Float64Var(&f.duplicates, "duplicates", 0, "fraction of claims that are redeliveries, from 0 to below 1 (default: as measured)")
+	flags.Var(daysFlag{&f.demand.Retention}, "retention", "how long records are kept (required unless --window is set)")
+	flags.Var(daysFlag{&f.window}, "window", "redelivery window; sets the retention to twice this value if --retention is not set")
+	flags.Var(daysFlag{&f.demand.SweepGrace}, "sweep-grace", "minimum time that expired records are kept before deletion (default 1h)")
+	flags.Float64Var(&f.result, "result-bytes", 0, "average size of a stored result in bytes (default: as measured)")
+	flags.StringVar(&f.demand.Store, "store", "", "store to plan for: embedded, postgresql or cockroachdb (default: the store in the report)")
+	flags.Float64Var(&f.demand.RecordBytes, "record-bytes", 0, "size of a record without its result, in bytes (default: as measured)")
+	flags.IntVar(&f.demand.Copies, "copies", 0, "number of copies that the store keeps (default 1, or 3 for cockroachdb)")
+	flags.Float64Var(&f.demand.Overhead, "overhead", 0, "disk multiplier for data that is not yet compacted, 1-100 (default 1.5)")
+	flags.Float64Var(&f.demand.FalsePositives, "false-positives", 0, "false positive rate of the Bloom filter (default 0.01)")
+	flags.Float64Var(&f.demand.VCPUsPerReplica, "vcpus-per-replica", 0, "vCPUs per server (default 4)")
+	flags.Float64Var(&f.demand.Utilisation, "utilisation", 0, "target CPU utilisation at peak, 0.05-0.95 (default 0.6)")
+	flags.IntVar(&f.spare, "spare", 0, "number of servers that may be down at peak (default 1, or 0 for embedded)")
+	flags.Float64Var(&f.databaseUS, "database-cpu", 0, "database CPU time per claim in microseconds (default: as measured)")
+	flags.Var(daysFlag{&f.demand.TripTime}, "trip-time", "latency of one database call in production (default: as measured)")
+	flags.IntVar(&f.demand.VCPUsPerNode, "vcpus-per-node", 0, "vCPUs per database node (default 8)")
 	_ = cmd.RegisterFlagCompletionFunc("store", cobra.FixedCompletions([]string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity.StoreCockroachDB}, cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{output.Table, output.JSON, output.YAML, outputMarkdown}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return f.run(sys, cmd) }
@@ -82,11 +83,11 @@ func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
 	out := output.Flag{Format: f.out}
 	if f.out != outputMarkdown {
 		if err := out.Validate(); err != nil {
-			return exit.Usagef("--output %q: it is one of table, json, yaml, markdown", f.out)
+			return exit.Usagef("invalid --output %q; use one of table, json, yaml, markdown", f.out)
 		}
 	}
 	if f.from == "" {
-		return exit.Usagef("--from is missing: the report of `warifu loadtest run`, JSON")
+		return exit.Usagef("--from is missing; give the JSON report from `warifu loadtest run`")
 	}
 	f.take(cmd)
 	r, err := loadcmd.ReadWholeReport(f.from)
@@ -147,20 +148,20 @@ func unjoined(err error) []error {
 }
 
 func tableOfCapacity(w io.Writer, p *capacity.Plan) {
-	output.Row(w, "BUY", "")
+	output.Row(w, "SUMMARY", "")
 	for _, line := range p.Summary() {
 		output.Row(w, line[0], line[1])
 	}
 	for _, s := range p.Sections {
 		output.Row(w, "")
-		output.Row(w, strings.ToUpper(s.Name), "VALUE", "BASIS", "HOW")
+		output.Row(w, strings.ToUpper(s.Name), "VALUE", "BASIS", "CALCULATION")
 		for _, f := range s.Figures {
 			output.Row(w, f.Name, capacity.Amount(f.Value, string(f.Unit)), string(f.Basis), output.Plain(f.Why))
 		}
 	}
 	if len(p.Warnings) > 0 {
 		output.Row(w, "")
-		output.Row(w, "MIND")
+		output.Row(w, "WARNINGS")
 		for _, text := range p.Warnings {
 			output.Row(w, output.Plain(text))
 		}

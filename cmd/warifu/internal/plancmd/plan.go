@@ -24,7 +24,10 @@ import (
 // Command returns `warifu plan`.
 func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "plan", Short: "Work out windows, retention and sizes", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "plan", Short: "Plan redelivery windows, retention, storage and capacity",
+		GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: `  warifu plan window sqs --message-retention 4d
+  warifu plan size --events-per-second 1000 --retention 8d`,
 	}
 	cmd.AddCommand(newPlanWindow(sys), newPlanSize(sys), newPlanRetention(sys), newPlanCapacity(sys))
 	return cmd

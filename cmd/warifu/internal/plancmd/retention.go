@@ -18,19 +18,23 @@ func newPlanRetention(sys *system.System) *cobra.Command {
 	var out output.Flag
 	upstream := &warifuv1.PlanWindowRequest_Duration{}
 	cmd := &cobra.Command{
-		Use: "retention CONSUMER", Short: "How much of its window a consumer uses, and whether it should be another; asks the server",
+		Use: "retention CONSUMER", Short: "Recommend a consumer's window and retention from observed redeliveries",
 		Args: cobra.ExactArgs(1), ValidArgsFunction: remote.CompleteFirst(remote.CompleteConsumers),
-		Long: `Shows how long after their first claim events of a consumer came again, and what
-follows for its window. Less is recommended only after a thousand redeliveries and
-a whole window of watching, with twice the headroom, and never less than the window
-of the upstream where that is given ('warifu plan window' works it out). One
-redelivery that came after the window is enough to recommend more. The API key has
-to have the scope read.`,
+		Long: `Show how long after their first claim a consumer's events were redelivered, and
+recommend a redelivery window and retention. This command queries the server and
+needs an API key with the read scope.
+
+One redelivery after the window is enough to recommend a longer window. A shorter
+window is recommended only after 1,000 redeliveries and one full window of
+observation. It is at least twice the 99.9th percentile of the observed delays,
+and at least --upstream-window, which 'warifu plan window' calculates.`,
+		Example: `  warifu plan retention orders
+  warifu plan retention orders --upstream-window 4d12h -o json`,
 	}
 	remote.Bind(sys, cmd)
 	remote.BindTenant(cmd)
 	out.Bind(cmd)
-	cmd.Flags().Var(spanFlag{&upstream.Duration}, "upstream-window", "the window that the upstream's settings come to; default: not known")
+	cmd.Flags().Var(spanFlag{&upstream.Duration}, "upstream-window", "redelivery window of the upstream; the recommendation is never shorter")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := out.Validate(); err != nil {
 			return err
@@ -55,12 +59,12 @@ to have the scope read.`,
 func tableOfRetention(w io.Writer, res *warifuv1.PlanRetentionResponse) {
 	name := output.Plain(res.GetConsumer())
 	if !res.GetDeclared() {
-		name += " (not declared: with all others that are not)"
+		name += " (not declared; the figures cover all undeclared consumers)"
 	}
 	output.Row(w, "consumer", name)
 	output.Row(w, "verdict", output.Enum(res.GetVerdict(), "RETENTION_VERDICT_"), output.Plain(res.GetWhy()))
 	output.Row(w, "")
-	output.Row(w, "", "IN FORCE", "RECOMMENDED")
+	output.Row(w, "", "CURRENT", "RECOMMENDED")
 	output.Row(w, "redelivery window", spanText(res.GetWindow()), spanText(res.GetRecommendedWindow()))
 	output.Row(w, "retention", spanText(res.GetRetention()), spanText(res.GetRecommendedRetention()))
 	tableOfRedeliveries(w, res.GetRedeliveries())
@@ -74,30 +78,30 @@ func tableOfRetention(w io.Writer, res *warifuv1.PlanRetentionResponse) {
 
 func tableOfRedeliveries(w io.Writer, seen *warifuv1.Redeliveries) {
 	if output.Row(w, ""); seen == nil {
-		output.Row(w, "nothing was seen under this policy")
+		output.Row(w, "no redeliveries were observed under this policy")
 		return
 	}
 	by := "all servers"
 	if !seen.GetShared() {
-		by = "this server, since its start"
+		by = "this server since it started"
 	}
-	output.Row(w, "redeliveries", fmt.Sprint(seen.GetTotal()), "since "+output.Time(seen.GetSince())+", by "+by)
-	output.Row(w, "half within", spanText(seen.GetP50()))
+	output.Row(w, "redeliveries", fmt.Sprint(seen.GetTotal()), "since "+output.Time(seen.GetSince())+", counted by "+by)
+	output.Row(w, "50 % within", spanText(seen.GetP50()))
 	output.Row(w, "99 % within", spanText(seen.GetP99()))
 	output.Row(w, "99.9 % within", spanText(seen.GetP999()))
-	output.Row(w, "oldest", spanText(seen.GetOldest()))
+	output.Row(w, "longest delay", spanText(seen.GetOldest()))
 	output.Row(w, "after the window", fmt.Sprint(seen.GetAfterWindow()))
 	output.Row(w, "too old", fmt.Sprint(seen.GetTooOld()))
 	if seen.GetTooOld() > 0 {
-		output.Row(w, "beyond the horizon", spanText(seen.GetTooOldBeyond()), "the oldest of them")
+		output.Row(w, "too old by up to", spanText(seen.GetTooOldBeyond()), "time past the age limit")
 	}
 	if n := seen.GetTooOldForThePast(); n > 0 {
-		output.Row(w, "too old for the past", fmt.Sprint(n), "retention was shorter then, or the store was restored")
+		output.Row(w, "too old (earlier limit)", fmt.Sprint(n), "caused by an earlier, shorter retention or by a restore")
 	}
 	output.Row(w, "")
 	output.Row(w, "AGE", "REDELIVERIES")
 	for _, b := range seen.GetBuckets() {
-		age := "more"
+		age := "longer"
 		if b.GetUpTo() != nil {
 			age = "under " + spanText(b.GetUpTo())
 		}

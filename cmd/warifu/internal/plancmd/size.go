@@ -19,33 +19,36 @@ func newPlanSize(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var store string
 	cmd := &cobra.Command{
-		Use: "size", Short: "How many keys are remembered, and what they take", Args: cobra.NoArgs,
-		Long: `Works out how many keys are remembered, what they take on disk, how large a filter
-is and how fast a sweep has to be; and, with --in-per-second, what waits in a
-queue that takes in more than it gives out. What a record takes is measured for
-the embedded store and for PostgreSQL; -o json says how. The formulas are in
-docs/retention.md.`,
+		Use: "size", Short: "Estimate the number of stored keys and the space they need", Args: cobra.NoArgs,
+		Long: `Estimate the number of stored keys, their disk space, the size of the Bloom filter
+and the required sweep rate. With --in-per-second, also estimate the backlog of a
+queue that fills faster than it drains.
+
+The default record size was measured on the embedded store and on PostgreSQL.
+CockroachDB uses the PostgreSQL figure. The formulas are in docs/retention.md.`,
+		Example: `  warifu plan size --events-per-second 1000 --retention 36d --store postgresql
+  warifu plan size --in-per-second 1200 --out-per-second 1000 --duration 10m --message-bytes 1024`,
 	}
 	out.Bind(cmd)
 	f := cmd.Flags()
-	f.Float64Var(&m.EventsPerSecond, "events-per-second", 0, "distinct events")
-	f.Var(spanFlag{&m.Retention}, "retention", "how long keys are remembered")
-	f.Var(spanFlag{&m.SweepGrace}, "sweep-grace", "how long expired records stay at least; default 1h")
-	f.StringVar(&store, "store", "embedded", "embedded, postgresql or cockroachdb")
-	f.Float64Var(&m.RecordBytes, "record-bytes", 0, "what a record takes, results left out; 0: what was measured for the store")
-	f.Float64Var(&m.ResultBytes, "result-bytes", 0, "what results add on average")
-	f.Uint32Var(&m.Replication, "replication", 0, "copies; 0: 1, and 3 for cockroachdb")
-	f.Float64Var(&m.Overhead, "overhead", 0, "1-100; 0: 1.5")
-	f.Float64Var(&m.FalsePositives, "false-positives", 0, "share of new keys that the filter takes for seen; 0: 0.01")
-	f.Float64Var(&backlog.InPerSecond, "in-per-second", 0, "what a queue takes in")
-	f.Float64Var(&backlog.OutPerSecond, "out-per-second", 0, "what it gives out")
-	f.Var(spanFlag{&backlog.Duration}, "duration", "for how long it takes in more")
-	f.Float64Var(&backlog.MessageBytes, "message-bytes", 0, "of one message that waits")
+	f.Float64Var(&m.EventsPerSecond, "events-per-second", 0, "distinct events per second")
+	f.Var(spanFlag{&m.Retention}, "retention", "how long records are kept")
+	f.Var(spanFlag{&m.SweepGrace}, "sweep-grace", "minimum time that expired records are kept before deletion (default 1h)")
+	f.StringVar(&store, "store", "embedded", "store to plan for: embedded, postgresql or cockroachdb")
+	f.Float64Var(&m.RecordBytes, "record-bytes", 0, "size of a record without its result, in bytes (default: the store's reference size)")
+	f.Float64Var(&m.ResultBytes, "result-bytes", 0, "average size of a stored result in bytes")
+	f.Uint32Var(&m.Replication, "replication", 0, "number of copies that the store keeps (default 1, or 3 for cockroachdb)")
+	f.Float64Var(&m.Overhead, "overhead", 0, "disk multiplier for data that is not yet compacted, 1-100 (default 1.5)")
+	f.Float64Var(&m.FalsePositives, "false-positives", 0, "false positive rate of the Bloom filter (default 0.01)")
+	f.Float64Var(&backlog.InPerSecond, "in-per-second", 0, "backlog estimate: messages that enter the queue per second")
+	f.Float64Var(&backlog.OutPerSecond, "out-per-second", 0, "backlog estimate: messages that leave the queue per second")
+	f.Var(spanFlag{&backlog.Duration}, "duration", "backlog estimate: how long these rates last")
+	f.Float64Var(&backlog.MessageBytes, "message-bytes", 0, "backlog estimate: size of one message in bytes")
 	_ = cmd.RegisterFlagCompletionFunc("store", cobra.FixedCompletions([]string{"embedded", "postgresql", "cockroachdb"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		value, known := warifuv1.PlanStore_value["PLAN_STORE_"+strings.ToUpper(store)]
 		if m.Store = warifuv1.PlanStore(value); !known || value == 0 {
-			return exit.Usagef("--store %q: it is one of embedded, postgresql, cockroachdb", store)
+			return exit.Usagef("invalid --store %q; use one of embedded, postgresql, cockroachdb", store)
 		}
 		if f.Changed("in-per-second") || f.Changed("out-per-second") || f.Changed("duration") || f.Changed("message-bytes") {
 			m.Backlog = backlog
@@ -56,7 +59,7 @@ docs/retention.md.`,
 }
 
 func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
-	output.Row(w, "FIGURE", "VALUE", "", "WHY")
+	output.Row(w, "FIGURE", "VALUE", "", "EXPLANATION")
 	for _, f := range res.GetFigures() {
 		output.Row(w, f.GetName(), strings.TrimSpace(figure(f.GetValue())+" "+f.GetUnit()), scaled(f), f.GetWhy())
 	}
