@@ -9,34 +9,35 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// Config says how an inbox is kept.
+// Config configures an [Inbox]. Only RedeliveryWindow is required.
 type Config struct {
-	// Table is the name of the table that [DDL] creates, with its schema or
-	// without ("app.seen"); [DefaultTable] when empty.
+	// Table is the name that was passed to [DDL]. It may include a schema, as in
+	// "app.seen". Default: [DefaultTable].
 	Table string
-	// RedeliveryWindow is how long after the first delivery an event can still be
-	// delivered again, redrives of dead letters included: 1 s to 400 d. There is
-	// no default, because nobody else knows it; `warifu plan window` works it out.
+	// RedeliveryWindow is how long after its first delivery an event can arrive
+	// again, including dead-letter redrives. It must be between 1 s and 400 days.
+	// The command "warifu plan window" calculates it from your broker's settings.
 	RedeliveryWindow time.Duration
-	// Retention is how long an event is remembered at least; not less than
-	// RedeliveryWindow. Default: twice that. Raised later, it does not bring back
-	// what the sweep has deleted by then.
+	// Retention is the minimum time for which a record is kept. It must be between
+	// RedeliveryWindow and 800 days. Raising it does not restore deleted records.
+	// Default: twice RedeliveryWindow.
 	Retention time.Duration
-	// MaxBody is the largest body that is stored, in bytes; of a larger one the
-	// outcome alone is, with [warifu.TooLarge]. Default 256 KiB, at most 16 MiB.
+	// MaxBody is the largest result body to store, in bytes, up to 16 MiB. For a larger
+	// body, the inbox stores the outcome and marks the body as [warifu.TooLarge].
+	// Default: 256 KiB.
 	MaxBody int
-	// UndoRejected undoes what a handler changed before it rejected its event, by a
-	// savepoint, for two more statements an event. Without it a handler that
-	// rejects must not have changed anything.
+	// UndoRejected rolls back a handler's changes if it rejects the event. It uses a
+	// savepoint, which costs two more statements per event. If it is false, a handler
+	// must not make changes before it rejects an event.
 	UndoRejected bool
-	// Attempts is how often [Run] runs a transaction at most, 1-100. Default 10.
+	// Attempts is how many times [Run] tries a transaction, from 1 to 100. Default: 10.
 	Attempts int
-	// SweepEvery is the pause between two rounds of RunSweeper. Default 1 min.
+	// SweepEvery is the interval between the sweeps of RunSweeper. Default: 1 minute.
 	SweepEvery time.Duration
-	// SweepBatch is how many records one statement of RunSweeper deletes at most,
-	// 1-10,000. Default 500.
+	// SweepBatch is the maximum number of records that RunSweeper deletes in one
+	// statement, from 1 to 10,000. Default: 500.
 	SweepBatch int
-	// Logger hears of sweeps that failed. Default: slog.Default().
+	// Logger receives a warning for each failed sweep. Default: slog.Default().
 	Logger *slog.Logger
 }
 
@@ -82,19 +83,19 @@ func (c *Config) validate() error {
 		}
 	}
 	add(c.RedeliveryWindow >= windowMin && c.RedeliveryWindow <= windowMax,
-		"RedeliveryWindow %s: give how long the upstream can deliver an event again, %s to 400d", c.RedeliveryWindow, windowMin)
+		"RedeliveryWindow %s must be between %s and 400d; set it to how long the source can redeliver an event", c.RedeliveryWindow, windowMin)
 	add(c.Retention >= c.RedeliveryWindow,
-		"Retention %s is shorter than the redelivery window of %s: a late redelivery would run again", c.Retention, c.RedeliveryWindow)
-	add(c.Retention <= 2*windowMax, "Retention %s: at most 800d", c.Retention)
-	add(c.MaxBody >= 1 && c.MaxBody <= maxBodyMax, "MaxBody %d: 1 to %d bytes", c.MaxBody, maxBodyMax)
-	add(c.Attempts >= 1 && c.Attempts <= attemptsMax, "Attempts %d: 1 to %d", c.Attempts, attemptsMax)
-	add(c.SweepEvery >= time.Millisecond, "SweepEvery %s: at least 1ms", c.SweepEvery)
-	add(c.SweepBatch >= 1 && c.SweepBatch <= sweepBatchMax, "SweepBatch %d: 1 to %d", c.SweepBatch, sweepBatchMax)
+		"Retention %s is shorter than the redelivery window of %s, so a late redelivery would run again", c.Retention, c.RedeliveryWindow)
+	add(c.Retention <= 2*windowMax, "Retention %s must be at most 800d", c.Retention)
+	add(c.MaxBody >= 1 && c.MaxBody <= maxBodyMax, "MaxBody %d must be between 1 and %d bytes", c.MaxBody, maxBodyMax)
+	add(c.Attempts >= 1 && c.Attempts <= attemptsMax, "Attempts %d must be between 1 and %d", c.Attempts, attemptsMax)
+	add(c.SweepEvery >= time.Millisecond, "SweepEvery %s must be at least 1ms", c.SweepEvery)
+	add(c.SweepBatch >= 1 && c.SweepBatch <= sweepBatchMax, "SweepBatch %d must be between 1 and %d", c.SweepBatch, sweepBatchMax)
 	return errors.Join(errs...)
 }
 
-// New returns an inbox, or everything that is wrong with its configuration. It
-// starts nothing and asks no database.
+// New validates c and returns an inbox. The error lists every invalid setting. New
+// does not access the database or start any goroutines.
 func New(c Config) (*Inbox, error) {
 	c.fill()
 	if err := c.validate(); err != nil {

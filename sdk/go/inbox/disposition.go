@@ -13,10 +13,10 @@ type handled struct{ cause error }
 func (e *handled) Error() string { return e.cause.Error() }
 func (e *handled) Unwrap() error { return e.cause }
 
-// Disposition says what to do with the message of an event after [Run], or after
-// Apply and the end of its transaction, returned r and err: as
-// [warifu.DispositionOf], with this package's own errors. A commit that failed is
-// the caller's error, and is nacked.
+// Disposition returns what to do with a message, given the result and error of [Run],
+// or of [Inbox.Apply] and the commit that followed it. It extends
+// [warifu.DispositionOf] to this package's errors. If your commit fails, pass its
+// error with a zero Result, and the action is a nack.
 func Disposition(r warifu.Result, err error) warifu.Action {
 	if r.Accepted || err == nil || isHandled(err) {
 		return warifu.DispositionOf(r, err)

@@ -1,7 +1,7 @@
-// Package inbox makes the effect of an event and the note that it happened one
-// transaction of the caller's own database. It needs no server: [Inbox.Apply]
-// writes one row beside the caller's changes, and every later delivery of the same
-// event is answered with what that row keeps.
+// Package inbox deduplicates events in your own database, without a Warifu server.
+// [Inbox.Apply] writes a record of the event in the same transaction as the
+// handler's changes. Later deliveries of the event get the stored outcome and do
+// not run the handler.
 //
 //	db := sqltx.PostgresDB(pool) // or PostgresSQLDB(db, nil), or SQLiteDB(db)
 //	result, err := inbox.Run(ctx, in, db, event, func(ctx context.Context, tx pgx.Tx) (warifu.Completion, error) {
@@ -12,74 +12,81 @@
 //		ack()
 //	}
 //
-// # What is promised
+// # Guarantees
 //
-// Of what a handler changes through the transaction it was given, and of nothing
-// else: it is committed exactly once for each event, as long as the event is
-// remembered, together with its outcome. Processes that are killed, replies that
-// are lost and deliveries at the same time change nothing about that, because the
-// database commits the row and the effect together or neither.
+// The changes that a handler makes through its transaction are committed exactly
+// once per event, for as long as the event's record is retained. The database
+// commits the changes and the record atomically, so this holds despite crashes, lost
+// responses and concurrent deliveries. Effects outside the transaction are not
+// covered.
 //
-//	what the handler does                      how often it happens
-//	changes rows through tx                    once, with the record
-//	rejects its event, changes nothing         the rejection is recorded once
-//	rejects after changes, UndoRejected        the changes never, the rejection once
-//	rejects after changes, without             the changes once, with the rejection
-//	fails or panics                            never
-//	sends mail, calls an API, other database   once or more: use package outbox,
-//	                                           or an idempotent call
-//	anything, of an event forgotten            again: retention covers the
-//	                                           redelivery window
+//	Handler                                   Result
+//	writes through tx                         committed once, with the record
+//	rejects the event without writing         the rejection is stored once
+//	writes, then rejects, with UndoRejected   only the rejection is committed
+//	writes, then rejects, otherwise           writes and rejection are committed once
+//	returns an error or panics                nothing is committed
+//	has an effect outside tx                  the effect can repeat
 //
-// The promise is the database's: one that loses commits after it has acknowledged
-// them (synchronous_commit=off, a replica promoted too early, a restore) loses
-// record and effect together, and the next delivery makes both again. Effects that
-// have left the database by then are made twice.
+// For an outside effect, such as an email, an API call or a write to another
+// database, use package outbox or make the call idempotent. An event that arrives
+// after its record was deleted runs again, so the retention must cover the
+// redelivery window.
+//
+// The guarantee depends on the database's durability. A database can lose an
+// acknowledged commit with synchronous_commit=off, after promoting a lagging replica,
+// or in a restore. It then loses the record and the changes together, and the next
+// delivery runs the handler again. Any effect that had already left the database
+// happens twice.
 //
 // # Synchronous replication
 //
 // When PostgreSQL's wait for a synchronous standby is cancelled, the commit becomes
-// visible and reports success, although a failover can still lose it. Where
+// visible and reports success, although a failover can still lose it. If
 // synchronous_standby_names is set:
 //
 //   - A duplicate locks the record, so its commit waits for the standby too.
 //   - After its commit, [Run] commits a lock on the record and checks
 //     pg_stat_replication. That costs two short transactions and a second
-//     replication wait. Until the check passes, Run accepts nothing.
+//     replication wait. Run does not accept the event until the check passes.
 //   - Grant the role pg_read_all_stats, so that Run can compare WAL positions.
 //     Otherwise it sees only how many standbys are connected, and misses a stalled
 //     one if another session cancels both waits.
 //   - [Inbox.Apply] cannot see your commit. If commits can be cancelled, call Run
-//     with the same event and handler before you ack.
+//     with the same event and handler before you acknowledge the message.
 //
-// # Two at the same time
+// # Concurrent deliveries
 //
-// The second transaction never sees half of the first one.
+// When two transactions apply the same event, the second waits for the first and
+// never sees a partial result.
 //
-//	PostgreSQL, READ COMMITTED    waits, then replays the first one's outcome,
-//	                              or runs when the first one was rolled back
-//	PostgreSQL, REPEATABLE READ   waits, then SQLSTATE 40001: run it again
-//	and SERIALIZABLE
-//	CockroachDB                   as PostgreSQL; 40001 comes for more reasons
-//	SQLite                        waits for busy_timeout, then SQLITE_BUSY: run
-//	                              it again
+//	Database                      After waiting, the second transaction
+//	PostgreSQL, READ COMMITTED    replays the outcome, or runs the handler if
+//	                              the first rolled back
+//	PostgreSQL, REPEATABLE READ   fails with SQLSTATE 40001 if the first committed
+//	or SERIALIZABLE
+//	CockroachDB                   behaves as on PostgreSQL, but 40001 has more causes
+//	SQLite                        fails with SQLITE_BUSY if busy_timeout passes
 //
-// [IsRetryable] knows these errors, and [Run] acts on them; they never mean that
-// the event is done. How long a transaction waits is bounded by its context, and by
-// lock_timeout or busy_timeout. On SQLite transactions begin with BEGIN IMMEDIATE,
-// which [sqltx.SQLiteDB] sees to.
+// These errors never mean that the event was processed. [IsRetryable] recognizes
+// them, and [Run] retries the transaction. The wait is limited by the context and by
+// lock_timeout or busy_timeout. SQLite transactions must start with BEGIN IMMEDIATE,
+// as those of [sqltx.SQLiteDB] do.
 //
-// The statements are held to CockroachDB's grammar by its own parser. They have
-// not been run on a CockroachDB server. UndoRejected sets a savepoint; releases of
-// CockroachDB from 25.2 on, up to 25.4.3 and 26.1.0, could lose earlier writes of a
-// transaction that went on after a failed statement by means of one.
+// # CockroachDB
+//
+// The statements are checked with CockroachDB's SQL parser, but they have not been run
+// on a CockroachDB server. Config.UndoRejected uses a savepoint. CockroachDB releases
+// from 25.2 up to 25.4.3 and 26.1.0 could lose a transaction's earlier writes if it
+// used a savepoint to continue after a failed statement.
 //
 // # Table and retention
 //
-// `warifu inbox ddl` and [DDL] print the table. Its key is a hash of tenant,
-// consumer and event ID, so that long IDs meet no limit of an index; the three
-// stand beside it in the clear. An event is remembered until [Inbox.Sweep] or
-// [Inbox.RunSweeper] deletes its row, an hour after Config.Retention at the
-// earliest and by the database's clock. Nothing else forgets: where no sweep runs,
-// the table grows and events stay duplicates.
+// [DDL] returns the schema, and "warifu inbox ddl" prints it. The primary key is a hash
+// of the tenant, consumer and event ID, so long IDs cannot exceed an index size limit.
+// The three values are also stored as plain text.
+//
+// A record stays until [Inbox.Sweep] or [Inbox.RunSweeper] deletes it. They delete it no
+// earlier than one hour after Config.Retention has passed, by the database's clock. If
+// no sweep runs, the table keeps growing and expired events are still deduplicated.
 package inbox

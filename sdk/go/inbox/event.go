@@ -52,7 +52,7 @@ func checkEvent(e *warifu.Event) error {
 		case len(d.Value) == 0 || len(d.Value) > digestMax:
 			return invalid("digests.value", "1-64 bytes")
 		case seen[d.Scheme]:
-			return invalid("digests", "of different schemes")
+			return invalid("digests", "unique by scheme")
 		}
 		seen[d.Scheme] = true
 	}
@@ -84,7 +84,7 @@ func checkCompletion(c *warifu.Completion) error {
 	case utf8.RuneCountInString(c.ContentType) > contentMax:
 		return invalid("content_type", "at most 255 characters")
 	case len(c.Metadata) > metadataMax || size > metadataSum:
-		return invalid("metadata", "at most 16 entries and 4 KiB together")
+		return invalid("metadata", "at most 16 entries and 4 KiB in total")
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func encodeDigests(digests []warifu.Digest) (string, error) {
 func agree(stored string, given []warifu.Digest) (bool, error) {
 	var kept map[string]string
 	if err := json.Unmarshal([]byte(stored), &kept); err != nil {
-		return false, fmt.Errorf("read the digests of the record: %w", err)
+		return false, fmt.Errorf("decode the record's digests: %w", err)
 	}
 	common := 0
 	for _, d := range given {

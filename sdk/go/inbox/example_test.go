@@ -16,8 +16,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// A stock of 100 pieces; the same order is delivered twice, and then its ID comes
-// with another content.
+// This example starts with 100 items in stock. The same order is delivered twice, and
+// then its ID is reused for different content.
 func Example() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "inbox")
@@ -60,7 +60,7 @@ func check(err error) {
 	}
 }
 
-// In a transaction of the caller's own, which ends as the error says.
+// This example applies an event in a transaction that the caller manages.
 func ExampleInbox_Apply() {
 	var (
 		ctx   context.Context
@@ -79,9 +79,9 @@ func ExampleInbox_Apply() {
 			return warifu.Completion{}, err
 		})
 		if err != nil {
-			return false, err // rolled back; the message comes again
+			return false, err // the deferred call rolls back, and the broker redelivers
 		}
-		return result.Accepted, tx.Commit() // ack when this is true and no error
+		return result.Accepted, tx.Commit() // acknowledge only on true with a nil error
 	}
 	_ = deliver
 }

@@ -43,7 +43,7 @@ func (g guard) undo(ctx context.Context) error {
 	}
 	switch _, err := g.tx.Exec(ctx, g.poison); {
 	case err == nil:
-		return errors.New("do not commit: the transaction could not be spoiled")
+		return errors.New("could not abort the transaction; roll it back and do not commit")
 	case isOver(err):
 		return nil
 	case g.tx.Transaction():
@@ -53,7 +53,7 @@ func (g guard) undo(ctx context.Context) error {
 		_ = g.tx.Abort(ctx) // it is over either way, or its connection is
 		return nil
 	default:
-		return fmt.Errorf("do not commit: the transaction could not be spoiled: %w", err)
+		return fmt.Errorf("could not abort the transaction; roll it back and do not commit: %w", err)
 	}
 }
 
@@ -76,7 +76,7 @@ func (s savepoint) set(ctx context.Context) error {
 }
 
 func (s savepoint) undo(ctx context.Context) error {
-	return s.exec(ctx, "go back to the savepoint", savepointUndo)
+	return s.exec(ctx, "roll back to the savepoint", savepointUndo)
 }
 
 func (s savepoint) release(ctx context.Context) error {

@@ -11,42 +11,44 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// Inbox remembers events in a table of the caller's database. It is safe for
-// concurrent use; the transactions given to it are not.
+// Inbox records processed events in a table of your database. It is safe for
+// concurrent use, but the transactions passed to it are not.
 type Inbox struct {
 	cfg        Config
 	tenant     string
 	statements map[sqltx.Dialect]statements // read only
 }
 
-// Errors of this package beside those of package warifu.
+// Errors that this package returns in addition to those of package warifu.
 var (
-	// ErrNoTransaction: Apply was given a pool, or a connection outside of a
-	// transaction. A bug of the caller, as is ErrNoDatabase.
+	// ErrNoTransaction means that Apply was given a pool, or a connection that is not
+	// in a transaction. It indicates a bug in the caller.
 	ErrNoTransaction = sqltx.ErrNoTransaction
-	ErrNoDatabase    = sqltx.ErrNoDatabase
-	// ErrUnfinished: the record has no outcome, so somebody committed a transaction
-	// while its handler ran; most likely the handler itself. Nobody knows what of
-	// the effect is there. It matches [warifu.ErrInDoubt]: do not act, look at the
-	// effect, and delete the row or set its outcome (1 succeeded, 2 rejected).
-	ErrUnfinished = fmt.Errorf("the record has no outcome: its transaction was committed while the handler ran: %w", warifu.ErrInDoubt)
+	// ErrNoDatabase means that the caller passed a zero [sqltx.Tx], which is also a bug.
+	ErrNoDatabase = sqltx.ErrNoDatabase
+	// ErrUnfinished means that the event's record has no outcome. Its transaction was
+	// committed while the handler ran, most likely by the handler itself, so the effect
+	// may be incomplete. The error matches [warifu.ErrInDoubt]. Do not process the event.
+	// Inspect the effect, then delete the row or set its outcome column to 1 (succeeded)
+	// or 2 (rejected).
+	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction was committed while the handler ran: %w", warifu.ErrInDoubt)
 	errNoHandler  = invalid("handler", "a function")
 	// errMoved: the record went away whenever it was looked at.
-	errMoved = errors.New("the record was there and gone again; run the transaction again")
+	errMoved = errors.New("the record was deleted concurrently; retry the transaction")
 )
 
-// Handler makes the effect, in the transaction that Apply was given. What it
-// returns decides the event:
+// Handler processes an event in the transaction that was passed to [Inbox.Apply]. Its
+// return values determine the outcome:
 //
-//   - a Completion and no error: stored, and replayed to every duplicate;
-//   - [warifu.Reject], or a Completion that is REJECTED: refused for good, stored
-//     and replayed likewise. It must not have changed anything, unless
-//     Config.UndoRejected is set;
-//   - any other error, or a panic: nothing has happened, and nothing stays.
+//   - A Completion with a nil error is stored and replayed to every duplicate.
+//   - [warifu.Reject], or a Completion whose outcome is REJECTED, rejects the event
+//     permanently. The rejection is also stored and replayed. The handler must not
+//     have made changes, unless Config.UndoRejected is set.
+//   - After any other error or a panic, nothing is committed.
 //
-// It must not end the transaction, and must close the rows it reads; ctx ends when
-// it returns. A Reject counts only where the handler says so
-// itself: what it had from the Run or Do of another event is any other error.
+// The handler must not commit or roll back the transaction, and it must close any rows
+// that it opens. ctx is cancelled when it returns. A rejection that the handler passes
+// on from another event's Run or Do counts as an ordinary error.
 type Handler func(ctx context.Context) (warifu.Completion, error)
 
 // insertTries bounds how often Apply looks for a record that comes and goes.
@@ -55,9 +57,9 @@ const insertTries = 3
 // Config returns the inbox's configuration, with the defaults filled in.
 func (in *Inbox) Config() Config { return in.cfg }
 
-// ForTenant returns an inbox for the events of one tenant, in the same table. The
-// same event of two tenants is two events; [New] returns the inbox of the tenant
-// "". The name is 1-128 characters of [A-Za-z0-9._/-].
+// ForTenant returns an inbox that uses the same table but deduplicates the tenant's
+// events separately. The name must be 1-128 characters of [A-Za-z0-9._/-]. The inbox
+// that [New] returns uses the tenant "".
 func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 	if !word.MatchString(name) {
 		return nil, fmt.Errorf("inbox: %w", invalid("tenant", "1-128 characters of [A-Za-z0-9._/-]"))
@@ -67,32 +69,33 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 	return &other, nil
 }
 
-// Apply runs handler when the event is new, and stores its outcome with it: both
-// are in tx, and are committed or rolled back together by the caller.
+// Apply runs handler if the event is new, and stores the outcome in tx. The caller then
+// commits or rolls back the record and the handler's changes together.
 //
-// No error means: commit. Result then says, of the time after the commit, whether
-// this call made the effect (Applied), or an earlier transaction did (Replayed),
-// and what was stored. Ack the message after the commit. Outcome REJECTED is no
-// error here, because it has to be committed too. Commit after a duplicate as well:
-// see "Synchronous replication" in the package documentation.
+// If the error is nil, commit tx and then acknowledge the message. The Result holds the
+// stored outcome, and reports whether this call ran the handler (Applied) or an earlier
+// transaction did (Replayed). A REJECTED outcome is not an error here, because it must
+// be committed too. Commit after a duplicate as well, for the reason given under
+// "Synchronous replication" in the package documentation.
 //
-// An error means: roll back, and do not ack. A commit all the same leaves nothing
-// that the handler did: on PostgreSQL and CockroachDB the transaction can only be
-// rolled back after its handler failed, on SQLite the handler's changes are undone.
+// If the error is not nil, roll back and do not acknowledge the message. Even a mistaken
+// commit stores none of a failed handler's changes: Apply aborts the transaction on
+// PostgreSQL and CockroachDB, and undoes the changes on SQLite. The errors are:
 //
-//   - [warifu.ErrMismatch]: the event ID is known with other content. Dead-letter
-//     the message.
-//   - [warifu.ErrTooOld], for an unknown event with a Time: it may have been known
-//     and forgotten. Route it to review.
-//   - [warifu.ErrInDoubt] with [ErrUnfinished]: see there.
-//   - [warifu.ErrInvalid]: the event, or what the handler returned, breaks a limit.
-//   - [IsRetryable]: run the whole transaction again, as [Run] does.
-//   - otherwise the handler's or the driver's own error.
+//   - [warifu.ErrMismatch] if the event ID was used with different content.
+//     Dead-letter the message.
+//   - [warifu.ErrTooOld] if the event has no record, and its Time is so old that a
+//     record may have been deleted. Send the message for review.
+//   - [ErrUnfinished], which matches [warifu.ErrInDoubt].
+//   - [warifu.ErrInvalid] if the event or the handler's Completion is invalid.
+//   - An error for which [IsRetryable] is true. Retry the whole transaction, as
+//     [Run] does.
+//   - Any other error from the handler or the driver.
 //
-// [Disposition] says what that means for the message.
+// [Disposition] maps each of them to an action on the message.
 //
-// While another transaction works on the same event, Apply waits for its end: as
-// long as ctx and the connection's lock_timeout or busy_timeout allow.
+// If another transaction is applying the same event, Apply waits for it to finish. The
+// wait is limited by ctx and by the connection's lock_timeout or busy_timeout.
 func (in *Inbox) Apply(ctx context.Context, tx sqltx.Tx, e warifu.Event, handler Handler) (warifu.Result, error) {
 	a := application{in: in, tx: tx, event: &e}
 	result, err := a.apply(ctx, handler)
@@ -115,7 +118,7 @@ func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result
 	}
 	digests, err := encodeDigests(e.Digests)
 	if err != nil {
-		return warifu.Result{}, fmt.Errorf("write the digests: %w", err)
+		return warifu.Result{}, fmt.Errorf("encode the digests: %w", err)
 	}
 	a.statements, a.key = in.statements[tx.Dialect()], keyHash(in.tenant, e)
 	for range insertTries {

@@ -54,7 +54,7 @@ func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 	}
 	if r.metadata != "" {
 		if err := json.Unmarshal([]byte(r.metadata), &r.stored.Metadata); err != nil {
-			return warifu.Result{}, fmt.Errorf("read the metadata of the record: %w", err)
+			return warifu.Result{}, fmt.Errorf("decode the record's metadata: %w", err)
 		}
 	}
 	r.stored.Outcome = warifu.Outcome(r.outcome)  //nolint:gosec // 0-2, which the table checks
@@ -73,7 +73,7 @@ func (a *application) complete(ctx context.Context, done *warifu.Completion) (wa
 	if len(s.Metadata) > 0 {
 		text, err := json.Marshal(s.Metadata)
 		if err != nil {
-			return warifu.Stored{}, fmt.Errorf("write the metadata: %w", err)
+			return warifu.Stored{}, fmt.Errorf("encode the metadata: %w", err)
 		}
 		metadata = string(text)
 	}
@@ -83,7 +83,8 @@ func (a *application) complete(ctx context.Context, done *warifu.Completion) (wa
 		return warifu.Stored{}, fmt.Errorf("store the outcome: %w", err)
 	}
 	if n != 1 {
-		return warifu.Stored{}, errors.New("store the outcome: the record is gone; the handler ended the transaction, or went back behind its beginning")
+		return warifu.Stored{}, errors.New("store the outcome: the record is missing; " +
+			"the handler must not end the transaction or roll back to an earlier savepoint")
 	}
 	return s, nil
 }
@@ -128,7 +129,7 @@ func (i *instant) Scan(src any) error {
 	case int64:
 		*i = instant(time.UnixMilli(v).UTC())
 	default:
-		return fmt.Errorf("a time of type %T", src)
+		return fmt.Errorf("unsupported timestamp type %T", src)
 	}
 	return nil
 }

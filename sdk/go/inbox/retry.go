@@ -35,13 +35,13 @@ const (
 	sqliteLocked = 6
 )
 
-// IsRetryable says whether the whole transaction may be run again because of what
-// the database said: serialization failures and deadlocks, locks that could not be
-// had in time, SQLITE_BUSY and SQLITE_LOCKED, connections that broke, and commits
-// that the synchronous standby has not confirmed. None of
-// them says that an event is done, nor that a commit failed. SQLSTATEs are found
-// by the method SQLState() string of pgx and lib/pq, SQLite's codes by the method
-// Code() int of modernc.org/sqlite.
+// IsRetryable reports whether the whole transaction can be retried after err. It is true
+// for serialization failures, deadlocks, lock timeouts, SQLITE_BUSY, SQLITE_LOCKED,
+// connection failures, and commits that the synchronous standby has not confirmed. Such
+// an error proves neither that the event was processed nor that the commit failed.
+//
+// IsRetryable reads SQLSTATEs from the SQLState() string method of pgx and lib/pq errors,
+// and SQLite result codes from the Code() int method of modernc.org/sqlite errors.
 func IsRetryable(err error) bool {
 	if err == nil {
 		return false

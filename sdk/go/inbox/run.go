@@ -20,17 +20,18 @@ const (
 	backoffMax = 500 * time.Millisecond
 )
 
-// Run is Apply in a transaction of its own: it begins one, applies the event,
-// commits, and runs all of it again when the database asks for that, at most
-// Config.Attempts times. handler may therefore run more than once, but only one
-// run is committed; it must not change anything outside of tx, and must not end
-// tx. T is the driver's own transaction: see [sqltx.DB].
+// Run starts a transaction, calls [Inbox.Apply] and commits. After a retryable error or
+// a failed commit it tries again, up to Config.Attempts times in total. The handler can
+// therefore run more than once, but only one run is committed. It must not have effects
+// outside tx, and it must not commit or roll back tx. T is the driver's transaction type
+// (see [sqltx.DB]).
 //
-// What Run returns is certain. A commit whose reply was lost is found out by
-// applying the event again: then the result is Replayed, whoever made the effect.
-// Errors are those of Apply, and an event that was refused for good is a
-// [*warifu.RejectedError], as of [warifu.Client.Do]. Ack the message when
-// Result.Accepted is true, whatever the error.
+// If the response to a commit is lost, the retry finds the record. The result is then
+// Replayed, even though this call ran the handler.
+//
+// Run returns the same errors as Apply. For a rejected event it returns a
+// [*warifu.RejectedError], as [warifu.Client.Do] does. Acknowledge the message if
+// Result.Accepted is true, regardless of the error.
 func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	handler func(ctx context.Context, tx T) (warifu.Completion, error),
 ) (warifu.Result, error) {
@@ -47,11 +48,11 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 		case !IsRetryable(err) && !isCommit(err):
 			return warifu.Result{}, err
 		case attempt >= in.cfg.Attempts:
-			return warifu.Result{}, fmt.Errorf("inbox: given up after %d transactions: %w", attempt, err)
+			return warifu.Result{}, fmt.Errorf("inbox: gave up after %d attempts: %w", attempt, err)
 		}
 		bound := backoff.Exponential(backoffMin, backoffMax, attempt)
 		if backoff.Sleep(ctx, backoff.Jitter(0, bound, rand.Float64())) != nil {
-			return warifu.Result{}, fmt.Errorf("inbox: %w; the last transaction: %w", context.Cause(ctx), err)
+			return warifu.Result{}, fmt.Errorf("inbox: %w; last transaction error: %w", context.Cause(ctx), err)
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 //go:embed sql
 var files embed.FS
 
-// DefaultTable is the table's name when none is given.
+// DefaultTable is the default name of the inbox table.
 const DefaultTable = "warifu_inbox"
 
-// Dialects are the words that DDL takes.
+// Dialects lists the dialects that [DDL] accepts: "postgres", "cockroach" and "sqlite".
 var Dialects = tables.Dialects
 
 var table = tables.Set{
@@ -38,9 +38,8 @@ func rename(own string) *strings.Replacer {
 	return strings.NewReplacer(DefaultTable+expirySuffix, base+expirySuffix, DefaultTable, own)
 }
 
-// DDL returns the statements that create the table, one of [Dialects] for
-// databases in their own words. They may be run again: each leaves alone what is
-// there. tableName is [DefaultTable] when empty.
+// DDL returns the statements that create the inbox table in one of the [Dialects]. The
+// statements are safe to run again. An empty tableName selects [DefaultTable].
 func DDL(dialect, tableName string) (string, error) {
 	return table.DDL(dialect, tableName) //nolint:wrapcheck // it says "inbox"
 }

@@ -26,10 +26,10 @@ const (
 	batchTimeout = 30 * time.Second
 )
 
-// Sweep deletes at most limit (1-10,000) records that have been expired for an
-// hour, by the database's clock, and returns how many it deleted. db may be a
-// pool. Several at once do no harm. Records without an outcome stay for people:
-// see [ErrUnfinished].
+// Sweep deletes up to limit records that expired at least an hour ago, by the database's
+// clock, and returns how many it deleted. limit must be between 1 and 10,000, and db may
+// be a pool. Concurrent sweeps are safe. Records without an outcome are kept for an
+// operator to inspect (see [ErrUnfinished]).
 func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, error) {
 	st, ok := in.statements[db.Dialect()]
 	if !ok {
@@ -45,11 +45,12 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	return n, nil
 }
 
-// RunSweeper sweeps until ctx ends, in batches of Config.SweepBatch every
-// Config.SweepEvery, and returns nil then. db is a pool. What fails is logged and
-// tried again in the next round. One process or all may run it. When the
-// database's clock jumped ahead by more than an hour against this process, nothing
-// is deleted for ten minutes, so that somebody can put the clock right.
+// RunSweeper deletes expired records every Config.SweepEvery, in batches of
+// Config.SweepBatch, until ctx is done. It then returns nil. db must be a pool. A failed
+// sweep is logged and retried at the next interval. Any number of processes can run it.
+//
+// If the database's clock jumps more than an hour ahead relative to this process's clock,
+// RunSweeper pauses for ten minutes so that an operator can correct it.
 func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 	if _, ok := in.statements[db.Dialect()]; !ok {
 		return fmt.Errorf("inbox: sweep: %w", ErrNoDatabase)
@@ -86,7 +87,7 @@ func (in *Inbox) batch(ctx context.Context, db sqltx.Tx, w *watch) (int64, error
 		return 0, fmt.Errorf("inbox: read the database's clock: %w", err)
 	}
 	if wait := w.look(time.Time(there), time.Now()); wait > 0 {
-		return 0, fmt.Errorf("inbox: the database's clock jumped ahead; nothing is swept for %s", wait.Round(time.Second))
+		return 0, fmt.Errorf("inbox: the database's clock jumped ahead; sweeping is paused for %s", wait.Round(time.Second))
 	}
 	return in.Sweep(ctx, db, in.cfg.SweepBatch)
 }

@@ -1,74 +1,79 @@
-// Package outbox makes the event of a business change certain: it is written in
-// the transaction that makes the change, and a relay publishes it afterwards.
+// Package outbox implements the transactional outbox pattern. You write an event in the
+// same transaction as the change that it describes, and a [Relay] publishes it after
+// the commit.
 //
 //	box, err := outbox.New(outbox.Config{})
 //	...
 //	// in the business transaction
 //	_, err = box.Write(ctx, sqltx.Postgres(tx), outbox.Event{Key: "order-42", Topic: "orders", Body: body})
 //	...
-//	// somewhere, any number of times
+//	// in one or more processes
 //	relay, err := outbox.NewRelay(outbox.RelayConfig{Outbox: box, DB: sqltx.Postgres(pool), Publisher: p})
 //	err = relay.Run(ctx)
 //
-// # What is promised
+// # Guarantees
 //
-// An event is published at least once when its transaction commits, and never
-// otherwise. Every repetition has the same ID, so that a consumer with an inbox,
-// or one that asks Warifu, acts once. The first publications of one key are in
-// the order of the transactions that wrote it; repetitions may come between. With
-// [KeyGoesOn], or [Outbox.Skip], a parked event is out of that order. Events
-// without a key have no order.
+// An event is published at least once if its transaction commits, and never if it rolls
+// back. A relay that crashes after the broker's confirmation, but before it records the
+// result, leaves the event to be published again. Every copy has the same ID, so a
+// consumer can deduplicate it with package inbox or a Warifu server.
 //
-// What cannot be promised: that a message is published once. A relay that dies
-// between the broker's reply and its own note publishes again.
+// Events with the same key are first published in the order in which their transactions
+// committed. Duplicates can arrive out of order. [KeyGoesOn] and [Outbox.Skip] take a
+// parked event out of that order (see "Retries and parking"). Events without a key are
+// unordered.
 //
-// # Order, and events that commit late
+// # Ordering and late commits
 //
-// An outbox that hands out positions first and commits later has a gap: a
-// reader that has seen position 8 never looks for a 7 that commits afterwards.
-// Two things rule that out here. The row of a key's last position stays locked
-// until the writer's transaction ends, so transactions of one key get their
-// positions in the order in which they commit. And a relay does not remember a
-// position: it asks which events wait.
+// An outbox that reads by sequence number can miss events: a reader that has seen number
+// 8 never goes back for a 7 that commits later. This package prevents that in two ways.
+// Write locks the row that holds the key's last position until the transaction finishes,
+// so the positions of a key follow commit order. A relay also selects events by their
+// state instead of keeping a cursor.
 //
-// The cost is that transactions with the same key wait for each other from
-// Write until they end: write late in the transaction, and choose as key what
-// the transaction changes anyway. Two transactions that write several keys in
-// several calls can block each other in a circle; the database ends one of them,
-// which is repeated like any other serialization failure.
+// As a result, transactions with the same key block each other from Write until they
+// finish. Call Write late in the transaction, and use as the key something that the
+// transaction locks anyway. Two transactions that write several keys in separate calls
+// can deadlock. The database then aborts one of them. Retry it as you would after a
+// serialization failure.
 //
 // # Relays
 //
-// Keys fall into 64 slots. For each batch a relay leases up to 8 slots that have
-// work, publishes, notes what became of each event and gives the slots back. The
-// note is refused when the lease has lapsed. Within a batch a publisher gets the
-// messages of one key in separate calls, the next after the one before
-// succeeded: no publisher can confuse the order. All times are the database's; when
-// its clock is put back, what is waited for (the lease of a dead relay, another
-// attempt) takes as much longer, and nothing else does.
+// Keys are hashed into 64 slots. For each batch, a relay leases up to 8 slots that have
+// waiting events, publishes the events, records the results and releases the slots. It
+// cannot record results after its lease has expired. Messages with the same key go to the
+// publisher in separate calls, each after the previous one has succeeded, so a publisher
+// cannot reorder them.
 //
-// A message that is refused is tried again, later every time; meanwhile the
-// later events of its key wait. When its attempts are used up, or the publisher
-// says [ErrPoison], it is parked until [Outbox.Requeue] or [Outbox.Skip]. Behind a
-// parked event a key waits, or with [KeyGoesOn] goes on. [ErrUnavailable] is not an
-// attempt: while the broker is away nothing is parked.
+// All times come from the database's clock. If that clock is set back, retries and the
+// expiry of a crashed relay's lease are delayed by the same amount. Nothing else is
+// affected.
 //
-// Waiting events behind one that is parked, or not yet due, are passed over one
-// by one at every poll: unpark a key before it has hundreds of thousands.
+// # Retries and parking
+//
+// A relay retries a failed message with exponential backoff, and later events with the
+// same key wait for it. The relay parks the event after RelayConfig.AttemptsMax failures,
+// or at once if the publisher returns [ErrPoison]. A parked event is not published until
+// you call [Outbox.Requeue], and [Outbox.Skip] discards it. Later events with the same key
+// keep waiting, unless you select [KeyGoesOn]. [ErrUnavailable] does not count as an
+// attempt, so a broker outage parks nothing.
+//
+// Every poll scans the events that wait behind a parked event or a retry. Resolve a parked
+// event before hundreds of thousands accumulate behind it.
 //
 // # Databases
 //
-// PostgreSQL 15 and later, and SQLite 3.42 and later. The statements of
-// PostgreSQL are held to CockroachDB's grammar by its own parser, and have not been
-// run there. IDs that are made here begin with the time: where CockroachDB has to
-// take many events a second, give them random ones, which spread over its ranges.
+// The package supports PostgreSQL 15 or later and SQLite 3.42 or later. The PostgreSQL
+// statements are checked with CockroachDB's SQL parser, but they have not been run on
+// CockroachDB. Generated event IDs start with a timestamp. For high write rates on
+// CockroachDB, supply random IDs, which spread the writes across ranges.
 //
-// A relay reads at READ COMMITTED whatever the pool's default is, so that it does not
+// A relay reads at READ COMMITTED regardless of the pool's default, so that it does not
 // wait for open business transactions on CockroachDB. Leave the cluster setting
-// sql.txn.read_committed_isolation.enabled on. A wrapper that hides the pool's own
-// methods needs default_transaction_isolation set on its connections instead.
+// sql.txn.read_committed_isolation.enabled on. If a wrapper hides the pool's own methods,
+// set default_transaction_isolation on its connections instead.
 //
-// Where PostgreSQL has synchronous_standby_names set, a relay publishes a batch only
+// If PostgreSQL has synchronous_standby_names set, a relay publishes a batch only
 // after the standby has it, unless the relay's own synchronous_commit is off or
 // local. Grant its role pg_read_all_stats. Otherwise it sees only how many standbys
 // are connected, and misses a stalled one if another session cancels its wait.

@@ -25,51 +25,53 @@ const (
 	slots           = 64      // fixed: a key never changes its slot
 )
 
-// ErrInvalid is wrapped by what is wrong with an event. Nothing was written.
+// ErrInvalid is wrapped by every validation error for an event. Nothing was written.
 var ErrInvalid = errors.New("outbox: invalid event")
 
-// Event is what a business transaction says happened. It is published when the
-// transaction commits.
+// Event is an outgoing event. It is published after its transaction commits. ID, Key,
+// Topic and ContentType must be valid UTF-8 without NUL.
 type Event struct {
-	// ID is stable: it is the same at every publication. 1-512 bytes of UTF-8;
-	// left out, a UUID of version 7.
+	// ID identifies the event and is the same in every published copy. It is at most
+	// 512 bytes. Default: a generated UUIDv7.
 	ID string
-	// Key puts events in order: those of one key are published one after the
-	// other, as their transactions committed, whatever their topics. At most 512
-	// bytes of UTF-8; left out, the event has no order.
+	// Key orders events. Events with the same key are published one at a time in commit
+	// order, even across topics. It is at most 512 bytes. Events without a key are
+	// unordered.
 	Key string
-	// Topic is where to, for the publisher: at most 255 bytes of UTF-8.
+	// Topic is the destination, which the publisher interprets. It is at most 255 bytes.
 	Topic string
-	// Body is at most 1 MiB.
+	// Body is the payload. It is at most 1 MiB.
 	Body []byte
-	// ContentType is at most 255 bytes of UTF-8.
+	// ContentType is the media type of Body. It is at most 255 bytes.
 	ContentType string
-	// Headers are for the publisher, at most 8 KiB as JSON.
+	// Headers are passed to the publisher. Their JSON encoding is at most 8 KiB.
 	Headers map[string]string
-	// Time is when it happened, in microseconds; left out, the database's time.
+	// Time is when the event occurred. It is stored with microsecond precision.
+	// Default: the database's current time.
 	Time time.Time
 }
 
-// Message is an event on its way. Everything but Attempt is the same at every
-// publication.
+// Message is an event as a [Publisher] receives it. Only Attempt changes between attempts
+// to publish it.
 type Message struct {
 	Event
-	// Position grows with every event of a key, as long as the database's clock
-	// does not go back; it has gaps. It tells a consumer which of two is later.
+	// Position increases with every event of a key, provided that the database's clock
+	// does not go back. It has gaps. A consumer can use it to order two events of a key.
 	Position int64
-	// Attempt is 1 at first, and counts from 1 again after Requeue. A relay that
-	// died did not count its last.
+	// Attempt starts at 1, and restarts at 1 after Requeue. An attempt that a relay's
+	// crash interrupted is not counted.
 	Attempt int
 }
 
 // digestScheme covers topic and body.
 const digestScheme = "sha256/outbox.v1"
 
-// For makes of the message what a consumer asks Warifu, or its inbox, about: the
-// same event at every publication, with a digest of topic and body. Its Time is the
-// event's: one that waited here for longer than the consumer remembers, behind a
-// parked one say, is refused there as too old. Choose the consumer's redelivery
-// window with that in mind.
+// For returns the event that a consumer passes to a Warifu client or an inbox. It is the
+// same for every copy of the message, and includes a digest of the topic and body.
+//
+// It also carries the event's Time. A consumer treats an event as too old if it waited in
+// the outbox for longer than the consumer's retention, for example behind a parked event.
+// Allow for such delays in the consumer's redelivery window.
 func (m *Message) For(consumer string) warifu.Event {
 	sum := sha256.New()
 	sum.Write([]byte(strconv.Itoa(len(m.Topic)) + ":" + m.Topic)) // the length keeps topic and body apart
@@ -85,7 +87,7 @@ func (e Event) prepared() (Event, error) {
 	if e.ID == "" {
 		id, err := uuid.NewV7()
 		if err != nil {
-			return Event{}, fmt.Errorf("outbox: make an ID: %w", err)
+			return Event{}, fmt.Errorf("outbox: generate an event ID: %w", err)
 		}
 		e.ID = id.String()
 	}
@@ -101,7 +103,7 @@ func (e Event) prepared() (Event, error) {
 		}
 	}
 	if len(e.Body) > bodyBytesMax {
-		faults = append(faults, fmt.Errorf("%w: the body has %d bytes, %d are the most", ErrInvalid, len(e.Body), bodyBytesMax))
+		faults = append(faults, fmt.Errorf("%w: the body is %d bytes, but the limit is %d", ErrInvalid, len(e.Body), bodyBytesMax))
 	}
 	if text, err := json.Marshal(e.Headers); err != nil || len(text) > headersBytesMax {
 		faults = append(faults, fmt.Errorf("%w: the headers must be at most %d bytes as JSON", ErrInvalid, headersBytesMax))

@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// An order and its event are committed together, and a relay publishes the event.
+// This example commits an order and its event in one transaction. A relay then publishes
+// the event.
 func Example() {
 	ctx, cancel := context.WithCancel(context.Background())
 	dir, err := os.MkdirTemp("", "outbox")
@@ -41,15 +42,15 @@ func Example() {
 		Outbox: box, DB: sqltx.SQLite(db),
 		Publisher: outbox.PublisherFunc(func(_ context.Context, messages []outbox.Message) []error {
 			for _, m := range messages {
-				fmt.Printf("%s to %s, of %s: %s\n", m.ID, m.Topic, m.Key, m.Body)
+				fmt.Printf("published %s to %s with key %s: %s\n", m.ID, m.Topic, m.Key, m.Body)
 			}
-			cancel()   // a service goes on
-			return nil // all are confirmed
+			cancel()   // stops the example; a real relay keeps running
+			return nil // confirms every message
 		}),
 	})
 	check(err)
 	check(relay.Run(ctx))
-	// Output: order-42 to orders, of ada: 3 snacks
+	// Output: published order-42 to orders with key ada: 3 snacks
 }
 
 func check(err error) {

@@ -13,33 +13,35 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// What callers tell apart.
+// Errors returned by the methods of [Outbox].
 var (
-	// ErrExists: the outbox has an event with this ID already, sent or not. Nothing
-	// was written in its place. The transaction can go on, but one that runs a
-	// second time usually should not. It does not prove that the earlier event has
-	// reached a synchronous standby; use an inbox to acknowledge duplicates.
-	ErrExists = errors.New("outbox: there is an event with this ID already")
-	// ErrNotParked: there is no parked event with this ID.
+	// ErrExists means that the outbox already has an event with this ID, which may or may
+	// not have been sent. That event is unchanged. The transaction is still usable, but if
+	// it repeats an earlier one, you should usually roll it back. The error does not prove
+	// that the earlier event has reached a synchronous standby. Use an inbox to acknowledge
+	// duplicates.
+	ErrExists = errors.New("outbox: an event with this ID already exists")
+	// ErrNotParked means that no parked event has this ID.
 	ErrNotParked = errors.New("outbox: no parked event has this ID")
-	// ErrNoTransaction: Write got a pool, or a connection outside of a transaction:
-	// the event would be committed whatever becomes of the change it tells of.
+	// ErrNoTransaction means that Write was given a pool, or a connection that is not in a
+	// transaction. The event would be committed even if the change that it describes failed.
 	ErrNoTransaction = sqltx.ErrNoTransaction
 )
 
-// Config describes an outbox.
+// Config configures an [Outbox].
 type Config struct {
-	// Table is the name given to [DDL], with its schema or without ("app.events");
-	// [DefaultTable] when empty.
+	// Table is the name that was passed to [DDL]. It may include a schema, as in
+	// "app.events". Default: [DefaultTable].
 	Table string
 }
 
-// Outbox writes events, and looks after those that are parked. It is shared.
+// Outbox writes events and manages parked ones. It is safe for concurrent use.
 type Outbox struct {
 	postgres, sqlite statements
 }
 
-// New starts nothing.
+// New validates cfg and returns an outbox. It does not access the database or start any
+// goroutines.
 func New(cfg Config) (*Outbox, error) {
 	if cfg.Table == "" {
 		cfg.Table = DefaultTable
@@ -64,16 +66,17 @@ func (o *Outbox) of(db sqltx.Tx) *statements {
 	return &o.postgres
 }
 
-// Write adds events to the caller's transaction and returns their IDs in the
-// order of events. Until the transaction ends, others that write the same keys
-// wait; within one call keys are taken in their order, so that two calls do not
-// block each other in a circle.
+// Write adds events to the caller's transaction and returns their IDs in the same order.
+// Other transactions that write the same keys block until this one finishes. A call locks
+// its keys in sorted order, so two calls cannot deadlock on them.
 //
-// Errors: [ErrNoTransaction] and [ErrInvalid] before anything is written,
-// [ErrExists], or the database's own. Roll back after an error unless it is
-// ErrExists and the others of the call do not matter: which of them were written is
-// not said. At REPEATABLE READ and SERIALIZABLE the second of two transactions with
-// one key gets a serialization failure (40001) when the first commits: run it again.
+// Write returns [ErrNoTransaction] or [ErrInvalid] before it writes anything. It can also
+// return [ErrExists] or a database error. Roll back after an error. You can continue after
+// ErrExists only if the call's other events do not matter, because Write does not report
+// which of them it wrote.
+//
+// At REPEATABLE READ and SERIALIZABLE, the second of two transactions with the same key
+// gets a serialization failure (40001) when the first commits. Retry that transaction.
 func (o *Outbox) Write(ctx context.Context, tx sqltx.Tx, events ...Event) ([]string, error) {
 	if err := tx.Check(ctx); err != nil {
 		return nil, fmt.Errorf("outbox: write: %w", err)
@@ -139,11 +142,12 @@ func (o *Outbox) keyNext(ctx context.Context, tx sqltx.Tx, key string) (*int64, 
 // noRows: pgx's error of that meaning is database/sql's too.
 func noRows(err error) bool { return errors.Is(err, sql.ErrNoRows) }
 
-// ParkedEvent is an event that needs somebody's decision.
+// ParkedEvent is an event that could not be published. It waits for [Outbox.Requeue] or
+// [Outbox.Skip].
 type ParkedEvent struct {
 	ID, Key, Topic string
 	Attempts       int
-	Error          string // of the last attempt
+	Error          string // from the last attempt
 	Time           time.Time
 	ParkedAt       time.Time
 }
@@ -151,8 +155,8 @@ type ParkedEvent struct {
 // parkedPageMax bounds a page of Parked.
 const parkedPageMax = 500
 
-// Parked lists parked events in the order of their IDs, from the first after
-// the given ID on: at most limit, at most 500.
+// Parked returns up to limit parked events whose IDs sort after the given ID, in ID order.
+// Pass "" for the first page. limit is clamped to the range 1-500.
 func (o *Outbox) Parked(ctx context.Context, db sqltx.Tx, after string, limit int) ([]ParkedEvent, error) {
 	rows, err := db.Query(ctx, o.of(db).parked, after, min(max(limit, 1), parkedPageMax))
 	if err != nil {
@@ -175,14 +179,15 @@ func (o *Outbox) Parked(ctx context.Context, db sqltx.Tx, after string, limit in
 	return all, nil
 }
 
-// Requeue gives a parked event all its attempts again, before the later events
-// of its key that still wait. [ErrNotParked] when there is none.
+// Requeue makes a parked event eligible for publishing and resets its attempt count. The
+// event is published before any later events of its key that are still waiting. Requeue
+// returns [ErrNotParked] if no parked event has this ID.
 func (o *Outbox) Requeue(ctx context.Context, db sqltx.Tx, id string) error {
 	return unpark(ctx, db, "requeue", o.of(db).requeue, id)
 }
 
-// Skip gives a parked event up: it is never published, and its key goes on.
-// [ErrNotParked] when there is none.
+// Skip discards a parked event without publishing it, which unblocks the later events of
+// its key. It returns [ErrNotParked] if no parked event has this ID.
 func (o *Outbox) Skip(ctx context.Context, db sqltx.Tx, id string) error {
 	return unpark(ctx, db, "skip", o.of(db).skip, id)
 }
@@ -198,14 +203,16 @@ func unpark(ctx context.Context, db sqltx.Tx, verb, statement, id string) error 
 	return nil
 }
 
-// Backlog is what an outbox holds now.
+// Backlog describes the unpublished events in an outbox.
 type Backlog struct {
+	// Waiting and Parked are the numbers of events in each state.
 	Waiting, Parked int64
-	// The age of the oldest of each; zero when there is none.
+	// WaitingFor and ParkedFor are the age of the oldest event in each state, or zero if
+	// there is none.
 	WaitingFor, ParkedFor time.Duration
 }
 
-// Backlog counts; the cost is a walk over an index entry for each event.
+// Backlog counts the waiting and parked events. It reads one index entry per event.
 func (o *Outbox) Backlog(ctx context.Context, db sqltx.Tx) (b Backlog, err error) {
 	err = db.ReadCommitted(ctx, func(tx sqltx.Tx) (err error) {
 		b, err = o.backlog(ctx, tx)

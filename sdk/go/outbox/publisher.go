@@ -5,35 +5,37 @@ import (
 	"errors"
 )
 
-// Publisher gives messages to a broker, or to whoever listens.
+// Publisher sends messages to a broker or another destination.
 type Publisher interface {
-	// Publish returns one error for each message, in their order, nil for one that
-	// the broker has confirmed; or no errors at all when it has confirmed every
-	// one. No two messages of a call have the same key. It must return when ctx
-	// ends, and may be called by several relays and workers at once.
+	// Publish sends the messages and returns one error for each, in the same order. A nil
+	// error means that the broker confirmed the message. An empty slice means that it
+	// confirmed all of them. No two messages in a call have the same key.
 	//
-	// An error counts as an attempt at the message, unless it wraps
-	// [ErrUnavailable]; one that wraps [ErrPoison] is the last. So a call that runs
-	// into PublishTimeout is an attempt too: only the publisher can know whether the
-	// broker or the message is to blame. A panic is the process's.
+	// Publish must return when ctx is done, and must be safe for concurrent use. The relay
+	// does not recover from a panic.
+	//
+	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. That includes
+	// exceeding RelayConfig.PublishTimeout, because only the publisher can determine whether
+	// the broker or the message caused it. An error that wraps [ErrPoison] parks the message.
 	Publish(ctx context.Context, messages []Message) []error
 }
 
-// PublisherFunc is a function as a Publisher.
+// PublisherFunc adapts a function to the [Publisher] interface.
 type PublisherFunc func(ctx context.Context, messages []Message) []error
 
-// Publish calls the function.
+// Publish calls f.
 func (f PublisherFunc) Publish(ctx context.Context, messages []Message) []error {
 	return f(ctx, messages)
 }
 
-// What a publisher says about an error, by wrapping one of these.
+// Errors that a [Publisher] wraps to classify a failure.
 var (
-	// ErrUnavailable: the broker could not be asked, whatever the message. It is no
-	// attempt, and the relay pauses.
+	// ErrUnavailable means that the broker cannot be reached, regardless of the message.
+	// The relay backs off and does not count an attempt.
 	ErrUnavailable = errors.New("outbox: the broker is unavailable")
-	// ErrPoison: the message will never be taken. It is parked at once.
-	ErrPoison = errors.New("outbox: the message will never be taken")
+	// ErrPoison means that the broker will never accept the message. The relay parks it
+	// immediately.
+	ErrPoison = errors.New("outbox: the broker will never accept the message")
 )
 
 var errResults = errors.New("outbox: the publisher did not return one result for each message")

@@ -13,53 +13,58 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// Parking says what a parked event means for the later events of its key.
+// Parking determines whether a parked event blocks later events with the same key.
 type Parking uint8
 
-// The policies.
+// The parking policies.
 const (
-	// KeyWaits keeps the order: nothing of the key is published until somebody
-	// requeues or skips the event.
+	// KeyWaits preserves the order. Later events of the key are not published until the
+	// parked event is requeued or skipped.
 	KeyWaits Parking = iota
-	// KeyGoesOn publishes the later events; requeued, the event comes after them.
+	// KeyGoesOn publishes the later events of the key. If the parked event is requeued, it
+	// arrives after them.
 	KeyGoesOn
 )
 
-// RelayConfig is what a relay needs. Durations are checked to fit each other.
+// RelayConfig configures a [Relay]. Outbox, DB and Publisher are required.
 type RelayConfig struct {
 	Outbox *Outbox
-	// DB is a pool on the database that the events are written in, as
-	// sqltx.Postgres(pool), sqltx.PostgresSQL(db) or sqltx.SQLite(db). Every
-	// statement stands alone. On SQLite give it a busy_timeout.
+	// DB is a connection pool for the outbox's database, such as sqltx.Postgres(pool),
+	// sqltx.PostgresSQL(db) or sqltx.SQLite(db). The relay commits each statement
+	// separately. On SQLite, set a busy_timeout.
 	DB        sqltx.Tx
 	Publisher Publisher
 
-	// Batch is how many events are published between two notes: 100, at most 1000.
+	// Batch is how many events the relay publishes before it records the results, up to
+	// 1,000. Default: 100.
 	Batch int
-	// PublishTimeout bounds one call of Publish: 10 s.
+	// PublishTimeout limits each call of Publish. Default: 10 s.
 	PublishTimeout time.Duration
-	// Lease is how long the slots of a dead relay stay unused: 1 min, and at least
-	// twice PublishTimeout.
+	// Lease is how long a crashed relay's slots stay unavailable to other relays. It must be
+	// at least twice PublishTimeout. Default: 1 minute.
 	Lease time.Duration
-	// Poll is how long an idle relay pauses, unless it is woken: 1 s.
+	// Poll is how often an idle relay checks for events, at most 30 s. [Relay.Wake] triggers
+	// an earlier check. Default: 1 s.
 	Poll time.Duration
 
-	// AttemptsMax is after how many refusals an event is parked: 20.
+	// AttemptsMax is the number of failed attempts after which an event is parked.
+	// Default: 20.
 	AttemptsMax int
-	// DelayMin and DelayMax bound the wait before another attempt, which doubles
-	// each time and is shortened by up to a half at random: 1 s and 5 min.
+	// DelayMin and DelayMax bound the backoff between attempts. The delay doubles after each
+	// failure, and jitter shortens it by up to half. Defaults: 1 s and 5 minutes.
 	DelayMin, DelayMax time.Duration
-	// Parking is KeyWaits when left out.
+	// Parking is the policy for events behind a parked one. Default: [KeyWaits].
 	Parking Parking
 
-	// Retention is how long sent and skipped events stay, and with them their IDs
-	// are refused: 24 h. At least 1 min, and longer than transactions that write
-	// events take.
+	// Retention is how long sent and skipped events are kept. During that time, Write returns
+	// [ErrExists] for their IDs. It must be at least 1 minute, and longer than any transaction
+	// that writes events. Default: 24 hours.
 	Retention time.Duration
-	// SweepEvery is how often one of all relays deletes what is older: 1 min.
+	// SweepEvery is how often one of the relays deletes events that are past Retention.
+	// Default: 1 minute.
 	SweepEvery time.Duration
 
-	// Logger gets failures. Nothing is logged when it is left out.
+	// Logger receives a warning for each failed batch or sweep. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -98,11 +103,11 @@ func (c *RelayConfig) validate() error {
 		holds bool
 		text  string
 	}{
-		{c.Outbox != nil, "Outbox is missing"},
-		{c.DB.Dialect() != 0, "DB is missing"},
-		{!c.DB.Transaction(), "DB must be a pool and is a transaction"},
-		{c.Publisher != nil, "Publisher is missing"},
-		{c.Batch > 0 && c.Batch <= batchMax, fmt.Sprintf("Batch must be 1 to %d", batchMax)},
+		{c.Outbox != nil, "Outbox is required"},
+		{c.DB.Dialect() != 0, "DB is required"},
+		{!c.DB.Transaction(), "DB must be a pool, not a transaction"},
+		{c.Publisher != nil, "Publisher is required"},
+		{c.Batch > 0 && c.Batch <= batchMax, fmt.Sprintf("Batch must be between 1 and %d", batchMax)},
 		{c.PublishTimeout > 0, "PublishTimeout must be positive"},
 		{c.Lease >= 2*c.PublishTimeout, "Lease must be at least twice PublishTimeout"},
 		{c.Poll > 0 && c.Poll <= pauseMax, fmt.Sprintf("Poll must be positive and at most %v", pauseMax)},
@@ -122,8 +127,8 @@ func (c *RelayConfig) validate() error {
 	return nil
 }
 
-// Relay publishes what committed transactions wrote. Several relays, in one
-// process or many, share the work.
+// Relay publishes committed events. Several relays can share an outbox, in one process
+// or many.
 type Relay struct {
 	cfg      RelayConfig
 	sql      *statements
@@ -136,7 +141,8 @@ type Relay struct {
 	synchronous atomic.Bool // a synchronous standby is configured
 }
 
-// NewRelay checks everything at once and starts nothing.
+// NewRelay validates cfg and returns a relay. The error lists every invalid setting. Call
+// [Relay.Run] to start publishing.
 func NewRelay(cfg RelayConfig) (*Relay, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
@@ -148,8 +154,8 @@ func NewRelay(cfg RelayConfig) (*Relay, error) {
 	}, nil
 }
 
-// Wake ends an idle relay's pause; call it after a commit. It never blocks, and
-// nothing is lost without it.
+// Wake makes an idle relay check for events immediately. Call it after a commit to reduce
+// latency. It never blocks, and it is optional because the relay also polls.
 func (r *Relay) Wake() {
 	select {
 	case r.wake <- struct{}{}:
@@ -157,9 +163,9 @@ func (r *Relay) Wake() {
 	}
 }
 
-// Run relays and sweeps until ctx ends, and returns nil then: what was being
-// published has been noted. It may run several times at once, each time as one
-// more worker. Failures are counted and logged; none ends it.
+// Run publishes events and deletes expired ones until ctx is done. It then records the
+// results of the current batch and returns nil. Failures are counted and logged, and do not
+// stop it. Each concurrent call of Run adds a worker.
 func (r *Relay) Run(ctx context.Context) error {
 	var sweeping sync.WaitGroup
 	sweeping.Go(func() { r.sweepLoop(ctx) })
@@ -169,7 +175,7 @@ func (r *Relay) Run(ctx context.Context) error {
 		did, err := r.round(ctx)
 		if err != nil && ctx.Err() == nil {
 			r.counts.failures.Add(1)
-			r.cfg.Logger.Warn("outbox: a batch was cut short", "error", err)
+			r.cfg.Logger.Warn("outbox: batch failed; will retry", "error", err)
 		}
 		if pause := rhythm.next(did, err, r.cfg.Poll, rand.Float64()); pause > 0 {
 			r.pause(ctx, pause, err == nil)

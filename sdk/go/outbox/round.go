@@ -19,7 +19,7 @@ import (
 func (r *Relay) round(ctx context.Context) (did, error) {
 	id, err := uuid.NewRandom()
 	if err != nil {
-		return didNothing, fmt.Errorf("make a token: %w", err)
+		return didNothing, fmt.Errorf("generate a lease token: %w", err)
 	}
 	token := id.String()
 	if err := r.readSettings(ctx); err != nil {
@@ -35,7 +35,7 @@ func (r *Relay) round(ctx context.Context) (did, error) {
 	noted := r.note(context.WithoutCancel(ctx), token, marks)
 	released := r.exec(context.WithoutCancel(ctx), r.sql.giveUp, token)
 	if released != nil {
-		released = fmt.Errorf("give slots back: %w", released)
+		released = fmt.Errorf("release slots: %w", released)
 	}
 	if len(marks) == 0 {
 		return didLease, errors.Join(err, noted, released)
@@ -166,7 +166,7 @@ func (r *Relay) note(ctx context.Context, token string, marks []mark) error {
 	}
 	text, err := json.Marshal(marks)
 	if err != nil {
-		return fmt.Errorf("encode notes: %w", err)
+		return fmt.Errorf("encode publish results: %w", err)
 	}
 	noted := map[string]bool{}
 	err = r.each(ctx, func(rows sqltx.Rows) error {
@@ -176,7 +176,7 @@ func (r *Relay) note(ctx context.Context, token string, marks []mark) error {
 		return err //nolint:wrapcheck // wrapped below
 	}, r.sql.mark, token, string(text))
 	if err != nil {
-		return fmt.Errorf("note what became of %d events: %w", len(marks), err)
+		return fmt.Errorf("record the publish results of %d events: %w", len(marks), err)
 	}
 	r.counts.add(marks, noted)
 	return nil

@@ -14,8 +14,7 @@ import (
 //go:embed schema/*.sql queries/*.sql
 var files embed.FS
 
-// DefaultTable is the name of the table where a Config names none. It is the one
-// in the files, too.
+// DefaultTable is the default name of the outbox table.
 const DefaultTable = "warifu_outbox"
 
 // The clocks of the databases, in microseconds. The files call outbox_now().
@@ -25,7 +24,7 @@ const (
 	nowSQLite   = "(CAST(unixepoch('subsec') * 1000 AS INTEGER) * 1000)"
 )
 
-// Dialects are the words that DDL takes.
+// Dialects lists the dialects that [DDL] accepts: "postgres", "cockroach" and "sqlite".
 var Dialects = tables.Dialects
 
 // No statement of the schema asks for the time or has a parameter: SQLite's are
@@ -62,10 +61,9 @@ func schema(dialect string) []string {
 	})
 }
 
-// DDL returns the statements that create the tables, one of [Dialects] for
-// databases in their own words. They may be run again: each leaves alone what is
-// there. tableName is [DefaultTable] when empty; more tables, and the indexes, have
-// it as a prefix.
+// DDL returns the statements that create the outbox tables in one of the [Dialects]. The
+// statements are safe to run again. tableName names the events table, and is the prefix of
+// the other tables and the indexes. An empty tableName selects [DefaultTable].
 func DDL(dialect, tableName string) (string, error) {
 	return table.DDL(dialect, tableName) //nolint:wrapcheck // it says "outbox"
 }

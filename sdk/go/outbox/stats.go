@@ -2,17 +2,19 @@ package outbox
 
 import "sync/atomic"
 
-// Stats counts since the relay was made. What waits, [Outbox.Backlog] tells.
+// Stats holds a relay's counters since [NewRelay]. For the number of unpublished events,
+// use [Outbox.Backlog].
 type Stats struct {
-	// Sent events were published and noted; Refused ones wait for another attempt;
-	// Parked ones for somebody's decision.
+	// Sent counts events that were published and recorded. Refused counts failed attempts
+	// that will be retried. Parked counts events that the relay parked.
 	Sent, Refused, Parked uint64
-	// Lost notes came after the lease had gone to another relay: these events were
-	// published here, or refused, and are published there again.
+	// Lost counts results that could not be recorded because the lease had expired. Those
+	// events are published again.
 	Lost uint64
-	// Failures are batches cut short by the database or an unavailable broker.
+	// Failures counts batches and sweeps that failed because of a database error or an
+	// unavailable broker.
 	Failures uint64
-	// Swept events were deleted.
+	// Swept counts deleted events and idle keys.
 	Swept uint64
 }
 
@@ -36,7 +38,7 @@ func (c *counts) add(marks []mark, noted map[string]bool) {
 	}
 }
 
-// Stats is safe to call at any time.
+// Stats returns the current counters. It is safe to call during Run.
 func (r *Relay) Stats() Stats {
 	c := &r.counts
 	return Stats{

@@ -17,19 +17,21 @@ const (
 	sweepPause      = 50 * time.Millisecond // between batches: others have room
 )
 
-// Sweep deletes at most limit events, and as many keys without events, that have
-// been done for longer than keep, and returns how many there were of both. keep is
-// at least a minute, and longer than transactions that write events take: the order
-// of a key is known as long as the key is. A relay does so by itself; this is for
-// those who run none.
+// Sweep deletes up to limit events that were sent or skipped more than keep ago. It also
+// deletes up to limit keys that have no events and have been idle for that long. It returns
+// the total number of deleted rows. A relay sweeps automatically, so call Sweep only if
+// none is running.
+//
+// keep must be at least a minute, and longer than any transaction that writes events,
+// because deleting a key also deletes its last position.
 func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, limit int) (int64, error) {
 	if keep < keepMin || limit < 1 {
-		return 0, fmt.Errorf("outbox: sweep: keep %v is less than %v, or limit %d less than 1", keep, keepMin, limit)
+		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, keepMin, limit)
 	}
 	sql := o.of(db)
 	events, err := tables.Sweep[string](ctx, db, sql.sweepScan, sql.sweep, keep, limit)
 	if err != nil {
-		return 0, fmt.Errorf("outbox: delete done events: %w", err)
+		return 0, fmt.Errorf("outbox: delete sent and skipped events: %w", err)
 	}
 	keys, err := tables.Sweep[string](ctx, db, sql.sweepKeysScan, sql.sweepKeys, keep, limit)
 	if err != nil {
@@ -43,7 +45,7 @@ func (r *Relay) sweepLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := r.sweepOnce(ctx); err != nil && ctx.Err() == nil {
 			r.counts.failures.Add(1)
-			r.cfg.Logger.Warn("outbox: a sweep was cut short", "error", err)
+			r.cfg.Logger.Warn("outbox: sweep failed; will retry", "error", err)
 		}
 		r.pause(ctx, r.cfg.SweepEvery, false)
 	}
@@ -75,7 +77,7 @@ func (r *Relay) leaseSweep(ctx context.Context) (bool, error) {
 	defer cancel()
 	n, err := r.cfg.DB.Exec(ctx, r.sql.leaseSweep, r.cfg.SweepEvery.Microseconds())
 	if err != nil {
-		return false, fmt.Errorf("outbox: take the right to sweep: %w", err)
+		return false, fmt.Errorf("outbox: acquire the sweep lease: %w", err)
 	}
 	return n == 1, nil
 }

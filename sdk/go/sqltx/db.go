@@ -13,33 +13,32 @@ import (
 // one that goes away must not leave it open whether its work was committed.
 const endTimeout = 10 * time.Second
 
-// DB begins transactions. T is the driver's own transaction, for the caller's
-// statements: a pgx.Tx, a *sql.Tx, or for SQLite a *sql.Conn. It is as safe for
-// concurrent use as what it was made of: pools are.
+// DB starts transactions. T is the driver's transaction type: pgx.Tx, *sql.Tx, or
+// *sql.Conn for SQLite. A DB is safe for concurrent use if it wraps a pool.
 type DB[T any] struct {
 	begin func(ctx context.Context) (Begun[T], error)
 }
 
-// Begun is a transaction under way. It is not safe for concurrent use.
+// Begun is an open transaction. It is not safe for concurrent use.
 type Begun[T any] struct {
-	// Native is the driver's own, for the caller's statements.
+	// Native is the driver's transaction. Use it for your own statements.
 	Native T
-	// Tx is the same transaction for inbox and outbox.
+	// Tx is the same transaction, wrapped for packages inbox and outbox.
 	Tx Tx
 
 	commit   func(ctx context.Context) error
 	rollback func(ctx context.Context) error
 }
 
-// Begin begins a transaction, which Commit or Rollback ends.
+// Begin starts a transaction. The caller must finish it with Commit or Rollback.
 func (db DB[T]) Begin(ctx context.Context) (Begun[T], error) { return db.begin(ctx) }
 
-// Commit commits, also when ctx has ended, for at most 10 s. After an error the
-// transaction is over or about to be; whether it was committed only its traces
-// tell.
+// Commit commits the transaction. It ignores the cancellation of ctx and times out after
+// 10 s. After an error the transaction is unusable, and only the data in the database
+// shows whether it was committed.
 func (b Begun[T]) Commit(ctx context.Context) error { return detached(ctx, b.commit) }
 
-// Rollback rolls back, also when ctx has ended. After Commit it is harmless.
+// Rollback rolls back the transaction, even if ctx is done. It is safe to call after Commit.
 func (b Begun[T]) Rollback(ctx context.Context) error { return detached(ctx, b.rollback) }
 
 func detached(ctx context.Context, end func(context.Context) error) error {
@@ -55,9 +54,9 @@ type pgxTx[R Row, Q Rows, C interface{ RowsAffected() int64 }] interface {
 	Rollback(ctx context.Context) error
 }
 
-// PostgresDB takes a *pgxpool.Pool or *pgx.Conn on PostgreSQL or CockroachDB, or
-// anything else with their Begin. The isolation level is the connection's default
-// (default_transaction_isolation); every level will do for inbox and outbox.
+// PostgresDB returns a [DB] for PostgreSQL or CockroachDB. db is a *pgxpool.Pool, a
+// *pgx.Conn or another type with the same Begin method. Transactions use the connection's
+// default_transaction_isolation. The inbox and the outbox work at every isolation level.
 func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int64 }](db interface {
 	Begin(ctx context.Context) (T, error)
 }) DB[T] {
@@ -70,10 +69,10 @@ func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int
 	}}
 }
 
-// PostgresSQLDB takes database/sql on PostgreSQL or CockroachDB. With nil options
-// the isolation level is the connection's default; every level will do. A
-// transaction of database/sql is rolled back when the context it began with ends
-// before Commit.
+// PostgresSQLDB returns a [DB] for database/sql on PostgreSQL or CockroachDB. If opts is
+// nil, transactions use the connection's default isolation level. Every level is
+// supported. A transaction is rolled back if the context passed to Begin is done before
+// Commit is called.
 func PostgresSQLDB(db *sql.DB, opts *sql.TxOptions) DB[*sql.Tx] {
 	return DB[*sql.Tx]{func(ctx context.Context) (Begun[*sql.Tx], error) {
 		own, hold := holdContext(ctx)
@@ -109,10 +108,10 @@ func (h hold) end(do func() error) func(context.Context) error {
 	}
 }
 
-// SQLiteDB takes database/sql on SQLite. Its transactions begin with BEGIN
-// IMMEDIATE: one that may have to wait does so before it has read anything, and
-// says SQLITE_BUSY where it could not wait. How long it waits is the connection's
-// busy_timeout (0 by default), which Run of package inbox does not need.
+// SQLiteDB returns a [DB] for database/sql on SQLite. Transactions start with BEGIN
+// IMMEDIATE, so they wait for the write lock before they read anything. Begin fails with
+// SQLITE_BUSY after the connection's busy_timeout, which is 0 by default. inbox.Run
+// retries that error, so it does not need a busy_timeout.
 func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 	return DB[*sql.Conn]{func(ctx context.Context) (Begun[*sql.Conn], error) {
 		conn, err := db.Conn(ctx)
@@ -158,7 +157,7 @@ func (t *sqliteTx) rollback(ctx context.Context) error {
 	t.over = true
 	if _, err := t.conn.ExecContext(ctx, "ROLLBACK"); err != nil {
 		discard(t.conn)
-		return fmt.Errorf("roll back, and the connection was closed instead: %w", err)
+		return fmt.Errorf("rollback failed, so the connection was closed: %w", err)
 	}
 	return t.conn.Close() //nolint:wrapcheck // the driver's error, as promised
 }

@@ -1,14 +1,13 @@
-// Package sqltx lets packages inbox and outbox write into a transaction of the
-// caller's own, whichever driver it came from, without linking any driver:
+// Package sqltx wraps your database transaction so that packages inbox and outbox can
+// write to it. It supports pgx and database/sql without importing a driver:
 //
 //	sqltx.Postgres(tx)     // a pgx.Tx on PostgreSQL or CockroachDB
 //	sqltx.PostgresSQL(tx)  // a *sql.Tx on PostgreSQL or CockroachDB
 //	sqltx.SQLite(tx)       // a *sql.Tx or *sql.Conn on SQLite
 //
-// What runs in it is committed or rolled back by the caller. Errors of the driver
-// are returned as they are, so that the caller's own rules for retrying
-// transactions still recognise them. [DB] is where transactions begin, for code
-// that runs whole ones.
+// The caller commits or rolls back the transaction. Driver errors are returned unchanged,
+// so existing retry logic still recognizes them. [DB] starts transactions for functions
+// that manage them, such as inbox.Run.
 package sqltx
 
 import (
@@ -18,25 +17,25 @@ import (
 	"fmt"
 )
 
-// What a Tx is not. Each is a bug of the caller.
+// Errors for a [Tx] that is not a transaction. Both indicate a bug in the caller.
 var (
-	// ErrNoTransaction: a pool, or a connection that is in no transaction: its
-	// statements would be committed one by one.
-	ErrNoTransaction = errors.New("a transaction is needed, and this is a pool, or a connection outside of one")
-	// ErrNoDatabase: a zero Tx.
-	ErrNoDatabase = errors.New("a zero sqltx.Tx is no database")
+	// ErrNoTransaction means that the Tx wraps a pool, or a connection that is not in a
+	// transaction. Its statements would be committed separately.
+	ErrNoTransaction = errors.New("a transaction is required, but got a pool or a connection that is not in a transaction")
+	// ErrNoDatabase means that the Tx is the zero value.
+	ErrNoDatabase = errors.New("sqltx.Tx is the zero value; create it with sqltx.Postgres, sqltx.PostgresSQL or sqltx.SQLite")
 )
 
-// Dialect is the SQL that a database speaks.
+// Dialect identifies a SQL dialect.
 type Dialect uint8
 
-// The dialects. CockroachDB speaks DialectPostgres.
+// The supported dialects. CockroachDB uses DialectPostgres.
 const (
 	DialectPostgres Dialect = iota + 1
 	DialectSQLite
 )
 
-// String names the dialect: "postgres", "sqlite".
+// String returns "postgres", "sqlite" or "unknown".
 func (d Dialect) String() string {
 	switch d {
 	case DialectPostgres:
@@ -47,11 +46,11 @@ func (d Dialect) String() string {
 	return "unknown"
 }
 
-// Row is one row; when there is none, Scan returns an error that matches
-// [sql.ErrNoRows], as all drivers in question do.
+// Row is the result of [Tx.QueryRow]. If the query returned no row, Scan returns an error
+// that matches [sql.ErrNoRows].
 type Row interface{ Scan(dest ...any) error }
 
-// Rows are rows, one after the other; Close may be called more than once.
+// Rows iterates over the result of [Tx.Query]. Close may be called more than once.
 type Rows interface {
 	Next() bool
 	Scan(dest ...any) error
@@ -59,9 +58,9 @@ type Rows interface {
 	Close()
 }
 
-// Tx is a transaction, or a connection or pool where single statements are
-// enough. It is as safe for concurrent use as what it was made of, which for
-// transactions is not at all.
+// Tx wraps a transaction. It can also wrap a connection or a pool, for operations that
+// need no transaction. A Tx is safe for concurrent use only if the wrapped value is.
+// Transactions are not.
 type Tx struct {
 	dialect  Dialect
 	kind     kind
@@ -73,17 +72,19 @@ type Tx struct {
 	exec     func(ctx context.Context, query string, args ...any) (int64, error)
 }
 
-// Dialect is what the database behind the transaction speaks; 0 of a zero Tx.
+// Dialect returns the database's SQL dialect, or 0 for the zero Tx.
 func (t Tx) Dialect() Dialect { return t.dialect }
 
-// Transaction says that this has a Commit of its own, as a pgx.Tx and a *sql.Tx
-// have, or was begun by a [DB].
+// Transaction reports whether t was started by a [DB] or wraps a value with Commit and
+// Rollback methods, such as a pgx.Tx or *sql.Tx.
 func (t Tx) Transaction() bool { return t.kind == kindTransaction }
 
-// Check returns nil when statements of t are in a transaction, and otherwise
-// [ErrNoTransaction], [ErrNoDatabase], or what the database said. A pool has none
-// and a transaction is one, whatever its state; a pgx connection knows its
-// status; anything else is checked by up to three statements.
+// Check returns nil if t's statements run in a transaction. Otherwise it returns
+// [ErrNoTransaction], [ErrNoDatabase] or the database's error.
+//
+// A pool always fails the check, and a transaction passes it in any state. For a pgx
+// connection, Check reads the driver's transaction status. For any other value, it runs up
+// to three statements.
 func (t Tx) Check(ctx context.Context) error {
 	switch {
 	case t.dialect == 0:
@@ -139,25 +140,25 @@ func (t Tx) checkPostgres(ctx context.Context) error {
 			return ErrNoTransaction
 		}
 		if err != nil {
-			return fmt.Errorf("ask whether there is a transaction: %w", err)
+			return fmt.Errorf("check for an open transaction: %w", err)
 		}
 	}
 	return nil
 }
 
-// Abort rolls a transaction back by its own Rollback, also when ctx has ended: the
-// caller's Commit then fails. Of anything else it is an error. It is for who must
-// make sure that nothing is committed and can no longer run a statement.
+// Abort calls the wrapped transaction's Rollback method, even if ctx is done, so that a
+// later Commit fails. Use it to prevent a commit when the transaction can no longer run
+// statements. It returns an error if [Tx.Transaction] is false.
 func (t Tx) Abort(ctx context.Context) error {
 	if t.rollback == nil {
-		return errors.New("this has no Rollback of its own")
+		return errors.New("cannot abort: the wrapped value has no Rollback method")
 	}
 	return detached(ctx, t.rollback)
 }
 
 // ReadCommitted runs do in a READ COMMITTED transaction if t is a PostgreSQL or
-// CockroachDB pool, and commits unless do fails. Anything else is passed to do as it
-// is. On CockroachDB, reads at this level do not wait for open transactions.
+// CockroachDB pool, and commits unless do fails. Any other Tx is passed to do unchanged.
+// On CockroachDB, reads at this level do not wait for open transactions.
 func (t Tx) ReadCommitted(ctx context.Context, do func(Tx) error) error {
 	if t.begin == nil {
 		return do(t)
@@ -181,7 +182,7 @@ func (t Tx) QueryRow(ctx context.Context, query string, args ...any) Row {
 	return t.queryRow(ctx, query, args...)
 }
 
-// Query runs a statement that returns rows, which the caller closes.
+// Query runs a statement that returns rows. The caller must close them.
 func (t Tx) Query(ctx context.Context, query string, args ...any) (Rows, error) {
 	return t.query(ctx, query, args...)
 }
@@ -226,7 +227,7 @@ type pgx[R Row, Q Rows, C interface{ RowsAffected() int64 }] interface {
 	Exec(ctx context.Context, query string, args ...any) (C, error)
 }
 
-// Postgres takes a pgx.Tx, *pgx.Conn or *pgxpool.Pool, on PostgreSQL or
+// Postgres wraps a pgx.Tx, *pgx.Conn or *pgxpool.Pool on PostgreSQL or
 // CockroachDB.
 func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C]) Tx {
 	kind, rollback := kindOf(tx)
@@ -258,20 +259,21 @@ func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C
 	}
 }
 
-// SQL is the shape of a *sql.Tx, *sql.Conn and *sql.DB.
+// SQL is implemented by *sql.Tx, *sql.Conn and *sql.DB.
 type SQL interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// PostgresSQL takes database/sql on PostgreSQL or CockroachDB.
+// PostgresSQL wraps a *sql.Tx, *sql.Conn or *sql.DB on PostgreSQL or CockroachDB.
 func PostgresSQL(tx SQL) Tx { return overSQL(tx, DialectPostgres) }
 
-// SQLite takes database/sql on SQLite. Its transaction must have begun with
-// BEGIN IMMEDIATE: one that reads first and writes later cannot be made to wait
-// for another writer, and fails. Drivers have a setting for it ("_txlock=immediate"
-// of modernc.org/sqlite); with a *sql.Conn the caller says BEGIN IMMEDIATE itself.
+// SQLite wraps a *sql.Tx, *sql.Conn or *sql.DB on SQLite.
+//
+// A transaction must start with BEGIN IMMEDIATE. Otherwise, if it reads before it writes,
+// it fails instead of waiting for another writer. Set the driver's option, such as
+// "_txlock=immediate" for modernc.org/sqlite, or run BEGIN IMMEDIATE on a *sql.Conn.
 func SQLite(tx SQL) Tx { return overSQL(tx, DialectSQLite) }
 
 func overSQL(tx SQL, d Dialect) Tx {

@@ -1,13 +1,14 @@
-// Command example sells from a stock that another service keeps, with no broker
-// between them, and can be killed at any step it prints:
+// Command example connects an outbox to an inbox without a broker. You can kill it at any
+// step that it prints, and then run it again:
 //
-//	go run ./sdk/go/outbox/example -dir /tmp/sale -step   # kill -9 it, run it again
+//	mkdir -p /tmp/sale
+//	go run ./sdk/go/outbox/example -dir /tmp/sale -step
 //
-// The shop writes each order and its event in one transaction of its own database.
-// A relay posts the events over HTTP. The stock takes them out of an inbox in its
-// database, in the transaction that changes the quantity. Whatever is killed in
-// between, every committed order is taken from the stock once, in the order of each
-// customer's purchases.
+// A shop writes each order and its event in one transaction. A relay posts the events over
+// HTTP to a stock service, which has a separate database. The stock service records each
+// event in its inbox, in the transaction that reduces the quantity. Even after kill -9,
+// every committed order reduces the stock exactly once, and each customer's orders are
+// applied in sequence.
 package main
 
 import (
@@ -38,15 +39,15 @@ func main() {
 	}
 }
 
-// run returns when every order has been sold and taken from the stock.
+// run returns when every order has been placed and applied to the stock.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("example", flag.ContinueOnError)
-	dir := flags.String("dir", ".", "where the two databases are")
-	orders := flags.Int("orders", 3, "how many orders the shop sells, those of earlier runs included")
+	dir := flags.String("dir", ".", "existing directory for the two SQLite databases")
+	orders := flags.Int("orders", 3, "total number of orders to place, including those of earlier runs")
 	step := flags.Bool("step", false, "wait for Enter at every step")
-	lease := flags.Duration("lease", 4*time.Second, "how long what a killed relay had taken stays with it")
+	lease := flags.Duration("lease", 4*time.Second, "how long a killed relay's events wait before another relay takes over")
 	if err := flags.Parse(args); err != nil {
-		return fmt.Errorf("read the flags: %w", err)
+		return fmt.Errorf("parse the flags: %w", err)
 	}
 	say := &steps{out: out}
 	if *step {
@@ -65,7 +66,7 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 	return sell(ctx, shop, stock, *orders, *lease)
 }
 
-// sell runs the three parts, which would be three programs elsewhere.
+// sell runs the shop, the relay and the stock service, which would normally be separate programs.
 func sell(ctx context.Context, shop *shop, stock *stock, orders int, lease time.Duration) (err error) {
 	var lc net.ListenConfig
 	listener, err := lc.Listen(ctx, "tcp", "127.0.0.1:0")
@@ -95,8 +96,8 @@ func sell(ctx context.Context, shop *shop, stock *stock, orders int, lease time.
 	return shop.awaitDelivery(ctx)
 }
 
-// steps are printed one at a time; with in, the program stands still at each
-// until a line is read.
+// steps prints the program's progress. If in is set, it waits for a line of input after
+// each step.
 type steps struct {
 	mu  sync.Mutex
 	out io.Writer
@@ -117,7 +118,7 @@ func (s *steps) reached(format string, args ...any) {
 // fileURI escapes a path for SQLite, which ends the file name at a "?" or "#".
 func fileURI(path string) string { return "file:" + (&url.URL{Path: path}).EscapedPath() }
 
-// open creates tables in a database that keeps what it has committed.
+// open opens a SQLite database and creates its tables.
 func open(ctx context.Context, file string, ddl ...string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", fileURI(file)+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)")
 	if err != nil {

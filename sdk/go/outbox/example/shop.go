@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// shop sells.
+// shop places orders and writes their events to an outbox.
 type shop struct {
 	db  *sql.DB
 	box *outbox.Outbox
@@ -39,7 +39,7 @@ func openShop(ctx context.Context, file string, say *steps) (*shop, error) {
 	return &shop{db: db, box: box, say: say}, nil
 }
 
-// sellUpTo goes on after the orders of earlier runs.
+// sellUpTo places orders until there are that many, including those of earlier runs.
 func (s *shop) sellUpTo(ctx context.Context, orders int, wake func()) error {
 	var sold int
 	if err := s.db.QueryRowContext(ctx, "SELECT count(*) FROM orders").Scan(&sold); err != nil {
@@ -55,7 +55,7 @@ func (s *shop) sellUpTo(ctx context.Context, orders int, wake func()) error {
 	return nil
 }
 
-// sell writes the order and what it means for others, both or neither.
+// sell writes an order and its event in one transaction.
 func (s *shop) sell(ctx context.Context, n int, customer string) error {
 	tx, err := sqltx.SQLiteDB(s.db).Begin(ctx)
 	if err != nil {
@@ -70,11 +70,11 @@ func (s *shop) sell(ctx context.Context, n int, customer string) error {
 	}); err != nil {
 		return err //nolint:wrapcheck // as above
 	}
-	s.say.reached("shop: order-%d and its event are written, and not committed", n)
+	s.say.reached("shop: order-%d and its event are written but not yet committed", n)
 	return tx.Commit(ctx) //nolint:wrapcheck // as above
 }
 
-// awaitDelivery returns when nothing waits in the outbox.
+// awaitDelivery returns when the outbox has no unpublished events.
 func (s *shop) awaitDelivery(ctx context.Context) error {
 	for {
 		backlog, err := s.box.Backlog(ctx, sqltx.SQLite(s.db))
@@ -82,7 +82,7 @@ func (s *shop) awaitDelivery(ctx context.Context) error {
 			return err
 		}
 		if backlog == (outbox.Backlog{}) {
-			s.say.reached("shop: every order is delivered and noted")
+			s.say.reached("shop: every order is delivered and marked as sent")
 			return nil
 		}
 		if err := backoff.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -91,19 +91,19 @@ func (s *shop) awaitDelivery(ctx context.Context) error {
 	}
 }
 
-// poster publishes without a broker: it posts to the stock.
+// poster is a publisher that posts messages directly to the stock service.
 type poster struct {
 	url string
 	say *steps
 }
 
-// Publish posts one after the other; a broker's client would send them together.
+// Publish posts the messages one at a time. A broker client would send them as a batch.
 func (p *poster) Publish(ctx context.Context, messages []outbox.Message) []error {
 	errs := make([]error, len(messages))
 	for i := range messages {
 		p.say.reached("relay: %s is being sent", messages[i].ID)
 		errs[i] = p.post(ctx, &messages[i])
-		p.say.reached("relay: %s is answered (%v), and not noted", messages[i].ID, errs[i])
+		p.say.reached("relay: the request for %s returned (error: %v), but the result is not yet recorded", messages[i].ID, errs[i])
 	}
 	return errs
 }
@@ -118,13 +118,13 @@ func (p *poster) post(ctx context.Context, m *outbox.Message) error {
 		return err
 	}
 	response, err := http.DefaultClient.Do(request)
-	if err != nil { // nobody was asked: that is not the message's fault
+	if err != nil { // a transport error must not count as an attempt
 		return fmt.Errorf("%w: %w", outbox.ErrUnavailable, err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode != http.StatusNoContent {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10))
-		return fmt.Errorf("the stock answered %s: %s", response.Status, text)
+		return fmt.Errorf("the stock service returned %s: %s", response.Status, text)
 	}
 	return nil
 }

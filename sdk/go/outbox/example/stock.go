@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// stock keeps what can be sold, and which events it has seen.
+// stock is a service that tracks quantities and deduplicates orders with an inbox.
 type stock struct {
 	db  *sql.DB
 	in  *inbox.Inbox
@@ -41,17 +41,17 @@ func openStock(ctx context.Context, file string, say *steps) (*stock, error) {
 	return &stock{db: db, in: in, say: say}, nil
 }
 
-// ServeHTTP answers 204 when the event is done for good, now or before.
+// ServeHTTP responds with 204 once the event is committed, by this request or an earlier one.
 func (s *stock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var m outbox.Message
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 2<<20)).Decode(&m); err != nil {
-		http.Error(w, "not a message", http.StatusBadRequest)
+		http.Error(w, "invalid message", http.StatusBadRequest)
 		return
 	}
 	result, err := inbox.Run(r.Context(), s.in, sqltx.SQLiteDB(s.db), m.For("stock"), func(ctx context.Context, tx *sql.Conn) (warifu.Completion, error) {
 		s.say.reached("stock: %s is claimed in the inbox", m.ID)
 		err := take(ctx, tx, &m)
-		s.say.reached("stock: %s is taken, and not committed", m.ID)
+		s.say.reached("stock: %s is applied but not yet committed", m.ID)
 		return warifu.Completion{}, err
 	})
 	if !result.Accepted {
@@ -62,20 +62,20 @@ func (s *stock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// take is the effect.
+// take is the handler's effect. It reduces the stock and records the order.
 func take(ctx context.Context, tx *sql.Conn, m *outbox.Message) error {
 	var order struct {
 		Item     string `json:"item"`
 		Quantity int    `json:"quantity"`
 	}
 	if err := json.Unmarshal(m.Body, &order); err != nil {
-		return fmt.Errorf("read the order: %w", err)
+		return fmt.Errorf("decode the order: %w", err)
 	}
 	if _, err := tx.ExecContext(ctx, "UPDATE stock SET quantity = quantity - ? WHERE item = ?", order.Quantity, order.Item); err != nil {
-		return fmt.Errorf("take from the stock: %w", err)
+		return fmt.Errorf("reduce the stock: %w", err)
 	}
 	if _, err := tx.ExecContext(ctx, "INSERT INTO taken (event, customer) VALUES (?, ?)", m.ID, m.Key); err != nil {
-		return fmt.Errorf("note the taking: %w", err)
+		return fmt.Errorf("record the order: %w", err)
 	}
 	return nil
 }
