@@ -18,19 +18,19 @@ func ConfigError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 }
 
-// Broker is what an adapter implements. It contains no retry or deduplication policy.
+// Broker is the interface that an adapter implements. It contains no retry or deduplication policy.
 type Broker interface {
 	// Inspect reads the broker's settings without consuming. It returns [ErrConfig]
 	// if the source, the dead-letter destination or the parking destination is missing.
 	Inspect(ctx context.Context) (Settings, error)
-	// Connect starts consuming. ctx ends when the loop stops fetching; receipts must
-	// keep working until Session.Close.
+	// Connect starts consuming. ctx is cancelled when the loop stops fetching. Receipts
+	// must keep working until Session.Close.
 	Connect(ctx context.Context, s Subscription) (Session, error)
 }
 
-// Settings is what an adapter has read from its broker.
+// Settings holds the configuration that an adapter has read from its broker.
 type Settings struct {
-	// Window is how long the broker can redeliver a message; 0 if it is unknown.
+	// Window is how long the broker can redeliver a message, or 0 if that is unknown.
 	Window time.Duration
 	// WindowBasis names the settings that Window comes from.
 	WindowBasis string
@@ -41,7 +41,7 @@ type Settings struct {
 type Subscription struct {
 	// Parked selects the parking destination instead of the source.
 	Parked bool
-	// MaxInFlight is the most messages that the loop holds at once.
+	// MaxInFlight is the maximum number of messages that the loop holds at once.
 	MaxInFlight int
 }
 
@@ -49,27 +49,27 @@ type Subscription struct {
 // session and connects again.
 type Session interface {
 	// Fetch waits for messages and calls deliver for at most limit of them, in order.
-	// It may return without any. It calls deliver on its own goroutine.
+	// It may return without any. It must call deliver on the calling goroutine.
 	Fetch(ctx context.Context, limit int, deliver func(Delivery)) error
 	Close(ctx context.Context) error
 }
 
-// Delivery is a fetched message and the means to settle it.
+// Delivery is a fetched message and the receipt for acknowledging it.
 type Delivery struct {
 	Message Message
 	Receipt Receipt
 	// Deliveries with the same non-empty OrderKey run one at a time, in fetch order.
 	OrderKey string
 	// AckTimeout is how long the broker waits for Receipt.KeepAlive before it
-	// redelivers; 0 if the message needs no keep-alive.
+	// redelivers, or 0 if the message needs no keep-alive.
 	AckTimeout time.Duration
 	// Revoked is closed when the broker takes the message back, for example in a
 	// rebalance. It may be nil.
 	Revoked <-chan struct{}
 }
 
-// Receipt settles one delivery. The loop never calls KeepAlive during or after Ack
-// or Release.
+// Receipt acknowledges, releases or forwards one delivery. The loop never calls KeepAlive
+// during or after Ack or Release.
 type Receipt interface {
 	KeepAlive(ctx context.Context) error
 	// Ack removes the message. result is the event's stored result, or nil if the
@@ -77,8 +77,8 @@ type Receipt interface {
 	Ack(ctx context.Context, result *warifu.Stored) error
 	// Release returns the message to the broker when the loop stops.
 	Release(ctx context.Context) error
-	// Forward publishes a copy with these extra headers. Once it returns nil, Ack
-	// must not be able to lose the message.
+	// Forward publishes a copy with these extra headers. Once it returns nil, a later Ack
+	// must not remove the original unless the broker has stored the copy.
 	Forward(ctx context.Context, to Destination, headers map[string]string) error
 }
 

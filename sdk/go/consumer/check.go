@@ -9,7 +9,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Warning is a setting that can lose or repeat events, although the consumer can run.
+// Warning describes a setting that can lose or repeat events, although the consumer can run.
 type Warning struct {
 	Code string
 	// Message describes the problem and its fix.

@@ -29,7 +29,8 @@ type Config struct {
 
 	// Concurrency bounds both running handlers and held messages. Default: 16.
 	Concurrency int
-	// MaxAttempts is how many handler failures dead-letter a message. Default: 5.
+	// MaxAttempts is the number of handler failures after which a message is
+	// dead-lettered. Default: 5.
 	MaxAttempts int
 	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
 	// Default: 1 s.
@@ -38,10 +39,11 @@ type Config struct {
 	// minutes. Default: 1 minute.
 	ParkDelay time.Duration
 	// DrainTimeout is how long running handlers may continue after Run's context
-	// ends. Then their contexts are cancelled. Default: 25 s.
+	// is done. Then their contexts are cancelled. Default: 25 s.
 	DrainTimeout time.Duration
-	// MaxMissingIDs is how many consecutive messages without a usable ID stop Run.
-	// Default: 3 until a usable ID has been seen, then 100. Negative: no limit.
+	// MaxMissingIDs is the number of consecutive messages without a usable ID after which
+	// Run fails. A negative value disables the limit. Default: 3 until a usable ID has been
+	// seen, then 100.
 	MaxMissingIDs int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger

@@ -21,7 +21,7 @@ type Consumer struct {
 	stats   counters
 }
 
-// New validates cfg and returns a consumer. It connects to nothing.
+// New validates cfg and returns a consumer. It does not open any connections.
 func New(cfg Config) (*Consumer, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
@@ -39,7 +39,7 @@ func Run(ctx context.Context, cfg Config) error {
 	return c.Run(ctx)
 }
 
-// Run consumes until ctx ends. It then waits for running handlers, returns the other
+// Run consumes until ctx is done. It then waits for running handlers, returns the other
 // messages to the broker and returns nil. It retries outages of Warifu and the broker
 // for as long as they last, and stops early only with [ErrConfig].
 func (c *Consumer) Run(ctx context.Context) error {

@@ -8,11 +8,12 @@
 //	Situation                     What the loop does
 //	completed, or a duplicate     acknowledges the message
 //	Warifu is unavailable         stops fetching and retries
-//	in progress elsewhere         retries until the other attempt ends
+//	in progress elsewhere         retries until the other attempt finishes
 //	the handler fails or panics   backs off; dead-letters after MaxAttempts
 //	in doubt                      parks it; checks again every ParkDelay
 //	no ID, reused ID, too old     dead-letters it with the reason
 //
-// The loop acknowledges a parked or dead-lettered message only after the broker
-// has confirmed the copy.
+// To park a message, the loop moves it to a separate queue or topic, where it waits for an
+// operator to resolve the event. The loop acknowledges a parked or dead-lettered message
+// only after the broker has confirmed the copy.
 package consumer

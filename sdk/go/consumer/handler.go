@@ -40,9 +40,10 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// Service deduplicates with [warifu.Client.Do]; fn follows the rules of
-// [warifu.Handler]. Wrap an error in [warifu.Retryable] if fn had no effect.
-// Otherwise the next attempt waits for the lease to expire, or under HOLD for an operator.
+// Service returns a handler that deduplicates with [warifu.Client.Do]. fn follows the rules
+// of [warifu.Handler]. Wrap an error in [warifu.Retryable] if fn had no effect. Otherwise the
+// next attempt waits for the lease to expire or, if the consumer's policy is HOLD, for an
+// operator to resolve the event.
 func Service(client *warifu.Client, fn func(ctx context.Context, m *Message, g warifu.Grant) (warifu.Completion, error), opts ...warifu.ClaimOption) Handler {
 	if client == nil || fn == nil {
 		return nil // New reports it
@@ -77,8 +78,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	return Attempt{Result: result, Err: err, Failed: failed}
 }
 
-// Inbox deduplicates with [inbox.Run]: fn's writes and the record of the event
-// commit in one transaction.
+// Inbox returns a handler that deduplicates with [inbox.Run]. It commits fn's writes and
+// the event's record in one transaction.
 func Inbox[T any](in *inbox.Inbox, db sqltx.DB[T], fn func(ctx context.Context, m *Message, tx T) (warifu.Completion, error)) Handler {
 	if in == nil || fn == nil {
 		return nil // New reports it

@@ -68,7 +68,7 @@ const (
 // must be the same on every delivery and every resend of the event.
 type IDSource func(*Message) (string, error)
 
-// MessageID uses Message.ID as the event ID.
+// MessageID returns an [IDSource] that uses Message.ID as the event ID.
 func MessageID() IDSource {
 	return func(m *Message) (string, error) {
 		if m.ID == "" {
@@ -78,7 +78,7 @@ func MessageID() IDSource {
 	}
 }
 
-// Header reads the event ID from a header, SQS attribute or Redis field.
+// Header returns an [IDSource] that reads a header, SQS attribute or Redis field.
 func Header(name string) IDSource {
 	return func(m *Message) (string, error) {
 		id := m.Header(name)
@@ -89,8 +89,8 @@ func Header(name string) IDSource {
 	}
 }
 
-// JSONField reads the event ID from a JSON body. The pointer (RFC 6901), such as
-// "/order/id", must select a string or an integer. An invalid pointer makes Run
+// JSONField returns an [IDSource] that reads a field of a JSON body. The pointer (RFC 6901),
+// such as "/order/id", must select a string or an integer. An invalid pointer makes Run
 // return [ErrConfig] at the first message.
 func JSONField(pointer string) IDSource {
 	path, invalid := jsonptr.Parse(pointer)

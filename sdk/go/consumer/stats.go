@@ -7,7 +7,7 @@ import "sync/atomic"
 type Stats struct {
 	Received     int64 // deliveries, including each check of a parked message
 	Applied      int64 // handler runs that finished
-	Duplicates   int64 // deliveries answered from a stored result
+	Duplicates   int64 // deliveries that already had a stored result
 	Failures     int64 // handler errors and panics
 	DeadLettered int64
 	Parked       int64 // messages moved from the source to the parking destination

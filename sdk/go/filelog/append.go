@@ -10,7 +10,7 @@ const (
 	// groupBytesMax bounds what one write and one sync bring, unless a single
 	// append is larger.
 	groupBytesMax = 1 << 20
-	// QueueBytesDefault bounds what waits while the disk works.
+	// QueueBytesDefault is the default for Config.QueueBytesMax.
 	QueueBytesDefault = 4 << 20
 )
 
@@ -23,20 +23,19 @@ type waiting struct {
 
 func (w *waiting) size() int64 { return Size(len(w.Body)) }
 
-// Append returns, when the batch is durable, the place of its first record. It is
-// written whole or not at all, and with those of other callers who came while
-// the disk worked: one write and one sync for all of them. The log keeps the body
-// until Append returns, and longer when ctx ends.
+// Append writes a batch atomically, waits until it is durable, and returns the cursor of its
+// first record. Batches that arrive during a disk write are grouped into one write and one
+// sync. The log uses b.Body until Append returns, and may keep using it if ctx is done first.
 //
-// Errors: ErrFull and ErrBroken; ErrInvalid for a batch beyond the limits of the
-// configuration; ctx's, when it ends first. After any of them but ErrInvalid the
-// batch may be there all the same, before those that are appended afterwards.
+// Append returns [ErrFull], [ErrBroken], ctx's error, or [ErrInvalid] if the batch exceeds the
+// configured limits. After any error except ErrInvalid, the batch may still have been written.
+// In that case it precedes all later appends.
 func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
 	if b.Count < 1 || b.Count > l.cfg.BatchRecordsMax || len(b.Body) > l.cfg.BatchBytesMax {
-		return 0, fmt.Errorf("%w: %d records of %d bytes; a batch has 1-%d of at most %d", ErrInvalid,
+		return 0, fmt.Errorf("%w: the batch has %d records in %d bytes, but must have 1-%d records in at most %d bytes", ErrInvalid,
 			b.Count, len(b.Body), l.cfg.BatchRecordsMax, l.cfg.BatchBytesMax)
 	}
 	w := &waiting{Batch: b, done: make(chan error, 1)}
@@ -62,7 +61,7 @@ func (l *Log) enqueue(w *waiting) error {
 	}
 	if l.mu.queued > 0 && l.mu.queued+w.size() > l.cfg.QueueBytesMax {
 		l.mu.counts.full++
-		return fmt.Errorf("%w: too much waits for the disk", ErrFull)
+		return fmt.Errorf("%w: too many bytes are queued for writing", ErrFull)
 	}
 	l.mu.queue = append(l.mu.queue, w)
 	l.mu.queued += w.size()
@@ -145,7 +144,7 @@ func (l *Log) admit(group []*waiting) (fits []*waiting, err error) {
 		// The file that this may begin has a header too.
 		if held+size+w.size()+headerBytes > l.cfg.BytesMax {
 			l.noticeFull("bound")
-			l.answer(w, fmt.Errorf("%w: %d bytes are held", ErrFull, held))
+			l.answer(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, held))
 			continue
 		}
 		fits = append(fits, w)
@@ -233,6 +232,6 @@ func (l *Log) vouch() {
 		return
 	}
 	if err := l.flush([]*waiting{{Batch: Batch{Oldest: Never}}}); err != nil {
-		l.cfg.Logger.Warn("a log was closed without its last mark", "log", l.cfg.Name, "error", err)
+		l.cfg.Logger.Warn("could not write the final frame while closing the log", "log", l.cfg.Name, "error", err)
 	}
 }

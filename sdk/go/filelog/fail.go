@@ -28,7 +28,8 @@ func (l *Log) breakWith(cause error) error {
 	defer l.mu.Unlock()
 	if l.mu.broken == nil {
 		l.mu.broken = err
-		l.cfg.Logger.Error("a log failed and is not written until this process starts again", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "error", cause)
+		l.cfg.Logger.Error("log failed and cannot be written until the process restarts",
+			"log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "error", cause)
 	}
 	return err
 }
@@ -39,7 +40,7 @@ func (l *Log) noticeFull(cause string) {
 		return
 	}
 	l.files.full = true
-	l.cfg.Logger.Warn("a log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
+	l.cfg.Logger.Warn("log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
 }
 
 // answer ends one Append and counts how.

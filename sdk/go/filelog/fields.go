@@ -5,23 +5,23 @@ import (
 	"math"
 )
 
-// AppendText encodes a text behind b, with its length.
+// AppendText appends the length of s as a uvarint, followed by s, and returns the extended buffer.
 func AppendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// Fields reads what a record is made of: what AppendText and encoding/binary's
-// AppendVarint and AppendUvarint wrote. After its first fault it gives zero values
-// only. It trusts no length.
+// Fields decodes values that were written by [AppendText], [binary.AppendVarint] and
+// [binary.AppendUvarint]. It checks every length against the remaining input. After the first
+// decoding error, its methods return zero values.
 type Fields struct {
 	b   []byte
 	bad bool
 }
 
-// NewFields reads b, and gives out parts of it.
+// NewFields returns a decoder for b. The slices that it returns share b's memory.
 func NewFields(b []byte) *Fields { return &Fields{b: b} }
 
-// Whole reports that all was read and nothing was missing.
+// Whole reports whether the entire input was decoded without an error.
 func (f *Fields) Whole() bool { return !f.bad && len(f.b) == 0 }
 
 // Number reads a varint.
@@ -30,7 +30,7 @@ func (f *Fields) Number() int64 {
 	return read(f, n, size)
 }
 
-// Unsigned reads an uvarint.
+// Unsigned reads a uvarint.
 func (f *Fields) Unsigned() uint64 {
 	n, size := binary.Uvarint(f.b)
 	return read(f, n, size)
@@ -45,7 +45,7 @@ func read[N int64 | uint64](f *Fields, n N, size int) N {
 	return n
 }
 
-// Length reads an uvarint that is at most most.
+// Length reads a uvarint. A value greater than most is a decoding error.
 func (f *Fields) Length(most int) int {
 	n := f.Unsigned()
 	if n > math.MaxInt32 || int(n) > most {
@@ -55,7 +55,7 @@ func (f *Fields) Length(most int) int {
 	return int(n)
 }
 
-// Text reads a text of at most most bytes.
+// Text reads a value written by [AppendText]. A value longer than most bytes is a decoding error.
 func (f *Fields) Text(most int) []byte { return f.Take(f.Length(most)) }
 
 // Take reads n bytes.

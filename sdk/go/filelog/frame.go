@@ -42,7 +42,7 @@ func (h header) encode() []byte {
 }
 
 // errVersion is not damage: a newer program wrote the file.
-var errVersion = errors.New("its format is of a newer version of this program")
+var errVersion = errors.New("the file was written by a newer version of this program")
 
 func parseHeader(b []byte) (header, error) {
 	if len(b) < headerBytes || binary.LittleEndian.Uint32(b) != headerMagic ||
@@ -79,7 +79,7 @@ func (f *frame) append(b []byte) []byte {
 	return b
 }
 
-// Size is what a batch with a body of n bytes takes in a file.
+// Size returns the bytes that a batch with an n-byte body occupies in a file.
 func Size(n int) int64 { return frameBytes + int64(n) }
 
 // parseFrame reads the frame at the start of b, or reports that there is none.

@@ -7,17 +7,17 @@ import (
 
 // Front is the oldest file that holds records.
 type Front struct {
-	// ID is the file's, for as long as it is there, and of no other file of this
-	// or of another log. What is done once for a file is known by it.
+	// ID identifies the file. It never changes and is unique across all logs, so it can serve
+	// as an idempotency key for processing the file.
 	ID [16]byte
-	// Ended: nothing is added to the file any more.
+	// Ended reports whether the log has stopped appending to the file.
 	Ended bool
-	// Batches are all it holds, in order.
+	// Batches holds all of the file's batches, in order.
 	Batches []Found
 }
 
-// Front reads the oldest file that holds records; nil when none does. It may run
-// beside appends, and works on a broken log, as All does.
+// Front reads the oldest file that holds records, or returns nil if there is none. Like
+// [Log.All], it can run concurrently with appends and works on a failed log.
 func (l *Log) Front() (*Front, error) {
 	l.mu.Lock()
 	active := l.active().first // before the file is read: what has ended then is whole
@@ -36,8 +36,8 @@ func (l *Log) Front() (*Front, error) {
 	return &Front{ID: seg.id(), Ended: seg.first < active, Batches: batches}, nil
 }
 
-// End begins the next file where the one that is written holds records, so that
-// Front's is Ended the next time it is read. Errors are those of Append.
+// End starts a new file if the current one holds records, so that the next [Log.Front] call
+// returns an ended file. It returns the same errors as [Log.Append].
 func (l *Log) End() error {
 	l.files.Lock()
 	defer l.files.Unlock()

@@ -1,27 +1,27 @@
-// Package filelog is an append-only list of records in files: bounded, and durable
-// before whoever appends goes on. It knows nothing of what its records say. The
-// server's journal of unprotected runs and the client's are kept in it.
+// Package filelog implements a durable, size-limited, append-only log of opaque records.
+// The Warifu server and client use it for their journals, which record the handlers that
+// ran without deduplication during an outage.
 //
-// It is a part of Warifu that its client and its server share. It is not for
-// others: its API may change with any release. Its files stay readable.
+// The package is exported only so that the client and the server can share it. Its API may
+// change in any release, but later releases will still read its files.
 //
-// What it promises:
+// # Guarantees
 //
-//   - When Append returns nil, its records are on disk and are read after any
-//     crash. When it returns an error they may be there or not, whole or not at
-//     all.
-//   - A tail that a crash tore is cut off. Every frame says how much of its file
-//     was durable before it, so damage to what had been acknowledged is told
-//     from a torn tail, and refused with ErrDamaged. One thing cannot be told:
-//     damage to the very last group before a crash. Close writes a frame that
-//     vouches for that one too.
-//   - Nothing damaged is skipped or deleted. Somebody has to move the directory
-//     away and look; a new log begins empty.
-//   - One process holds a directory; the operating system's lock ends with it.
+//   - If Append returns nil, its records are on disk and survive a crash. If it returns an
+//     error, either all of its records or none of them were written.
+//   - [New] truncates a write that a crash left incomplete. Each frame in a file stores how
+//     much of the file was durable before it, so the log can distinguish an incomplete
+//     write from corruption of acknowledged data, which it reports as [ErrDamaged].
+//     Corruption in the last write before a crash looks like an incomplete write. Close
+//     adds a final frame, so a clean shutdown leaves no such gap.
+//   - The log never skips or deletes data that it reports as corrupt. An operator must
+//     move the directory aside and inspect it. The new log starts empty.
+//   - Only one process can use a directory. The operating system releases the lock when
+//     the process exits.
 //
-// Records may hold personal data. Files have mode 0600 and the directory 0700;
-// records stay on disk, in the clear, until Remove unlinks them. Neither errors
-// nor log lines show what is in a record.
+// Records may contain personal data. They stay on disk unencrypted until Remove unlinks
+// their file. Files have mode 0600 and the directory has mode 0700. Errors and log messages
+// never include the contents of a record.
 package filelog
 
 import (
@@ -34,76 +34,75 @@ import (
 	"github.com/warifu/warifu/sdk/go/filelog/disk"
 )
 
-// Errors.
+// Errors returned by this package.
 var (
-	// ErrFull says that the log's bound or the disk's space is reached, or that
-	// too much waits for the disk. Later appends may succeed: after Remove, or
-	// when there is space again.
+	// ErrFull means that the log has reached Config.BytesMax, the disk is full, or the write
+	// queue is full. A later append can succeed after Remove or once space is available.
 	ErrFull = errors.New("the log is full")
-	// ErrBroken says that the log is absent or closed, or that its disk failed. It
-	// stays so until the process starts again.
+	// ErrBroken means that the log is missing or closed, or that a disk operation failed. A
+	// failed log stays unwritable until the process restarts.
 	ErrBroken = errors.New("the log cannot be written")
-	// ErrDamaged says that what was acknowledged cannot be read. Move the
-	// directory away, examine it, and start with an empty one.
-	ErrDamaged = errors.New("the log is damaged; move its directory away to examine it, and start with an empty one")
-	// ErrLocked says that another process has the directory. Every process needs
-	// its own.
+	// ErrDamaged means that acknowledged records are corrupt or missing. Move the directory
+	// aside, inspect it, and restart with an empty one.
+	ErrDamaged = errors.New("the log is corrupt; move its directory aside for inspection and restart with an empty one")
+	// ErrLocked means that another process is using the directory. Each process needs a
+	// separate one.
 	ErrLocked = disk.ErrLocked
-	// ErrInvalid says that the caller passed a batch beyond the limits, or a
-	// cursor from elsewhere. Nothing was changed.
+	// ErrInvalid means that a batch exceeds the configured limits, or that a cursor is not
+	// from this log. Nothing was changed.
 	ErrInvalid = errors.New("invalid argument")
 )
 
-// Never is a Batch's Oldest when no record has a time.
+// Never is the value of Batch.Oldest when no record has a timestamp.
 const Never int64 = math.MaxInt64
 
-// SegmentBytesMin is the least there is for Config.SegmentBytes.
+// SegmentBytesMin is the minimum for Config.SegmentBytes.
 const SegmentBytesMin = 4 << 10
 
-// Batch is what one Append brings.
+// Batch is the set of records that one Append writes.
 type Batch struct {
-	// Body holds the records. How one is told from the next is their owner's.
+	// Body holds the encoded records. The caller defines their format.
 	Body []byte
-	// Count is how many there are.
+	// Count is the number of records in Body.
 	Count int
-	// Oldest is the earliest time of them, in a unit of their owner's, or Never.
+	// Oldest is the earliest timestamp of the records, in the caller's unit, or [Never].
 	Oldest int64
 }
 
-// Config of a Log. All is required but what has a default.
+// Config configures a [Log]. Meanwhile and the fields that have a default are optional.
 type Config struct {
-	// Dir is made when it is not there; the one it is in has to be. It belongs on a
-	// volume that outlives the process.
+	// Dir is the log's directory. New creates it if needed, but its parent must exist. Put
+	// it on a persistent volume.
 	Dir string
-	// BytesMax bounds all files together. A log that is larger already is full
-	// until it is removed from.
+	// BytesMax limits the total size of the files. A log that is already larger is full
+	// until Remove frees enough space.
 	BytesMax int64
-	// SegmentBytes is the size from which a new file is begun, at least
-	// SegmentBytesMin and at most half of BytesMax. One group of appends may exceed
-	// it. Only whole files are removed.
+	// SegmentBytes is the file size at which the log starts a new file. It must be between
+	// [SegmentBytesMin] and half of BytesMax. One group of appends can exceed it. Remove
+	// deletes only whole files.
 	SegmentBytes int64
-	// BatchRecordsMax and BatchBytesMax bound a batch. They may be raised later,
-	// and not lowered: what is longer than allowed is read as torn or damaged.
+	// BatchRecordsMax and BatchBytesMax limit the size of a batch. Never lower them for an
+	// existing log, because a larger stored batch would be read as incomplete or corrupt.
 	BatchRecordsMax int
 	BatchBytesMax   int
-	// QueueBytesMax bounds what waits in memory while the disk works, one batch
-	// excepted; QueueBytesDefault when 0.
+	// QueueBytesMax limits the bytes that wait in memory during a disk write. A single batch
+	// may exceed it. Default: [QueueBytesDefault].
 	QueueBytesMax int64
-	// Oldest reads a batch that is found at the start: its Oldest, or ErrDamaged
-	// when it does not hold count records.
+	// Oldest is called for each stored batch when the log is opened. It returns the batch's
+	// Oldest value, or [ErrDamaged] if body does not contain count records.
 	Oldest func(body []byte, count int) (int64, error)
-	// Name is what log lines call the log, and Meanwhile says there what happens
-	// while it cannot be written.
+	// Name identifies the log in log messages. Meanwhile describes, in those messages, what
+	// happens while the log cannot be written.
 	Name, Meanwhile string
-	// Logger takes a line when the log breaks, fills up, or cut off a torn tail.
-	// Nothing is logged when nil.
+	// Logger receives a message when the log fails, becomes full or truncates an incomplete
+	// write. By default nothing is logged.
 	Logger *slog.Logger
-	// FS is the operating system's when nil.
+	// FS is the file system. Default: [disk.OS].
 	FS disk.FS
 }
 
-// Validate sets what may be left out, and returns all faults at once. New asks it
-// too.
+// Validate sets the defaults and returns an error that lists every invalid setting. [New]
+// calls it.
 func (c *Config) Validate() error {
 	if c.QueueBytesMax == 0 {
 		c.QueueBytesMax = QueueBytesDefault
@@ -120,24 +119,24 @@ func (c *Config) Validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Dir == "", "Dir is missing")
-	refuse(c.Oldest == nil, "Oldest is missing")
-	refuse(c.Name == "", "Name is missing")
+	refuse(c.Dir == "", "Dir is required")
+	refuse(c.Oldest == nil, "Oldest is required")
+	refuse(c.Name == "", "Name is required")
 	refuse(c.SegmentBytes < SegmentBytesMin || c.SegmentBytes > c.BytesMax/2,
-		"SegmentBytes %d is not within %d-BytesMax/2", c.SegmentBytes, SegmentBytesMin)
-	refuse(c.QueueBytesMax < 0, "QueueBytesMax is negative")
+		"SegmentBytes %d must be between %d and half of BytesMax", c.SegmentBytes, SegmentBytesMin)
+	refuse(c.QueueBytesMax < 0, "QueueBytesMax must not be negative")
 	refuse(c.BatchRecordsMax < 1 || c.BatchRecordsMax > math.MaxInt32,
-		"BatchRecordsMax %d is not within 1-%d", c.BatchRecordsMax, math.MaxInt32)
+		"BatchRecordsMax %d must be between 1 and %d", c.BatchRecordsMax, math.MaxInt32)
 	refuse(c.BatchBytesMax < 1 || c.BatchBytesMax > math.MaxInt32 || Size(c.BatchBytesMax)+headerBytes > c.BytesMax,
-		"BatchBytesMax %d is less than 1 or does not fit into BytesMax %d", c.BatchBytesMax, c.BytesMax)
+		"BatchBytesMax %d must be at least 1 and fit within BytesMax %d", c.BatchBytesMax, c.BytesMax)
 	return errors.Join(faults...)
 }
 
-// Cursor is the place of a record, counted from 1 and never used again, not
-// after Remove and not after a restart. 0 is before the first one.
+// Cursor is the position of a record. Positions start at 1 and are never reused, even after
+// Remove or a restart. The zero Cursor is before the first record.
 type Cursor uint64
 
-// Log is safe for concurrent use.
+// Log is an open log. It is safe for concurrent use.
 type Log struct {
 	cfg    Config
 	fs     disk.FS
@@ -168,9 +167,9 @@ type Log struct {
 
 type counts struct{ appended, removed, groups, full, failed uint64 }
 
-// New locks the directory, checks every file, cuts off what a crash tore, and
-// makes durable what it keeps. It starts nothing. Errors are ErrLocked,
-// ErrDamaged, faults of the configuration, and the file system's.
+// New opens the log in cfg.Dir. It locks the directory, verifies every file, truncates an
+// incomplete last write and syncs the remaining data. It starts no goroutines. It returns
+// [ErrLocked], [ErrDamaged], a configuration error or a file system error.
 func New(cfg Config) (*Log, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -187,8 +186,8 @@ func New(cfg Config) (*Log, error) {
 	return l, nil
 }
 
-// Close answers the appends that are under way, vouches for the last group and
-// gives the directory back. The log is broken from then on.
+// Close waits for in-flight appends, writes a final frame that marks them as durable, and
+// unlocks the directory. Later appends return [ErrBroken].
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.mu.closed {
@@ -216,23 +215,23 @@ func (l *Log) usable() error {
 	return nil
 }
 
-// Stats is what metrics show. Counters begin with the process.
+// Stats is a snapshot of a log's metrics. The counters start at zero when the log is opened.
 type Stats struct {
-	Records  uint64 // held now
-	Bytes    int64  // of all files
+	Records  uint64 // records currently stored
+	Bytes    int64  // total size of the files
 	BytesMax int64
-	Segments int   // files
-	Oldest   int64 // time of the oldest record held; Never when there is none
-	Broken   bool  // closed or failed
+	Segments int   // number of files
+	Oldest   int64 // timestamp of the oldest stored record, or Never
+	Broken   bool  // whether the log is closed or has failed
 
 	Appended uint64 // records acknowledged
 	Removed  uint64 // records removed
 	Groups   uint64 // writes, each with one sync
-	Full     uint64 // appends refused with ErrFull
-	Failed   uint64 // appends refused with ErrBroken
+	Full     uint64 // appends rejected with ErrFull
+	Failed   uint64 // appends rejected with ErrBroken
 }
 
-// Stats never waits for the disk.
+// Stats returns the current metrics. It never waits for the disk.
 func (l *Log) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,20 +7,23 @@ import (
 	"iter"
 )
 
-// Found is a batch and the place of its first record; the others follow it.
+// Found is a stored batch and the cursor of its first record. The other records have
+// consecutive cursors.
 type Found struct {
 	Batch
 	First Cursor
 }
 
-// Last is the place of the last record.
+// Last returns the cursor of the batch's last record.
 func (f *Found) Last() Cursor { return f.First + Cursor(f.Count) - 1 } //nolint:gosec // at most BatchRecordsMax
 
-// All yields, in order, the batches with records behind after that were durable
-// when the iteration began, and ends with the first error: ErrDamaged, or the
-// file system's. A batch's Oldest is not read again and is 0. It holds one file
-// in memory, and may run beside appends and removals; what is removed meanwhile
-// may be left out. It works on a broken log, and not on a closed one.
+// All iterates in order over the batches that contain records after the given cursor and were
+// durable when the iteration started. It stops at the first error, which is [ErrDamaged] or a
+// file system error. The Oldest field of each batch is 0.
+//
+// All holds one file in memory at a time. It can run concurrently with Append and Remove, and
+// may omit batches that are removed during the iteration. It works on a failed log, but returns
+// [ErrBroken] for a closed one.
 func (l *Log) All(after Cursor) iter.Seq2[Found, error] {
 	return func(yield func(Found, error) bool) {
 		l.mu.Lock()
@@ -105,13 +108,13 @@ func (l *Log) holds(first Cursor) bool {
 	return false
 }
 
-// Remove forgets records up to and including upTo, whole files only: the last
-// ones may stay, and are read again after a restart. Once upTo is the last record
-// there is, nothing stays. Files are unlinked, not overwritten.
+// Remove deletes records up to and including upTo. It deletes only whole files, so some of those
+// records can remain and be read again after a restart. If upTo is the log's last record, all
+// records are deleted. Files are unlinked, not overwritten.
 //
-// Errors: ErrInvalid when upTo was never given out; ErrBroken; ErrFull when the
-// disk has no room to begin the next file (older ones are gone by then); the
-// file system's. It is safe to call again.
+// Remove returns [ErrInvalid] if upTo has not been written yet, [ErrBroken], or a file system
+// error. It returns [ErrFull] if it has deleted the older files but has no disk space to start
+// a new one. It is safe to retry.
 func (l *Log) Remove(upTo Cursor) error {
 	l.files.Lock()
 	defer l.files.Unlock()
@@ -126,7 +129,7 @@ func (l *Log) remove(upTo Cursor) error {
 		return err
 	}
 	if upTo >= next {
-		return fmt.Errorf("%w: record %d was not written yet", ErrInvalid, upTo)
+		return fmt.Errorf("%w: record %d has not been written yet", ErrInvalid, upTo)
 	}
 	if err := l.removeOldest(upTo); err != nil {
 		return err

@@ -45,7 +45,7 @@ func (l *Log) listSegments() ([]Cursor, error) {
 		}
 		n, err := strconv.ParseUint(digits, 10, 64)
 		if err != nil || n == 0 || segmentName(Cursor(n)) != name {
-			return nil, fmt.Errorf("%s is no name of a log's file: %w", name, ErrDamaged)
+			return nil, fmt.Errorf("%s is not a valid log file name: %w", name, ErrDamaged)
 		}
 		out = append(out, Cursor(n))
 	}
@@ -62,7 +62,7 @@ func (l *Log) recover() error {
 	begin := Cursor(1)
 	for i, first := range firsts {
 		if i > 0 && first != begin {
-			return fmt.Errorf("the file before %s is missing or short: %w", segmentName(first), ErrDamaged)
+			return fmt.Errorf("the file before %s is missing or truncated: %w", segmentName(first), ErrDamaged)
 		}
 		last := i == len(firsts)-1
 		data, err := l.fs.ReadFile(l.path(first))
@@ -135,10 +135,10 @@ func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
 		err = l.fs.SyncDir(l.cfg.Dir)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("cut off the torn tail: %w", err), f.Close())
+		return errors.Join(fmt.Errorf("truncate to the last complete write: %w", err), f.Close())
 	}
 	if torn > 0 {
-		l.cfg.Logger.Warn("a log ended in a torn write, which was never acknowledged", "log", l.cfg.Name, "bytes", torn)
+		l.cfg.Logger.Warn("discarded an incomplete, unacknowledged write at the end of the log", "log", l.cfg.Name, "bytes", torn)
 	}
 	l.files.active = f
 	return nil
@@ -153,10 +153,10 @@ func (l *Log) begin(first Cursor) error {
 	seg := segment{header: header{first: first, nonce: binary.LittleEndian.Uint64(nonce[:])}, size: headerBytes, next: first, oldest: Never}
 	f, err := l.fs.Create(l.path(first))
 	if err != nil {
-		return fmt.Errorf("begin a file: %w", err)
+		return fmt.Errorf("create a log file: %w", err)
 	}
 	if err := l.fill(f, seg.encode()); err != nil {
-		err = fmt.Errorf("begin a file: %w", errors.Join(err, f.Close()))
+		err = fmt.Errorf("create a log file: %w", errors.Join(err, f.Close()))
 		if undone := l.discard(first); undone != nil {
 			return fmt.Errorf("%w: %w", errBegun, errors.Join(err, undone))
 		}
@@ -173,7 +173,7 @@ func (l *Log) begin(first Cursor) error {
 }
 
 // errBegun says that a file was not begun and may still be found after a crash.
-var errBegun = errors.New("a file was left half begun")
+var errBegun = errors.New("a partially created log file may remain")
 
 // fill makes a new file and its name durable.
 func (l *Log) fill(f disk.File, b []byte) error {

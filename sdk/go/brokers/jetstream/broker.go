@@ -18,7 +18,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
-// Config names a durable pull consumer and the subjects for copies.
+// Config names a durable pull consumer and the subjects for dead-lettered and parked messages.
 type Config struct {
 	Stream, Consumer string
 	// DeadLetter and Parking default to "warifu.dead.STREAM.CONSUMER" and

@@ -1,6 +1,6 @@
 // Package kafka connects package consumer and the outbox to Apache Kafka through
-// franz-go. It reads committed records and commits only the settled prefix of each
-// partition. Message.Raw is a *kgo.Record.
+// franz-go. It reads committed records, and commits each partition's offset only up to
+// the first unfinished record. Message.Raw is a *kgo.Record.
 package kafka
 
 import (

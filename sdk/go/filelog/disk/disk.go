@@ -1,6 +1,5 @@
-// Package disk is what a log asks of a file system, and the operating system's
-// answer. It is a part of package filelog, apart for tests that bring a file
-// system of their own: see disktest.
+// Package disk defines the file system interface that package filelog uses, and implements it
+// for the operating system. Package disktest provides an implementation for tests.
 package disk
 
 import (
@@ -11,34 +10,32 @@ import (
 	"path/filepath"
 )
 
-// ErrLocked says that another process has the directory.
-var ErrLocked = errors.New("the directory is in use by another process; give every process its own")
+// ErrLocked means that another process has locked the directory.
+var ErrLocked = errors.New("the directory is in use by another process; give each process a separate directory")
 
-// FS is what a log asks of a file system. It is an interface for tests that
-// crash it.
+// FS is the set of file system operations that a log needs. Tests replace it to simulate crashes.
 type FS interface {
-	// Lock makes the directory in an existing one, readable by its owner only,
-	// and holds it for this process until unlock; ErrLocked when somebody else
-	// has it.
+	// Lock creates dir with owner-only permissions if needed, and locks it until unlock is
+	// called. The parent directory must exist. Lock returns [ErrLocked] if dir is already locked.
 	Lock(dir string) (unlock func() error, err error)
 	// List returns the names in dir.
 	List(dir string) ([]string, error)
 	ReadFile(path string) ([]byte, error)
-	// Create makes a file that is not there yet, readable by its owner only.
+	// Create creates a file with owner-only permissions. It fails if the file exists.
 	Create(path string) (File, error)
 	// Open opens a file for writing.
 	Open(path string) (File, error)
-	// Remove unlinks a file; the error for one that is not there is fs.ErrNotExist.
+	// Remove unlinks a file. If the file does not exist, the error matches [fs.ErrNotExist].
 	Remove(path string) error
-	// SyncDir makes durable what was created and removed in dir.
+	// SyncDir makes the creation and removal of files in dir durable.
 	SyncDir(dir string) error
 }
 
-// File is one that is written.
+// File is a file that is open for writing.
 type File interface {
 	WriteAt(b []byte, at int64) (int, error)
 	Truncate(size int64) error
-	// Sync returns when content and size are on disk.
+	// Sync returns once the file's contents and size are on disk.
 	Sync() error
 	Close() error
 }
@@ -49,7 +46,7 @@ const (
 	dirMode  = 0o700
 )
 
-// OS is the operating system's file system.
+// OS returns the operating system's file system.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
@@ -57,7 +54,7 @@ type osFS struct{}
 func (osFS) Lock(dir string) (func() error, error) {
 	// One level: where a volume is not mounted, no folder is made in its place.
 	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("make the directory: %w", err)
+		return nil, fmt.Errorf("create the directory: %w", err)
 	}
 	// Perhaps it was made just now. Where we may not read the parent we did not
 	// make it.
@@ -66,7 +63,7 @@ func (osFS) Lock(dir string) (func() error, error) {
 	}
 	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
-		return nil, fmt.Errorf("open the lock: %w", err)
+		return nil, fmt.Errorf("open the lock file: %w", err)
 	}
 	if err := lockFile(f); err != nil {
 		return nil, errors.Join(err, f.Close())

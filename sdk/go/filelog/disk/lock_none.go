@@ -11,5 +11,5 @@ func syncData(f *os.File) error { return f.Sync() }
 
 // lockFile refuses: without a lock two processes would write the same files.
 func lockFile(*os.File) error {
-	return errors.New("this operating system has no lock for a directory, so there is no log in files")
+	return errors.New("file-based logs need directory locking, which is not supported on this operating system")
 }

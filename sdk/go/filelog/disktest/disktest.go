@@ -1,5 +1,5 @@
-// Package disktest is a file system in memory that can fail and crash, for tests
-// of what is kept in files.
+// Package disktest provides an in-memory file system that simulates I/O errors and crashes
+// in tests.
 package disktest
 
 import (
@@ -14,9 +14,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/filelog/disk"
 )
 
-// FS is a file system that can fail and crash. It forgets in a crash what a
-// disk may forget: names whose directory was not synced, and any sector that
-// was written since the last sync of its file.
+// FS is an in-memory [disk.FS]. A simulated crash can lose the same data as a real one:
+// directory entries that were not synced, and any sector written since its file was last synced.
 type FS struct {
 	mu      sync.Mutex
 	fault   func(op, name string) error
@@ -33,10 +32,10 @@ type inode struct {
 
 const sectorBytes = 16 // small, so that small frames tear
 
-// New returns an empty one.
+// New returns an empty file system.
 func New() *FS { return &FS{visible: map[string]*inode{}, durable: map[string]*inode{}} }
 
-// Edit changes what readers see of a file behind the back of whoever writes it.
+// Edit changes the contents that readers see in a file, bypassing the file's writer.
 func (m *FS) Edit(name string, edit func([]byte) []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -52,7 +51,7 @@ func (m *FS) ask(op, path string) error {
 	return m.fault(op, filepath.Base(path))
 }
 
-// Lock is held by one until it unlocks.
+// Lock locks the file system. It returns [disk.ErrLocked] if it is already locked.
 func (m *FS) Lock(string) (func() error, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -68,7 +67,7 @@ func (m *FS) Lock(string) (func() error, error) {
 	}, nil
 }
 
-// List returns the names that are visible.
+// List returns the names of all files, including those not yet synced.
 func (m *FS) List(string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -78,7 +77,7 @@ func (m *FS) List(string) ([]string, error) {
 	return slices.Collect(maps.Keys(m.visible)), nil
 }
 
-// ReadFile returns what is visible of a file.
+// ReadFile returns a file's contents, including writes not yet synced.
 func (m *FS) ReadFile(path string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,7 +91,7 @@ func (m *FS) ReadFile(path string) ([]byte, error) {
 	return slices.Clone(n.data), nil
 }
 
-// Create makes a file; its name is durable after SyncDir.
+// Create creates a file. Its directory entry becomes durable after SyncDir.
 func (m *FS) Create(path string) (disk.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -107,7 +106,7 @@ func (m *FS) Create(path string) (disk.File, error) {
 	return &memFile{m, name, m.visible[name]}, nil
 }
 
-// Open opens a file that is visible.
+// Open opens an existing file for writing.
 func (m *FS) Open(path string) (disk.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,7 +120,7 @@ func (m *FS) Open(path string) (disk.File, error) {
 	return &memFile{m, name, m.visible[name]}, nil
 }
 
-// Remove makes a file invisible; for good after SyncDir.
+// Remove unlinks a file. The removal becomes durable after SyncDir.
 func (m *FS) Remove(path string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +134,7 @@ func (m *FS) Remove(path string) error {
 	return nil
 }
 
-// SyncDir makes durable which files there are.
+// SyncDir makes the current directory entries durable.
 func (m *FS) SyncDir(string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,7 +145,7 @@ func (m *FS) SyncDir(string) error {
 	return nil
 }
 
-// Image is what is visible now, as if all of it were on disk.
+// Image returns a copy of every file, including writes not yet synced.
 func (m *FS) Image() map[string][]byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,7 +156,7 @@ func (m *FS) Image() map[string][]byte {
 	return out
 }
 
-// FromImage returns a file system with those files on its disk.
+// FromImage returns a file system in which the given files are durable.
 func FromImage(files map[string][]byte) *FS {
 	m := New()
 	for name, b := range files {
@@ -167,8 +166,8 @@ func FromImage(files map[string][]byte) *FS {
 	return m
 }
 
-// Crash returns what the disk may hold after power was lost; the old file system goes on
-// for whoever has it open.
+// Crash returns a new file system in a random state that a power failure could leave. The
+// original remains usable.
 func (m *FS) Crash(rng *rand.Rand) *FS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -241,7 +240,7 @@ func (f *memFile) Truncate(size int64) error {
 		return err
 	}
 	if int(size) > len(f.node.data) {
-		return fmt.Errorf("truncate: %d is more than %d", size, len(f.node.data))
+		return fmt.Errorf("truncate: size %d exceeds the file's %d bytes", size, len(f.node.data))
 	}
 	f.node.data, f.node.dirty = f.node.data[:size], f.node.dirty[:size]
 	return nil
@@ -276,10 +275,12 @@ func (m *FS) faultNow(op, name string) error {
 	return fault(op, name)
 }
 
-// Inject sets what is asked before every operation: its name ("list", "read",
-// "create", "open", "remove", "syncdir", "write", "truncate" or "sync") and the
-// file's. An error is returned from the operation, and a write brings only its
-// first half. It may be called while the file system is in use; nil ends it.
+// Inject sets a function that is called before every operation with the operation's name and
+// the file's name. The operations are "list", "read", "create", "open", "remove", "syncdir",
+// "write", "truncate" and "sync". If the function returns an error, the operation fails with
+// it. A failed write stores the first half of its data.
+//
+// Inject can be called while the file system is in use. Pass nil to remove the function.
 func (m *FS) Inject(fault func(op, name string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

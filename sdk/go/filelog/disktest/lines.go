@@ -5,21 +5,21 @@ import (
 	"sync"
 )
 
-// Lines collects what is logged. Its zero value is empty, and it is safe for
+// Lines collects log output. The zero value is ready to use, and it is safe for
 // concurrent use.
 type Lines struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-// Write adds p.
+// Write appends p to the output.
 func (l *Lines) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-// String returns all that was written.
+// String returns the collected output.
 func (l *Lines) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
