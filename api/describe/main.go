@@ -90,17 +90,17 @@ func (a *api) reachAll() error {
 		for _, m := range s.Methods {
 			methods++
 			if a.scopes[procedureOf(m)] == "" {
-				return fmt.Errorf("api/describe/scopes.txt has no scope for %s: 'go test ./server -update' writes it", procedureOf(m))
+				return fmt.Errorf("api/describe/scopes.txt has no scope for %s; regenerate it with 'go test ./server -update'", procedureOf(m))
 			}
 			if m.Desc.IsStreamingClient() || m.Desc.IsStreamingServer() {
-				return fmt.Errorf("%s is a stream, which is not described", procedureOf(m))
+				return fmt.Errorf("%s is a streaming method, which this generator does not support", procedureOf(m))
 			}
 			a.reach(m.Input, s)
 			a.reach(m.Output, s)
 		}
 	}
 	if methods != len(a.scopes) {
-		return fmt.Errorf("api/describe/scopes.txt has %d methods, and there are %d", len(a.scopes), methods)
+		return fmt.Errorf("api/describe/scopes.txt lists %d methods, but the API has %d", len(a.scopes), methods)
 	}
 	return nil
 }

@@ -13,10 +13,10 @@ import (
 // object is one of JSON. Its names are sorted when it is written.
 type object = map[string]any
 
-const about = `Every call is a POST of JSON to /SERVICE/METHOD, with an API key. Answers are data;
-an error says that the question was not answered, and its first detail is a
-warifu.v1.ErrorInfo. Fields without a value are left out. What a field may have
-is said beside it, and checked by the server.`
+const about = `Warifu is an event deduplication and idempotency-key service. Every call is a POST to
+/SERVICE/METHOD with a JSON body and an API key. A decision such as DUPLICATE is a successful
+response. An error means that the call failed, and its first detail is a warifu.v1.ErrorInfo.
+Responses omit unset fields. Each field's description states its limits, which the server enforces.`
 
 // openAPI is the API as OpenAPI 3.1, by the JSON that Connect speaks.
 func (a *api) openAPI() ([]byte, error) {
@@ -47,12 +47,12 @@ func (a *api) openAPI() ([]byte, error) {
 		"paths":    paths,
 		"components": object{
 			"schemas":         schemas,
-			"securitySchemes": object{"key": object{"type": "http", "scheme": "bearer", "description": "An API key: wf_live_…"}},
-			"responses":       object{"Error": object{"description": "The question was not answered.", "content": jsonOf("connect.Error")}},
+			"securitySchemes": object{"key": object{"type": "http", "scheme": "bearer", "description": "An API key, such as wf_live_…"}},
+			"responses":       object{"Error": object{"description": "The call failed.", "content": jsonOf("connect.Error")}},
 		},
 	}, "", "  ")
 	if err != nil {
-		return nil, fmt.Errorf("describe the API: %w", err)
+		return nil, fmt.Errorf("encode the OpenAPI document: %w", err)
 	}
 	return append(text, '\n'), nil
 }
@@ -69,7 +69,7 @@ func (a *api) operation(s *protogen.Service, m *protogen.Method) object {
 		"x-idempotency": idempotency(m),
 		"requestBody":   object{"required": true, "content": jsonOf(string(m.Input.Desc.FullName()))},
 		"responses": object{
-			"200":     object{"description": "The answer.", "content": jsonOf(string(m.Output.Desc.FullName()))},
+			"200":     object{"description": "The call succeeded.", "content": jsonOf(string(m.Output.Desc.FullName()))},
 			"default": object{"$ref": "#/components/responses/Error"},
 		},
 	}
@@ -106,9 +106,9 @@ func connectError() object {
 			"details": object{"type": "array", "items": object{
 				"type": "object", "required": []any{"type", "value"},
 				"properties": object{
-					"type":  object{"type": "string", "description": "The name of a message, such as warifu.v1.ErrorInfo."},
-					"value": object{"type": "string", "contentEncoding": "base64", "description": "The message in its binary form, without padding."},
-					"debug": object{"description": "The same as JSON; for people. A program reads value."},
+					"type":  object{"type": "string", "description": "The protobuf message type, such as warifu.v1.ErrorInfo."},
+					"value": object{"type": "string", "contentEncoding": "base64", "description": "The binary protobuf message, in base64 without padding."},
+					"debug": object{"description": "The same message as JSON, for debugging. Programs should decode value instead."},
 				},
 			}},
 		},

@@ -6,19 +6,24 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/compiler/protogen"
+	"google.golang.org/protobuf/types/descriptorpb"
 )
 
 // made is said in each page: a change there would be lost.
-const made = "<!-- Made of api/warifu/v1 by api/describe: `make gen`. -->\n\n"
+const made = "<!-- Generated from api/warifu/v1 by `make gen`. Do not edit. -->\n\n"
 
-const intro = "# HTTP and RPC\n\n" + made + `Every call is ` + "`POST /SERVICE/METHOD`" + ` with JSON in and out, or the same over Connect, gRPC
-or gRPC-Web with protobuf. The key goes into ` + "`Authorization: Bearer wf_…`" + `. Fields without a
-value are left out of answers; 64-bit numbers are strings in JSON, durations are like
-` + "`\"1.5s\"`" + `, times are RFC 3339, bytes are base64. An error has a ` + "`code`, a `message`" + `, and in its
-first detail an [ErrorInfo](%s#errorinfo): [what each reason means](../errors.md). The same
-for programs is [openapi.json](../../../api/openapi.json), OpenAPI 3.1.
+const intro = "# HTTP and RPC\n\n" + made + `Every call is ` + "`POST /SERVICE/METHOD`" + ` with a JSON request and response. The same methods are
+available over Connect, gRPC and gRPC-Web with protobuf. Send the API key as ` + "`Authorization: Bearer wf_…`" + `.
 
-| service | for |
+Responses omit unset fields. In JSON, 64-bit integers are strings, durations are strings such as
+` + "`\"1.5s\"`" + `, timestamps use RFC 3339, and bytes use base64.
+
+An error has a ` + "`code` and a `message`" + `. Its first detail is an [ErrorInfo](%s#errorinfo), which holds
+one of the [error reasons](../errors.md).
+
+[openapi.json](../../../api/openapi.json) describes the same API in OpenAPI 3.1.
+
+| service | description |
 |---|---|
 `
 
@@ -49,14 +54,14 @@ func pageOf(s *protogen.Service) string {
 
 func (a *api) page(s *protogen.Service) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# %s\n\n%s%s\n\n| method | scope | |\n|---|---|---|\n", s.Desc.Name(), made, escape(said(s.Comments)))
+	fmt.Fprintf(&b, "# %s\n\n%s%s\n\n| method | scope | idempotency |\n|---|---|---|\n", s.Desc.Name(), made, escape(said(s.Comments)))
 	for _, m := range s.Methods {
-		fmt.Fprintf(&b, "| [%s](#%s) | `%s` | %s |\n", m.Desc.Name(), anchor(string(m.Desc.Name())), a.scopes[procedureOf(m)], idempotency(m))
+		fmt.Fprintf(&b, "| [%s](#%s) | `%s` | %s |\n", m.Desc.Name(), anchor(string(m.Desc.Name())), a.scopes[procedureOf(m)], retryLabel(m))
 	}
 	for _, m := range s.Methods {
 		fmt.Fprintf(&b, "\n## %s\n\n`POST /%s`\n\n", m.Desc.Name(), procedureOf(m))
 		writeText(&b, m.Comments)
-		fmt.Fprintf(&b, "Takes %s, answers %s. Scope: `%s`.\n",
+		fmt.Fprintf(&b, "Request: %s. Response: %s. Required scope: `%s`.\n",
 			a.link(s, string(m.Input.Desc.FullName())), a.link(s, string(m.Output.Desc.FullName())), a.scopes[procedureOf(m)])
 	}
 	b.WriteString("\n## Messages\n")
@@ -72,6 +77,20 @@ func (a *api) page(s *protogen.Service) string {
 	return b.String()
 }
 
+// retryLabel is the idempotency level for readers. It is separate from idempotency,
+// whose values programs read from x-idempotency and which must not change.
+func retryLabel(m *protogen.Method) string {
+	options, _ := m.Desc.Options().(*descriptorpb.MethodOptions)
+	switch options.GetIdempotencyLevel() {
+	case descriptorpb.MethodOptions_NO_SIDE_EFFECTS:
+		return "read-only"
+	case descriptorpb.MethodOptions_IDEMPOTENT:
+		return "safe to retry"
+	default:
+		return "not guaranteed"
+	}
+}
+
 func writeText(b *strings.Builder, c protogen.CommentSet) {
 	if text := said(c); text != "" {
 		b.WriteString(escape(text) + "\n\n")
@@ -81,7 +100,7 @@ func writeText(b *strings.Builder, c protogen.CommentSet) {
 func writeEnum(b *strings.Builder, e *protogen.Enum) {
 	fmt.Fprintf(b, "\n### %s\n\n", e.Desc.Name())
 	writeText(b, e.Comments)
-	b.WriteString("| value | meaning |\n|---|---|\n")
+	b.WriteString("| value | description |\n|---|---|\n")
 	for _, v := range e.Values {
 		fmt.Fprintf(b, "| `%s` | %s |\n", v.Desc.Name(), cell(said(v.Comments)))
 	}
@@ -94,7 +113,7 @@ func (a *api) writeMessage(b *strings.Builder, s *protogen.Service, m *protogen.
 		b.WriteString("No fields.\n")
 		return
 	}
-	b.WriteString("| field | type | meaning |\n|---|---|---|\n")
+	b.WriteString("| field | type | description |\n|---|---|---|\n")
 	for _, f := range m.Fields {
 		meaning := strings.TrimSpace(cell(said(f.Comments)) + " " + alone(f))
 		fmt.Fprintf(b, "| `%s` | %s | %s |\n", f.Desc.JSONName(), a.typeOf(s, f), meaning)
@@ -112,7 +131,7 @@ func alone(f *protogen.Field) string {
 			names = append(names, "`"+other.Desc.JSONName()+"`")
 		}
 	}
-	return "Not together with " + strings.Join(names, ", ") + "."
+	return "Mutually exclusive with " + strings.Join(names, ", ") + "."
 }
 
 // typeOf is a field's type in words.

@@ -94,5 +94,5 @@ func valueSchema(f *protogen.Field) object {
 	case protoreflect.FloatKind, protoreflect.DoubleKind:
 		return object{"type": "number", "format": "double"}
 	}
-	panic("a kind of protobuf that there was not: " + f.Desc.Kind().String())
+	panic("unsupported protobuf kind: " + f.Desc.Kind().String())
 }
