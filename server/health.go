@@ -38,12 +38,12 @@ func (s *Server) checks(ctx context.Context) []check {
 	if s.synced != nil {
 		err := s.synced.Ready()
 		if age := s.synced.Age(); err == nil && age > directoryAgeMax {
-			err = fmt.Errorf("what is known of tenants and keys is %v old", age)
+			err = fmt.Errorf("the tenant and key cache was last reloaded %v ago", age)
 		}
 		out = append(out, check{name: "directory", err: err})
 	}
 	if !s.running() {
-		out[0].err = errors.New("the arbiter does not run")
+		out[0].err = errors.New("the arbiter is not running")
 	}
 	if s.draining.Load() {
 		out[1].err = errors.New("the server is draining")

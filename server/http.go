@@ -49,7 +49,7 @@ var publicPath = regexp.MustCompile(`^(/[a-zA-Z0-9._~-]+)*$`)
 // CheckPublicPath says what is wrong with a Config's PublicPath; nil: nothing.
 func CheckPublicPath(p string) error {
 	if !publicPath.MatchString(p) || strings.Contains(p, "/.") {
-		return fmt.Errorf("%q is no public path: it is empty, or like /warifu, without a slash at the end", p)
+		return fmt.Errorf("invalid public path %q; use an empty value or a path such as /warifu, without a trailing slash", p)
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func getOnly(h http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			w.Header().Set("Allow", "GET, HEAD")
-			http.Error(w, "only GET and HEAD", http.StatusMethodNotAllowed)
+			http.Error(w, "method not allowed; use GET or HEAD", http.StatusMethodNotAllowed)
 			return
 		}
 		h(w, r)

@@ -76,9 +76,9 @@ func TestLabelsRefused(t *testing.T) {
 		labels []string
 		says   []string
 	}{
-		"several faults": {[]string{"ok", "Not", "ok", "-x"}, []string{"labels[1] is not", "labels[2] is labels[0] again", "labels[3] is not"}},
-		"too many":       {many, []string{"17 labels; at most 16"}},
-		"long":           {[]string{strings.Repeat("x", 64)}, []string{"1-63 characters of [a-z0-9._-] that begin with one of [a-z0-9]"}},
+		"several faults": {[]string{"ok", "Not", "ok", "-x"}, []string{"labels[1] must be", "labels[2] repeats labels[0]", "labels[3] must be"}},
+		"too many":       {many, []string{"17 labels; the limit is 16"}},
+		"long":           {[]string{strings.Repeat("x", 64)}, []string{"1-63 characters from [a-z0-9._-]"}},
 	} {
 		for _, dry := range []bool{true, false} {
 			change := reason(0)

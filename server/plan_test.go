@@ -39,7 +39,7 @@ func TestPlanService(t *testing.T) {
 		{"SizeScope", "PlanSize", "claim only", `{}`, 403, []string{"REASON_PERMISSION_DENIED"}},
 		{"NoUpstream", "PlanWindow", "shop", `{}`, 400, []string{`"field":"upstream"`, "REASON_INVALID_FIELD"}},
 		{"Field", "PlanWindow", "shop", `{"kafka":{}}`, 400, []string{`"field":"kafka.offset_reset"`, "kafka.topic_retention: missing"}},
-		{"Retention", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "act again"}},
+		{"Retention", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "processed again"}},
 		{"Huge", "PlanWindow", "shop", `{"sqs":{"messageRetention":"315576000000s","maxReceives":4294967295}}`, 400, []string{"sqs.message_retention", "sqs.max_receives"}},
 		{"Size", "PlanSize", "read only", `{"eventsPerSecond":1,"retention":"7200s","store":"PLAN_STORE_EMBEDDED"}`, 200, []string{`"keys"`, `10800`}},
 		{"SizeField", "PlanSize", "shop", `{"eventsPerSecond":1,"retention":"7200s"}`, 400, []string{`"field":"record_bytes"`}},

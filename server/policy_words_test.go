@@ -150,8 +150,8 @@ func TestPolicyWordsArePut(t *testing.T) {
 	off := put(&warifuv1.ConsumerPolicy{OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_REFUSE}, 2, true).GetConsequence().GetNotes()
 	same := put(declared, 2, true).GetConsequence().GetNotes()
 	for says, notes := range map[string][]string{
-		"duplicates extend what is remembered from now on": on, "granted as new, and may run again": on, "without event_time are refused": on,
-		"duplicates no longer extend": off, "are TOO_OLD from now on": off,
+		"duplicates now extend retention": on, "granted as new and may run again": on, "without event_time are now rejected": on,
+		"duplicates no longer extend": off, "are now TOO_OLD": off,
 	} {
 		if !slices.ContainsFunc(notes, func(n string) bool { return strings.Contains(n, says) }) {
 			t.Errorf("%q does not say %q", notes, says)

@@ -146,7 +146,7 @@ func apart(t *testing.T, method protoreflect.MethodDescriptor, with []protorefle
 	if after := in.everythingOf(4); after != before {
 		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
 	}
-	if w.Code == http.StatusNotFound && strings.Contains(w.Body.String(), "not served") {
+	if w.Code == http.StatusNotFound && strings.Contains(w.Body.String(), "does not implement") {
 		t.Fatalf("%s is not served", path)
 	}
 	return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))

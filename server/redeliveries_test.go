@@ -164,7 +164,7 @@ func TestNewWindowIsHeldAgainstRedeliveries(t *testing.T) {
 		in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	}
 	for window, want := range map[time.Duration]string{
-		time.Hour: "of 2 redeliveries that were seen since 2", 2 * time.Hour: " 1 would have come", 6 * time.Hour: " 0 would have come", 24 * time.Hour: "",
+		time.Hour: "of 2 redeliveries observed since 2", 2 * time.Hour: " 1 would have arrived", 6 * time.Hour: " 0 would have arrived", 24 * time.Hour: "",
 	} {
 		res, err := in.team("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
 			Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)},
@@ -180,7 +180,7 @@ func TestNewWindowIsHeldAgainstRedeliveries(t *testing.T) {
 	}
 	in.policyOf(6*time.Hour, 1)
 	res := in.planRetention("platform", &warifuv1.PlanRetentionRequest{Tenant: "acme", Consumer: "orders"})
-	if res.GetRedeliveries() != nil || len(res.GetNotes()) != 2 || !strings.Contains(res.GetNotes()[1], "another policy") {
+	if res.GetRedeliveries() != nil || len(res.GetNotes()) != 2 || !strings.Contains(res.GetNotes()[1], "different policy") {
 		t.Errorf("%v", res)
 	}
 }

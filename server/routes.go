@@ -94,7 +94,7 @@ func (s *Server) register(cfg *Config) error {
 	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
 	for spec := range s.connect.Specs() {
 		if table[spec.Procedure] == nil {
-			return fmt.Errorf("%s is registered, but nothing says who may call it", spec.Procedure)
+			return fmt.Errorf("%s is registered, but has no entry in the method table that defines its scope", spec.Procedure)
 		}
 	}
 	return nil

@@ -244,13 +244,13 @@ func (c *Config) validate() error {
 	refuse(c.Store == nil, "Store is missing")
 	refuse(c.Directory == nil, "Directory is missing")
 	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.InFlightMax < 0 || c.InFlightMax > overload.CeilingMax, "InFlightMax is not within 0-1048576")
-	refuse(c.CallTimeout < 0 || c.CallTimeout > CallTimeoutDefault, "CallTimeout is not within 0-"+CallTimeoutDefault.String())
+	refuse(c.InFlightMax < 0 || c.InFlightMax > overload.CeilingMax, "InFlightMax must be within 0-1048576")
+	refuse(c.CallTimeout < 0 || c.CallTimeout > CallTimeoutDefault, "CallTimeout must be within 0-"+CallTimeoutDefault.String())
 	refuse(len(c.PageTokenKey) > 0 && len(c.PageTokenKey) < pagetoken.KeyBytesMin, "PageTokenKey is shorter than 16 bytes")
 	refuse(len(c.EventHashKey) > 0 && len(c.EventHashKey) < interceptor.EventHashKeyBytesMin, "EventHashKey is shorter than 16 bytes")
-	refuse(c.Console && c.Platform == nil, "Console is to be served without Platform, which keeps its sessions")
+	refuse(c.Console && c.Platform == nil, "Console requires Platform, which stores its sessions")
 	faults = append(faults, CheckPublicPath(c.PublicPath))
-	refuse(c.Arbiter.Store != nil && c.Arbiter.Store != c.Store, "Arbiter.Store is another store")
+	refuse(c.Arbiter.Store != nil && c.Arbiter.Store != c.Store, "Arbiter.Store must be the same as Store")
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -41,14 +41,17 @@ const (
 // ErrNoTenant is the fault of a tenant that is not there, or not for this caller.
 var ErrNoTenant = fault.New(warifuv1.Reason_REASON_NOT_FOUND, TextNoTenant)
 
+var errTenantRequired = fault.Invalid("tenant", limitTenantNamed).
+	Explain("required with a platform admin key; specify the tenant to act for")
+
 var errConfigured = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-	"this tenant stands in the configuration of the server, which is where it is administered")
+	"this tenant is defined in the server's configuration file and cannot be managed through the API")
 
 // of returns who acts for the tenant that a request names.
 func (a *Admin) of(ctx context.Context, name string) (*acting, error) {
 	w, err := a.maybeOf(ctx, name)
 	if err == nil && w.tenant == nil {
-		return nil, fault.Invalid("tenant", limitTenantNamed)
+		return nil, errTenantRequired
 	}
 	return w, err
 }
@@ -67,7 +70,7 @@ func (a *Admin) maybeOf(ctx context.Context, name string) (*acting, error) {
 	case own != nil && own.Version == 0:
 		return nil, errConfigured
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
-		return nil, fault.Invalid("tenant", limitTenantNamed) // it acts for tenants, and not for the platform
+		return nil, errTenantRequired // it acts for tenants, and not for the platform
 	case own != nil && (name == "" || name == own.Name):
 		w.tenant = k.tenants[own.ID]
 	case own == nil && name == "":
@@ -88,7 +91,7 @@ func (w *acting) takesNew(have, most int, what string) error {
 	case w.tenant != nil && w.tenant.State == registry.TenantDeleting:
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted")
 	case have >= most:
-		return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf("there are %d %s, which is as many as there can be", have, what))
+		return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf("the limit of %d %s has been reached", have, what))
 	}
 	return nil
 }
@@ -129,7 +132,7 @@ func (a *Admin) page(w *acting, list string, size uint32, token string, filter .
 }
 
 var errPageToken = fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
-	"page_token: not one of ours, or made for another list; begin again without one")
+	"page_token: invalid or issued for a different list; start again without a token")
 
 // next is the token that goes on behind a cursor; none where it is nil.
 func (a *Admin) next(p *page, cursor []byte) string {
@@ -154,10 +157,10 @@ func readFault(err error) error {
 	case errors.Is(err, storage.ErrCursor):
 		return errPageToken
 	case errors.Is(err, storage.ErrClosed):
-		return fault.New(warifuv1.Reason_REASON_SHUTTING_DOWN, "the server is going away; ask another one").WithCause(err)
+		return fault.New(warifuv1.Reason_REASON_SHUTTING_DOWN, "the server is shutting down; retry on another server").WithCause(err)
 	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrUnknown),
 		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store cannot answer now; ask again").WithCause(err)
+		return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store is unavailable; retry later").WithCause(err)
 	}
 	return fault.Internal(err)
 }

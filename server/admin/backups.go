@@ -16,8 +16,8 @@ import (
 
 var (
 	errNoBackups = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-		"this server makes no backups: give it a backup_dir if its store is an embedded one; databases have their own tools")
-	errNoBackup = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "there is no such backup in this server's folder")
+		"backups are not enabled; set backup_dir for the embedded store, or back up a database with its own tools")
+	errNoBackup = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such backup in this server's backup directory")
 )
 
 // StartBackup begins a backup.

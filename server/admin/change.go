@@ -35,10 +35,10 @@ const (
 // looked at what it changes.
 func why(c *warifuv1.Change, mustLook bool) error {
 	if n := len(c.GetReason()); n == 0 || n > registry.TextBytesMax {
-		return fault.Invalid("change.reason", limitReason)
+		return fault.Invalid("change.reason", limitReason).Explain("a reason of 1-1024 bytes is required for the audit log")
 	}
 	if c.GetExpectedVersion() < 0 || mustLook && c.GetExpectedVersion() == 0 {
-		return fault.Invalid("change.expected_version", limitLook)
+		return fault.Invalid("change.expected_version", limitLook).Explain("must be the version that you last read")
 	}
 	if c.GetChangeId() == "" {
 		return nil
@@ -111,7 +111,7 @@ func (a *Admin) apply(ctx context.Context, c registry.Change) error {
 		pause *= 2
 	}
 	if err := a.cfg.Refresh(ctx); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "a change is stored, and this server knows of it a little later", "error", err)
+		a.cfg.Logger.WarnContext(ctx, "change saved, but reloading tenants and keys failed; this server will apply it at the next reload", "error", err)
 	}
 	return nil
 }
@@ -125,19 +125,19 @@ func writeFault(err error) error {
 		return errUnknown.WithCause(err)
 	case errors.As(err, &conflict):
 		return fault.New(warifuv1.Reason_REASON_CONFLICT,
-			"it has changed since it was looked at, or exists already; nothing was applied: look again").WithCause(err)
+			"the object already exists or changed after you read it; nothing was applied; read it again and retry").WithCause(err)
 	case errors.As(err, &invalid):
 		return fault.Invalid(invalid.Field, invalid.Rule).WithCause(err)
 	case errors.Is(err, sealed.ErrNoRow):
 		return errNoConsumer
 	case errors.Is(err, sealed.ErrKeysFull):
-		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "there are as many data keys as can be kept: shred some first").WithCause(err)
+		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "the limit on data keys has been reached; shred stored results first").WithCause(err)
 	}
 	return readFault(err)
 }
 
 var errUnknown = fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN,
-	"the change may or may not be made; send it again with the same change_id, or look")
+	"the change may or may not have been applied; retry with the same change_id, or check the current state")
 
 // shown is what a change that is made answers with when it cannot be looked at:
 // nobody is told that nothing was applied.
@@ -146,7 +146,7 @@ func shown[M any](m M, err error) (M, error) {
 		return m, nil
 	}
 	var none M
-	return none, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, "the change is made, and cannot be shown now: look again").WithCause(err)
+	return none, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, "the change was applied, but reading it back failed; check the current state").WithCause(err)
 }
 
 // holds refuses a version that is not the row's. It is for dry runs: what is
@@ -156,5 +156,5 @@ func holds(c *warifuv1.Change, version int64) error {
 		return nil
 	}
 	return fault.New(warifuv1.Reason_REASON_CONFLICT,
-		fmt.Sprintf("expected version %d and found %d; nothing was applied: look again", c.GetExpectedVersion(), version))
+		fmt.Sprintf("expected version %d, but found %d; nothing was applied; read the current version and retry", c.GetExpectedVersion(), version))
 }

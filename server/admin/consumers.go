@@ -29,7 +29,7 @@ const (
 
 var limitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
 
-var errNoConsumer = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no consumer of this name is declared")
+var errNoConsumer = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no consumer with this name is declared")
 
 // PutConsumer declares a consumer, or replaces its policy.
 func (a *team) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
@@ -107,7 +107,7 @@ func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer
 		"lease_default": {p.GetLeaseDefault(), &row.LeaseDefault}, "lease_max": {p.GetLeaseMax(), &row.LeaseMax}, "hold_max": {p.GetHoldMax(), &row.HoldMax},
 	} {
 		if d.from.CheckValid() != nil && d.from != nil || d.from.AsDuration() < 0 {
-			return row, fault.Invalid("policy."+field, "a length of time, not negative")
+			return row, fault.Invalid("policy."+field, "a length of time, not negative").Explain("must be a non-negative duration")
 		}
 		*d.to = d.from.AsDuration()
 	}
@@ -172,7 +172,7 @@ func (a *Admin) raise(row *registry.Consumer, from time.Duration) error {
 	}
 	if len(kept) >= registry.RaisesMax {
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION,
-			fmt.Sprintf("retention was raised %d times within one retention; wait, or raise it further at once later", len(kept)))
+			fmt.Sprintf("retention was already raised %d times within one retention period; wait, then raise it in one larger step", len(kept)))
 	}
 	kept = append(kept, registry.Raise{At: at, From: from})
 	row.Raises = kept
@@ -186,30 +186,30 @@ func notes(before, row *registry.Consumer) []string {
 	}
 	var out []string
 	if old, now := tenant.EffectiveRetention(before), tenant.EffectiveRetention(row); now < old {
-		out = append(out, fmt.Sprintf("retention is shortened from %v to %v for new records; those stored keep theirs, and events older than %v are TOO_OLD where nothing is known of them", old, now, now))
+		out = append(out, fmt.Sprintf("retention is shortened from %v to %v for new records; existing records keep their retention, and events older than %v that have no record are TOO_OLD", old, now, now))
 	} else if now > old {
-		out = append(out, fmt.Sprintf("retention is raised from %v to %v for new records; what was forgotten before stays forgotten, and the horizon takes that into account", old, now))
+		out = append(out, fmt.Sprintf("retention is raised from %v to %v for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD", old, now))
 	}
 	if before.Hold != row.Hold {
-		out = append(out, "claims that are granted from now on follow the new rule for lost leases; those granted before keep the old one")
+		out = append(out, "the new on_lease_loss setting applies to new grants; existing grants keep the old setting")
 	}
 	if before.OnUnavailable != row.OnUnavailable {
-		out = append(out, "clients learn of the new failure policy with their next refresh")
+		out = append(out, "clients pick up the new on_unavailable setting when they next refresh the policy")
 	}
 	switch {
 	case before.Sliding && !row.Sliding:
-		out = append(out, "duplicates no longer extend what is remembered; what they have extended keeps its expiry, and events are forgotten then, however often they come")
+		out = append(out, "duplicates no longer extend retention; records keep their current expiry, however many duplicates arrive")
 	case row.Sliding && !before.Sliding:
-		out = append(out, "duplicates extend what is remembered from now on, of records stored before as well: more is kept")
+		out = append(out, "duplicates now extend retention, including for existing records, so storage use will grow")
 	}
 	switch {
 	case row.GrantTooOld && !before.GrantTooOld:
-		out = append(out, "events that may have been handled and forgotten are granted as new, and may run again")
+		out = append(out, "events whose records may have expired are now granted as new and may run again")
 	case before.GrantTooOld && !row.GrantTooOld:
-		out = append(out, "events that may have been handled and forgotten are TOO_OLD from now on")
+		out = append(out, "events whose records may have expired are now TOO_OLD")
 	}
 	if row.EventTimeRequired && !before.EventTimeRequired {
-		out = append(out, "claims without event_time are refused from now on")
+		out = append(out, "claims without event_time are now rejected")
 	}
 	return out
 }
@@ -269,11 +269,11 @@ func (a *team) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerReq
 	if before == nil {
 		return nil, errNoConsumer
 	}
-	then := "claims have the default policy from now on"
+	then := "new claims use the default policy"
 	if w.tenant.StrictConsumers {
-		then = "claims are refused from now on"
+		then = "new claims are rejected"
 	}
-	c := a.consequence(w.tenant, m.GetName(), []string{then + "; records stay until they expire"})
+	c := a.consequence(w.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteConsumerResponse{Consequence: c}, holds(m.GetChange(), before.Version)
 	}

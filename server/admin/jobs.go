@@ -55,7 +55,7 @@ func (a *Admin) work(ctx context.Context, l *labour) error {
 	for {
 		more, err := a.workOnce(ctx, l)
 		if err != nil && ctx.Err() == nil {
-			a.cfg.Logger.WarnContext(ctx, "background work goes on later", "kind", l.kind, "error", err)
+			a.cfg.Logger.WarnContext(ctx, "background job failed; will retry", "kind", l.kind, "error", err)
 		}
 		wait := l.every
 		if more && err == nil {
@@ -94,7 +94,7 @@ func (a *Admin) workAlone(ctx context.Context, l *labour, j *registry.Job) (more
 	}
 	more, err = l.do(ctx, j)
 	if endErr := a.cfg.Registry.Unlease(context.WithoutCancel(ctx), l.kind, lease.Fence); endErr != nil {
-		err = errors.Join(err, fmt.Errorf("end the lease: %w", endErr))
+		err = errors.Join(err, fmt.Errorf("release job lease: %w", endErr))
 	}
 	return more, err
 }

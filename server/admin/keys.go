@@ -25,12 +25,16 @@ var (
 	limitPrefix = fmt.Sprintf("at most %d characters of [A-Za-z0-9._/-], and none for keys that administer", claim.ConsumerCharsMax)
 	limitExpiry = "a time in the future"
 	limitEnv    = "1-16 characters of [a-z0-9]"
+
+	ruleScopes = "a tenant's key needs one or more of claim, read, resolve and admin:tenant; " +
+		"a platform admin key needs one or more of read, resolve, admin:tenant and admin:platform"
+	rulePrefix = fmt.Sprintf("must be at most %d characters of [A-Za-z0-9._/-], and empty for a key with an admin scope", claim.ConsumerCharsMax)
 )
 
 var errNoKey = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such key")
 
 var errKeyShown = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-	"this change has made a key before, and its text was in that reply alone: revoke it and make another")
+	"this change_id already created a key, and its secret is returned only once; revoke that key and create another")
 
 // CreateKey makes an API key.
 func (a *team) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
@@ -86,18 +90,18 @@ func checkRights(k *registry.Key) error {
 	for i, name := range k.Scopes {
 		s, ok := tenant.ParseScope(name)
 		if !ok || !allowed.Has(s) {
-			return fault.Invalid(fmt.Sprintf("scopes[%d]", i), limitScopes)
+			return fault.Invalid(fmt.Sprintf("scopes[%d]", i), limitScopes).Explain(ruleScopes)
 		}
 		all |= s
 	}
 	if all == 0 {
-		return fault.Invalid("scopes", limitScopes)
+		return fault.Invalid("scopes", limitScopes).Explain(ruleScopes)
 	}
 	slices.Sort(k.Scopes)
 	k.Scopes = slices.Compact(k.Scopes)
 	administers := all&(tenant.ScopeAdminTenant|tenant.ScopeAdminPlatform) != 0
 	if p := k.ConsumerPrefix; p != "" && (administers || !tenant.ValidConsumer(p)) {
-		return fault.Invalid("consumer_prefix", limitPrefix)
+		return fault.Invalid("consumer_prefix", limitPrefix).Explain(rulePrefix)
 	}
 	return nil
 }
@@ -137,7 +141,7 @@ func (a *team) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*wa
 		return nil, err
 	}
 	if old.Revoked != 0 || old.Expires != 0 && old.Expires <= claim.FromTime(a.cfg.Clock()) {
-		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the key is revoked or has expired: make another one")
+		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the key is revoked or has expired; create a new key instead")
 	}
 	if err := w.takesNew(len(w.keysOf(w.id(), "")), keysMax, "keys"); err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ type purgeParams struct {
 func (a *Admin) purge(ctx context.Context, j *registry.Job) error {
 	var p purgeParams
 	if err := json.Unmarshal(j.Params, &p); err != nil || p.Tenant == 0 {
-		j.State, j.Error = registry.JobFailed, "its parameters cannot be read"
+		j.State, j.Error = registry.JobFailed, "the job's parameters are invalid"
 		return a.saveJob(ctx, j)
 	}
 	now, err := a.storeTime(ctx)
@@ -134,7 +134,7 @@ func (a *Admin) bury(ctx context.Context, j *registry.Job, t claim.TenantID) err
 	if err := flush(0); err != nil {
 		return err
 	}
-	a.cfg.Logger.InfoContext(ctx, "a tenant is purged", "tenant", int64(t), "records", j.Done)
+	a.cfg.Logger.InfoContext(ctx, "tenant purged", "tenant", int64(t), "records", j.Done)
 	return nil
 }
 
@@ -153,7 +153,7 @@ func (a *Admin) buryFindings(ctx context.Context, t claim.TenantID) error {
 			return fmt.Errorf("delete findings: %w", err)
 		}
 	}
-	return errors.New("there are more findings than one job deletes")
+	return errors.New("the tenant has more findings than one job can delete")
 }
 
 // buryNotes deletes what people noted about a tenant's claims: it names events and them.
@@ -169,7 +169,7 @@ func (a *Admin) buryNotes(ctx context.Context, t claim.TenantID) error {
 			}
 		}
 	}
-	return errors.New("there are more notes than one job deletes")
+	return errors.New("the tenant has more notes than one job can delete")
 }
 
 func purged(t claim.TenantID) []registry.AuditEntry {

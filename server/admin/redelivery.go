@@ -20,8 +20,8 @@ func (a *Admin) beyond(ctx context.Context, before, row *registry.Consumer) []st
 	}
 	seen, err := a.cfg.Redeliveries.Observed(ctx, row.Tenant, row.Name)
 	if err != nil {
-		a.cfg.Logger.WarnContext(ctx, "redeliveries that were measured cannot be read", "error", err)
-		return []string{"how many redeliveries would have come after the new window is not known now"}
+		a.cfg.Logger.WarnContext(ctx, "cannot read redelivery statistics", "error", err)
+		return []string{"redelivery statistics are unavailable, so the effect of the new window is unknown"}
 	}
 	total := seen.Ages.Total()
 	if total == 0 {
@@ -32,7 +32,7 @@ func (a *Admin) beyond(ctx context.Context, before, row *registry.Consumer) []st
 	if least != most {
 		count = fmt.Sprintf("%d to %d", least, most)
 	}
-	return []string{fmt.Sprintf("of %d redeliveries that were seen since %s, %s would have come after the new window of %v",
+	return []string{fmt.Sprintf("of %d redeliveries observed since %s, %s would have arrived after the new window of %v",
 		total, seen.Since.Std().Format("2006-01-02"), count, now)}
 }
 
@@ -60,7 +60,7 @@ func (a *Admin) burySheets(ctx context.Context, t claim.TenantID) error {
 		return nil
 	}
 	if err := a.apply(ctx, c); err != nil {
-		return fmt.Errorf("empty what was measured: %w", err)
+		return fmt.Errorf("clear redelivery statistics: %w", err)
 	}
 	return nil
 }

@@ -24,11 +24,11 @@ const (
 	limitRestoredTo = "a time after 1970-01-01T00:00:00Z and not in the future; or absent"
 )
 
-var errNoMark = fault.New(warifuv1.Reason_REASON_PRECONDITION, "no restore was marked: there is nothing to accept")
+var errNoMark = fault.New(warifuv1.Reason_REASON_PRECONDITION, "no restore is marked, so there is nothing to accept")
 
 const noteClockBehind = "the store's clock is behind this server's, so it could repeat fencing tokens"
 
-var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+": correct the clocks first")
+var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+"; correct the clocks first")
 
 // GetRestore says what is known of the last restore.
 func (a *platform) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
@@ -166,20 +166,20 @@ func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMa
 
 func markNotes(m *tenant.RestoreMark) []string {
 	if m.ClockBehind {
-		return []string{noteClockBehind + ": nothing new is granted until you correct the clocks and then mark again or accept"}
+		return []string{noteClockBehind + "; no new claims are granted until you correct the clocks and then mark or accept the restore"}
 	}
 	at := m.At
 	return []string{
-		"claims without event_time on keys that are not stored, or unfinished in the backup, are answered unavailable (REASON_RESTORED), of all tenants, until the restore is accepted",
-		fmt.Sprintf("claims with an event_time of at most %s, or shortly after, on keys that are not stored, or unfinished in the backup, are TOO_OLD from now on", at.Std().UTC().Format(time.RFC3339)),
-		"claims on keys that are completed, held or in doubt are answered as ever",
+		"until the restore is accepted, claims without event_time fail for all tenants with unavailable (REASON_RESTORED) if the event has no record or was unfinished in the backup",
+		fmt.Sprintf("claims with an event_time up to %s, or shortly after, are now TOO_OLD if the event has no record or was unfinished in the backup", at.Std().UTC().Format(time.RFC3339)),
+		"claims on events that are completed, held or in doubt are not affected",
 	}
 }
 
 func acceptNotes(at claim.Time) []string {
 	return []string{
-		fmt.Sprintf("events that were handled between the backup and %s, and were lost, run again when they are claimed without event_time", at.Std().UTC().Format(time.RFC3339)),
-		"with an event_time of until then they stay TOO_OLD",
+		fmt.Sprintf("events processed between the backup and %s lost their records and will run again if claimed without event_time", at.Std().UTC().Format(time.RFC3339)),
+		"claims on those events that have an event_time up to that time remain TOO_OLD",
 	}
 }
 

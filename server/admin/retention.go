@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	errNoJob     = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no job has applied retention to this consumer")
-	errJobIsOver = fault.New(warifuv1.Reason_REASON_PRECONDITION, "the job has ended; nothing was changed")
+	errNoJob     = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "this consumer has no retention job")
+	errJobIsOver = fault.New(warifuv1.Reason_REASON_PRECONDITION, "the job has already finished; nothing was changed")
 )
 
 // PreviewRetention counts what a policy does to a page of records.
@@ -106,7 +106,7 @@ func (a *retention) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetenti
 		return res, nil
 	case there != nil:
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION,
-			fmt.Sprintf("job %s is at it already; wait for it, or cancel it first", there.ID))
+			fmt.Sprintf("job %s is already applying retention to this consumer; wait for it or cancel it first", there.ID))
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = a.apply(ctx, registry.Change{
@@ -123,12 +123,12 @@ func (a *retention) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetenti
 // retainNotes are what people should know before.
 func retainNotes(c *registry.Consumer) []string {
 	out := []string{
-		fmt.Sprintf("records follow a redelivery window of %v and a retention of %v; the rest of the policy they were granted under stays", window(c), tenant.EffectiveRetention(c)),
-		"no record is forgotten at once: each is kept for one redelivery window from when it changes, forgotten ones for at least as long as before, and what is in doubt for good",
-		"duplicates that come after a shortened expiry are new events, or TOO_OLD where they say when they were made",
+		fmt.Sprintf("existing records get a redelivery window of %v and a retention of %v; their other policy settings do not change", window(c), tenant.EffectiveRetention(c)),
+		"no record expires immediately; each is retained for at least one redelivery window after the change, tombstones are never shortened, and in-doubt records never expire",
+		"a duplicate that arrives after the shortened expiry is treated as new, or as TOO_OLD if it has an event_time",
 	}
 	if len(c.Raises) > 0 {
-		out = append(out, "events that may have been forgotten before retention was raised stay TOO_OLD: what is gone does not come back")
+		out = append(out, "events whose records may have expired before retention was raised remain TOO_OLD, because expired records cannot be recovered")
 	}
 	return out
 }

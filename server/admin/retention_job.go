@@ -41,7 +41,7 @@ type retainParams struct {
 
 func retainParamsOf(j *registry.Job) (p retainParams, err error) {
 	if err = json.Unmarshal(j.Params, &p); err == nil && p.Consumer == "" {
-		err = errors.New("names no consumer")
+		err = errors.New("the job has no consumer")
 	}
 	return p, err
 }
@@ -62,7 +62,7 @@ type retaining struct {
 func (a *Admin) retain(ctx context.Context, j *registry.Job) (more bool, err error) {
 	r := &retaining{Admin: a, job: j, began: a.cfg.Clock()}
 	if r.params, err = retainParamsOf(j); err != nil {
-		j.State, j.Error = registry.JobFailed, "its parameters cannot be read"
+		j.State, j.Error = registry.JobFailed, "the job's parameters are invalid"
 		return false, a.saveJob(ctx, j)
 	}
 	now, err := a.storeTime(ctx)
@@ -75,7 +75,7 @@ func (a *Admin) retain(ctx context.Context, j *registry.Job) (more bool, err err
 	case errors.Is(err, registry.ErrConflict):
 		return false, nil // somebody paused or cancelled it
 	case err != nil && ctx.Err() == nil:
-		j.Error = "it goes on later: " + describeStep(err)
+		j.Error = "will retry: " + describeStep(err)
 	}
 	if err != nil {
 		return false, errors.Join(err, r.save(context.WithoutCancel(ctx)))
@@ -159,9 +159,9 @@ func (r *retaining) inForce(ctx context.Context) error {
 	case t == nil || t.State >= registry.TenantDeleting:
 		return &outdatedError{registry.JobCancelled, "the tenant is being deleted"}
 	case c == nil:
-		return &outdatedError{registry.JobFailed, "the consumer is not declared any more"}
+		return &outdatedError{registry.JobFailed, "the consumer is no longer declared"}
 	case window(c) != r.params.Window || tenant.EffectiveRetention(c) != r.params.Retention:
-		return &outdatedError{registry.JobFailed, "the policy has changed since; start another job"}
+		return &outdatedError{registry.JobFailed, "the policy changed after the job started; start a new job"}
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func (r *retaining) end(ctx context.Context, s registry.JobState, why string) er
 	if err := r.save(ctx); err != nil {
 		return err
 	}
-	r.cfg.Logger.InfoContext(ctx, "a job that applies retention has ended", "tenant", int64(r.job.Tenant), "consumer", r.params.Consumer,
+	r.cfg.Logger.InfoContext(ctx, "retention job finished", "tenant", int64(r.job.Tenant), "consumer", r.params.Consumer,
 		"records", r.job.Done, "changed", r.params.Changed, "why", why)
 	return nil
 }
@@ -200,7 +200,7 @@ func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer string, states ...registry.JobState) (*registry.Job, error) {
 	jobs, err := a.jobs(ctx, registry.Of(t), retainKind, states...)
 	if err != nil {
-		return nil, fmt.Errorf("look for jobs: %w", err)
+		return nil, fmt.Errorf("list jobs: %w", err)
 	}
 	for i := range jobs {
 		if p, err := retainParamsOf(&jobs[i]); err == nil && p.Consumer == consumer {

@@ -24,7 +24,7 @@ const (
 	limitSweepTime                               = "1ms-30s; 4s when absent"
 )
 
-var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "this server does not sweep")
+var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
 // begin finds out who calls, and that there is something to call.
 func (a *sweeps) begin(ctx context.Context) (*acting, error) {
@@ -154,7 +154,7 @@ func sweepFault(ctx, bounded context.Context, err error) error {
 	case errors.Is(err, sweep.ErrPaused):
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeps are paused; resume them first")
 	case errors.Is(err, storage.ErrClockSuspect):
-		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, "the store's clock jumped and is not confirmed yet: nothing is deleted by it; ask again later").WithCause(err)
+		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, "the store's clock jumped and is not confirmed yet, so the sweep deletes nothing; retry later").WithCause(err)
 	}
 	return readFault(fmt.Errorf("sweep: %w", err))
 }

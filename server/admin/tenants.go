@@ -24,7 +24,7 @@ const numberTriesMax = 8
 var limitTenantName = fmt.Sprintf("1-%d characters of [A-Za-z0-9._-]", tenant.NameCharsMax)
 
 var errNameTaken = fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
-	"another tenant has this name; one that is being deleted keeps it until its records are gone")
+	"the tenant name is already in use; a tenant that is being deleted keeps its name until its records are purged")
 
 // CreateTenant makes a tenant with the next free number.
 func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
@@ -73,7 +73,7 @@ func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantReq
 		}
 		return nil, writeFault(err)
 	}
-	return nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "too many tenants are made at once; nothing was applied, ask again")
+	return nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "too many tenants are being created concurrently; nothing was applied; retry the request")
 }
 
 // skippedMax bounds how many numbers are passed over because records have them.
@@ -93,7 +93,7 @@ func (a *Admin) freeNumber(ctx context.Context, at claim.TenantID) (claim.Tenant
 		}
 	}
 	return 0, fault.New(warifuv1.Reason_REASON_PRECONDITION,
-		fmt.Sprintf("records without a tenant have the numbers %d to %d: purge them first", at, at+skippedMax-1))
+		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", at, at+skippedMax-1))
 }
 
 // hasNothing reports whether nothing is stored of a number. A step may find
@@ -175,7 +175,7 @@ func (a *platform) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantReq
 			t.Name = m.GetNewName()
 		}
 		if m.GetStrictConsumers() && !t.StrictConsumers {
-			notes = append(notes, "claims of consumers that are not declared will be refused")
+			notes = append(notes, "claims for undeclared consumers will be rejected")
 		}
 		t.StrictConsumers, t.Limits, t.Note = m.GetStrictConsumers(), limits(m.GetQuotas()), m.GetNote()
 		return append(notes, a.overQuota(t)...)
@@ -187,7 +187,7 @@ func (a *platform) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantReq
 func (a *platform) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
 	t, c, err := a.alter(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantSuspended
-		return []string{"new claims are refused within 5 s; what was granted can be completed, extended and released"}
+		return []string{"new claims are rejected within 5 s; granted attempts can still be completed, extended and released"}
 	})
 	return &warifuv1.SuspendTenantResponse{Tenant: t, Consequence: c}, err
 }
@@ -204,13 +204,14 @@ func (a *platform) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantReq
 // DeleteTenant ends a tenant and begins its purge.
 func (a *platform) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
 	if m.GetExpectedId() <= 0 {
-		return nil, fault.Invalid("expected_id", "required: the number of the tenant that was looked at")
+		return nil, fault.Invalid("expected_id", "required: the number of the tenant that was looked at").
+			Explain("must be the tenant ID that you last read")
 	}
 	t, c, err := a.alter(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantDeleting
 		return []string{
-			"its keys are refused within 5 s, and attempts that work now cannot be completed",
-			"its records are purged; this cannot be taken back, and backups keep what they have",
+			"the tenant's API keys are rejected within 5 s, and attempts in progress cannot be completed",
+			"the tenant's records are purged, which cannot be undone; existing backups still contain them",
 		}
 	})
 	return &warifuv1.DeleteTenantResponse{Tenant: t, Consequence: c}, err
@@ -236,12 +237,12 @@ func (a *platform) alter(
 		return nil, nil, err
 	}
 	if d, ok := req.(*warifuv1.DeleteTenantRequest); ok && d.GetExpectedId() != int64(w.id()) {
-		return nil, nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "the name belongs to another tenant than the one that was looked at; nothing was applied")
+		return nil, nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "the tenant with this name does not have expected_id; nothing was applied")
 	}
 	id := w.changeID(req)
 	before, row := w.tenant, *w.tenant
 	if before.State == registry.TenantDeleting && action != "tenant.delete" {
-		return nil, nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted, which is not taken back")
+		return nil, nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted, which cannot be undone")
 	}
 	notes := edit(&row)
 	c := a.consequence(&row, "", notes)
@@ -277,7 +278,7 @@ func (a *Admin) overQuota(t *registry.Tenant) []string {
 		{"stored bytes", u.Bytes, u.Limits.Bytes}, {"claims in doubt", u.InDoubt, u.Limits.InDoubt},
 	} {
 		if q.most > 0 && q.used > q.most {
-			notes = append(notes, fmt.Sprintf("%d %s are above the new quota of %d: new claims are refused, what is stored stays", q.used, q.name, q.most))
+			notes = append(notes, fmt.Sprintf("%d %s exceed the new quota of %d; new claims are rejected, and existing records remain", q.used, q.name, q.most))
 		}
 	}
 	return notes
@@ -298,7 +299,7 @@ func (a *Admin) consequence(t *registry.Tenant, consumer string, notes []string)
 	c := &warifuv1.Consequence{Notes: notes}
 	u, known := a.usage(t)
 	if !known {
-		c.Notes = append(c.Notes, "nothing was counted yet, so the numbers are not known")
+		c.Notes = append(c.Notes, "record counts are unknown because no usage scan has finished yet")
 		return c
 	}
 	counts := u.Counts
@@ -308,7 +309,7 @@ func (a *Admin) consequence(t *registry.Tenant, consumer string, notes []string)
 		if counts = u.Report.Rest; i >= 0 {
 			counts = u.Report.Consumers[i].Counts
 		} else {
-			c.Notes = append(c.Notes, "this consumer has no line of its own in the last count: the numbers are those of all that have none")
+			c.Notes = append(c.Notes, "the last usage scan did not count this consumer separately, so the counts cover all such consumers together")
 		}
 	}
 	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.Live, counts.InDoubt

@@ -41,7 +41,7 @@ func (a *team) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*wari
 }
 
 var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-	"results are not sealed on this installation, so there is no key to rotate or destroy; its operator configures one, or forget the claims")
+	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
 
 // RotateDataKey has new results sealed with a new key.
 func (a *team) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
@@ -63,8 +63,8 @@ func (a *team) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest
 		return nil, err
 	}
 	c := a.consequence(w.tenant, m.GetConsumer(), []string{
-		"stored results cannot be read any more, by anybody; duplicates are answered without their result and never granted again",
-		"backups of the store lose them too, except where they hold the keys",
+		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
+		"results in backups also become unreadable, unless the backup contains the data keys",
 	})
 	if m.GetChange().GetDryRun() {
 		version := w.tenant.Version
@@ -77,7 +77,7 @@ func (a *team) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest
 		return nil, writeFault(err)
 	}
 	if err := a.cfg.Refresh(ctx); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "keys are destroyed, and this server knows of it a little later", "error", err)
+		a.cfg.Logger.WarnContext(ctx, "data keys destroyed, but reloading tenants and keys failed; this server will apply the change at the next reload", "error", err)
 	}
 	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
 }

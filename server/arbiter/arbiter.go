@@ -179,7 +179,7 @@ func (a *Arbiter) Run(ctx context.Context) error {
 	first := false
 	a.once.Do(func() { first = true })
 	if !first {
-		return errors.New("arbiter: Run was called before")
+		return errors.New("arbiter: Run was already called")
 	}
 	var senders sync.WaitGroup
 	for range a.cfg.SendersFull {

@@ -184,7 +184,7 @@ func (b *batch[Q, A]) lost(i int32) {
 	if c.lose = true; c.lost < lostRacesMax {
 		return
 	}
-	b.fail(i, fmt.Errorf("%s: %w (others kept writing the key)", b.lane.action, storage.ErrBusy))
+	b.fail(i, fmt.Errorf("%s: %w (too many concurrent writes to the key)", b.lane.action, storage.ErrBusy))
 }
 
 // reopen notes in each call which of its items have no answer yet.

@@ -16,7 +16,7 @@ var (
 	// ErrNotSent: the caller's context ended while its items were queued, or
 	// while it waited for a key. Always wrapped together with the context's
 	// error.
-	ErrNotSent = errors.New("the caller left in time; nothing was applied")
+	ErrNotSent = errors.New("the caller canceled before the request reached the store; nothing was applied")
 )
 
 func notSent(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrNotSent, ctx.Err()) }
@@ -29,7 +29,7 @@ func (l *lane[Q, A]) checked(method string, asked, answered int, err error) erro
 	case err != nil:
 		return fmt.Errorf("%s: %s: %w", l.action, method, l.known(err))
 	case asked != answered:
-		return fmt.Errorf("%s: %s: %w (the store answered %d of %d items)", l.action, method, l.unsure, answered, asked)
+		return fmt.Errorf("%s: %s: %w (the store returned %d of %d items)", l.action, method, l.unsure, answered, asked)
 	}
 	return nil
 }

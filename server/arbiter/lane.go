@@ -192,7 +192,7 @@ func (l *lane[Q, A]) leave(c *call[Q, A]) error {
 		l.count.left.Add(1)
 		// The cause is told, not wrapped: an error of the context means that
 		// nothing was applied.
-		return fmt.Errorf("%s: %w (the caller left: %v)", l.action, l.unsure, context.Cause(c.ctx)) //nolint:errorlint // told, as said above
+		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.unsure, context.Cause(c.ctx)) //nolint:errorlint // told, as said above
 	}
 }
 

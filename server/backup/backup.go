@@ -36,14 +36,14 @@ const (
 
 var (
 	// ErrRunning says that another one is being made, and nothing was done.
-	ErrRunning = errors.New("a backup is being made: wait until it has ended")
+	ErrRunning = errors.New("a backup is in progress; wait for it to finish")
 	// ErrNamed says that one was begun in the same second, by this server's clock, and
 	// nothing was done.
-	ErrNamed = errors.New("a backup was begun in this very second: ask again in the next")
+	ErrNamed = errors.New("another backup started in the same second; retry in a second")
 	// ErrRoom says that the disk has not the room: delete backups, or have more disk.
-	ErrRoom = errors.New("the disk has not the room for a backup")
+	ErrRoom = errors.New("not enough disk space for a backup")
 	// ErrNone says that there is no backup of that name.
-	ErrNone = errors.New("there is no such backup")
+	ErrNone = errors.New("no such backup")
 )
 
 // Made is a backup as its folder says.
@@ -123,7 +123,7 @@ func New(cfg Config) (*Keeper, error) {
 		return nil, errors.New("backup: Store, Clock and Pause are required")
 	}
 	if cfg.Every != 0 && cfg.Every < EveryMin || cfg.Keep < 0 || cfg.Keep > KeepMax {
-		return nil, fmt.Errorf("backup: Every is 0 or at least %v, and Keep 1-%d", EveryMin, KeepMax)
+		return nil, fmt.Errorf("backup: Every must be 0 or at least %v, and Keep must be 1-%d", EveryMin, KeepMax)
 	}
 	if cfg.Keep == 0 {
 		cfg.Keep = KeepDefault
@@ -171,10 +171,10 @@ func (k *Keeper) Check() error {
 	}
 	free, needs, err := k.Store.Room()
 	if err != nil {
-		return fmt.Errorf("ask for the room for a backup: %w", err)
+		return fmt.Errorf("check free disk space for a backup: %w", err)
 	}
 	if free < needs {
-		return fmt.Errorf("%w: %d bytes are free, and %d have to be", ErrRoom, free, needs)
+		return fmt.Errorf("%w: %d bytes are free and %d are required", ErrRoom, free, needs)
 	}
 	return nil
 }

@@ -57,28 +57,28 @@ func passed(then time.Time, d time.Duration, now time.Time) bool {
 func (k *Keeper) make(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, takesMax)
 	defer cancel()
-	k.Logger.Info("a backup is begun", "name", name)
+	k.Logger.Info("backup started", "name", name)
 	m, err := k.Store.Backup(ctx, name)
 	if err != nil {
 		k.failed(name, err)
 		return
 	}
-	k.Logger.Info("a backup is made", "name", name, "of", m.Of, "bytes", m.Bytes)
+	k.Logger.Info("backup finished", "name", name, "of", m.Of, "bytes", m.Bytes)
 	k.note(m)
 	k.mu.Lock()
 	k.mu.running, k.mu.stats.Error = "", ""
 	k.mu.Unlock()
 	if err := k.prune(name); err != nil {
-		k.Logger.Error("old backups are not deleted", "cause", err)
+		k.Logger.Error("cannot delete old backups", "cause", err)
 	}
 }
 
 // failed notes that one failed; "": it was not even begun. What there is of it goes.
 func (k *Keeper) failed(name string, cause error) {
-	k.Logger.Error("a backup failed", "name", name, "cause", cause)
+	k.Logger.Error("backup failed", "name", name, "cause", cause)
 	if name != "" {
 		if err := k.Store.Delete(name); err != nil {
-			k.Logger.Error("what there is of a backup is not deleted", "name", name, "cause", err)
+			k.Logger.Error("cannot delete incomplete backup", "name", name, "cause", err)
 		}
 	}
 	k.mu.Lock()

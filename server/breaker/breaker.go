@@ -25,7 +25,7 @@ import (
 
 // ErrAway says that a claim was not asked, since the store answers nobody. It is a
 // storage.ErrUnavailable: nothing was applied.
-var ErrAway = fmt.Errorf("the store has not answered for a while and was not asked: %w", storage.ErrUnavailable)
+var ErrAway = fmt.Errorf("the circuit breaker is open because the store is not responding: %w", storage.ErrUnavailable)
 
 // What the rules have names for.
 type (

@@ -76,7 +76,7 @@ func New(cfg Config) (*Console, error) {
 		return nil, errors.New("console: Files, Directory, Throttle, Notes, API and Clock are required")
 	}
 	if cfg.Idle < 0 || cfg.Absolute < 0 || cfg.Idle > registry.NoteMax {
-		return nil, fmt.Errorf("console: Idle and Absolute are not negative, and Idle is at most %v", registry.NoteMax)
+		return nil, fmt.Errorf("console: Idle and Absolute must not be negative, and Idle must be at most %v", registry.NoteMax)
 	}
 	if cfg.Idle == 0 {
 		cfg.Idle = IdleDefault
@@ -115,7 +115,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	if err := c.foreign.Check(r); err != nil {
-		say(w, http.StatusForbidden, "this was sent by another site, and nothing was done: use the console itself", "")
+		say(w, http.StatusForbidden, "cross-site request rejected; nothing was changed; use the console directly", "")
 		return
 	}
 	// The mux would send a browser to the clean path, and does not know the public one.
@@ -132,13 +132,13 @@ func (c *Console) api(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
-		say(w, http.StatusMethodNotAllowed, "calls of the console are posts", "")
+		say(w, http.StatusMethodNotAllowed, "console API calls must use POST", "")
 		return
 	case r.Header.Get("Connect-Protocol-Version") != "1":
-		say(w, http.StatusBadRequest, "calls of the console carry the header Connect-Protocol-Version: 1", "")
+		say(w, http.StatusBadRequest, "console API calls require the header Connect-Protocol-Version: 1", "")
 		return
 	case r.Header.Get("Authorization") != "":
-		say(w, http.StatusBadRequest, "the console's calls carry its cookie and no key: call the API itself with a key", "")
+		say(w, http.StatusBadRequest, "console API calls use the session cookie, not an API key; to use a key, call the API directly", "")
 		return
 	}
 	t, s, err := c.current(r)
@@ -147,7 +147,7 @@ func (c *Console) api(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := c.sessions.arrive(r.Context(), &t, &s, c.Clock()); err != nil { // the next call tries again
-		c.Logger.Warn("console: a session's token has arrived, and that was not noted", "cause", err)
+		c.Logger.Warn("console: cannot record the first use of a session token", "cause", err)
 	}
 	c.API.ServeHTTP(w, r.WithContext(interceptor.WithSession(r.Context(), interceptor.Session{KeyID: s.KeyID, Person: s.Person})))
 }

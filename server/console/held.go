@@ -72,7 +72,7 @@ type remembered struct {
 // recollect reads a note; errOver where the session is over.
 func recollect(n *registry.Note, ahead, absolute time.Duration, now time.Time) (r remembered, err error) {
 	if err := json.Unmarshal(n.Doc, &r.held); err != nil {
-		return r, fmt.Errorf("%w: its note cannot be read: %w", errOver, err)
+		return r, fmt.Errorf("%w: cannot decode the stored session: %w", errOver, err)
 	}
 	r.doc, r.ahead, r.looked, r.asked = n.Doc, ahead, now, now
 	r.ends = r.Created.Add(absolute).Std().Add(-ahead)

@@ -37,15 +37,15 @@ type page struct {
 func newPage(files fs.FS, base string, signOn bool) (*page, error) {
 	raw, err := fs.ReadFile(files, indexFile)
 	if err != nil {
-		return nil, fmt.Errorf("the page is not built: %w", err)
+		return nil, fmt.Errorf("the console is not built: %w", err)
 	}
 	text := string(raw)
 	if !strings.Contains(text, "{{.Nonce}}") || !strings.Contains(text, "{{.Base}}") {
-		return nil, errors.New("the page has no place for its nonce and its base")
+		return nil, errors.New("the console page has no placeholders for the nonce and base path")
 	}
 	index, err := template.New(indexFile).Parse(strings.ReplaceAll(text, `"./`, `"{{.Base}}`))
 	if err != nil {
-		return nil, fmt.Errorf("the page is no template: %w", err)
+		return nil, fmt.Errorf("parse the console page template: %w", err)
 	}
 	p := &page{base: base, signOn: signOn, index: index}
 	if p.files, err = readFiles(files); err != nil {
@@ -64,7 +64,7 @@ func (p *page) render(nonce string) ([]byte, error) {
 		SignOn      bool
 	}{nonce, p.base, p.signOn}
 	if err := p.index.Execute(&out, about); err != nil {
-		return nil, fmt.Errorf("the page: %w", err)
+		return nil, fmt.Errorf("render the console page: %w", err)
 	}
 	return out.Bytes(), nil
 }
@@ -74,7 +74,7 @@ func (p *page) render(nonce string) ([]byte, error) {
 func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		say(w, http.StatusMethodNotAllowed, "only GET and HEAD", "")
+		say(w, http.StatusMethodNotAllowed, "method not allowed; use GET or HEAD", "")
 		return
 	}
 	name := strings.TrimPrefix(path.Clean(r.URL.Path), "/")
@@ -86,7 +86,7 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case strings.HasPrefix(name+"/", assets) || path.Ext(name) == ".js":
 		http.NotFound(w, r)
 	case name != "" && !strings.Contains(r.Header.Get("Accept"), "text/html"):
-		say(w, http.StatusNotAcceptable, "there is a page here for browsers, and nothing else", "")
+		say(w, http.StatusNotAcceptable, "this URL serves only HTML; open it in a browser", "")
 	default:
 		p.serveIndex(w)
 	}
@@ -98,7 +98,7 @@ func (p *page) serveIndex(w http.ResponseWriter) {
 	nonce := base64.RawURLEncoding.EncodeToString(raw)
 	body, err := p.render(nonce)
 	if err != nil { // it was rendered once before
-		http.Error(w, "the page cannot be made", http.StatusInternalServerError)
+		http.Error(w, "cannot render the page", http.StatusInternalServerError)
 		return
 	}
 	h := w.Header()

@@ -42,7 +42,7 @@ func newRandom() string {
 }
 
 // errPending: this is no sign-on that was begun here.
-var errPending = errors.New("not a sign-on that was begun here")
+var errPending = errors.New("the sign-on was not started by this server")
 
 // sealer seals sign-ons with a key that all servers have: it is drawn from the secret
 // that they share with the provider.
@@ -51,11 +51,11 @@ type sealer struct{ cipher.AEAD }
 func newSealer(secret string) (sealer, error) {
 	key, err := hkdf.Key(sha256.New, []byte(secret), nil, "warifu console sign-on 1", 32)
 	if err != nil {
-		return sealer{}, fmt.Errorf("draw a key: %w", err)
+		return sealer{}, fmt.Errorf("derive sign-on key: %w", err)
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		return sealer{}, fmt.Errorf("make a cipher: %w", err)
+		return sealer{}, fmt.Errorf("create cipher: %w", err)
 	}
 	aead, err := cipher.NewGCMWithRandomNonce(block)
 	return sealer{aead}, err
@@ -65,7 +65,7 @@ func newSealer(secret string) (sealer, error) {
 func (s sealer) seal(p pending) (string, error) {
 	plain, err := json.Marshal(p)
 	if err != nil {
-		return "", fmt.Errorf("write a sign-on: %w", err)
+		return "", fmt.Errorf("encode sign-on state: %w", err)
 	}
 	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil // this AEAD draws its nonces itself
 }

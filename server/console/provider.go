@@ -60,13 +60,13 @@ func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, err
 }
 
-var errPaused = errors.New("it did not answer a moment ago")
+var errPaused = errors.New("a recent request failed; waiting before retrying")
 
 // client is how the provider is spoken to.
 func (p *provider) client(ctx context.Context, now time.Time) (*oauth2.Config, *oidc.Provider, error) {
 	found, err := p.discover(ctx, now)
 	if err != nil {
-		return nil, nil, fmt.Errorf("ask the provider: %w", err)
+		return nil, nil, fmt.Errorf("discover the sign-on provider: %w", err)
 	}
 	return &oauth2.Config{
 		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.ClientSecret, Endpoint: found.Endpoint(), RedirectURL: p.callback,
@@ -126,14 +126,14 @@ func (p *provider) identify(ctx context.Context, code string, began pending, clo
 	}
 	raw, ok := answer.Extra("id_token").(string)
 	if !ok {
-		return who, errors.New("the answer has no ID token")
+		return who, errors.New("the provider's response has no ID token")
 	}
 	id, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID, Now: clock}).Verify(ctx, raw)
 	if err != nil {
 		return who, fmt.Errorf("verify the ID token: %w", err)
 	}
 	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(began.Nonce)) != 1 {
-		return who, errors.New("the ID token is for another sign-on")
+		return who, errors.New("the ID token belongs to a different sign-on")
 	}
 	var claims map[string]any
 	if err := id.Claims(&claims); err != nil {
@@ -152,7 +152,7 @@ func personOf(claims map[string]any, subject string) (string, error) {
 		name = email
 	}
 	if name == "" || len(name) > personMax || strings.ContainsFunc(name, func(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }) {
-		return "", fmt.Errorf("%.300q is no name for the audit log", name)
+		return "", fmt.Errorf("%.300q is not a valid user name for the audit log", name)
 	}
 	return name, nil
 }

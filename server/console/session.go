@@ -50,7 +50,7 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 		c.signOut(w, r)
 	default:
 		w.Header().Set("Allow", "GET, POST, DELETE")
-		say(w, http.StatusMethodNotAllowed, "only GET, POST and DELETE", "")
+		say(w, http.StatusMethodNotAllowed, "method not allowed; use GET, POST or DELETE", "")
 	}
 }
 
@@ -66,7 +66,7 @@ func (c *Console) goOn(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case errors.Is(err, errSwapped): // whoever did goes on with it, or has signed out
 	case err != nil: // the session goes on as it is
-		c.Logger.Warn("console: a session's token was not rotated", "cause", err)
+		c.Logger.Warn("console: cannot rotate session token", "cause", err)
 	case next != "":
 		setCookie(w, next, 0)
 	}
@@ -78,8 +78,8 @@ func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
 	setCookie(w, "", -1)
 	if t, ok := c.cookie(r); ok {
 		if err := c.sessions.end(r.Context(), t.name); err != nil {
-			c.Logger.Warn("console: a session was not ended", "cause", err)
-			say(w, http.StatusServiceUnavailable, "this browser is signed out, but the store does not answer: the session itself ends when it has been idle", "unavailable")
+			c.Logger.Warn("console: cannot end session", "cause", err)
+			say(w, http.StatusServiceUnavailable, "this browser is signed out, but the store is unavailable, so the session remains valid until its idle timeout", "unavailable")
 			return
 		}
 	}
@@ -97,14 +97,14 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !ok && !c.Throttle.Failed(r.RemoteAddr, now):
 		w.Header().Set("Retry-After", "60")
-		say(w, http.StatusTooManyRequests, "too many keys that are not valid came from this address: correct the key, and try again in a minute", "")
+		say(w, http.StatusTooManyRequests, "too many invalid API keys were sent from this address; correct the key and try again in a minute", "")
 	case !ok:
-		c.Logger.Info("console: a key is not valid", "from", r.RemoteAddr)
-		say(w, http.StatusUnauthorized, "this key is not valid: it may be mistyped, revoked or expired", "")
+		c.Logger.Info("console: sign-in with an invalid API key", "from", r.RemoteAddr)
+		say(w, http.StatusUnauthorized, "this API key is not valid; it may be mistyped, revoked or expired", "")
 	case roleOf(who.Scopes) == "":
-		say(w, http.StatusForbidden, "this key may not read, so there is nothing to show: use one with the scope read, or of the platform", "")
+		say(w, http.StatusForbidden, "the console requires an API key with the \"read\", \"admin:tenant\" or \"admin:platform\" scope", "")
 	case !secure(r):
-		say(w, http.StatusForbidden, "browsers keep the session's cookie only over https, or on this machine: open the console at an https address", "")
+		say(w, http.StatusForbidden, "the session cookie requires HTTPS, except on localhost; open the console at an https URL", "")
 	default:
 		s, err := c.begin(w, r, held{KeyID: who.KeyID}, c.before(r))
 		if err != nil {
@@ -124,7 +124,7 @@ func (c *Console) begin(w http.ResponseWriter, r *http.Request, h held, before s
 	}
 	if before != "" {
 		if err := c.sessions.end(r.Context(), before); err != nil { // it ends when it has been idle
-			c.Logger.Warn("console: the session before was not ended", "cause", err)
+			c.Logger.Warn("console: cannot end previous session", "cause", err)
 		}
 	}
 	setCookie(w, cookie, 0)
@@ -134,7 +134,7 @@ func (c *Console) begin(w http.ResponseWriter, r *http.Request, h held, before s
 
 var (
 	errType  = errors.New("send the key as application/json: {\"key\": \"wf_…\"}")
-	errNoKey = errors.New("there is no key in the message: {\"key\": \"wf_…\"}")
+	errNoKey = errors.New("the request has no API key; send {\"key\": \"wf_…\"}")
 )
 
 // keyOf reads the key of a message. Forms of other sites cannot have this type.
@@ -243,16 +243,16 @@ func (c *Console) noSession(w http.ResponseWriter, err error) {
 	}
 	if errors.Is(err, errBusy) {
 		w.Header().Set("Retry-After", "60")
-		say(w, http.StatusTooManyRequests, "too many sessions are begun with this key: try again in a minute", "resource_exhausted")
+		say(w, http.StatusTooManyRequests, "too many sessions were started with this key; try again in a minute", "resource_exhausted")
 		return
 	}
-	c.Logger.Warn("console: sessions cannot be looked up", "cause", err)
+	c.Logger.Warn("console: cannot look up session", "cause", err)
 	w.Header().Set("Retry-After", "5")
-	say(w, http.StatusServiceUnavailable, "the store does not answer, so nobody can tell whether you are signed in: try again", "unavailable")
+	say(w, http.StatusServiceUnavailable, "cannot verify your session because the store is unavailable; try again", "unavailable")
 }
 
 func unauthenticated(w http.ResponseWriter) {
-	say(w, http.StatusUnauthorized, "you are not signed in, or were for too long: sign in again", "unauthenticated")
+	say(w, http.StatusUnauthorized, "you are not signed in or your session has expired; sign in again", "unauthenticated")
 }
 
 func say(w http.ResponseWriter, status int, message, code string) {
@@ -262,7 +262,7 @@ func say(w http.ResponseWriter, status int, message, code string) {
 func write(w http.ResponseWriter, status int, message any) {
 	body, err := json.Marshal(message)
 	if err != nil { // both messages can be written
-		http.Error(w, "the answer cannot be written", http.StatusInternalServerError)
+		http.Error(w, "cannot encode the response", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

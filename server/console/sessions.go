@@ -40,7 +40,7 @@ type Notes interface {
 
 var (
 	// errOver: there is no such session, or none any more.
-	errOver = errors.New("the session is over")
+	errOver = errors.New("the session has expired or ended")
 	// errBusy: too many of them are begun within a minute.
 	errBusy = errors.New("too many sessions in a minute")
 )
@@ -69,7 +69,7 @@ func (s *sessions) begin(ctx context.Context, h held, now time.Time) (r remember
 	}
 	for _, name := range inTheWay(all.Notes, h.Person) {
 		if err := s.notes.DropNote(ctx, name); err != nil {
-			return r, "", fmt.Errorf("make room for a session: %w", err)
+			return r, "", fmt.Errorf("evict an old session: %w", err)
 		}
 	}
 	id := make([]byte, sessionIDBytes)
@@ -81,11 +81,11 @@ func (s *sessions) begin(ctx context.Context, h held, now time.Time) (r remember
 	h.Created, h.Made, h.Token = all.Now, all.Now, t.sum[:]
 	doc, err := json.Marshal(h)
 	if err != nil {
-		return r, "", fmt.Errorf("write a session: %w", err)
+		return r, "", fmt.Errorf("encode session: %w", err)
 	}
 	ttl := max(min(s.idle, s.absolute), registry.NoteMin)
 	if err := s.notes.PutNote(ctx, t.name, doc, ttl); err != nil {
-		return r, "", fmt.Errorf("keep a session: %w", err)
+		return r, "", fmt.Errorf("save session: %w", err)
 	}
 	n := registry.Note{Name: t.name, Doc: doc, Until: all.Now.Add(ttl)}
 	if r, err = recollect(&n, all.Now.Std().Sub(now), s.absolute, now); err != nil {
@@ -123,7 +123,7 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, there bool)
 		return known, nil
 	}
 	if next == giveUp {
-		return known, fmt.Errorf("the session was looked for within %v: %w", lookEvery, storage.ErrUnavailable)
+		return known, fmt.Errorf("the session lookup was already tried within the last %v: %w", lookEvery, storage.ErrUnavailable)
 	}
 	found, err := s.look(ctx, t.name, &known, now, next == touch)
 	switch {
@@ -214,17 +214,17 @@ func (s *sessions) arrive(ctx context.Context, t *token, r *remembered, now time
 }
 
 // errSwapped: another call changed the session meanwhile, or ended it.
-var errSwapped = errors.New("the session was changed meanwhile")
+var errSwapped = errors.New("the session was changed concurrently")
 
 // swap has the note say h, if it says still what was read.
 func (s *sessions) swap(ctx context.Context, name string, r *remembered, h held) error {
 	doc, err := json.Marshal(h)
 	if err != nil {
-		return fmt.Errorf("write a session: %w", err)
+		return fmt.Errorf("encode session: %w", err)
 	}
 	swapped, err := s.notes.SwapNote(ctx, name, r.doc, doc, registry.NoteMin)
 	if err != nil { // what is remembered has this call's token, and is soon looked up again
-		return fmt.Errorf("change a session: %w", err)
+		return fmt.Errorf("update session: %w", err)
 	}
 	if !swapped {
 		s.memory.forget(name) // whatever it is now, it is not what is remembered

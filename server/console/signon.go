@@ -63,18 +63,18 @@ type signOn struct {
 // Validate says what is wrong with it; nil: nothing.
 func (s *SignOn) Validate() error {
 	if s.ClientID == "" || s.ClientSecret == "" || len(s.Grants) == 0 {
-		return errors.New("sign-on: a client ID, its secret, and a group with a key are required")
+		return errors.New("sign-on: a client ID, a client secret and at least one group with a key are required")
 	}
 	for _, g := range s.Grants {
 		if g.Group == "" || len(g.Group) > groupMax || !registry.IsKeyID(g.KeyID) {
-			return fmt.Errorf("sign-on: %q is no group, or %q no key ID", g.Group, g.KeyID)
+			return fmt.Errorf("sign-on: invalid group name %q or key ID %q", g.Group, g.KeyID)
 		}
 	}
 	if _, err := address(s.Issuer); err != nil {
 		return fmt.Errorf("sign-on: the issuer %w", err)
 	}
 	if u, err := address(s.URL); err != nil || strings.Trim(u.Path, "/") != "" {
-		return fmt.Errorf("sign-on: the public URL %q is not https://HOST, or http on this machine", s.URL)
+		return fmt.Errorf("sign-on: the public URL %q must be https://HOST with no path, or an http URL on localhost", s.URL)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (s *SignOn) Validate() error {
 func address(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Scheme != "https" && (u.Scheme != "http" || !isHere(u)) {
-		return nil, fmt.Errorf("%q is not an https address, or an http one on this machine", text)
+		return nil, fmt.Errorf("%q must be an https URL, or an http URL on localhost", text)
 	}
 	return u, nil
 }
@@ -121,16 +121,16 @@ func (s *signOn) grants(h *held) bool {
 func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 	client, _, err := c.signOn.provider.client(r.Context(), c.Clock())
 	if err != nil {
-		c.Logger.Warn("console: the sign-on provider does not answer", "cause", err)
-		c.signOnFailed(w, http.StatusBadGateway, "the sign-on provider does not answer: try again, or sign in with a key")
+		c.Logger.Warn("console: the sign-on provider is unavailable", "cause", err)
+		c.signOnFailed(w, http.StatusBadGateway, "the sign-on provider is unavailable; try again, or sign in with an API key")
 		return
 	}
 	// The browser does not bring the session's cookie along from the provider's site.
 	p := newPending(c.Clock(), c.before(r))
 	sealed, err := c.signOn.sealer.seal(p)
 	if err != nil {
-		c.Logger.Error("console: a sign-on cannot begin", "cause", err)
-		c.signOnFailed(w, http.StatusInternalServerError, "the sign-on cannot begin: sign in with a key, and tell your administrator")
+		c.Logger.Error("console: cannot start sign-on", "cause", err)
+		c.signOnFailed(w, http.StatusInternalServerError, "cannot start the sign-on; sign in with an API key and notify your administrator")
 		return
 	}
 	http.SetCookie(w, &http.Cookie{
@@ -151,21 +151,21 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 	p, err := c.signOn.sealer.open(cookie, now)
 	switch {
 	case err != nil || subtle.ConstantTimeCompare([]byte(p.State), []byte(q.Get("state"))) != 1:
-		c.signOnFailed(w, http.StatusForbidden, "this sign-on was not begun in this browser, or took too long: begin again")
+		c.signOnFailed(w, http.StatusForbidden, "this sign-on expired or was started in another browser; sign in again")
 		return
 	case q.Has("error"):
-		c.Logger.Warn("console: the sign-on provider refused", "error", q.Get("error"), "description", q.Get("error_description"))
-		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider refused: begin again, and tell your administrator if that does not help")
+		c.Logger.Warn("console: the sign-on provider rejected the sign-on", "error", q.Get("error"), "description", q.Get("error_description"))
+		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider rejected the sign-on; try again, and contact your administrator if it keeps failing")
 		return
 	case c.signOn.failures.Spent(r.RemoteAddr, now):
-		c.signOnFailed(w, http.StatusTooManyRequests, "too many sign-ons from this address came to nothing: begin again in a minute")
+		c.signOnFailed(w, http.StatusTooManyRequests, "too many failed sign-ons from this address; try again in a minute")
 		return
 	}
 	who, err := c.signOn.provider.identify(r.Context(), q.Get("code"), p, c.Clock)
 	if err != nil {
 		c.signOn.failures.Failed(r.RemoteAddr, now)
-		c.Logger.Warn("console: a sign-on failed", "cause", err)
-		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not say who you are: begin again, and tell your administrator if that does not help")
+		c.Logger.Warn("console: sign-on failed", "cause", err)
+		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not confirm your identity; try again, and contact your administrator if it keeps failing")
 		return
 	}
 	c.admit(w, r, who, p.Before)
@@ -175,16 +175,16 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 func (c *Console) admit(w http.ResponseWriter, r *http.Request, who known, before string) {
 	h, ok := c.grant(who)
 	if !ok {
-		c.Logger.Info("console: nobody's group has a key", "person", who.person)
-		c.signOnFailed(w, http.StatusForbidden, "you are known, and none of your groups has rights here: ask your administrator")
+		c.Logger.Info("console: none of the user's groups has a usable API key", "person", who.person)
+		c.signOnFailed(w, http.StatusForbidden, "none of your groups has access to this console; contact your administrator")
 		return
 	}
 	switch _, err := c.begin(w, r, h, before); {
 	case errors.Is(err, errBusy):
-		c.signOnFailed(w, http.StatusTooManyRequests, "you have signed in too often within a minute: begin again in the next")
+		c.signOnFailed(w, http.StatusTooManyRequests, "you signed in too many times within a minute; try again in a minute")
 	case err != nil:
-		c.Logger.Warn("console: a session cannot be kept", "cause", err)
-		c.signOnFailed(w, http.StatusServiceUnavailable, "you are known, but the store does not answer: begin again in a minute")
+		c.Logger.Warn("console: cannot save session", "cause", err)
+		c.signOnFailed(w, http.StatusServiceUnavailable, "cannot save your session because the store is unavailable; try again in a minute")
 	default:
 		w.Header().Set("Cache-Control", "no-store")
 		http.Redirect(w, r, c.base, http.StatusFound)
@@ -199,7 +199,7 @@ func (c *Console) grant(who known) (h held, ok bool) {
 		}
 		key, ok := c.Directory.Current(g.KeyID, c.Clock())
 		if !ok || roleOf(key.Scopes) == "" {
-			c.Logger.Warn("console: a group's key is not let in, or may not read", "group", g.Group, "key", g.KeyID)
+			c.Logger.Warn("console: a group's API key is invalid or lacks a scope that the console requires", "group", g.Group, "key", g.KeyID)
 			continue
 		}
 		return held{KeyID: g.KeyID, Group: g.Group, Person: who.person}, true

@@ -115,7 +115,7 @@ func TestSignOnRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	claim := func(name string, v any) func(*signedOn) { return func(s *signedOn) { s.issuer.claims[name] = v } }
-	const notBegun, refused, nobody, rightless = "not begun in this browser", "provider refused", "did not say who you are", "none of your groups"
+	const notBegun, refused, nobody, rightless = "another browser", "provider rejected", "confirm your identity", "none of your groups"
 	for name, row := range map[string]struct {
 		wrong func(*signedOn)
 		want  string

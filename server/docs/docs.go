@@ -126,7 +126,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Security-Policy", policy)
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		h.Set("Allow", "GET, HEAD")
-		http.Error(w, "only GET and HEAD", http.StatusMethodNotAllowed)
+		http.Error(w, "method not allowed; use GET or HEAD", http.StatusMethodNotAllowed)
 		return
 	}
 	name, inside := strings.CutPrefix(r.URL.Path, Path)
@@ -140,7 +140,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name != "" && s.files[name+"/"] != nil:
 		http.Redirect(w, r, s.base+name+"/", http.StatusMovedPermanently) //nolint:gosec // to a page of ours: it was looked up
 	default:
-		s.answer(w, r, http.StatusNotFound, view{Title: "There is no such page", Missing: true})
+		s.answer(w, r, http.StatusNotFound, view{Title: "Page not found", Missing: true})
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Site) answer(w http.ResponseWriter, r *http.Request, status int, about view) {
 	made, err := s.layout.execute(about)
 	if err != nil { // each kind of page is made in tests, and its data is bounded
-		http.Error(w, "the page cannot be made", http.StatusInternalServerError)
+		http.Error(w, "cannot render the page", http.StatusInternalServerError)
 		return
 	}
 	static.New("text/html; charset=utf-8", static.Asked, made).Serve(w, r, status)

@@ -57,18 +57,18 @@ func TestFaults(t *testing.T) {
 	for _, c := range []struct{ name, file, text, says string }{
 		{"all is well", "a.md", "# A\n\n[b](dir/README.md#part-one) [src](../server/x.go) [i](.) [self](#a)\n", ""},
 		{"a comment", "a.md", "# A\n\n<!-- not run: needs a disk -->\ntext\n\ntext <!-- so --> text\n", ""},
-		{"a page that is not there", "a.md", "# A\n\n[x](x.md)\n", "a.md: there is no page x.md"},
+		{"a page that is not there", "a.md", "# A\n\n[x](x.md)\n", "a.md: linked page x.md does not exist"},
 		{"a heading that is not there", "a.md", "# A\n\n[b](dir/README.md#two)\n", `dir/README.md has no heading "two"`},
 		{"a heading of its own", "a.md", "# A\n\n[b](#two)\n", `a.md has no heading "two"`},
 		{"outside of everything", "a.md", "# A\n\n[x](../../etc/passwd)\n", "is outside of the repository"},
 		{"no link", "a.md", "# A\n\n[x](%zz)\n", "a.md: the link"},
-		{"a title twice", "a.md", "# B\n", `are both called "B"`},
-		{"no title", "a.md", "## A\n", "a.md: it does not begin with a title"},
-		{"no text", "a.md", "", "a.md: it does not begin with a title"},
-		{"HTML", "a.md", "# A\n\n<div>x</div>\n", "a.md: HTML is not rendered"},
-		{"HTML behind a comment", "a.md", "# A\n\n<!-- a --> <b>x</b>\n", "a.md: HTML is not rendered"},
-		{"HTML in text", "a.md", "# A\n\nof <b>it</b>\n", "a.md: HTML is not rendered: <b>"},
-		{"a picture", "a.md", "# A\n\n![x](x.png)\n", "pictures are not served"},
+		{"a title twice", "a.md", "# B\n", `same title "B"`},
+		{"no title", "a.md", "## A\n", "a.md: the page must start with a title"},
+		{"no text", "a.md", "", "a.md: the page must start with a title"},
+		{"HTML", "a.md", "# A\n\n<div>x</div>\n", "a.md: raw HTML is not supported"},
+		{"HTML behind a comment", "a.md", "# A\n\n<!-- a --> <b>x</b>\n", "a.md: raw HTML is not supported"},
+		{"HTML in text", "a.md", "# A\n\nof <b>it</b>\n", "a.md: raw HTML is not supported: <b>"},
+		{"a picture", "a.md", "# A\n\n![x](x.png)\n", "images are not supported"},
 		{"a page without a place", "c.md", "# C\n", "no README.md lists c.md"},
 		{"a page of a folder without a place", "dir/c.md", "# C\n", "no README.md lists dir/c.md"},
 		{"no list", "README.md", "# Home\n\n[A](a.md) [B](dir/README.md)\n", "no README.md lists a.md"},
@@ -121,11 +121,11 @@ func TestSearch(t *testing.T) {
 		}
 	}
 	body := get(t, s, "/docs/search?q=fence+%3Cscript%3E").Body.String()
-	if strings.Contains(body, "<script") || !strings.Contains(body, "No page has all") || !strings.Contains(body, "&lt;script&gt;") {
+	if strings.Contains(body, "<script") || !strings.Contains(body, "No page contains all") || !strings.Contains(body, "&lt;script&gt;") {
 		t.Error(body)
 	}
 	body = get(t, s, "/docs/search?q=fence").Body.String()
-	for _, want := range []string{`href="/docs/2#what-a-fence-is"`, "The <mark>fence</mark>, the", "3 pages."} {
+	for _, want := range []string{`href="/docs/2#what-a-fence-is"`, "The <mark>fence</mark>, the", "3 pages found."} {
 		if !strings.Contains(body, want) {
 			t.Errorf("without %s:\n%s", want, body)
 		}

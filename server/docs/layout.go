@@ -52,7 +52,7 @@ func newLayout(base, version string, c *contents) (*layout, error) {
 		"holds":  func(e entry, p *page) bool { return p != nil && e.holds(p) },
 	}).Parse(layoutText)
 	if err != nil {
-		return nil, fmt.Errorf("the layout: %w", err)
+		return nil, fmt.Errorf("parse layout: %w", err)
 	}
 	return &layout{template: t, base: base, version: version, contents: c}, nil
 }
@@ -66,7 +66,7 @@ func (l *layout) execute(about view) ([]byte, error) {
 		Contents             *contents
 	}{about, l.base, l.version, l.base + styleFile, l.contents})
 	if err != nil {
-		return nil, fmt.Errorf("the layout: %w", err)
+		return nil, fmt.Errorf("render layout: %w", err)
 	}
 	return out.Bytes(), nil
 }

@@ -35,7 +35,7 @@ func (l links) resolve(p *page) error {
 			to, err = l.target(p, string(n.Destination))
 			n.Destination = []byte(to)
 		case *ast.Image:
-			err = fmt.Errorf("%s: pictures are not served: %s", p.file, n.Destination)
+			err = fmt.Errorf("%s: images are not supported: %s", p.file, n.Destination)
 		}
 		if err != nil {
 			faults = append(faults, err)
@@ -70,7 +70,7 @@ func (l links) target(p *page, link string) (string, error) {
 		page = l.book[path.Join(file, indexPage)]
 	}
 	if page == nil {
-		return "", fmt.Errorf("%s: there is no page %s", p.file, link)
+		return "", fmt.Errorf("%s: linked page %s does not exist", p.file, link)
 	}
 	if u.Fragment != "" && !slices.ContainsFunc(page.headings, func(h heading) bool { return h.ID == u.Fragment }) {
 		return "", fmt.Errorf("%s: %s has no heading %q", p.file, page.file, u.Fragment)

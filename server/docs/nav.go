@@ -33,7 +33,7 @@ type entry struct {
 func (b book) arrange() (*contents, error) {
 	index := b[indexPage]
 	if index == nil {
-		return nil, errors.New("there is no README.md, which lists the pages")
+		return nil, errors.New("README.md, which lists the pages, is missing")
 	}
 	c, placed := &contents{index: index}, map[*page]bool{index: true}
 	for n := index.tree.FirstChild(); n != nil; n = n.NextSibling() {

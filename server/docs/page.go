@@ -75,7 +75,7 @@ func readPages(files fs.FS) (book, error) {
 			return nil
 		}
 		if other, taken := titles[p.title]; taken {
-			faults = append(faults, fmt.Errorf("%s and %s are both called %q", other, name, p.title))
+			faults = append(faults, fmt.Errorf("%s and %s have the same title %q", other, name, p.title))
 		}
 		all[name], titles[p.title] = p, name
 		return nil
@@ -113,7 +113,7 @@ func parse(name string, source []byte) (*page, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if len(p.headings) == 0 || p.headings[0].Level != 1 {
-		return nil, fmt.Errorf("%s: it does not begin with a title", name)
+		return nil, fmt.Errorf("%s: the page must start with a title", name)
 	}
 	p.title = p.headings[0].Text
 	p.plain = strings.Join(strings.Fields(words.String()), " ")
@@ -144,7 +144,7 @@ func (p *page) dropComments(html []ast.Node) error {
 		}
 		said = bytes.TrimSpace(said)
 		if !bytes.HasPrefix(said, []byte("<!--")) || !bytes.HasSuffix(said, []byte("-->")) {
-			return fmt.Errorf("%s: HTML is not rendered: %.60s", p.file, said)
+			return fmt.Errorf("%s: raw HTML is not supported: %.60s", p.file, said)
 		}
 		n.Parent().RemoveChild(n.Parent(), n)
 	}

@@ -112,7 +112,7 @@ func TestAnswers(t *testing.T) {
 			t.Errorf("%s %s: %d bytes, length %s", c.method, c.url, w.Body.Len(), w.Header().Get("Content-Length"))
 		}
 	}
-	if got := get(t, s, "/docs/nothing"); !strings.Contains(got.Body.String(), "There is no such page") || got.Header().Get("ETag") != "" {
+	if got := get(t, s, "/docs/nothing"); !strings.Contains(got.Body.String(), "Page not found") || got.Header().Get("ETag") != "" {
 		t.Errorf("%v %s", got.Header(), got.Body)
 	}
 }

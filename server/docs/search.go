@@ -47,13 +47,13 @@ func (s *Site) search(w http.ResponseWriter, r *http.Request) {
 	asked.Found = s.find(asked.Query)
 	switch n := len(asked.Found); n {
 	case 0:
-		asked.Said = "No page has all of these words."
+		asked.Said = "No page contains all of these words."
 	case 1:
-		asked.Said = "One page."
+		asked.Said = "1 page found."
 	case foundMax:
-		asked.Said = fmt.Sprintf("The first %d pages.", n)
+		asked.Said = fmt.Sprintf("Showing the first %d pages.", n)
 	default:
-		asked.Said = fmt.Sprintf("%d pages.", n)
+		asked.Said = fmt.Sprintf("%d pages found.", n)
 	}
 	s.answer(w, r, http.StatusOK, view{Title: "Search", Search: &asked})
 }

@@ -81,6 +81,14 @@ func Invalid(field, limit string) *Fault {
 	}
 }
 
+// Explain returns an invalid-field fault whose message states the rule in other
+// words. The Limit, which ErrorInfo carries, stays as clients know it.
+func (f *Fault) Explain(rule string) *Fault {
+	with := *f
+	with.Message = f.Field + ": " + rule
+	return &with
+}
+
 // Within returns f with its field named inside an outer one: "items[3]".
 func (f *Fault) Within(outer string) *Fault {
 	if f.Field == "" {
@@ -200,9 +208,9 @@ func Of(err error) *Fault {
 	case connect.CodeResourceExhausted: // the transport's read limit
 		return Invalid("request", "at most 1 MiB").WithCause(err)
 	case connect.CodeCanceled:
-		return New(warifuv1.Reason_REASON_CANCELED, "the caller went away").WithCause(err)
+		return New(warifuv1.Reason_REASON_CANCELED, "the client canceled the request").WithCause(err)
 	case connect.CodeDeadlineExceeded:
-		return New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline ended before the request was read").WithCause(err)
+		return New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline passed before the server read the request").WithCause(err)
 	case connect.CodeUnimplemented:
 		return New(warifuv1.Reason_REASON_UNSPECIFIED, oneLine(authored.Message())).WithCause(err)
 	default:
@@ -213,7 +221,7 @@ func Of(err error) *Fault {
 // Internal is the fault of a bug on our side: it says nothing but where to look.
 func Internal(cause error) *Fault {
 	return New(warifuv1.Reason_REASON_INTERNAL,
-		"a bug on our side; whether anything was applied is unknown: resend with the same attempt ID, and report the request ID").WithCause(cause)
+		"internal error; the change may or may not have been applied; retry with the same attempt ID and report the request ID").WithCause(cause)
 }
 
 // messageBytesMax bounds foreign text in an error.

@@ -47,8 +47,8 @@ func TestOfTransport(t *testing.T) {
 		connect.CodeInvalidArgument:   {warifuv1.Reason_REASON_INVALID_FIELD, "unmarshal: text"},
 		connect.CodeUnimplemented:     {warifuv1.Reason_REASON_UNSPECIFIED, "unmarshal: text"},
 		connect.CodeResourceExhausted: {warifuv1.Reason_REASON_INVALID_FIELD, "request: at most 1 MiB"},
-		connect.CodeCanceled:          {warifuv1.Reason_REASON_CANCELED, "the caller went away"},
-		connect.CodeDeadlineExceeded:  {warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline ended before the request was read"},
+		connect.CodeCanceled:          {warifuv1.Reason_REASON_CANCELED, "the client canceled the request"},
+		connect.CodeDeadlineExceeded:  {warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline passed before the server read the request"},
 	} {
 		err := fmt.Errorf("receive: %w", connect.NewError(code, "unmarshal: text").WithCause(errDisk))
 		f := Of(err)

@@ -98,7 +98,7 @@ func (b *bounded) stop() {
 func Ended(cause error) *fault.Fault {
 	if errors.Is(cause, context.DeadlineExceeded) {
 		return fault.New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED,
-			"the deadline ended before the work began; nothing was applied").WithCause(cause)
+			"the deadline passed before the work started; nothing was applied").WithCause(cause)
 	}
-	return fault.New(warifuv1.Reason_REASON_CANCELED, "the caller went away; nothing was applied").WithCause(cause)
+	return fault.New(warifuv1.Reason_REASON_CANCELED, "the client canceled the request; nothing was applied").WithCause(cause)
 }

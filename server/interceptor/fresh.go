@@ -15,7 +15,7 @@ import (
 const freshAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
-	"this server has not been able to read tenants and keys for so long that they may have been revoked; nothing was applied, ask another server, or this one after retry_after").After(freshAfter)
+	"this server's tenant and key cache is older than directory_max_age and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(freshAfter)
 
 // Fresh refuses callers whose keys are in the store, while stale says that too
 // little is known of them: their key may have been revoked meanwhile. It stands

@@ -48,12 +48,12 @@ func newLimiter(cfg overload.Config) (*Limiter, error) {
 	}
 	l := &Limiter{Limiter: inner}
 	overloaded := fault.New(warifuv1.Reason_REASON_OVERLOADED,
-		"too many calls are in flight; nothing was applied, ask again after retry_after").WithCause(overload.ErrOverloaded)
+		"too many calls are in flight; nothing was applied; retry after retry_after").WithCause(overload.ErrOverloaded)
 	for i := range l.refusals {
 		l.refusals[i] = overloaded.After(time.Duration(i) * retryStep)
 	}
 	l.late = fault.New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED,
-		"the time left is shorter than such a call takes now; nothing was applied, ask with a later deadline").WithCause(overload.ErrTooLate)
+		"the deadline is too short for this call at current latency; nothing was applied; retry with a longer deadline").WithCause(overload.ErrTooLate)
 	return l, nil
 }
 

@@ -37,14 +37,14 @@ type Meter struct {
 // sampled calls then carry the ID of their trace as an exemplar.
 func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time.Time, traced bool) (*Meter, error) {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "warifu_rpc_requests_total", Help: "Calls that ended, by method and code: how much was served, whatever it changed.",
+		Name: "warifu_rpc_requests_total", Help: "Finished RPCs by method and status code, whether or not they changed anything.",
 	}, []string{"method", "code"})
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "warifu_rpc_duration_seconds", Help: "How long calls took. Claims that may wait for another attempt to end have the method ClaimWait.",
+		Name: "warifu_rpc_duration_seconds", Help: "RPC latency. Claims that may wait for another attempt to finish are reported under the method ClaimWait.",
 		Buckets: durationBuckets,
 	}, []string{"method"})
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "warifu_quota_refused_total", Help: "Calls, and items of batches, that were refused for a quota of their tenant.",
+		Name: "warifu_quota_refused_total", Help: "Calls and batch items rejected because the tenant exceeded a quota.",
 	}, []string{"quota"})
 	if err := errors.Join(registry.Register(requests), registry.Register(durations), registry.Register(refused)); err != nil {
 		return nil, err

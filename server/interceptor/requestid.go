@@ -33,7 +33,7 @@ func RequestID(methods Methods, clock func() time.Time) connect.ServerIntercepto
 			}
 			info.ResponseHeader().Set(RequestIDHeader, call.RequestID)
 			if call.Method == nil {
-				return fault.New(warifuv1.Reason_REASON_UNSPECIFIED, "this procedure is not served").Wire(call.RequestID)
+				return fault.New(warifuv1.Reason_REASON_UNSPECIFIED, "this server does not implement this method").Wire(call.RequestID)
 			}
 			if err := next(call, spec, stream); err != nil {
 				return fault.Of(err).Wire(call.RequestID)

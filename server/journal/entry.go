@@ -44,7 +44,7 @@ func (e *Entry) validate() error {
 	var faults []error
 	between := func(field string, got, least, most int) {
 		if got < least || got > most {
-			faults = append(faults, fmt.Errorf("%w: %s has length %d, not within %d-%d", ErrInvalid, field, got, least, most))
+			faults = append(faults, fmt.Errorf("%w: %s has length %d, but must have %d-%d", ErrInvalid, field, got, least, most))
 		}
 	}
 	between("Key.Consumer", len(e.Key.Consumer), 1, claim.ConsumerCharsMax)
@@ -66,7 +66,7 @@ func (e *Entry) validate() error {
 // they have no time.
 func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	if len(entries) > EntriesMax {
-		return filelog.Batch{}, fmt.Errorf("%w: %d entries, at most %d", ErrInvalid, len(entries), EntriesMax)
+		return filelog.Batch{}, fmt.Errorf("%w: %d entries exceed the limit of %d", ErrInvalid, len(entries), EntriesMax)
 	}
 	b := filelog.Batch{Count: len(entries), Oldest: filelog.Never}
 	for i := range entries {

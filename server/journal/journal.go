@@ -54,7 +54,7 @@ var (
 )
 
 // errAbsent is what a journal says that nobody configured.
-var errAbsent = fmt.Errorf("%w: none is configured", ErrBroken)
+var errAbsent = fmt.Errorf("%w: no journal is configured", ErrBroken)
 
 // Bounds and their defaults.
 const (
@@ -100,7 +100,7 @@ func (c *Config) log() (filelog.Config, error) {
 	}
 	out := filelog.Config{
 		Dir: c.Dir, BytesMax: c.BytesMax, SegmentBytes: c.SegmentBytes, BatchRecordsMax: EntriesMax, BatchBytesMax: bodyBytesMax,
-		Oldest: oldest, Name: "the journal of unprotected runs", Meanwhile: "consumers with FAIL_OPEN fail closed",
+		Oldest: oldest, Name: "fail-open journal", Meanwhile: "consumers with FAIL_OPEN fail closed",
 		Logger: c.Logger, FS: c.FS,
 	}
 	faults := []error{out.Validate()}

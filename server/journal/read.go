@@ -90,10 +90,10 @@ func decode(found *filelog.Found) ([]Record, error) {
 // Front's is Ended the next time it is read. Errors are those of Append.
 func (j *Journal) End() error {
 	if j == nil {
-		return fmt.Errorf("journal: end a file: %w", errAbsent)
+		return fmt.Errorf("journal: rotate file: %w", errAbsent)
 	}
 	if err := j.log.End(); err != nil {
-		return fmt.Errorf("journal: end a file: %w", err)
+		return fmt.Errorf("journal: rotate file: %w", err)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ var (
 	ErrOverloaded = errors.New("too many calls are in flight")
 	// ErrTooLate: the caller would have left before the answer. Asking again
 	// with more time may help.
-	ErrTooLate = errors.New("the time left is shorter than a call takes now")
+	ErrTooLate = errors.New("the deadline is too short for a call at current latency")
 )
 
 // Config of a Limiter.

@@ -59,7 +59,7 @@ type Series struct {
 // New checks the configuration and starts nothing.
 func New(cfg Config) (*Meter, error) {
 	if cfg.Gatherer == nil || cfg.Clock == nil || cfg.Pause == nil || cfg.Step < 0 {
-		return nil, errors.New("overview: Gatherer, Clock and Pause are required, and Step is not negative")
+		return nil, errors.New("overview: Gatherer, Clock and Pause are required, and Step must not be negative")
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -89,7 +89,7 @@ func (m *Meter) step() {
 	k := &m.keep
 	families, err := k.Gatherer.Gather()
 	if err != nil { // what could be gathered is there
-		k.Logger.Debug("some metrics are missing in the overview", "cause", err)
+		k.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -99,7 +99,7 @@ func (p *Presence) Run(ctx context.Context) error {
 		err := p.say(ctx)
 		if ctx.Err() == nil && (err != nil) != failing {
 			failing = err != nil
-			p.Logger.Info("whether other servers are told of this one has changed", "told", !failing, "cause", err)
+			p.Logger.Info("server heartbeat status changed", "told", !failing, "cause", err)
 		}
 		if p.Pause(ctx, Every) != nil {
 			break
@@ -108,7 +108,7 @@ func (p *Presence) Run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := p.Notes.DropNote(ctx, notePrefix+p.ID); err != nil {
-		p.Logger.Info("other servers will call this one silent: it could not take its note back", "cause", err)
+		p.Logger.Info("cannot remove this server's heartbeat; other servers will list it as silent", "cause", err)
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func (p *Presence) Run(ctx context.Context) error {
 func (p *Presence) say(ctx context.Context) error {
 	doc, err := json.Marshal(p.Report())
 	if err != nil {
-		return fmt.Errorf("write what the server says: %w", err)
+		return fmt.Errorf("encode heartbeat: %w", err)
 	}
 	return p.Notes.PutNote(ctx, notePrefix+p.ID, doc, ForgottenAfter)
 }
@@ -125,7 +125,7 @@ func (p *Presence) say(ctx context.Context) error {
 func (p *Presence) Members(ctx context.Context) ([]Member, error) {
 	all, err := p.Notes.Notes(ctx, notePrefix)
 	if err != nil {
-		return nil, fmt.Errorf("read which servers are up: %w", err)
+		return nil, fmt.Errorf("read server heartbeats: %w", err)
 	}
 	members := make([]Member, 0, len(all.Notes))
 	for i := range all.Notes {

@@ -119,7 +119,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 	refuse(cfg.Registry == nil, "Registry is missing")
 	refuse(cfg.Store == nil, "Store is missing")
 	refuse(cfg.Tenants == nil, "Tenants is missing")
-	refuse(cfg.Interval < 0 || cfg.Look < 0 || cfg.Pause < 0, "a time is negative")
+	refuse(cfg.Interval < 0 || cfg.Look < 0 || cfg.Pause < 0, "Interval, Look and Pause must not be negative")
 	if err := registry.CheckLease(LeaseName, cfg.Owner, leaseTTL); err != nil {
 		faults = append(faults, fmt.Errorf("the Owner: %w", err))
 	}
@@ -140,7 +140,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 		cfg.Rand = rand.Float64
 	}
 	if err := errors.Join(faults...); err != nil {
-		return nil, fmt.Errorf("census: %w", err)
+		return nil, fmt.Errorf("usage scan: %w", err)
 	}
 	return &Census{cfg: cfg, heads: map[claim.TenantID]registry.Head{}, raised: map[registry.ID]bool{}}, nil
 }
@@ -159,7 +159,7 @@ func (c *Census) Run(ctx context.Context) error {
 	first := false
 	c.once.Do(func() { first = true })
 	if !first {
-		return errors.New("census: Run was called before")
+		return errors.New("usage scan: Run was already called")
 	}
 	for ctx.Err() == nil {
 		if err := c.look(ctx); err != nil && ctx.Err() == nil {

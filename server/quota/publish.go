@@ -136,7 +136,7 @@ func (r *round) findings(ctx context.Context, n *counted) {
 			r.stats.findings.Add(1)
 		case !errors.Is(err, registry.ErrConflict): // it is there, or its tenant is not
 			r.stats.failures.Add(1)
-			r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "census: raise a finding", slog.Any("error", err))
+			r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "usage scan: cannot create finding", slog.Any("error", err))
 			continue
 		}
 		r.raised[id] = true

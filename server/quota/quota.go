@@ -137,17 +137,17 @@ func (e Exceeded) Over() bool { return e.What != Nothing }
 func (e Exceeded) Error() string {
 	switch e.What {
 	case Requests, Items:
-		return fmt.Sprintf("over the quota of %d %s per second; nothing was applied, ask again after retry_after", e.Limit, e.What)
+		return fmt.Sprintf("rate limit of %d %s per second exceeded; nothing was applied; retry after retry_after", e.Limit, e.What)
 	case LiveLeases:
-		return fmt.Sprintf("over the quota: %d of %d live leases; nothing was applied, complete or release some", e.Used, e.Limit)
+		return fmt.Sprintf("quota exceeded: %d of %d live leases; nothing was applied; complete or release some claims", e.Used, e.Limit)
 	case Keys:
-		return fmt.Sprintf("over the quota: %d of %d retained keys; nothing was applied, raise the quota or shorten retention", e.Used, e.Limit)
+		return fmt.Sprintf("quota exceeded: %d of %d retained keys; nothing was applied; raise the quota or shorten retention", e.Used, e.Limit)
 	case Bytes:
-		return fmt.Sprintf("over the quota: %d of %d stored bytes; nothing was applied, raise the quota or store less", e.Used, e.Limit)
+		return fmt.Sprintf("quota exceeded: %d of %d stored bytes; nothing was applied; raise the quota or store smaller results", e.Used, e.Limit)
 	case InDoubt:
-		return fmt.Sprintf("over the quota: %d of %d events in doubt; nothing was applied, resolve some", e.Used, e.Limit)
+		return fmt.Sprintf("quota exceeded: %d of %d events in doubt; nothing was applied; resolve some of them", e.Used, e.Limit)
 	case Share:
-		return "the tenant has its share of the calls in flight; nothing was applied, ask again after retry_after"
+		return "the tenant has reached its limit of concurrent calls; nothing was applied; retry after retry_after"
 	default:
 		return "no quota is exceeded"
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // errLost says that another replica counts now.
-var errLost = errors.New("the lease is another replica's")
+var errLost = errors.New("another server holds the lease")
 
 // round is one pass over all tenants. It belongs to one call of take.
 type round struct {
@@ -52,7 +52,7 @@ func (c *Census) take(ctx context.Context) error {
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
 		if err := c.cfg.Registry.Unlease(end, LeaseName, r.fence); err != nil {
-			c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "census: give the lease back", slog.Any("error", err))
+			c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "usage scan: cannot release lease", slog.Any("error", err))
 		}
 	}()
 	l, err := c.lease(ctx)
@@ -87,7 +87,7 @@ func (r *round) hold(ctx context.Context) ([]byte, error) {
 	l, held, err := r.cfg.Registry.Lease(ctx, LeaseName, r.cfg.Owner, leaseTTL)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("take the lease: %w", err)
+		return nil, fmt.Errorf("acquire lease: %w", err)
 	case !held, r.fence != 0 && l.Fence != r.fence: // it lapsed, and somebody may have counted meanwhile
 		return nil, errLost
 	}
@@ -109,10 +109,10 @@ func (r *round) run(ctx context.Context, tenants []Tenant, now claim.Time) error
 			return err
 		case err != nil:
 			r.stats.failures.Add(1)
-			r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "census: a tenant is left out of a round",
+			r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "usage scan: skipped a tenant",
 				slog.Int64("tenant", int64(t.ID)), slog.Any("error", err))
 			if failures++; failures >= failuresMax {
-				return fmt.Errorf("leave the round: %w", err)
+				return fmt.Errorf("abort the scan: %w", err)
 			}
 			continue
 		}
@@ -147,7 +147,7 @@ func (r *round) count(ctx context.Context, t Tenant) (counted, error) {
 		began := r.cfg.Quotas.monotonic()
 		tallied, err := r.tally(ctx, step)
 		if err != nil {
-			return n, fmt.Errorf("tally: %w", err)
+			return n, fmt.Errorf("count records: %w", err)
 		}
 		r.stats.steps.Add(1)
 		sum.add(&tallied)

@@ -19,7 +19,7 @@ func (m *Meter) Run(ctx context.Context) error {
 	first := false
 	m.once.Do(func() { first = true })
 	if !first {
-		return errors.New("redelivery: Run was called before")
+		return errors.New("redelivery: Run was already called")
 	}
 	if m.cfg.Registry == nil {
 		<-ctx.Done()
@@ -50,7 +50,7 @@ func (m *Meter) addAll(ctx context.Context) {
 		}
 		if err := m.add(ctx, tenant, deltas); err != nil && ctx.Err() == nil {
 			m.stats.failures.Add(1)
-			m.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "how late redeliveries came could not be stored", slog.Any("error", err))
+			m.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot save redelivery statistics", slog.Any("error", err))
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (m *Meter) add(ctx context.Context, tenant claim.TenantID, deltas []*delta)
 			settle(deltas) // it may have been made: it is not made twice
 		}
 		if unknown || !errors.Is(err, registry.ErrConflict) || try == triesMax {
-			return fmt.Errorf("add to a tenant's rows: %w", err)
+			return fmt.Errorf("save a tenant's statistics: %w", err)
 		}
 	}
 	settle(deltas)
@@ -130,7 +130,7 @@ func (m *Meter) sheets(ctx context.Context, tenant claim.TenantID) (map[registry
 	for range pagesMax {
 		page, err := bounded(ctx, func(ctx context.Context) (registry.JobPage, error) { return m.cfg.Registry.Jobs(ctx, q) })
 		if err != nil {
-			return nil, fmt.Errorf("read a tenant's rows: %w", err)
+			return nil, fmt.Errorf("read a tenant's statistics: %w", err)
 		}
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == JobKind {
@@ -141,7 +141,7 @@ func (m *Meter) sheets(ctx context.Context, tenant claim.TenantID) (map[registry
 			return rows, nil
 		}
 	}
-	return nil, fmt.Errorf("read a tenant's rows: there are more than %d pages of jobs", pagesMax)
+	return nil, fmt.Errorf("read a tenant's statistics: there are more than %d pages of jobs", pagesMax)
 }
 
 // send makes a change, asking again where the answer is missing. After one that

@@ -34,7 +34,7 @@ func detailsOf(e *entry) outgrown {
 	d := outgrown{
 		Window: window.Text(e.Window), Retention: window.Text(e.Retention), Late: e.Late, TooOld: c.TooOld.Total(),
 		Since: e.Since.Std().Format("2006-01-02T15:04:05Z"),
-		Do:    "see 'warifu plan retention', and declare a longer window, or find out why the upstream delivers that late",
+		Do:    "run 'warifu plan retention', then declare a longer window or investigate why the upstream redelivers so late",
 	}
 	if d.Late > 0 {
 		d.OldestAge = window.Text(e.Ages.Max)

@@ -100,7 +100,7 @@ func (c *Config) validate() error {
 	refuse(c.Registry == nil, "Registry is missing")
 	refuse(c.Clock == nil, "Clock is missing")
 	refuse(c.Pause == nil, "Pause is missing")
-	refuse(c.Period < 0 || c.Grace < 0 || c.Rate < 0, "Period, Grace and Rate are not negative")
+	refuse(c.Period < 0 || c.Grace < 0 || c.Rate < 0, "Period, Grace and Rate must not be negative")
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
@@ -158,7 +158,7 @@ func (s *Settler) Run(ctx context.Context) error {
 	for {
 		if _, err := s.Once(ctx); err != nil && ctx.Err() == nil {
 			s.count(func(n *Stats) { n.Failures++ })
-			s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "the journal of unprotected runs is not settled yet", slog.Any("error", err))
+			s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reconcile the fail-open journal; will retry", slog.Any("error", err))
 		}
 		if err := s.cfg.Pause(ctx, s.cfg.Period); err != nil {
 			return nil //nolint:nilerr // the context ended, which is how it is stopped
@@ -198,7 +198,7 @@ func (s *Settler) next() (*journal.Front, error) {
 			return nil, err
 		}
 	}
-	return nil, errors.New("settle: a file that was ended is still written")
+	return nil, errors.New("settle: a rotated journal file is still being written")
 }
 
 // due reports whether clients have had their time, or the journal needs room.
@@ -230,7 +230,7 @@ func (s *Settler) file(ctx context.Context, f *journal.Front) error {
 			n.Settled[k] += v
 		}
 	})
-	s.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "a file of the journal of unprotected runs is settled", slog.Int("entries", len(f.Records)),
+	s.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "reconciled a fail-open journal file", slog.Int("entries", len(f.Records)),
 		slog.Int64("unchanged", sum[claim.RunUnchanged]), slog.Int64("unknown", sum[claim.RunUnknown]), slog.Int("findings", findings))
 	return nil
 }
@@ -268,7 +268,7 @@ func (s *Settler) settle(ctx context.Context, t *tallies) error {
 // complete returns the first error of an item: a file is settled as a whole.
 func complete(found []storage.Found, want int) error {
 	if len(found) != want {
-		return fmt.Errorf("%d answers for %d keys", len(found), want)
+		return fmt.Errorf("the store returned %d results for %d keys", len(found), want)
 	}
 	for i := range found {
 		if found[i].Err != nil {

@@ -180,7 +180,7 @@ func (g *counts) change(file [16]byte, of group) registry.Change {
 	}
 	c.Audit = []registry.AuditEntry{{
 		Tenant: of.tenant, Actor: Actor, Action: action, Target: of.consumer,
-		Reason: "claims were answered UNPROTECTED while the store was away", After: encode(a),
+		Reason: "claims received UNPROTECTED while the store was unavailable", After: encode(a),
 	}}
 	return c
 }

@@ -179,14 +179,14 @@ func (c *ConsumerConfig) faults() []error {
 		"result limit %d is not within 0-%d bytes", c.ResultBytesMax, claim.ResultBytesMax)
 	refuse(c.OnUnavailable > FailOpen, "failure policy %d is unknown", c.OnUnavailable)
 	refuse(c.Hold && c.OnUnavailable == FailOpen && !c.AcceptHoldFailOpen,
-		"HOLD and FAIL_OPEN contradict each other; set AcceptHoldFailOpen to have both all the same")
+		"HOLD and FAIL_OPEN contradict each other; set accept_hold_fail_open to allow both")
 	refuse(c.RetentionRaisedAt.IsZero() != (c.RetentionRaisedFrom == 0),
-		"when retention was raised and from what belong together")
+		"RetentionRaisedAt and RetentionRaisedFrom must be set together")
 	refuse(c.RetentionRaisedFrom < 0 || c.RetentionRaisedFrom > c.Retention,
 		"retention was raised from %v, which is not within 0-%v", c.RetentionRaisedFrom, c.Retention)
 	for _, r := range c.Raises {
 		// From may be above Retention: it may have been lowered since.
-		refuse(r.At <= 0 || r.From < 0, "retention was raised from %v at %d µs, which is no raise", r.From, r.At)
+		refuse(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %v at %d µs", r.From, r.At)
 	}
 	if err := registry.CheckLabels(c.Labels); err != nil {
 		faults = append(faults, err)

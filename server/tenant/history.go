@@ -56,7 +56,7 @@ func (s *Syncer) trust(began time.Time) {
 // forget has everybody begin anew.
 func (s *Syncer) forget(ctx context.Context, back bool, now registry.Revision) {
 	if back {
-		s.cfg.Logger.WarnContext(ctx, "the registry has gone back; its store was restored: say so with 'warifu restore mark'",
+		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark'",
 			slog.Int64("revision", int64(now)), slog.Int64("before", int64(s.rows.Revision())))
 		s.restored(s.rows.newest())
 	}
@@ -80,10 +80,10 @@ func (s *Syncer) look(ctx context.Context, began time.Time) {
 	switch {
 	case ctx.Err() != nil: // Run ends
 	case err != nil:
-		s.cfg.Logger.DebugContext(ctx, "whether the registry was restored cannot be found out now; all of it is loaded anew", slog.String("cause", err.Error()))
+		s.cfg.Logger.DebugContext(ctx, "cannot check whether the store was restored; reloading all tenants and keys", slog.String("cause", err.Error()))
 		s.past.lost = true
 	case !there:
-		s.cfg.Logger.WarnContext(ctx, "the registry has gone back, and was changed since; its store was restored: say so with 'warifu restore mark'",
+		s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark'",
 			slog.Int64("revision", int64(s.rows.Revision())), slog.Int64("missing", int64(s.past.trusted.revision)))
 		s.restored(s.past.trusted)
 		s.past.lost = true
@@ -101,7 +101,7 @@ func (s *Syncer) loadBehind(ctx context.Context, w witness) error {
 	}
 	c, err := load(ctx, s.cfg.Registry, w.revision)
 	if err != nil {
-		return fmt.Errorf("load behind revision %d: %w", w.revision, err)
+		return fmt.Errorf("load changes after revision %d: %w", w.revision, err)
 	}
 	if c.Full {
 		s.forget(ctx, w.revision > 0, c.Revision)
@@ -114,7 +114,7 @@ func (s *Syncer) loadBehind(ctx context.Context, w witness) error {
 // microsecond. A clock that stands still, held after a jump, makes many.
 const witnessPagesMax = 16
 
-var errCrowded = errors.New("too many changes were made in one instant to find one among them")
+var errCrowded = errors.New("too many audit entries share one timestamp to search them")
 
 // has reports whether the registry still has the change. All changes of rows are
 // audited, and no audit entry goes.
@@ -126,7 +126,7 @@ func has(ctx context.Context, r registry.Registry, w witness) (bool, error) {
 	for range witnessPagesMax {
 		page, err := r.Audit(ctx, q)
 		if err != nil {
-			return false, fmt.Errorf("look for a change in the audit log: %w", err)
+			return false, fmt.Errorf("search the audit log for a change: %w", err)
 		}
 		for i := range page.Entries {
 			if e := &page.Entries[i]; e.Change == w.change && e.Revision == w.revision {

@@ -260,7 +260,7 @@ func TestRestore(t *testing.T) {
 				}
 				h.settled(name)
 				h.stop()
-				if n := strings.Count(h.log.String(), "gone back"); n > 1 || n == 0 && c.since <= c.jobs+1 {
+				if n := strings.Count(h.log.String(), "warifu restore mark"); n > 1 || n == 0 && c.since <= c.jobs+1 {
 					t.Errorf("it is logged %d times:\n%s", n, &h.log)
 				}
 			})

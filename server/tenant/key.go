@@ -81,7 +81,7 @@ func ParseKey(s string) (id, secret string, ok bool) {
 func (k *Key) faults() []error {
 	var faults []error
 	if !validKeyID(k.ID) {
-		faults = append(faults, fmt.Errorf("key ID is not 1-%d characters of [A-Za-z0-9.-]", NameCharsMax))
+		faults = append(faults, fmt.Errorf("key ID must be 1-%d characters of [A-Za-z0-9.-]", NameCharsMax))
 	}
 	if k.SecretSHA256 == [sha256.Size]byte{} {
 		faults = append(faults, errors.New("the SHA-256 of the secret is missing"))
@@ -96,7 +96,7 @@ func (k *Key) faults() []error {
 }
 
 // errPlatformScope: whoever acts for one tenant does not rule over the others.
-var errPlatformScope = errors.New("the scope admin:platform is not for keys of tenants")
+var errPlatformScope = errors.New("a tenant's key cannot have the admin:platform scope")
 
 func checksum(body string) string { return fmt.Sprintf("%08x", crc(body)) }
 

@@ -55,7 +55,7 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 	return c, nil
 }
 
-var errRestoring = errors.New("the registry went back while it was loaded")
+var errRestoring = errors.New("the registry revision went backwards during loading")
 
 // load is a Load that, where it is everything, has what was deleted last as well:
 // that a row is not there is knowledge, too, and the change that took it away the

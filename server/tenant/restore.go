@@ -84,7 +84,7 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	for range restorePagesMax {
 		page, err := from.Jobs(ctx, q)
 		if err != nil {
-			return nil, fmt.Errorf("look for marks of restores: %w", err)
+			return nil, fmt.Errorf("read restore marks: %w", err)
 		}
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == restoreKind && j.Tenant == 0 {
@@ -103,7 +103,7 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 			return &m, nil
 		}
 	}
-	return nil, fmt.Errorf("look for marks of restores: %w", errManyJobs)
+	return nil, fmt.Errorf("read restore marks: %w", errManyJobs)
 }
 
 // take adds a mark. What cannot be read is open: what somebody has marked is not
@@ -153,7 +153,7 @@ func (m *Marks) Restored() Restored {
 func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], error) {
 	params, err := json.Marshal(next)
 	if err != nil {
-		return nil, fmt.Errorf("write a mark of a restore: %w", err)
+		return nil, fmt.Errorf("encode restore mark: %w", err)
 	}
 	job := registry.Job{Kind: restoreKind, State: registry.JobRunning, Params: params}
 	n := copy(job.ID[:], registry.RestorePrefix)
@@ -166,7 +166,7 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 	for i := range m.unreadable {
 		gone := registry.Job{Head: m.unreadable[i].Head}
 		if err := gone.ID.UnmarshalText([]byte(m.unreadable[i].Ref.Name)); err != nil {
-			return nil, fmt.Errorf("delete a mark that cannot be read: %s: %w", m.unreadable[i].Ref, err)
+			return nil, fmt.Errorf("delete unreadable restore mark: %s: %w", m.unreadable[i].Ref, err)
 		}
 		writes = append(writes, registry.Delete(gone))
 	}

@@ -59,7 +59,7 @@ func (s *Syncer) report(ctx context.Context, gone witness) bool {
 	if err == nil || errors.Is(err, registry.ErrConflict) { // another server was faster
 		return true
 	}
-	s.cfg.Logger.DebugContext(ctx, "that the store was restored becomes a finding later", slog.String("cause", err.Error()))
+	s.cfg.Logger.DebugContext(ctx, "cannot create a finding for the detected restore; will retry", slog.String("cause", err.Error()))
 	return false
 }
 

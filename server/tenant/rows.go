@@ -175,17 +175,17 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	case row.Deleted || row.State == registry.TenantDeleted:
 		return nil // its name is free, whoever has it now
 	case row.ID <= 0:
-		return errors.New("its ID is not positive")
+		return errors.New("the tenant ID must be positive")
 	case row.State < registry.TenantActive || row.State > registry.TenantDeleted:
-		return fmt.Errorf("its state %d is unknown", row.State)
+		return fmt.Errorf("unknown tenant state %d", row.State)
 	case !ValidConsumer(row.Name): // the rule of stored names
-		return errors.New("its name is not one")
+		return errors.New("the tenant name is invalid")
 	}
 	if other, taken := r.mu.configured.byID[row.ID]; taken {
-		return fmt.Errorf("its ID is that of the configured tenant %q", other.Name)
+		return fmt.Errorf("the tenant ID is already used by the configured tenant %q", other.Name)
 	}
 	if _, taken := r.mu.configured.tenants[row.Name]; taken {
-		return fmt.Errorf("its name is that of the configured tenant %q", row.Name)
+		return fmt.Errorf("the name is already used by the configured tenant %q", row.Name)
 	}
 	t.bare = &Tenant{
 		ID: row.ID, Name: row.Name, Strict: row.StrictConsumers, State: row.State, Limits: row.Limits,
@@ -236,7 +236,7 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	k := keyRow{tenant: row.Tenant, prefix: row.ConsumerPrefix}
 	key, usable, faults := rowKey(row)
 	if _, taken := r.mu.configured.keys[row.ID]; taken {
-		usable, faults = false, append(faults, errors.New("its ID is that of a configured key"))
+		usable, faults = false, append(faults, errors.New("the key ID is already used by a configured key"))
 	}
 	if usable {
 		k.key = key

@@ -160,7 +160,7 @@ func TestKeyRows(t *testing.T) {
 	}{
 		"plain":       {func(*registry.Key) {}, true, "", func(p *Principal) bool { return p.Tenant.ID == 7 && p.Scopes == ScopeClaim|ScopeResolve }},
 		"no scope":    {func(k *registry.Key) { k.Scopes = nil }, true, "", func(p *Principal) bool { return p.Scopes == 0 }},
-		"later scope": {func(k *registry.Key) { k.Scopes = []string{"claim", "fly"} }, true, `scope "fly" is unknown`, func(p *Principal) bool { return p.Scopes == ScopeClaim }},
+		"later scope": {func(k *registry.Key) { k.Scopes = []string{"claim", "fly"} }, true, `unknown scope "fly"`, func(p *Principal) bool { return p.Scopes == ScopeClaim }},
 		"prefix": {func(k *registry.Key) { k.ConsumerPrefix = "eu/" }, true, "", func(p *Principal) bool {
 			return p.Consumer("eu/orders") && !p.Consumer("us/orders") && !p.Consumer("eu")
 		}},
@@ -170,15 +170,15 @@ func TestKeyRows(t *testing.T) {
 		"of nobody":      {func(k *registry.Key) { k.Tenant = 8 }, false, "", nil},
 		"of a config's":  {func(k *registry.Key) { k.Tenant = 1 }, false, "", nil},
 		"no secret":      {func(k *registry.Key) { k.Secret = registry.Hash{} }, false, "the SHA-256", nil},
-		"odd ID":         {func(k *registry.Key) { k.ID = "a/b" }, false, "key ID is not", nil},
-		"platform scope": {func(k *registry.Key) { k.Scopes = []string{"claim", "admin:platform"} }, false, "not for keys of tenants", nil},
+		"odd ID":         {func(k *registry.Key) { k.ID = "a/b" }, false, "key ID must be", nil},
+		"platform scope": {func(k *registry.Key) { k.Scopes = []string{"claim", "admin:platform"} }, false, "cannot have the admin:platform scope", nil},
 		"platform": {
 			func(k *registry.Key) { k.Tenant, k.Scopes = 0, []string{"admin:platform"} },
 			true, "", func(p *Principal) bool {
 				return p.Tenant == nil && p.Scopes == ScopeAdminPlatform && p.TenantName() == ""
 			},
 		},
-		"negative": {func(k *registry.Key) { k.Tenant = -1 }, false, "its tenant is negative", nil},
+		"negative": {func(k *registry.Key) { k.Tenant = -1 }, false, "tenant ID is negative", nil},
 	} {
 		text, key := stored(7, "claim", "resolve")
 		row.edit(&key)
@@ -420,7 +420,7 @@ func TestConfiguredPlatformScope(t *testing.T) {
 	t.Parallel()
 	_, key := NewKey("test")
 	key.Scopes = ScopeClaim | ScopeAdminPlatform
-	if _, err := NewTable([]Config{{ID: 1, Name: "shop", Keys: []Key{key}}}); err == nil || !strings.Contains(err.Error(), "admin:platform is not for keys of tenants") {
+	if _, err := NewTable([]Config{{ID: 1, Name: "shop", Keys: []Key{key}}}); err == nil || !strings.Contains(err.Error(), "cannot have the admin:platform scope") {
 		t.Errorf("err = %v", err)
 	}
 }

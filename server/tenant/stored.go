@@ -75,7 +75,7 @@ func rowKey(row *registry.Key) (k *Key, usable bool, faults []error) {
 	for _, name := range row.Scopes {
 		s, ok := ParseScope(name)
 		if !ok {
-			unknown = append(unknown, fmt.Errorf("scope %q is unknown and gives no right", name))
+			unknown = append(unknown, fmt.Errorf("unknown scope %q is ignored", name))
 		}
 		k.Scopes |= s
 	}
@@ -86,7 +86,7 @@ func rowKey(row *registry.Key) (k *Key, usable bool, faults []error) {
 		faults = append(faults, err)
 	}
 	if row.Tenant < 0 {
-		faults = append(faults, errors.New("its tenant is negative"))
+		faults = append(faults, errors.New("the key's tenant ID is negative"))
 	}
 	return k, len(faults) == 0, append(faults, unknown...)
 }

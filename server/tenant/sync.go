@@ -46,9 +46,9 @@ const (
 var (
 	// ErrNotLoaded means that no Load has succeeded yet: nobody of the registry
 	// is known.
-	ErrNotLoaded = errors.New("tenants and keys were not loaded yet")
+	ErrNotLoaded = errors.New("tenants and keys are not loaded yet")
 	// ErrStopped means that Run has ended, and nothing is refreshed any more.
-	ErrStopped = errors.New("the directory is no longer kept up to date")
+	ErrStopped = errors.New("the tenant and key cache has stopped reloading")
 )
 
 // SyncConfig of a Syncer. Registry, Directory and Clock are required.
@@ -133,8 +133,8 @@ func NewSyncer(cfg SyncConfig) (*Syncer, error) {
 	refuse(cfg.Registry == nil, "Registry is missing")
 	refuse(cfg.Directory == nil, "Directory is missing")
 	refuse(cfg.Clock == nil, "Clock is missing")
-	refuse(cfg.Interval < 0 || cfg.Interval > IntervalMax, "Interval is not within 0-"+IntervalMax.String())
-	refuse(cfg.AgeMax != 0 && cfg.AgeMax < AgeMaxMin, "AgeMax is neither 0 nor at least "+AgeMaxMin.String())
+	refuse(cfg.Interval < 0 || cfg.Interval > IntervalMax, "Interval must be within 0-"+IntervalMax.String())
+	refuse(cfg.AgeMax != 0 && cfg.AgeMax < AgeMaxMin, "AgeMax must be 0 or at least "+AgeMaxMin.String())
 	rows, err := NewRows(cfg.Configured)
 	if err != nil {
 		faults = append(faults, err)
@@ -167,7 +167,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 	s.mu.running = true
 	s.mu.Unlock()
 	if again {
-		return errors.New("tenant: a Syncer runs once")
+		return errors.New("tenant: Syncer.Run was already called")
 	}
 	var notes sync.WaitGroup
 	notes.Go(func() { s.noteUses(ctx) })
@@ -337,7 +337,7 @@ func (s *Syncer) failed(ctx, bounded context.Context, err error) {
 	}
 	if !s.failing { // one line for each time that it begins
 		s.failing = true
-		s.cfg.Logger.WarnContext(ctx, "tenants and keys cannot be brought up to date; those known stay in force",
+		s.cfg.Logger.WarnContext(ctx, "cannot reload tenants and keys; using the cached copy",
 			slog.String("cause", err.Error()))
 	}
 }
@@ -345,9 +345,9 @@ func (s *Syncer) failed(ctx, bounded context.Context, err error) {
 func (s *Syncer) logFaults(ctx context.Context, faults []error) {
 	for i, err := range faults {
 		if i == faultLinesMax {
-			s.cfg.Logger.ErrorContext(ctx, "and other rows are faulty", slog.Int("rows", len(faults)-i))
+			s.cfg.Logger.ErrorContext(ctx, "more stored rows are invalid", slog.Int("rows", len(faults)-i))
 			return
 		}
-		s.cfg.Logger.ErrorContext(ctx, "a stored row is faulty and left out", slog.String("cause", err.Error()))
+		s.cfg.Logger.ErrorContext(ctx, "ignoring an invalid stored row", slog.String("cause", err.Error()))
 	}
 }

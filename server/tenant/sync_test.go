@@ -305,7 +305,7 @@ func TestLoadsThatFail(t *testing.T) {
 			t.Error("not up to date again")
 		}
 		w.stop()
-		if n := strings.Count(w.log.String(), "cannot be brought up to date"); n != 2 || strings.Count(w.log.String(), "up to date again") != 2 {
+		if n := strings.Count(w.log.String(), "cannot reload tenants and keys"); n != 2 || strings.Count(w.log.String(), "up to date again") != 2 {
 			t.Errorf("%d lines for two times:\n%s", n, &w.log)
 		}
 	})
@@ -370,7 +370,7 @@ func TestFaultyRowsAreLogged(t *testing.T) {
 			t.Errorf("let in %v, %+v, %v", w.in(text), w.sync.Stats(), err)
 		}
 		w.stop()
-		if n := strings.Count(w.log.String(), "left out"); n != faultLinesMax || !strings.Contains(w.log.String(), "rows=10") {
+		if n := strings.Count(w.log.String(), "invalid stored row"); n != faultLinesMax || !strings.Contains(w.log.String(), "rows=10") {
 			t.Errorf("%d lines:\n%s", n, &w.log)
 		}
 	})
@@ -424,7 +424,7 @@ func TestNewSyncerReportsAllFaults(t *testing.T) {
 	if s != nil || err == nil {
 		t.Fatal("a Syncer of nothing was made")
 	}
-	for _, want := range []string{"Registry", "Directory", "Clock", "Interval is not within 0-2s", "AgeMax"} {
+	for _, want := range []string{"Registry", "Directory", "Clock", "Interval must be within 0-2s", "AgeMax"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
 		}

@@ -29,11 +29,11 @@ import (
 var (
 	// ErrUnknownConsumer means that the tenant is strict and the consumer is not
 	// declared. Declare it, or correct the name.
-	ErrUnknownConsumer = errors.New("the tenant accepts declared consumers only")
+	ErrUnknownConsumer = errors.New("the tenant accepts only declared consumers")
 	// ErrFaultyConsumer means that the consumer is declared and its stored
 	// policy breaks rules. Nothing is granted under a policy that was guessed:
 	// correct the policy.
-	ErrFaultyConsumer = errors.New("the stored policy of the consumer cannot be followed")
+	ErrFaultyConsumer = errors.New("the consumer's stored policy is invalid")
 )
 
 // NameCharsMax bounds the names of configured tenants, and key IDs.
@@ -133,7 +133,7 @@ func NewTable(configs []Config) (*Table, error) {
 			continue
 		}
 		if other, taken := t.byID[c.ID]; taken {
-			faults = append(faults, fmt.Errorf("tenant %q: id %d is tenant %q's", c.Name, c.ID, other.Name))
+			faults = append(faults, fmt.Errorf("tenant %q: id %d is already used by tenant %q", c.Name, c.ID, other.Name))
 		}
 		if _, taken := t.tenants[c.Name]; taken {
 			faults = append(faults, fmt.Errorf("tenant %q is configured twice", c.Name))
@@ -168,9 +168,9 @@ func (t *Table) Tenants() iter.Seq[*Tenant] { return maps.Values(t.byID) }
 func (c *Config) identity(i int) error {
 	switch {
 	case !ValidName(c.Name):
-		return fmt.Errorf("tenants[%d]: name %q is not 1-%d characters of [A-Za-z0-9._-]", i, c.Name, NameCharsMax)
+		return fmt.Errorf("tenants[%d]: name %q must be 1-%d characters of [A-Za-z0-9._-]", i, c.Name, NameCharsMax)
 	case c.ID <= 0:
-		return fmt.Errorf("tenant %q: id %d is not positive", c.Name, c.ID)
+		return fmt.Errorf("tenant %q: id %d must be positive", c.Name, c.ID)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (c *Config) build() (*Tenant, []error) {
 	var errs []error
 	t.fallback, errs = newConsumer(&c.Default)
 	if c.Default.Name != "" || len(c.Default.Labels) > 0 {
-		errs = append(errs, errors.New("the default policy has no name and no labels"))
+		errs = append(errs, errors.New("the default policy must not have a name or labels"))
 	}
 	fault("default policy", errs)
 	for i := range c.Consumers {
@@ -237,7 +237,7 @@ func ValidName(s string) bool {
 	return true
 }
 
-var errConsumerName = fmt.Errorf("name is not 1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
+var errConsumerName = fmt.Errorf("name must be 1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
 
 // ValidConsumer reports whether name is 1-128 characters of [A-Za-z0-9._/-].
 func ValidConsumer(name string) bool {

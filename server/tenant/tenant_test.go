@@ -101,7 +101,7 @@ func TestPolicyRules(t *testing.T) {
 			}
 		}
 		for i, c := range row.beyond {
-			if _, err := one(c); err == nil || !strings.Contains(err.Error(), row.says) && !strings.Contains(err.Error(), "belong together") {
+			if _, err := one(c); err == nil || !strings.Contains(err.Error(), row.says) && !strings.Contains(err.Error(), "must be set together") {
 				t.Errorf("%s, beyond %d: %v", row.name, i, err)
 			}
 		}
@@ -190,17 +190,17 @@ func TestNewTableReportsAllFaults(t *testing.T) {
 		t.Fatal("a table full of faults was built")
 	}
 	for _, want := range []string{
-		`tenant "shop": default policy: redelivery window 1ns`, "the default policy has no name and no labels", // the name is named only where the policy is right
-		`consumer "a b": name is not`, `consumer "c": is declared twice`, `consumer "d": longest lease 1ns`, `consumer "d": default lease`,
-		`key "a_b": key ID is not`, `key "a_b": the SHA-256`, `id 1 is tenant "shop"'s`, `tenant "shop" is configured twice`,
-		"this key ID is configured twice", "scopes 0x80 are unknown", `id 0 is not positive`, `tenants[4]: name ""`,
+		`tenant "shop": default policy: redelivery window 1ns`, "the default policy must not have a name or labels", // the name is named only where the policy is right
+		`consumer "a b": name must be`, `consumer "c": is declared twice`, `consumer "d": longest lease 1ns`, `consumer "d": default lease`,
+		`key "a_b": key ID must be`, `key "a_b": the SHA-256`, `id 1 is already used by tenant "shop"`, `tenant "shop" is configured twice`,
+		"this key ID is configured twice", "scopes 0x80 are unknown", `id 0 must be positive`, `tenants[4]: name ""`,
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q:\n%v", want, err)
 		}
 	}
 	// Who is not declared is not labelled.
-	if _, err := NewTable([]Config{{ID: 1, Name: "shop", Default: ConsumerConfig{Labels: []string{"loadtest"}}}}); err == nil || !strings.Contains(err.Error(), "no labels") {
+	if _, err := NewTable([]Config{{ID: 1, Name: "shop", Default: ConsumerConfig{Labels: []string{"loadtest"}}}}); err == nil || !strings.Contains(err.Error(), "name or labels") {
 		t.Errorf("a default policy with labels: %v", err)
 	}
 }

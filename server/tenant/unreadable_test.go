@@ -92,7 +92,7 @@ func TestUnreadableRows(t *testing.T) {
 			}
 		}
 		w.stop()
-		if n := strings.Count(w.log.String(), "left out"); n != len(good) {
+		if n := strings.Count(w.log.String(), "invalid stored row"); n != len(good) {
 			w.Errorf("%d lines:\n%s", n, &w.log)
 		}
 	})

@@ -48,7 +48,7 @@ func (s *Syncer) tell(ctx context.Context, pending map[string]claim.Time) {
 		cancel()
 		if err != nil {
 			s.seenFailures.Add(1)
-			s.cfg.Logger.DebugContext(ctx, "when keys were last used is not noted now", slog.String("cause", err.Error()))
+			s.cfg.Logger.DebugContext(ctx, "cannot record when API keys were last used", slog.String("cause", err.Error()))
 			return
 		}
 		for id := range part {

@@ -35,41 +35,41 @@ type row struct {
 // them, so their messages do not promise that nothing was applied.
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
-		"the store is short of space and takes no new claims"},
+		"the store is low on disk space and is rejecting new claims"},
 	{storage.ErrClockSuspect, warifuv1.Reason_REASON_CLOCK_SUSPECT, false,
 		"the store's clock is not trusted, and this decision depends on it"},
 	{storage.ErrNotDurable, warifuv1.Reason_REASON_OVERLOADED, false,
-		"the record is not replicated yet; resend with the same attempt ID after retry_after"},
+		"the record is not replicated yet; retry with the same attempt ID after retry_after"},
 	{storage.ErrBusy, warifuv1.Reason_REASON_OVERLOADED, false,
-		"the key is locked or the store is busy; resend the request after retry_after"},
+		"the key is locked or the store is busy; retry after retry_after"},
 	{storage.ErrKeySeen, warifuv1.Reason_REASON_OVERLOADED, false,
 		"the store failed after it found a record of this event; resend the request after retry_after"},
 	{storage.ErrUnknown, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, true,
-		"the change may or may not be applied; resend with the same attempt ID"},
+		"the change may or may not have been applied; retry with the same attempt ID"},
 	{storage.ErrUnavailable, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true,
-		"the store cannot answer now; nothing was applied, ask again after retry_after"},
+		"the store is unavailable; nothing was applied; retry after retry_after"},
 	{storage.ErrDamaged, warifuv1.Reason_REASON_INTERNAL, true,
-		"the store is damaged and answers nothing; its operator has to restore it"},
+		"the store is corrupt and cannot serve requests; an operator must restore it from a backup"},
 	{storage.ErrClosed, warifuv1.Reason_REASON_SHUTTING_DOWN, false,
-		"the server is going away; nothing was applied, ask another one"},
+		"the server is shutting down; nothing was applied; retry on another server"},
 	{storage.ErrRepeatedKey, warifuv1.Reason_REASON_INTERNAL, false,
-		"a bug on our side: report the request ID"},
+		"internal error; report the request ID"},
 	{storage.ErrBatchTooLarge, warifuv1.Reason_REASON_INTERNAL, false,
-		"a bug on our side: report the request ID"},
+		"internal error; report the request ID"},
 	{storage.ErrCursor, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN, false,
-		"the page token is not one of ours; begin again without one"},
+		"the page token is invalid; start again without a token"},
 	{arbiter.ErrOverloaded, warifuv1.Reason_REASON_OVERLOADED, false,
-		"too many requests wait; nothing was applied, ask again after retry_after"},
+		"too many requests are queued; nothing was applied; retry after retry_after"},
 	{tenant.ErrUnknownConsumer, warifuv1.Reason_REASON_UNKNOWN_CONSUMER, false,
-		"the tenant accepts declared consumers only; declare this one or correct its name"},
+		"the tenant accepts only declared consumers; declare this consumer or correct its name"},
 	{tenant.ErrFaultyConsumer, warifuv1.Reason_REASON_PRECONDITION, false,
-		"the stored policy of this consumer cannot be followed; nothing was applied: its administrator has to put it right"},
+		"the consumer's stored policy is invalid; nothing was applied; a tenant administrator must update it"},
 	{context.DeadlineExceeded, warifuv1.Reason_REASON_DEADLINE_EXCEEDED, false,
-		"the deadline ended before the work began; nothing was applied"},
+		"the deadline passed before the work started; nothing was applied"},
 	{context.Canceled, warifuv1.Reason_REASON_CANCELED, false,
-		"the caller went away; nothing was applied"},
+		"the client canceled the request; nothing was applied"},
 	{arbiter.ErrNotSent, warifuv1.Reason_REASON_CANCELED, false,
-		"the caller went away; nothing was applied"},
+		"the client canceled the request; nothing was applied"},
 }
 
 // errorRow finds err's line; false for an error that nobody has classified.
@@ -130,7 +130,7 @@ func ForRead(err error) *fault.Fault {
 	if r, _ := errorRow(err); !r.outage {
 		return fault.New(r.reason, r.message).WithCause(err)
 	}
-	return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not answer; ask again").WithCause(err)
+	return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not respond; retry the request").WithCause(err)
 }
 
 // NoteFailure tells the concurrency limiter that part of a call failed in the
@@ -153,19 +153,19 @@ var ErrAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
 
 // ErrRestored rejects a claim whose record may have been lost in a restore.
 var ErrRestored = fault.New(warifuv1.Reason_REASON_RESTORED,
-	"the store was restored from a backup, and this event may have been handled and lost; nothing was applied: ask again later, or give event_time")
+	"the store was restored from a backup and may have lost this event's record; nothing was applied; retry later or send event_time")
 
 // ErrRestoredBehind rejects a grant after a restore onto a clock that is behind.
 var ErrRestoredBehind = fault.New(warifuv1.Reason_REASON_RESTORED,
-	"the store was restored with a clock that is behind; nothing was applied: an operator must correct the clock and mark the restore again")
+	"the store was restored with a clock that is behind; nothing was applied; an operator must correct the clock and mark the restore again")
 
 // Conflict describes the record that was found instead of the expected one.
 func Conflict(f *storage.Found) *fault.Fault {
 	if f.Record.State == claim.Absent || f.Record.Expired(f.Now) {
-		return fault.New(warifuv1.Reason_REASON_NOT_FOUND, "nothing is stored of this event; nothing was changed")
+		return fault.New(warifuv1.Reason_REASON_NOT_FOUND, "this event has no record; nothing was changed")
 	}
 	return fault.New(warifuv1.Reason_REASON_CONFLICT, fmt.Sprintf(
-		"the claim has fence %d and is %s: it moved on, or this is not allowed there; nothing was changed, look again",
+		"the claim has fence %d and is %s, so it changed after you read it or does not allow this action; nothing was changed; read it again",
 		f.Record.Fence, f.Record.Effective(f.Now)))
 }
 

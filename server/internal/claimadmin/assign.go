@@ -100,7 +100,7 @@ func (s *Service) roomToAssign(ctx context.Context, k *claim.Key) error {
 		}
 	}
 	return fault.New(warifuv1.Reason_REASON_PRECONDITION,
-		fmt.Sprintf("%d claims of the tenant are assigned, which is as many as are kept: decide about some of them first", registry.NotesMax))
+		fmt.Sprintf("the tenant has reached the limit of %d assigned claims; resolve or unassign some first", registry.NotesMax))
 }
 
 func (s *Service) assign(ctx context.Context, of *wire.Actor, k *claim.Key, f *storage.Found, m *warifuv1.AssignClaimRequest) error {
@@ -170,6 +170,6 @@ func (s *Service) unassign(ctx context.Context, of *wire.Actor, decided []claim.
 		}
 	}
 	if err != nil {
-		s.cfg.Logger.Info("claims that are decided are assigned still, until that lapses", "cause", err)
+		s.cfg.Logger.Info("cannot remove the assignments of resolved claims; they remain until they expire", "cause", err)
 	}
 }

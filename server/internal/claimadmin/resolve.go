@@ -31,8 +31,11 @@ const (
 	limitBulkNamed  = "required: one consumer at a time"
 )
 
+var errReason = fault.Invalid("reason", limitReason).
+	Explain("a reason of 1-1024 bytes is required for the audit log")
+
 var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-	"this server keeps no audit log, and nobody may decide about claims without one")
+	"this action requires an audit log, and this server has none")
 
 // ResolveClaim completes one claim, or gives it back.
 func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
@@ -84,7 +87,7 @@ type decision interface {
 // named checks what all requests about one claim have.
 func (s *Service) named(of *wire.Actor, m named) (*wire.Validator, claim.Key, *fault.Fault) {
 	if n := len(m.GetReason()); n == 0 || n > registry.TextBytesMax {
-		return nil, claim.Key{}, fault.Invalid("reason", limitReason)
+		return nil, claim.Key{}, errReason
 	}
 	check := &wire.Validator{Tenant: of.Tenant, Principal: of.Call.Principal, PostGrant: true, Now: claim.FromTime(of.Call.Began)}
 	key, f := check.Key(m.GetConsumer(), m.GetEventId())
@@ -108,7 +111,7 @@ func (s *Service) decideOne(
 	v.Key, v.Fence = key, claim.Fence(m.GetExpectedFence())
 	var ok bool
 	if v.State, ok = wire.ParseState(m.GetExpectedState()); !ok {
-		return nil, fault.Invalid("expected_state", limitStates)
+		return nil, fault.Invalid("expected_state", limitStates).Explain("must be the state that you last read")
 	}
 	if v.Kind == claim.ResolveComplete {
 		if v.Result, f = check.Completion(result, "completion"); f != nil {
@@ -207,7 +210,7 @@ func (s *Service) decide(ctx context.Context, of *wire.Actor, vs []claim.Verb, a
 	}
 	if len(faults) > 0 && n.done > 0 {
 		return n, last, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, fmt.Sprintf(
-			"%d claims are changed, and of %d it is not known: send the call again", n.done, len(faults))).WithCause(errors.Join(faults...))
+			"%d claims were changed, and the outcome for %d is unknown; retry the request", n.done, len(faults))).WithCause(errors.Join(faults...))
 	}
 	return n, last, errors.Join(faults...)
 }
@@ -306,11 +309,11 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 func bulkVerb(of *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
-		return v, "", fault.Invalid("reason", limitReason)
+		return v, "", errReason
 	case m.GetConsumer() == "":
-		return v, "", fault.Invalid("consumer", limitBulkNamed)
+		return v, "", fault.Invalid("consumer", limitBulkNamed).Explain("required, because a bulk action applies to one consumer")
 	case len(m.GetStates()) == 0:
-		return v, "", fault.Invalid("states", limitBulkStates)
+		return v, "", fault.Invalid("states", limitBulkStates).Explain("specify at least one state")
 	}
 	switch m.GetAction() {
 	case warifuv1.BulkAction_BULK_ACTION_RETRY:

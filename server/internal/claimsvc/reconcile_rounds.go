@@ -91,7 +91,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 		case !step.Writes():
 			r.settlement = step.Settlement
 		case w.looks[i] == looksMax:
-			r.err = fmt.Errorf("%w: its key is written all the time", storage.ErrBusy)
+			r.err = fmt.Errorf("%w: too many concurrent writes to the key", storage.ErrBusy)
 		case step.Insert:
 			next.inserts, next.inserted = append(next.inserts, w.runs[i].Claim), append(next.inserted, i)
 		case step.Complete != nil:
@@ -127,7 +127,7 @@ func (w *reconciling) write(ctx context.Context, next *writes) (open []int) {
 // the run's own record is settled, whoever of those that reconcile it wrote it.
 func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open []int) {
 	if err == nil && len(found) != len(items) {
-		err = fmt.Errorf("the store answered %d of %d items", len(found), len(items))
+		err = fmt.Errorf("the store returned %d of %d items", len(found), len(items))
 	}
 	for n, i := range items {
 		r, run := w.out[i], &w.runs[i]

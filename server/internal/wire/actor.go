@@ -24,7 +24,8 @@ func ResolveActor(ctx context.Context, directory *tenant.Directory, name string)
 	case own != nil && (name == "" || name == own.Name):
 		return &Actor{call, own}, nil
 	case own == nil && name == "":
-		return nil, fault.Invalid("tenant", "required with a credential of the platform")
+		return nil, fault.Invalid("tenant", "required with a credential of the platform").
+			Explain("required with a platform admin key; specify the tenant to act for")
 	case own == nil:
 		if t, ok := directory.Tenant(name); ok {
 			return &Actor{call, t}, nil
