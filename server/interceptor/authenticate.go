@@ -20,12 +20,10 @@ var (
 	errUnauthenticated = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
 		"no valid API key: send one as 'Authorization: Bearer wf_...'")
 	errThrottled = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
-		"too many calls without a valid API key came from this address; nothing was applied. Correct the key, and ask again in a minute").After(throttleWindow)
-	errForbidden = fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED, "this API key is not allowed to call this method")
-	errNoTenant  = fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED,
-		"this API key belongs to the platform and to no tenant: call this method with a key of a tenant")
+		"too many calls with an invalid API key came from this address; nothing was applied; correct the key and retry in a minute").After(throttleWindow)
 	errSuspended = fault.New(warifuv1.Reason_REASON_TENANT_SUSPENDED,
-		"the tenant is suspended and is granted nothing new; what was granted may be completed, extended or released. Ask who runs the installation")
+		"the tenant is suspended, so new claims are rejected until a platform administrator resumes it; "+
+			"granted attempts can still be completed, extended or released")
 )
 
 // Authenticate finds the principal of the bearer key, or of the session's (WithSession),
@@ -79,14 +77,44 @@ func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 // refusal is why a principal may not call a method; nil: it may.
 func refusal(m *Method, p *tenant.Principal) *fault.Fault {
 	switch {
-	case !p.Scopes.Has(m.Scope):
-		return errForbidden
-	case p.Tenant == nil && m.Tenant:
-		return errNoTenant
+	case !p.Scopes.Has(m.Scope), p.Tenant == nil && m.Tenant:
+		return permissionDenied(m, p)
 	case p.Tenant != nil && m.Class == overload.Claim && p.Tenant.Suspended():
 		return errSuspended
 	}
 	return nil
+}
+
+// permissionDenied names what p is missing. The wrong kind of key comes first,
+// because no added scope would fix it.
+func permissionDenied(m *Method, p *tenant.Principal) *fault.Fault {
+	var message string
+	switch {
+	case p.Tenant == nil && m.Tenant:
+		message = "this method requires a tenant's API key" + withScopes(m.Scope) + ", but the API key is a platform admin key"
+	case p.Tenant != nil && m.Scope.Has(tenant.ScopeAdminPlatform):
+		message = "this method requires a platform admin key" + withScopes(m.Scope) + ", but the API key belongs to a tenant"
+	default:
+		message = "the API key lacks " + scopePhrase(m.Scope&^p.Scopes) + ", which this method requires"
+	}
+	return fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED, message)
+}
+
+func withScopes(s tenant.Scope) string {
+	if s == 0 {
+		return ""
+	}
+	return " with " + scopePhrase(s)
+}
+
+// scopePhrase returns `the "read" scope` or `the "read" and "resolve" scopes`.
+func scopePhrase(s tenant.Scope) string {
+	names := s.Names()
+	phrase := `the "` + strings.Join(names, `" and "`) + `" scope`
+	if len(names) > 1 {
+		phrase += "s"
+	}
+	return phrase
 }
 
 // bearerToken returns the credential of an Authorization header, "" for any

@@ -118,6 +118,25 @@ func TestWhoMayCall(t *testing.T) {
 	}
 }
 
+// TestMissingScopes covers combinations that no method has today.
+func TestMissingScopes(t *testing.T) {
+	t.Parallel()
+	g := newGate(t)
+	for _, tt := range []struct {
+		key    string
+		method Method
+		want   string
+	}{
+		{"active, read only", Method{Scope: tenant.ScopeRead | tenant.ScopeResolve}, `lacks the "resolve" scope,`},
+		{"active, read only", Method{Scope: tenant.ScopeClaim | tenant.ScopeResolve}, `lacks the "claim" and "resolve" scopes,`},
+		{"platform", Method{Tenant: true}, "requires a tenant's API key, but"},
+	} {
+		if _, err := g.ask(t.Context(), tt.method, g.keys[tt.key], "", noon); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%+v with the key %q: %v, want %s", tt.method, tt.key, err, tt.want)
+		}
+	}
+}
+
 // TestStrangersAreAlike: whoever is not let in gets the same answer.
 func TestStrangersAreAlike(t *testing.T) {
 	t.Parallel()

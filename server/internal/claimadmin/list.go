@@ -116,7 +116,7 @@ func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (li
 		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	if !of.Call.Principal.Consumer(l.Consumer) {
-		return l, fault.Invalid("consumer", wire.LimitOwnConsumers)
+		return l, wire.OtherConsumerFilter(of.Call.Principal)
 	}
 	if l.Prefix != "" && (l.Consumer == "" || !wire.ValidEventID(l.Prefix)) {
 		return l, fault.Invalid("event_id_prefix", wire.LimitPrefix)
@@ -124,7 +124,7 @@ func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (li
 	if m.GetAgeMin() != nil {
 		var ok bool
 		if l.ageMin, ok = wire.ParseDuration(m.GetAgeMin()); !ok || l.ageMin < 0 {
-			return l, fault.Invalid("age_min", "a length of time, not negative")
+			return l, fault.Invalid("age_min", "a length of time, not negative").Explain("must be a non-negative duration")
 		}
 	}
 	for i, st := range m.GetStates() {
@@ -154,7 +154,7 @@ func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (li
 	cursor, ok := s.cfg.Tokens.Open(m.GetPageToken(), l.bound()...)
 	if !ok {
 		return l, fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
-			"page_token: not one of ours, or made for another filter; begin again without one")
+			"page_token: invalid or issued for a different filter; start again without a token")
 	}
 	l.Cursor = cursor
 	return l, nil

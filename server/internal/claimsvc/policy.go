@@ -25,7 +25,7 @@ func (s *Service) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (
 	}
 	p := interceptor.CallFrom(ctx).Principal
 	if !p.Consumer(name) {
-		return nil, wire.ErrOtherConsumer
+		return nil, wire.OtherConsumer(p)
 	}
 	c, declared, err := p.Tenant.Consumer(name)
 	if err != nil {

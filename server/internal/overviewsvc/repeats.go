@@ -33,7 +33,7 @@ func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsReques
 	case m.GetEventId() != "" && (m.GetConsumer() == "" || !wire.ValidEventID(m.GetEventId())):
 		return nil, fault.Invalid("event_id", wire.LimitPrefix)
 	case m.GetConsumer() != "" && !of.Call.Principal.Consumer(m.GetConsumer()):
-		return nil, fault.Invalid("consumer", wire.LimitOwnConsumers)
+		return nil, wire.OtherConsumerFilter(of.Call.Principal)
 	}
 	res := &warifuv1.ListRepeatsResponse{Since: timestamppb.New(s.cfg.Repeats.Since().Std())}
 	for _, r := range s.repeated(of, m) {

@@ -30,7 +30,7 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	if !interceptor.CallFrom(ctx).Principal.Consumer(name) {
-		return nil, wire.ErrOtherConsumer
+		return nil, wire.OtherConsumer(of.Call.Principal)
 	}
 	c, declared, err := of.Tenant.Consumer(name)
 	if err != nil {
@@ -80,7 +80,7 @@ func retentionPlan(c *tenant.Consumer, seen redelivery.Observed, upstream time.D
 	case here:
 		res.Redeliveries = redeliveriesMessage(&seen, &a)
 	case seen.Since != 0:
-		res.Notes = append(res.Notes, "what was measured before is of another policy, and says nothing of this one")
+		res.Notes = append(res.Notes, "earlier measurements were taken under a different policy and are ignored")
 	}
 	return res
 }

@@ -22,10 +22,9 @@ const ProtocolVersion = 1
 
 // Limit descriptions that the services also use in validation errors.
 var (
-	LimitConsumer     = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
-	LimitOwnConsumers = "a consumer that this API key may see"
-	LimitPrefix       = fmt.Sprintf("at most %d bytes of UTF-8 without NUL; needs consumer", claim.EventIDBytesMax)
-	LimitFence        = "the positive fence of the grant"
+	LimitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
+	LimitPrefix   = fmt.Sprintf("at most %d bytes of UTF-8 without NUL; needs consumer", claim.EventIDBytesMax)
+	LimitFence    = "the positive fence of the grant"
 )
 
 // The limits of the contract as callers read them.
@@ -42,6 +41,7 @@ var (
 )
 
 const (
+	limitOwnConsumers    = "a consumer that this API key may see"
 	limitAttempt         = "a UUID other than nil, 36 characters or 32 hexadecimal digits"
 	limitAttemptRequired = "required for consumers whose lapsed leases HOLD: make a UUID before the first send"
 )
@@ -71,7 +71,7 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 			return claim.Key{}, fault.Invalid("consumer", LimitConsumer)
 		}
 		if !v.Principal.Consumer(consumer) {
-			return claim.Key{}, ErrOtherConsumer
+			return claim.Key{}, OtherConsumer(v.Principal)
 		}
 		c, _, err := v.Tenant.Consumer(consumer)
 		if err != nil && !v.PostGrant {
@@ -88,9 +88,19 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 	return claim.Key{Tenant: v.Tenant.ID, Consumer: consumer, EventID: eventID}, nil
 }
 
-// ErrOtherConsumer rejects a consumer that the API key may not access.
-var ErrOtherConsumer = fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED,
-	"this API key is limited to other consumers")
+// OtherConsumer rejects a consumer that the API key may not access.
+func OtherConsumer(p *tenant.Principal) *fault.Fault {
+	return fault.New(warifuv1.Reason_REASON_PERMISSION_DENIED, prefixRule(p))
+}
+
+// OtherConsumerFilter rejects a list filter that reaches beyond the API key's consumers.
+func OtherConsumerFilter(p *tenant.Principal) *fault.Fault {
+	return fault.Invalid("consumer", limitOwnConsumers).Explain(prefixRule(p))
+}
+
+func prefixRule(p *tenant.Principal) string {
+	return fmt.Sprintf("the API key can access only consumers whose names start with %q", p.ConsumerPrefix)
+}
 
 // Policy returns the policy of a consumer that Key has accepted.
 func (v *Validator) Policy(consumer string) *tenant.Consumer {
