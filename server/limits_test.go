@@ -120,7 +120,7 @@ func limitRows() []limitRow {
 			edits{eventID(""), eventID(strings.Repeat("e", 513)), eventID(strings.Repeat("é", 257)), eventID("a\x00b"), eventID("\xff"), eventID("\xed\xa0\x80")},
 		},
 		{
-			"attempt ID", "attempt_id", "a UUID other than nil, 36 characters or 32 hexadecimal digits",
+			"attempt ID", "attempt_id", "a non-nil UUID (36 characters or 32 hexadecimal digits)",
 			edits{attempt(""), attempt(attemptA), attempt(strings.ToUpper(attemptA)), attempt(strings.ReplaceAll(attemptA, "-", "")), attempt("00000000-0000-0000-0000-000000000001")},
 			edits{
 				attempt("00000000-0000-0000-0000-000000000000"), attempt(strings.Repeat("0", 32)), attempt("x"), attempt("{" + attemptA + "}"),
@@ -129,7 +129,7 @@ func limitRows() []limitRow {
 			},
 		},
 		{
-			"attempt ID of HOLD", "attempt_id", "required for consumers whose lapsed leases HOLD: make a UUID before the first send",
+			"attempt ID of HOLD", "attempt_id", "a client-generated UUID, because this consumer's on_lease_loss is HOLD",
 			edits{both(consumer("held"), attempt(attemptA))}, edits{both(consumer("held"), attempt(""))},
 		},
 		{
@@ -137,11 +137,11 @@ func limitRows() []limitRow {
 			edits{digests(0), digests(1), digests(8)}, edits{digests(9), digests(100)},
 		},
 		{
-			"digest required", "digests", "this consumer requires a digest",
+			"digest required", "digests", "set, because this consumer requires a digest",
 			edits{both(consumer("signed"), digests(1))}, edits{consumer("signed")},
 		},
 		{
-			"event time required", "event_time", "this consumer requires an event time",
+			"event time required", "event_time", "set, because this consumer requires an event time",
 			edits{both(consumer("dated"), made(start))}, edits{consumer("dated")},
 		},
 		{
@@ -155,7 +155,7 @@ func limitRows() []limitRow {
 			edits{both(digest("a", 32), digest("b", 0)), both(digest("a", 32), digest("b", 65))},
 		},
 		{
-			"digest scheme twice", "digests[2].scheme", "no scheme twice",
+			"digest scheme twice", "digests[2].scheme", "unique within the claim",
 			edits{both(digest("a", 1), digest("b", 1), digest("A", 1))}, edits{both(digest("a", 1), digest("b", 1), digest("a", 1))},
 		},
 		{
@@ -167,7 +167,7 @@ func limitRows() []limitRow {
 			},
 		},
 		{
-			"lease of the consumer", "lease", "at most 1m0s, the longest lease of this consumer",
+			"lease of the consumer", "lease", "at most 1m0s, the maximum lease of this consumer",
 			edits{both(consumer("small"), lease(time.Minute))}, edits{both(consumer("small"), lease(time.Minute+1))},
 		},
 		{
@@ -221,11 +221,11 @@ func limitRows() []limitRow {
 			edits{metadata(0, 0), metadata(16, 100)}, edits{metadata(17, 100)},
 		},
 		{
-			"metadata bytes", "record.metadata", "at most 4096 bytes of names and values together",
+			"metadata bytes", "record.metadata", "at most 4096 bytes of names and values in total",
 			edits{metadata(4, 4096)}, edits{metadata(4, 4097)},
 		},
 		{
-			"metadata names", "record.metadata", "names and values are UTF-8, and names are not empty",
+			"metadata names", "record.metadata", "valid UTF-8 with non-empty names",
 			edits{metadata(1, 3)},
 			edits{
 				record(func(c *warifuv1.Completion) { c.Metadata = map[string]string{"": "v"} }),
@@ -233,7 +233,7 @@ func limitRows() []limitRow {
 			},
 		},
 		{
-			"omitted reason", "record.result_omitted", "RESULT_OMITTED_TOO_LARGE, or not set; the other reasons are the server's",
+			"omitted reason", "record.result_omitted", "RESULT_OMITTED_TOO_LARGE or unset; only the server sets the other values",
 			edits{omitted(tooLarge, "", 32)},
 			edits{omitted(warifuv1.ResultOmitted_RESULT_OMITTED_SHREDDED, "", 32), omitted(warifuv1.ResultOmitted_RESULT_OMITTED_BATCH_BUDGET, "", 32), omitted(77, "", 32)},
 		},
@@ -242,11 +242,11 @@ func limitRows() []limitRow {
 			nil, edits{omitted(tooLarge, "x", 32)},
 		},
 		{
-			"omitted digest", "record.result_sha256", "32 bytes, the SHA-256 of the result that is left out",
+			"omitted digest", "record.result_sha256", "the 32-byte SHA-256 of the omitted result",
 			nil, edits{omitted(tooLarge, "", 0), omitted(tooLarge, "", 31), omitted(tooLarge, "", 33)},
 		},
 		{
-			"digest of a body", "record.result_sha256", "only with result_omitted",
+			"digest of a body", "record.result_sha256", "empty unless result_omitted is set",
 			nil, edits{omitted(0, "x", 32)},
 		},
 	}
@@ -320,12 +320,12 @@ func TestOwnerLimits(t *testing.T) {
 	r.demandInvalid("complete, large result", err, "completion.result", "at most 262144 bytes, the result limit of this consumer")
 	for _, fence := range []int64{0, -1, math.MinInt64} {
 		_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: fence, Completion: success("")})
-		r.demandInvalid("complete, fence", err, "fence", "the positive fence of the grant")
+		r.demandInvalid("complete, fence", err, "fence", "the grant's fencing token, a positive integer")
 		_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: fence})
-		r.demandInvalid("release, fence", err, "fence", "the positive fence of the grant")
+		r.demandInvalid("release, fence", err, "fence", "the grant's fencing token, a positive integer")
 	}
 	_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", Fence: 1})
-	r.demandInvalid("release without attempt", err, "attempt_id", "a UUID other than nil, 36 characters or 32 hexadecimal digits")
+	r.demandInvalid("release without attempt", err, "attempt_id", "a non-nil UUID (36 characters or 32 hexadecimal digits)")
 	_, err = c.Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders"})
 	r.demandInvalid("look-up without event", err, "event_id", "1-512 bytes of UTF-8 without NUL")
 	_, err = c.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{})
@@ -337,9 +337,9 @@ func TestOwnerLimits(t *testing.T) {
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_REJECTED, 0}})
 	r.demandInvalid("outcome", err, "outcomes[1]", "SUCCEEDED or REJECTED")
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{EventIdPrefix: "e"})
-	r.demandInvalid("prefix without consumer", err, "event_id_prefix", "at most 512 bytes of UTF-8 without NUL; needs consumer")
+	r.demandInvalid("prefix without consumer", err, "event_id_prefix", "at most 512 bytes of UTF-8 without NUL, and used together with consumer")
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{States: []warifuv1.State{warifuv1.State_STATE_COMPLETED, warifuv1.State_STATE_ABSENT}})
-	r.demandInvalid("state", err, "states[1]", "states that records can have")
+	r.demandInvalid("state", err, "states[1]", "a known claim state")
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{Consumer: "a b"})
 	r.demandInvalid("list, consumer", err, "consumer", "1-128 characters of [A-Za-z0-9._/-]")
 	if r.store.Trips() != 0 || r.store.Calls(storagetest.ListPage) != 0 {

@@ -81,7 +81,7 @@ func TestPermissionErrorsNameWhatIsMissing(t *testing.T) {
 
 	// A list filter outside the prefix is an invalid field, with the same explanation.
 	_, err := in.adminClient("billing").ListClaims(ctx, &warifuv1.ListClaimsRequest{})
-	if got := info(t, err); got.GetLimit() != "a consumer that this API key may see" || !strings.HasSuffix(err.Error(), "consumer: "+prefixed) {
+	if got := info(t, err); got.GetLimit() != prefixed || !strings.HasSuffix(err.Error(), "consumer: "+prefixed) {
 		t.Errorf("ListClaims: %v, %v", err, got)
 	}
 }

@@ -81,7 +81,7 @@ func brokenLimit(done *Completion) (field, limit string) {
 	case control || utf8.RuneCountInString(done.ContentType) > contentTypeCharsMax:
 		return "completion.content_type", "at most 255 characters without control characters"
 	case unnamed || len(done.Metadata) > metadataEntriesMax || size > metadataBytesMax:
-		return "completion.metadata", "at most 16 named entries, 4096 bytes together"
+		return "completion.metadata", "at most 16 named entries and 4096 bytes in total"
 	}
 	return "", ""
 }

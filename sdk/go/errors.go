@@ -29,7 +29,7 @@ var (
 	ErrOutcomeUnknown = errors.New("the call may or may not have been applied; retry with the same attempt ID")
 
 	// ErrUnauthenticated means that the API key is missing, invalid or revoked.
-	ErrUnauthenticated = errors.New("the API key is missing, wrong or revoked")
+	ErrUnauthenticated = errors.New("the API key is missing, invalid or revoked")
 	// ErrPermissionDenied means that the API key lacks permission, the tenant is
 	// suspended, or an administrator must fix the tenant's configuration. The
 	// message gives the cause.
@@ -66,10 +66,10 @@ var (
 	ErrStale = errors.New("this attempt no longer owns the event")
 	// ErrResultConflict means that this attempt already completed with a different
 	// result, which is kept. It indicates a bug or a nondeterministic handler.
-	ErrResultConflict = errors.New("this attempt completed before with another result")
+	ErrResultConflict = errors.New("this attempt already completed with a different result")
 	// ErrAttemptEnded means that this attempt was released or an operator forgot the
 	// event. Claim again with a new attempt ID.
-	ErrAttemptEnded = errors.New("this attempt was released or forgotten; make a new one")
+	ErrAttemptEnded = errors.New("this attempt has ended")
 	// ErrLeaseLost is the cause of a handler's context being canceled when its lease
 	// expires or another attempt takes over. The handler must stop making changes.
 	ErrLeaseLost = errors.New("lease lost")
@@ -131,7 +131,8 @@ func (e *Error) Error() string {
 			b.WriteString(": " + part)
 		}
 	}
-	if e.Field != "" {
+	// The server's own message already states the quota, or the field and its limit.
+	if e.Field != "" && !errors.Is(e.kind, ErrQuotaExceeded) && !strings.HasPrefix(e.Message, e.Field+": ") {
 		fmt.Fprintf(&b, ": field %s must be %s", e.Field, e.Limit)
 	}
 	if e.State != StateUnknown {

@@ -76,7 +76,7 @@ func ExampleClient_Claim() {
 		}
 	}
 	// Output:
-	// warifu: new client: API key: not printable ASCII
+	// warifu: new client: API key must be printable ASCII without spaces
 }
 
 func takeFromStock(context.Context, int, int64) (int, error) { return 97, nil }

@@ -186,7 +186,7 @@ func TestNewReportsAllFaults(t *testing.T) {
 	if err == nil {
 		t.Fatal("no error")
 	}
-	for _, part := range []string{"URL", "API key", "timeout", "tries", "delay", "items", "senders"} {
+	for _, part := range []string{"URL", "API key", "timeout", "tries", "delay", "batch size", "senders"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q does not name %s", err, part)
 		}

@@ -245,22 +245,22 @@ func (c *config) validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.retry.Tries < 1 || c.retry.Tries > triesMax, "retry: tries must be 1-%d", triesMax)
-	fault(c.retry.DelayMin < 0 || c.retry.DelayMax < c.retry.DelayMin, "retry: 0 ≤ minimum delay ≤ maximum delay does not hold")
-	fault(c.timeout < 0, "timeout must be above 0")
-	fault(c.batching.ItemsMax < 1 || c.batching.ItemsMax > itemsMaxDefault, "batching: items must be 1-%d", itemsMaxDefault)
-	fault(c.batching.Senders < 1 || c.batching.Senders > sendersMax, "batching: senders must be 1-%d", sendersMax)
-	fault(c.failure > FailOpen, "failure policy: unknown")
-	fault(c.memory < 0, "memory: must not be negative")
-	fault(c.journalBytes < 0, "journal: size must not be negative")
-	fault(c.closing < 0, "close timeout must be above 0")
-	fault(c.hedging < 0, "hedging: must not be negative")
-	fault(strings.ContainsFunc(c.apiKey, notHeader), "API key: not printable ASCII")
+	fault(c.retry.Tries < 1 || c.retry.Tries > triesMax, "retry tries must be 1-%d", triesMax)
+	fault(c.retry.DelayMin < 0 || c.retry.DelayMax < c.retry.DelayMin, "minimum retry delay must be between 0 and the maximum delay")
+	fault(c.timeout < 0, "timeout must be positive")
+	fault(c.batching.ItemsMax < 1 || c.batching.ItemsMax > itemsMaxDefault, "batch size must be 1-%d", itemsMaxDefault)
+	fault(c.batching.Senders < 1 || c.batching.Senders > sendersMax, "batch senders must be 1-%d", sendersMax)
+	fault(c.failure > FailOpen, "unknown failure policy")
+	fault(c.memory < 0, "memory size must not be negative")
+	fault(c.journalBytes < 0, "journal size must not be negative")
+	fault(c.closing < 0, "close timeout must be positive")
+	fault(c.hedging < 0, "hedging delay must not be negative")
+	fault(strings.ContainsFunc(c.apiKey, notHeader), "API key must be printable ASCII without spaces")
 	if c.transport == nil {
 		u, err := url.Parse(c.url)
 		fault(err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"),
-			"URL: want http(s)://host:port, as an argument or in %s", envURL)
-		fault(c.apiKey == "", "API key: missing; use WithAPIKey or %s", envAPIKey)
+			"URL must be http(s)://host:port; pass it as an argument or set %s", envURL)
+		fault(c.apiKey == "", "API key is missing; use WithAPIKey or %s", envAPIKey)
 	}
 	return errors.Join(faults...)
 }

@@ -86,7 +86,7 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	for i := range all {
 		k := &all[i]
 		if k.typ == nil || k.name == "" || len(k.name) > rejectionNameMax || names[k.name] {
-			return nil, badRejections(fmt.Sprintf("Rejection with a name of 1-%d bytes, none twice", rejectionNameMax))
+			return nil, badRejections(fmt.Sprintf("Rejection values with distinct names of 1-%d bytes", rejectionNameMax))
 		}
 		if k.typ.Kind() == reflect.Interface || types[k.typ] || ownTypes[k.typ] {
 			return nil, badRejections("distinct concrete error types defined outside this package")

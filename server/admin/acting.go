@@ -32,7 +32,7 @@ func (w *acting) id() claim.TenantID {
 }
 
 const (
-	limitTenantNamed = "required with a credential of the platform: the name of the tenant to act for"
+	limitTenantNamed = "the name of the tenant to act for when you use a platform admin key"
 	// TextNoTenant is the one answer for a tenant that is not there and for one
 	// that is not the caller's.
 	TextNoTenant = "no such tenant"
@@ -41,8 +41,7 @@ const (
 // ErrNoTenant is the fault of a tenant that is not there, or not for this caller.
 var ErrNoTenant = fault.New(warifuv1.Reason_REASON_NOT_FOUND, TextNoTenant)
 
-var errTenantRequired = fault.Invalid("tenant", limitTenantNamed).
-	Explain("required with a platform admin key; specify the tenant to act for")
+var errTenantRequired = fault.Invalid("tenant", limitTenantNamed)
 
 var errConfigured = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this tenant is defined in the server's configuration file and cannot be managed through the API")

@@ -26,19 +26,19 @@ const (
 )
 
 const (
-	limitReason   = "1-1024 bytes: why, for the audit log"
+	limitReason   = "1-1024 bytes that explain the change for the audit log"
 	limitChangeID = "a UUID, or empty"
-	limitLook     = "required: the version that was looked at"
+	limitLook     = "the version that you last read"
 )
 
 // why checks what a change says about itself. mustLook: the caller must have
 // looked at what it changes.
 func why(c *warifuv1.Change, mustLook bool) error {
 	if n := len(c.GetReason()); n == 0 || n > registry.TextBytesMax {
-		return fault.Invalid("change.reason", limitReason).Explain("a reason of 1-1024 bytes is required for the audit log")
+		return fault.Invalid("change.reason", limitReason)
 	}
 	if c.GetExpectedVersion() < 0 || mustLook && c.GetExpectedVersion() == 0 {
-		return fault.Invalid("change.expected_version", limitLook).Explain("must be the version that you last read")
+		return fault.Invalid("change.expected_version", limitLook)
 	}
 	if c.GetChangeId() == "" {
 		return nil
@@ -127,7 +127,7 @@ func writeFault(err error) error {
 		return fault.New(warifuv1.Reason_REASON_CONFLICT,
 			"the object already exists or changed after you read it; nothing was applied; read it again and retry").WithCause(err)
 	case errors.As(err, &invalid):
-		return fault.Invalid(invalid.Field, invalid.Rule).WithCause(err)
+		return fault.InvalidBecause(invalid.Field, invalid.Rule).WithCause(err)
 	case errors.Is(err, sealed.ErrNoRow):
 		return errNoConsumer
 	case errors.Is(err, sealed.ErrKeysFull):

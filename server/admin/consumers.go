@@ -49,12 +49,12 @@ func (a *team) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) 
 		return nil, err
 	}
 	if err := registry.CheckLabels(m.GetLabels()); err != nil {
-		return nil, fault.Invalid("labels", err.Error())
+		return nil, fault.InvalidBecause("labels", err.Error())
 	}
 	row.Tenant, row.Name, row.Note, row.Retired = w.id(), m.GetName(), m.GetNote(), false
 	row.Labels = registry.SortedLabels(m.GetLabels())
 	if err := tenant.CheckConsumer(&row); err != nil {
-		return nil, fault.Invalid("policy", err.Error())
+		return nil, fault.InvalidBecause("policy", err.Error())
 	}
 	c := a.consequence(w.tenant, row.Name, append(notes(before, &row), a.beyond(ctx, before, &row)...))
 	if m.GetChange().GetDryRun() {
@@ -107,7 +107,7 @@ func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer
 		"lease_default": {p.GetLeaseDefault(), &row.LeaseDefault}, "lease_max": {p.GetLeaseMax(), &row.LeaseMax}, "hold_max": {p.GetHoldMax(), &row.HoldMax},
 	} {
 		if d.from.CheckValid() != nil && d.from != nil || d.from.AsDuration() < 0 {
-			return row, fault.Invalid("policy."+field, "a length of time, not negative").Explain("must be a non-negative duration")
+			return row, fault.Invalid("policy."+field, "a non-negative duration")
 		}
 		*d.to = d.from.AsDuration()
 	}

@@ -21,14 +21,11 @@ const (
 )
 
 var (
-	limitScopes = "one or more of claim, read, resolve, admin:tenant; a key of the platform claims nothing and may have admin:platform"
-	limitPrefix = fmt.Sprintf("at most %d characters of [A-Za-z0-9._/-], and none for keys that administer", claim.ConsumerCharsMax)
+	limitScopes = "one or more of claim, read, resolve and admin:tenant for a tenant's key, " +
+		"or of read, resolve, admin:tenant and admin:platform for a platform admin key"
+	limitPrefix = fmt.Sprintf("at most %d characters of [A-Za-z0-9._/-], and empty for a key with an admin scope", claim.ConsumerCharsMax)
 	limitExpiry = "a time in the future"
 	limitEnv    = "1-16 characters of [a-z0-9]"
-
-	ruleScopes = "a tenant's key needs one or more of claim, read, resolve and admin:tenant; " +
-		"a platform admin key needs one or more of read, resolve, admin:tenant and admin:platform"
-	rulePrefix = fmt.Sprintf("must be at most %d characters of [A-Za-z0-9._/-], and empty for a key with an admin scope", claim.ConsumerCharsMax)
 )
 
 var errNoKey = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such key")
@@ -90,18 +87,18 @@ func checkRights(k *registry.Key) error {
 	for i, name := range k.Scopes {
 		s, ok := tenant.ParseScope(name)
 		if !ok || !allowed.Has(s) {
-			return fault.Invalid(fmt.Sprintf("scopes[%d]", i), limitScopes).Explain(ruleScopes)
+			return fault.Invalid(fmt.Sprintf("scopes[%d]", i), limitScopes)
 		}
 		all |= s
 	}
 	if all == 0 {
-		return fault.Invalid("scopes", limitScopes).Explain(ruleScopes)
+		return fault.Invalid("scopes", limitScopes)
 	}
 	slices.Sort(k.Scopes)
 	k.Scopes = slices.Compact(k.Scopes)
 	administers := all&(tenant.ScopeAdminTenant|tenant.ScopeAdminPlatform) != 0
 	if p := k.ConsumerPrefix; p != "" && (administers || !tenant.ValidConsumer(p)) {
-		return fault.Invalid("consumer_prefix", limitPrefix).Explain(rulePrefix)
+		return fault.Invalid("consumer_prefix", limitPrefix)
 	}
 	return nil
 }

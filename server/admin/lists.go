@@ -65,7 +65,7 @@ func bound(field string, t *timestamppb.Timestamp) (claim.Time, error) {
 func listFault(err error) error {
 	var invalid *registry.InvalidError
 	if errors.As(err, &invalid) {
-		return fault.Invalid(invalid.Field, invalid.Rule).WithCause(err)
+		return fault.InvalidBecause(invalid.Field, invalid.Rule).WithCause(err)
 	}
 	return readFault(err)
 }
@@ -120,7 +120,7 @@ func words[R ~uint8, W ~int32](known map[R]W, asked []W) (states []R, filter str
 	for i, s := range asked {
 		r, ok := wordOf(known, s)
 		if !ok {
-			return nil, "", fault.Invalid("states["+strconv.Itoa(i)+"]", "a state that rows can have").Explain("must be a known state")
+			return nil, "", fault.Invalid("states["+strconv.Itoa(i)+"]", "a known state")
 		}
 		if !slices.Contains(states, r) {
 			states = append(states, r)

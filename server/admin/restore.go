@@ -20,8 +20,8 @@ import (
 const restoreAheadMax = time.Hour
 
 const (
-	limitRestoreAt  = "between the store's time and an hour after it; the store's time when absent"
-	limitRestoredTo = "a time after 1970-01-01T00:00:00Z and not in the future; or absent"
+	limitRestoreAt  = "between the store's current time (the default) and one hour later"
+	limitRestoredTo = "a time after 1970-01-01T00:00:00Z that is not in the future, or unset"
 )
 
 var errNoMark = fault.New(warifuv1.Reason_REASON_PRECONDITION, "no restore is marked, so there is nothing to accept")

@@ -21,7 +21,7 @@ type sweeps struct{ *Admin }
 // How long RunSweep and PreviewSweep take at most; less than a call may.
 const (
 	sweepTimeDefault, sweepTimeMin, sweepTimeMax = 4 * time.Second, time.Millisecond, 30 * time.Second
-	limitSweepTime                               = "1ms-30s; 4s when absent"
+	limitSweepTime                               = "1ms-30s, or unset for 4s"
 )
 
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")

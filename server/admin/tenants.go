@@ -204,8 +204,7 @@ func (a *platform) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantReq
 // DeleteTenant ends a tenant and begins its purge.
 func (a *platform) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
 	if m.GetExpectedId() <= 0 {
-		return nil, fault.Invalid("expected_id", "required: the number of the tenant that was looked at").
-			Explain("must be the tenant ID that you last read")
+		return nil, fault.Invalid("expected_id", "the tenant ID that you last read")
 	}
 	t, c, err := a.alter(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantDeleting

@@ -73,20 +73,21 @@ func New(reason warifuv1.Reason, message string) *Fault {
 	return &Fault{Reason: reason, Message: message}
 }
 
-// Invalid returns the fault of a field that breaks a limit or rule.
+// Invalid returns the fault of a field that breaks a limit. The limit must read
+// correctly after "must be": the message and released SDKs both put it there.
 func Invalid(field, limit string) *Fault {
-	return &Fault{
-		Reason: warifuv1.Reason_REASON_INVALID_FIELD, Message: field + ": " + limit,
-		Field: field, Limit: limit,
-	}
+	f := InvalidBecause(field, limit)
+	f.Message = field + ": must be " + limit
+	return f
 }
 
-// Explain returns an invalid-field fault whose message states the rule in other
-// words. The Limit, which ErrorInfo carries, stays as clients know it.
-func (f *Fault) Explain(rule string) *Fault {
-	with := *f
-	with.Message = f.Field + ": " + rule
-	return &with
+// InvalidBecause is like Invalid for a text that already says what is wrong, such
+// as another error's message.
+func InvalidBecause(field, why string) *Fault {
+	return &Fault{
+		Reason: warifuv1.Reason_REASON_INVALID_FIELD, Message: field + ": " + why,
+		Field: field, Limit: why,
+	}
 }
 
 // Within returns f with its field named inside an outer one: "items[3]".
@@ -96,7 +97,7 @@ func (f *Fault) Within(outer string) *Fault {
 	}
 	inner := *f
 	inner.Field = outer + "." + f.Field
-	inner.Message = inner.Field + ": " + f.Limit
+	inner.Message = inner.Field + ": " + strings.TrimPrefix(f.Message, f.Field+": ")
 	return &inner
 }
 

@@ -84,7 +84,7 @@ func TestInvalid(t *testing.T) {
 	t.Parallel()
 	f := Invalid("event_id", "1-512 bytes")
 	if f.Reason != warifuv1.Reason_REASON_INVALID_FIELD || f.Field != "event_id" || f.Limit != "1-512 bytes" ||
-		f.Message != "event_id: 1-512 bytes" || f.Unwrap() != nil {
+		f.Message != "event_id: must be 1-512 bytes" || f.Unwrap() != nil {
 		t.Errorf("Invalid = %#v", f)
 	}
 }
@@ -97,10 +97,11 @@ func TestWithin(t *testing.T) {
 		outer                 []string // innermost first
 		field, limit, message string
 	}{
-		"a field":            {Invalid("scheme", "1-64"), []string{"digests[1]"}, "digests[1].scheme", "1-64", "digests[1].scheme: 1-64"},
-		"a field in a field": {Invalid("scheme", "1-64"), []string{"digests[1]", "items[3]"}, "items[3].digests[1].scheme", "1-64", "items[3].digests[1].scheme: 1-64"},
+		"a field":            {Invalid("scheme", "1-64"), []string{"digests[1]"}, "digests[1].scheme", "1-64", "digests[1].scheme: must be 1-64"},
+		"a field in a field": {Invalid("scheme", "1-64"), []string{"digests[1]", "items[3]"}, "items[3].digests[1].scheme", "1-64", "items[3].digests[1].scheme: must be 1-64"},
+		"another error":      {InvalidBecause("id", "is missing"), []string{"change"}, "change.id", "is missing", "change.id: is missing"},
 		"no field":           {New(warifuv1.Reason_REASON_ATTEMPT_ENDED, "it has ended"), []string{"items[3]"}, "", "", "it has ended"},
-		"with a cause":       {Invalid("lease", "1 s-24 h").WithCause(cause), []string{"items[0]"}, "items[0].lease", "1 s-24 h", "items[0].lease: 1 s-24 h"},
+		"with a cause":       {Invalid("lease", "1 s-24 h").WithCause(cause), []string{"items[0]"}, "items[0].lease", "1 s-24 h", "items[0].lease: must be 1 s-24 h"},
 	} {
 		before, f := *c.fault, c.fault
 		for _, outer := range c.outer {
@@ -125,10 +126,10 @@ func TestShared(t *testing.T) {
 	shared := Invalid("fence", "above 0")
 	before := *shared
 	first, second := shared.WithCause(errors.New("first")), shared.WithCause(errors.New("second"))
-	if first.Error() != "fence: above 0: first" || second.Error() != "fence: above 0: second" {
+	if first.Error() != "fence: must be above 0: first" || second.Error() != "fence: must be above 0: second" {
 		t.Errorf("causes became %q and %q", first, second)
 	}
-	if *shared != before || shared.Unwrap() != nil || shared.Error() != "fence: above 0" {
+	if *shared != before || shared.Unwrap() != nil || shared.Error() != "fence: must be above 0" {
 		t.Errorf("the shared fault became %#v", shared)
 	}
 }

@@ -46,7 +46,7 @@ func TestOfTransport(t *testing.T) {
 	}{
 		connect.CodeInvalidArgument:   {warifuv1.Reason_REASON_INVALID_FIELD, "unmarshal: text"},
 		connect.CodeUnimplemented:     {warifuv1.Reason_REASON_UNSPECIFIED, "unmarshal: text"},
-		connect.CodeResourceExhausted: {warifuv1.Reason_REASON_INVALID_FIELD, "request: at most 1 MiB"},
+		connect.CodeResourceExhausted: {warifuv1.Reason_REASON_INVALID_FIELD, "request: must be at most 1 MiB"},
 		connect.CodeCanceled:          {warifuv1.Reason_REASON_CANCELED, "the client canceled the request"},
 		connect.CodeDeadlineExceeded:  {warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline passed before the server read the request"},
 	} {

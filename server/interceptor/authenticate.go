@@ -18,7 +18,7 @@ const bearer = "bearer "
 // The refusals of Authenticate. They are made once.
 var (
 	errUnauthenticated = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
-		"no valid API key: send one as 'Authorization: Bearer wf_...'")
+		"no valid API key; send one as 'Authorization: Bearer wf_...'")
 	errThrottled = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
 		"too many calls with an invalid API key came from this address; nothing was applied; correct the key and retry in a minute").After(throttleWindow)
 	errSuspended = fault.New(warifuv1.Reason_REASON_TENANT_SUSPENDED,

@@ -101,9 +101,9 @@ func schemeName(schema string, version int) (string, error) {
 	name := schemePrefix + schema + ".v" + strconv.Itoa(version)
 	switch {
 	case schema == "" || strings.ContainsFunc(schema, notNameRune):
-		return "", errors.New("schema must be characters of [A-Za-z0-9._-]")
+		return "", errors.New("schema must be one or more characters of [A-Za-z0-9._-]")
 	case version < 1 || version > math.MaxInt32:
-		return "", errors.New("version must be 1 or more")
+		return "", errors.New("version must be at least 1")
 	case len(name) > schemeBytesMax:
 		return "", fmt.Errorf("scheme %s must be at most %d bytes", name, schemeBytesMax)
 	}

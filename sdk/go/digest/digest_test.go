@@ -75,7 +75,7 @@ func TestErrorsHoldNoContent(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	_, err = JSON("order", 1, []byte(`{"a":[1,`))
-	if err == nil || err.Error() != `digest: not a JSON text at "/a/1", byte 8` {
+	if err == nil || err.Error() != `digest: invalid JSON at "/a/1", byte 8` {
 		t.Errorf("%v", err)
 	}
 }

@@ -35,9 +35,9 @@ const (
 )
 
 var kindTexts = map[Kind]string{
-	Syntax: "not a JSON text", UTF8: "not valid UTF-8", Surrogate: "a lone surrogate", DuplicateKey: "a name twice in one object",
-	Integer: "an integer beyond 2^53-1", Range: "a number that a double cannot hold", Depth: "nested too deep",
-	Missing: "nothing there, and the scheme includes it", IntoArray: "an array, and the scheme's pointer leads into it",
+	Syntax: "invalid JSON", UTF8: "invalid UTF-8", Surrogate: "unpaired surrogate", DuplicateKey: "duplicate object key",
+	Integer: "integer magnitude exceeds 2^53-1", Range: "number out of range for a double", Depth: "nesting too deep",
+	Missing: "missing a value that the scheme includes", IntoArray: "scheme pointer leads into an array",
 	Unencodable: "cannot be encoded as JSON",
 }
 

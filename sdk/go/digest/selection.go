@@ -32,7 +32,7 @@ type branch struct {
 func newSelection(c *Config) (selection, error) {
 	var s selection
 	if n := len(c.Include) + len(c.Optional) + len(c.Exclude); n > pointersMax {
-		return s, fmt.Errorf("pointers must be at most %d together", pointersMax)
+		return s, fmt.Errorf("a scheme must have at most %d pointers in total", pointersMax)
 	}
 	var faults []error
 	read := func(texts []string, optional bool) (pointers []pointer) {
@@ -55,7 +55,7 @@ func newSelection(c *Config) (selection, error) {
 // splitPointer returns the names that a pointer leads through.
 func splitPointer(text string) ([]string, error) {
 	if text == "" || text[0] != '/' || !utf8.ValidString(text) {
-		return nil, fmt.Errorf("pointer %q: must begin with / and be UTF-8; leave Include empty for the whole document", text)
+		return nil, fmt.Errorf("pointer %q: must start with / and be UTF-8; leave Include empty for the whole document", text)
 	}
 	names := strings.Split(text[1:], "/")
 	for i, name := range names {
@@ -78,7 +78,7 @@ func overlaps(pointers []pointer) error {
 	for i := range pointers {
 		for j := range pointers {
 			if i != j && pointers[i].covers(&pointers[j]) && (i < j || !pointers[j].covers(&pointers[i])) {
-				faults = append(faults, fmt.Errorf("pointer %q: %q says it already", pointers[j].text, pointers[i].text))
+				faults = append(faults, fmt.Errorf("pointer %q: already covered by %q", pointers[j].text, pointers[i].text))
 			}
 		}
 	}
@@ -93,11 +93,11 @@ func contradictions(include, exclude []pointer) error {
 		for j := range include {
 			within = within || include[j].covers(e)
 			if e.covers(&include[j]) {
-				faults = append(faults, fmt.Errorf("pointer %q: included, and excluded with %q", include[j].text, e.text))
+				faults = append(faults, fmt.Errorf("pointer %q: included, but excluded by %q", include[j].text, e.text))
 			}
 		}
 		if !within {
-			faults = append(faults, fmt.Errorf("pointer %q: excluded, and not within anything included", e.text))
+			faults = append(faults, fmt.Errorf("pointer %q: excluded, but not inside an included value", e.text))
 		}
 	}
 	return errors.Join(faults...)

@@ -42,7 +42,7 @@ func checkEvent(e *warifu.Event) error {
 	case e.ID == "" || len(e.ID) > eventIDMax || !utf8.ValidString(e.ID) || strings.ContainsRune(e.ID, 0):
 		return invalid("event_id", "1-512 bytes of UTF-8 without NUL")
 	case len(e.Digests) > digestsMax:
-		return invalid("digests", "at most 8")
+		return invalid("digests", "at most 8 digests")
 	}
 	seen := map[string]bool{}
 	for _, d := range e.Digests {

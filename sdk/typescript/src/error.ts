@@ -47,13 +47,13 @@ const advice: Readonly<Record<ErrorKind, string>> = {
   UNAVAILABLE: "service unavailable; try again later",
   OVERLOADED: "overloaded; reduce the request rate",
   QUOTA_EXCEEDED: "tenant quota exceeded; try again later",
-  UNAUTHENTICATED: "the API key is missing, wrong or revoked",
+  UNAUTHENTICATED: "the API key is missing, invalid or revoked",
   PERMISSION_DENIED: "permission denied",
   INVALID: "invalid request",
   UNKNOWN_CONSUMER: "the consumer is not declared",
   STALE: "this attempt no longer owns the event",
-  RESULT_CONFLICT: "this attempt completed before with another result",
-  ATTEMPT_ENDED: "this attempt was released or forgotten; make a new one",
+  RESULT_CONFLICT: "this attempt already completed with a different result",
+  ATTEMPT_ENDED: "this attempt has ended",
   LEASE_LOST: "lease lost",
   REPLY: "invalid response",
   INTERNAL: "internal server error",
@@ -161,7 +161,10 @@ function textOf(f: ErrorFacts): string {
   for (const part of [advice[f.kind], f.reason, f.detail]) {
     if (part) text += `: ${part}`;
   }
-  if (f.field) text += `: field ${f.field} must be ${f.limit ?? ""}`;
+  // The server's own message already states the quota, or the field and its limit.
+  if (f.field && f.kind !== "QUOTA_EXCEEDED" && !f.detail?.startsWith(`${f.field}: `)) {
+    text += `: field ${f.field} must be ${f.limit ?? ""}`;
+  }
   if (f.state !== undefined && f.state !== "UNKNOWN") text += `: state is ${f.state}`;
   if (f.cause !== undefined && !f.detail) text += `: ${messageOf(f.cause)}`;
   if (!f.notApplied && f.kind !== "REPLY") text += "; outcome unknown";

@@ -190,7 +190,7 @@ function checkRejections(rejections: readonly { readonly name: string }[]): void
   const names = new Set(rejections.map((r) => r.name));
   const good = rejections.every((r) => r.name !== "" && utf8(r.name).length <= rejectionNameMax);
   if (!good || names.size !== rejections.length) {
-    throw invalid("do", "rejections", `Rejection with a name of 1-${String(rejectionNameMax)} bytes, none twice`).error();
+    throw invalid("do", "rejections", `Rejection values with distinct names of 1-${String(rejectionNameMax)} bytes`).error();
   }
   const fault = rejections.length > rejectionsMax
     ? invalid("do", "rejections", `at most ${String(rejectionsMax)}`)

@@ -155,17 +155,17 @@ export function configOf(o: ClientOptions): Config {
 
 function faultsOf(c: Config): string[] {
   const rules: readonly (readonly [good: boolean, fault: string])[] = [
-    [within(c.tries, 1, triesMax), `retry: tries must be 1-${String(triesMax)}`],
-    [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "retry: 0 ≤ minimum delay ≤ maximum delay does not hold"],
-    [c.tryTimeoutMs > 0, "timeout must be above 0"],
-    [within(c.itemsMax, 1, itemsMax), `batching: items must be 1-${String(itemsMax)}`],
-    [within(c.senders, 1, sendersMax), `batching: senders must be 1-${String(sendersMax)}`],
-    [["AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"].includes(c.failurePolicy), "failure policy: unknown"],
-    [c.memoryBytes >= 0, "memory: must not be negative"],
-    [c.closeTimeoutMs > 0, "close timeout must be above 0"],
-    [c.hedgingMs >= 0, "hedging: must not be negative"],
-    [/^[!-~]*$/.test(c.apiKey), "API key: not printable ASCII"],
-    [c.transport !== undefined || isURL(c.url), "URL: want http(s)://host:port, as an argument or in WARIFU_URL"],
+    [within(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
+    [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "minimum retry delay must be between 0 and the maximum delay"],
+    [c.tryTimeoutMs > 0, "timeout must be positive"],
+    [within(c.itemsMax, 1, itemsMax), `batch size must be 1-${String(itemsMax)}`],
+    [within(c.senders, 1, sendersMax), `batch senders must be 1-${String(sendersMax)}`],
+    [["AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"].includes(c.failurePolicy), "unknown failure policy"],
+    [c.memoryBytes >= 0, "memory size must not be negative"],
+    [c.closeTimeoutMs > 0, "close timeout must be positive"],
+    [c.hedgingMs >= 0, "hedging delay must not be negative"],
+    [/^[!-~]*$/.test(c.apiKey), "API key must be printable ASCII without spaces"],
+    [c.transport !== undefined || isURL(c.url), "URL must be http(s)://host:port; pass it as an argument or set WARIFU_URL"],
     [c.transport !== undefined || c.apiKey !== "", "apiKey or WARIFU_API_KEY is required"],
   ];
   return rules.flatMap(([good, fault]) => (good ? [] : [fault]));

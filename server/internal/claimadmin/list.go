@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	limitStates   = "states that records can have"
+	limitStates   = "a known claim state"
 	limitOutcomes = "SUCCEEDED or REJECTED"
 )
 
@@ -124,7 +124,7 @@ func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (li
 	if m.GetAgeMin() != nil {
 		var ok bool
 		if l.ageMin, ok = wire.ParseDuration(m.GetAgeMin()); !ok || l.ageMin < 0 {
-			return l, fault.Invalid("age_min", "a length of time, not negative").Explain("must be a non-negative duration")
+			return l, fault.Invalid("age_min", "a non-negative duration")
 		}
 	}
 	for i, st := range m.GetStates() {

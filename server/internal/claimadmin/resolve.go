@@ -23,16 +23,15 @@ import (
 const bulkMax = 100
 
 const (
-	limitReason     = "1-1024 bytes: why, for the audit log"
+	limitReason     = "1-1024 bytes that explain the change for the audit log"
 	limitResolution = "RESOLUTION_COMPLETE or RESOLUTION_RETRY"
-	limitNoResult   = "only with COMPLETE"
+	limitNoResult   = "unset unless the resolution or action is COMPLETE"
 	limitAction     = "BULK_ACTION_RETRY, BULK_ACTION_FORGET or BULK_ACTION_COMPLETE"
-	limitBulkStates = "at least one, so that nothing is changed by leaving it out"
-	limitBulkNamed  = "required: one consumer at a time"
+	limitBulkStates = "a list of at least one state"
+	limitBulkNamed  = "set, because a bulk action applies to one consumer"
 )
 
-var errReason = fault.Invalid("reason", limitReason).
-	Explain("a reason of 1-1024 bytes is required for the audit log")
+var errReason = fault.Invalid("reason", limitReason)
 
 var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this action requires an audit log, and this server has none")
@@ -111,7 +110,7 @@ func (s *Service) decideOne(
 	v.Key, v.Fence = key, claim.Fence(m.GetExpectedFence())
 	var ok bool
 	if v.State, ok = wire.ParseState(m.GetExpectedState()); !ok {
-		return nil, fault.Invalid("expected_state", limitStates).Explain("must be the state that you last read")
+		return nil, fault.Invalid("expected_state", "the state that you last read")
 	}
 	if v.Kind == claim.ResolveComplete {
 		if v.Result, f = check.Completion(result, "completion"); f != nil {
@@ -311,9 +310,9 @@ func bulkVerb(of *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, a
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
 		return v, "", errReason
 	case m.GetConsumer() == "":
-		return v, "", fault.Invalid("consumer", limitBulkNamed).Explain("required, because a bulk action applies to one consumer")
+		return v, "", fault.Invalid("consumer", limitBulkNamed)
 	case len(m.GetStates()) == 0:
-		return v, "", fault.Invalid("states", limitBulkStates).Explain("specify at least one state")
+		return v, "", fault.Invalid("states", limitBulkStates)
 	}
 	switch m.GetAction() {
 	case warifuv1.BulkAction_BULK_ACTION_RETRY:

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-const limitWaitInBatch = "not in batches"
+const limitWaitInBatch = "unset in a batch"
 
 var (
 	limitItems      = fmt.Sprintf("1-%d items", claim.BatchItemsMax)

@@ -115,11 +115,11 @@ func (c *checker) value(f *field, i int) *fault.Fault {
 		}
 	case f.enum != nil:
 		if !c.enum(f.enum) {
-			return fault.Invalid(f.element(i), f.enum.rule)
+			return fault.InvalidBecause(f.element(i), f.enum.rule)
 		}
 	case c.checkValues && f.format != nil:
 		if !f.format.accepts(c.skip()) {
-			return fault.Invalid(f.element(i), f.format.rule)
+			return fault.InvalidBecause(f.element(i), f.format.rule)
 		}
 	default:
 		c.skip()
@@ -185,11 +185,11 @@ func (c *checker) discard(name string) *fault.Fault {
 	if c.schema.readOnly || string(value) == "false" || string(value) == "null" || !misspells(fold(name), "dryrun") {
 		return nil
 	}
-	return fault.Invalid(name, "unknown field; a dry run is not supported here")
+	return fault.InvalidBecause(name, "unknown field; a dry run is not supported here")
 }
 
 func nearMiss(path string, meant *field) *fault.Fault {
-	return fault.Invalid(path, fmt.Sprintf("unknown field; did you mean %q?", meant.path))
+	return fault.InvalidBecause(path, fmt.Sprintf("unknown field; did you mean %q?", meant.path))
 }
 
 // redacted keeps only the part of a dotted name that resembles a field. Errors are

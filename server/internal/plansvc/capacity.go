@@ -22,7 +22,7 @@ func (*Service) PlanCapacity(_ context.Context, m *warifuv1.PlanCapacityRequest)
 	if given {
 		var err error
 		if measured, err = capacity.ReadMeasurement(m.GetMeasurement()); err != nil {
-			return nil, fault.Invalid("measurement", err.Error())
+			return nil, fault.InvalidBecause("measurement", err.Error())
 		}
 	}
 	p, err := capacity.Of(capacityDemand(m), measured)

@@ -50,7 +50,7 @@ func planFault(err error) error {
 	if !ok {
 		return err
 	}
-	f := fault.Invalid(refused.Settings[0].Field, refused.Settings[0].Why)
+	f := fault.InvalidBecause(refused.Settings[0].Field, refused.Settings[0].Why)
 	f.Message = refused.Error()
 	return f
 }

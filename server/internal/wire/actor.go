@@ -24,8 +24,7 @@ func ResolveActor(ctx context.Context, directory *tenant.Directory, name string)
 	case own != nil && (name == "" || name == own.Name):
 		return &Actor{call, own}, nil
 	case own == nil && name == "":
-		return nil, fault.Invalid("tenant", "required with a credential of the platform").
-			Explain("required with a platform admin key; specify the tenant to act for")
+		return nil, fault.Invalid("tenant", "the name of the tenant to act for when you use a platform admin key")
 	case own == nil:
 		if t, ok := directory.Tenant(name); ok {
 			return &Actor{call, t}, nil

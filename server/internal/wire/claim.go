@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	limitRepeatedScheme = "no scheme twice"
-	limitDigestRequired = "this consumer requires a digest"
+	limitRepeatedScheme = "unique within the claim"
+	limitDigestRequired = "set, because this consumer requires a digest"
 	limitEventTime      = "a valid time after 1970-01-01T00:00:00Z"
-	limitTimeRequired   = "this consumer requires an event time"
+	limitTimeRequired   = "set, because this consumer requires an event time"
 )
 
 // checkClaim checks one claim and writes it to r. digests is a slab that the
@@ -40,7 +40,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, f
 	}
 	if r.Lease > c.LeaseMax {
-		return 0, fault.Invalid("lease", fmt.Sprintf("at most %v, the longest lease of this consumer", c.LeaseMax))
+		return 0, fault.Invalid("lease", fmt.Sprintf("at most %v, the maximum lease of this consumer", c.LeaseMax))
 	}
 	if f = v.eventTime(m.GetEventTime(), r); f != nil {
 		return 0, f

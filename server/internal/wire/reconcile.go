@@ -10,11 +10,11 @@ import (
 
 const (
 	limitEvidence    = "EVIDENCE_RAN or EVIDENCE_MAY_HAVE_RUN"
-	limitRunAttempt  = "required, the attempt that ran: a UUID other than nil, 36 characters or 32 hexadecimal digits"
-	limitNotFinished = "only with EVIDENCE_RAN"
+	limitRunAttempt  = "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)"
+	limitNotFinished = "unset unless evidence is EVIDENCE_RAN"
 )
 
-var limitRanAt = fmt.Sprintf("required: a valid time after 1970-01-01T00:00:00Z, at most %v in the future", claim.SkewMax)
+var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at most %v in the future", claim.SkewMax)
 
 // Run is a valid item of a Reconcile request.
 type Run struct {

@@ -16,11 +16,11 @@ import (
 
 const (
 	limitOutcome      = "OUTCOME_SUCCEEDED or OUTCOME_REJECTED"
-	limitOmitted      = "RESULT_OMITTED_TOO_LARGE, or not set; the other reasons are the server's"
+	limitOmitted      = "RESULT_OMITTED_TOO_LARGE or unset; only the server sets the other values"
 	limitOmittedBody  = "empty when result_omitted is set"
-	limitOmittedSum   = "32 bytes, the SHA-256 of the result that is left out"
-	limitSumAlone     = "only with result_omitted"
-	limitMetadataName = "names and values are UTF-8, and names are not empty"
+	limitOmittedSum   = "the 32-byte SHA-256 of the omitted result"
+	limitSumAlone     = "empty unless result_omitted is set"
+	limitMetadataName = "valid UTF-8 with non-empty names"
 )
 
 // Completion validates an outcome against the policy that Key selected. field

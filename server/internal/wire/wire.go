@@ -23,8 +23,8 @@ const ProtocolVersion = 1
 // Limit descriptions that the services also use in validation errors.
 var (
 	LimitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
-	LimitPrefix   = fmt.Sprintf("at most %d bytes of UTF-8 without NUL; needs consumer", claim.EventIDBytesMax)
-	LimitFence    = "the positive fence of the grant"
+	LimitPrefix   = fmt.Sprintf("at most %d bytes of UTF-8 without NUL, and used together with consumer", claim.EventIDBytesMax)
+	LimitFence    = "the grant's fencing token, a positive integer"
 )
 
 // The limits of the contract as callers read them.
@@ -37,13 +37,12 @@ var (
 	limitWait         = fmt.Sprintf("0s-%v", claim.WaitMax)
 	limitContentType  = fmt.Sprintf("at most %d characters without control characters", claim.ContentTypeMax)
 	limitMetadata     = fmt.Sprintf("at most %d entries", claim.MetadataMax)
-	limitMetadataSize = fmt.Sprintf("at most %d bytes of names and values together", claim.MetadataBytesMax)
+	limitMetadataSize = fmt.Sprintf("at most %d bytes of names and values in total", claim.MetadataBytesMax)
 )
 
 const (
-	limitOwnConsumers    = "a consumer that this API key may see"
-	limitAttempt         = "a UUID other than nil, 36 characters or 32 hexadecimal digits"
-	limitAttemptRequired = "required for consumers whose lapsed leases HOLD: make a UUID before the first send"
+	limitAttempt         = "a non-nil UUID (36 characters or 32 hexadecimal digits)"
+	limitAttemptRequired = "a client-generated UUID, because this consumer's on_lease_loss is HOLD"
 )
 
 // Validator validates and converts the messages of one call. It caches the last
@@ -95,7 +94,7 @@ func OtherConsumer(p *tenant.Principal) *fault.Fault {
 
 // OtherConsumerFilter rejects a list filter that reaches beyond the API key's consumers.
 func OtherConsumerFilter(p *tenant.Principal) *fault.Fault {
-	return fault.Invalid("consumer", limitOwnConsumers).Explain(prefixRule(p))
+	return fault.InvalidBecause("consumer", prefixRule(p))
 }
 
 func prefixRule(p *tenant.Principal) string {

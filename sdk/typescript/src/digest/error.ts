@@ -27,15 +27,15 @@ export type DigestErrorKind =
   | "UNENCODABLE";
 
 const kindTexts: Readonly<Record<DigestErrorKind, string>> = {
-  SYNTAX: "not a JSON text",
-  UTF8: "not valid UTF-8",
-  SURROGATE: "a lone surrogate",
-  DUPLICATE_KEY: "a name twice in one object",
-  INTEGER: "an integer beyond 2^53-1",
-  RANGE: "a number that a double cannot hold",
-  DEPTH: "nested too deep",
-  MISSING: "nothing there, and the scheme includes it",
-  INTO_ARRAY: "an array, and the scheme's pointer leads into it",
+  SYNTAX: "invalid JSON",
+  UTF8: "invalid UTF-8",
+  SURROGATE: "unpaired surrogate",
+  DUPLICATE_KEY: "duplicate object key",
+  INTEGER: "integer magnitude exceeds 2^53-1",
+  RANGE: "number out of range for a double",
+  DEPTH: "nesting too deep",
+  MISSING: "missing a value that the scheme includes",
+  INTO_ARRAY: "scheme pointer leads into an array",
   UNENCODABLE: "cannot be encoded as JSON",
 };
 

@@ -111,9 +111,9 @@ function newScheme(config: SchemeConfig): JSONScheme {
 function schemeName(schema: string, version: number, faults: string[]): string {
   const name = `${schemePrefix}${schema}.v${String(version)}`;
   if (!/^[A-Za-z0-9._-]+$/.test(schema)) {
-    faults.push("schema must be characters of [A-Za-z0-9._-]");
+    faults.push("schema must be one or more characters of [A-Za-z0-9._-]");
   } else if (!Number.isInteger(version) || version < 1 || version > versionMax) {
-    faults.push("version must be 1 or more");
+    faults.push("version must be at least 1");
   } else if (name.length > schemeBytesMax) {
     faults.push(`scheme ${name} must be at most ${String(schemeBytesMax)} bytes`);
   }

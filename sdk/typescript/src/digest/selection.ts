@@ -41,7 +41,7 @@ export class Choice {
   static of(s: Selection, faults: string[]): Choice {
     const [include = [], optional = [], exclude = []] = [s.include, s.optional, s.exclude];
     if (include.length + optional.length + exclude.length > pointersMax) {
-      faults.push(`pointers must be at most ${String(pointersMax)} together`);
+      faults.push(`a scheme must have at most ${String(pointersMax)} pointers in total`);
       return new Choice([], []);
     }
     const unreadable: string[] = [];
@@ -72,7 +72,7 @@ export class Choice {
 /** The names that a pointer leads through. */
 function splitPointer(text: string, faults: string[]): string[] {
   if (!text.startsWith("/") || !wellFormed(text)) {
-    faults.push(`pointer ${quote(text)}: must begin with / and be UTF-8; leave Include empty for the whole document`);
+    faults.push(`pointer ${quote(text)}: must start with / and be UTF-8; leave Include empty for the whole document`);
     return [];
   }
   const names = text.slice(1).split("/");
@@ -92,7 +92,7 @@ function overlaps(pointers: readonly Pointer[]): string[] {
   pointers.forEach((p, i) => {
     pointers.forEach((q, j) => {
       if (i !== j && covers(p, q) && (i < j || !covers(q, p))) {
-        faults.push(`pointer ${quote(q.text)}: ${quote(p.text)} says it already`);
+        faults.push(`pointer ${quote(q.text)}: already covered by ${quote(p.text)}`);
       }
     });
   });
@@ -103,10 +103,10 @@ function contradictions(include: readonly Pointer[], exclude: readonly Pointer[]
   const faults: string[] = [];
   for (const e of exclude) {
     for (const p of include) {
-      if (covers(e, p)) faults.push(`pointer ${quote(p.text)}: included, and excluded with ${quote(e.text)}`);
+      if (covers(e, p)) faults.push(`pointer ${quote(p.text)}: included, but excluded by ${quote(e.text)}`);
     }
     if (include.length > 0 && !include.some((p) => covers(p, e))) {
-      faults.push(`pointer ${quote(e.text)}: excluded, and not within anything included`);
+      faults.push(`pointer ${quote(e.text)}: excluded, but not inside an included value`);
     }
   }
   return faults;

@@ -35,14 +35,14 @@ export function checkEvent(e: WarifuEvent): void {
   if (!isText(e.id) || utf8(e.id).length > eventIdMax) throw invalid("event_id", "1-512 bytes of UTF-8 without NUL");
   if (e.time !== undefined && Number.isNaN(e.time.getTime())) throw invalid("event_time", "a valid date");
   const digests = e.digests ?? [];
-  if (digests.length > digestsMax) throw invalid("digests", "at most 8");
+  if (digests.length > digestsMax) throw invalid("digests", "at most 8 digests");
   const seen = new Set<string>();
   for (const { scheme, value } of digests) {
     if (!isText(scheme) || characters(scheme) > schemeMax) {
       throw invalid("digests.scheme", "1-64 characters of UTF-8 without NUL");
     }
     if (value.length === 0 || value.length > digestMax) throw invalid("digests.value", "1-64 bytes");
-    if (seen.has(scheme)) throw invalid("digests", "of different schemes");
+    if (seen.has(scheme)) throw invalid("digests", "unique by scheme");
     seen.add(scheme);
   }
 }

@@ -21,7 +21,7 @@ const skewMax: Micros = 300 * second;
 export const consumerLimit = "1-128 characters of [A-Za-z0-9._/-]";
 export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
-const uuid = "a UUID other than nil, 36 characters or 32 hexadecimal digits";
+const uuid = "a non-nil UUID (36 characters or 32 hexadecimal digits)";
 
 /** Checks what names an event. */
 export function checkEvent(m: { readonly consumer: string; readonly eventId: string }): void {
@@ -48,7 +48,9 @@ export function asked(m: pb.ClaimRequest, p: InForce, now: Micros): Asked {
   const attemptId = claimAttempt(m.attemptId, p);
   const digests = digestsOf(m.digests, p.digestRequired);
   const lease = leaseOf(m.lease, p);
-  if (m.lease !== undefined && span(m.lease) > p.leaseMax) throw invalid("lease", `at most ${text(p.leaseMax)}, the longest lease of this consumer`);
+  if (m.lease !== undefined && span(m.lease) > p.leaseMax) {
+    throw invalid("lease", `at most ${text(p.leaseMax)}, the maximum lease of this consumer`);
+  }
   const eventTime = eventTimeOf(m.eventTime, p, now);
   const record = m.record === undefined ? undefined : inside("record", () => completion(m.record, p));
   const { terms, sliding, acceptNoCommonScheme } = p;
@@ -83,7 +85,7 @@ export function waitOf(wait: Duration | undefined): number {
 export function owner(m: { readonly attemptId: string; readonly fence: bigint }): { attemptId: string; fence: bigint } {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) throw invalid("attempt_id", uuid);
-  if (m.fence <= 0n) throw invalid("fence", "the positive fence of the grant");
+  if (m.fence <= 0n) throw invalid("fence", "the grant's fencing token, a positive integer");
   return { attemptId, fence: m.fence };
 }
 
@@ -109,16 +111,18 @@ export function completion(m: pb.Completion | undefined, p: InForce, most = p.te
 export function runOf(m: pb.ReconcileItem, p: InForce, now: Micros): Run {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) {
-    throw invalid("attempt_id", "required, the attempt that ran: a UUID other than nil, 36 characters or 32 hexadecimal digits");
+    throw invalid("attempt_id", "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)");
   }
   const digests = digestsOf(m.digests, false); // what is required now may not have been then
   const at = m.ranAt === undefined ? NaN : instant(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
-    throw invalid("ran_at", "required: a valid time after 1970-01-01T00:00:00Z, at most 5m0s in the future");
+    throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
   }
   const evidence = evidences.get(m.evidence);
   if (evidence === undefined) throw invalid("evidence", "EVIDENCE_RAN or EVIDENCE_MAY_HAVE_RUN");
-  if (evidence === "MAY_HAVE_RUN" && m.completion !== undefined) throw invalid("completion", "only with EVIDENCE_RAN");
+  if (evidence === "MAY_HAVE_RUN" && m.completion !== undefined) {
+    throw invalid("completion", "unset unless evidence is EVIDENCE_RAN");
+  }
   const claim: Asked = {
     attemptId, digests, eventTime: undefined, lease: p.lease, terms: p.terms, sliding: false,
     acceptNoCommonScheme: p.acceptNoCommonScheme,
@@ -140,7 +144,7 @@ function left(m: pb.Completion | undefined, p: InForce): Kept {
       return kept.body.length > p.terms.resultBytesMax ? { ...kept, body: new Uint8Array(), omitted: "TOO_LARGE" } : kept;
     }
     if (m.result.length > 0) throw invalid("result", "empty when result_omitted is set");
-    if (m.resultSha256.length > 0) throw invalid("result_sha256", "only with result_omitted");
+    if (m.resultSha256.length > 0) throw invalid("result_sha256", "empty unless result_omitted is set");
     return { ...completion({ ...m, resultOmitted: ResultOmitted.UNSPECIFIED }, p), ...unknown };
   });
 }
@@ -148,7 +152,7 @@ function left(m: pb.Completion | undefined, p: InForce): Kept {
 function claimAttempt(given: string, p: InForce): string {
   if (given === "") {
     if (p.terms.hold) {
-      throw invalid("attempt_id", "required for consumers whose lapsed leases HOLD: make a UUID before the first send");
+      throw invalid("attempt_id", "a client-generated UUID, because this consumer's on_lease_loss is HOLD");
     }
     return crypto.randomUUID();
   }
@@ -166,13 +170,13 @@ function attemptOf(given: string): string | undefined {
 }
 
 function digestsOf(ms: readonly pb.Digest[], required: boolean): readonly Digest[] {
-  if (ms.length === 0 && required) throw invalid("digests", "this consumer requires a digest");
+  if (ms.length === 0 && required) throw invalid("digests", "set, because this consumer requires a digest");
   if (ms.length > 8) throw invalid("digests", "at most 8 digests");
   return ms.map(({ scheme, value }, i) =>
     inside(`digests[${String(i)}]`, () => {
       if (scheme === "" || !isPlain(scheme, 64)) throw invalid("scheme", "1-64 characters without control characters");
       if (value.length < 1 || value.length > 64) throw invalid("value", "1-64 bytes");
-      if (ms.slice(0, i).some((before) => before.scheme === scheme)) throw invalid("scheme", "no scheme twice");
+      if (ms.slice(0, i).some((before) => before.scheme === scheme)) throw invalid("scheme", "unique within the claim");
       return { scheme, value };
     }),
   );
@@ -180,7 +184,7 @@ function digestsOf(ms: readonly pb.Digest[], required: boolean): readonly Digest
 
 function eventTimeOf(time: Timestamp | undefined, p: InForce, now: Micros): Micros | undefined {
   if (time === undefined) {
-    if (p.eventTimeRequired) throw invalid("event_time", "this consumer requires an event time");
+    if (p.eventTimeRequired) throw invalid("event_time", "set, because this consumer requires an event time");
     return undefined;
   }
   const made = instant(time);
@@ -192,23 +196,23 @@ function eventTimeOf(time: Timestamp | undefined, p: InForce, now: Micros): Micr
 /** Why there is no body, and the digest of the plain one, which is the caller's word where it is left out. */
 function omission(m: pb.Completion): ["NONE" | "TOO_LARGE", string] {
   if (m.resultOmitted === ResultOmitted.UNSPECIFIED) {
-    if (m.resultSha256.length > 0) throw invalid("result_sha256", "only with result_omitted");
+    if (m.resultSha256.length > 0) throw invalid("result_sha256", "empty unless result_omitted is set");
     return ["NONE", sha256Hex(m.result)];
   }
   if (m.resultOmitted !== ResultOmitted.TOO_LARGE) {
-    throw invalid("result_omitted", "RESULT_OMITTED_TOO_LARGE, or not set; the other reasons are the server's");
+    throw invalid("result_omitted", "RESULT_OMITTED_TOO_LARGE or unset; only the server sets the other values");
   }
   if (m.result.length > 0) throw invalid("result", "empty when result_omitted is set");
-  if (m.resultSha256.length !== 32) throw invalid("result_sha256", "32 bytes, the SHA-256 of the result that is left out");
+  if (m.resultSha256.length !== 32) throw invalid("result_sha256", "the 32-byte SHA-256 of the omitted result");
   return ["TOO_LARGE", hex(m.resultSha256)];
 }
 
 function metadataOf(metadata: Readonly<Record<string, string>>): readonly (readonly [string, string])[] {
   const pairs = Object.entries(metadata);
   if (pairs.length > 16) throw invalid("metadata", "at most 16 entries");
-  if (pairs.some(([name]) => name === "")) throw invalid("metadata", "names and values are UTF-8, and names are not empty");
+  if (pairs.some(([name]) => name === "")) throw invalid("metadata", "valid UTF-8 with non-empty names");
   const bytes = pairs.reduce((sum, [name, value]) => sum + bytesOf(name) + bytesOf(value), 0);
-  if (bytes > 4096) throw invalid("metadata", "at most 4096 bytes of names and values together");
+  if (bytes > 4096) throw invalid("metadata", "at most 4096 bytes of names and values in total");
   return pairs.sort(([a], [b]) => (a < b ? -1 : 1));
 }
 

@@ -21,7 +21,7 @@ export class Refusal extends Error {
   within(outer: string): Refusal {
     if (this.field === "") return this;
     const field = `${outer}.${this.field}`;
-    return new Refusal(this.reason, `${field}: ${this.limit}`, field, this.limit);
+    return new Refusal(this.reason, `${field}: must be ${this.limit}`, field, this.limit);
   }
 
   /** The error of a whole call. */
@@ -46,7 +46,7 @@ export class Refusal extends Error {
 
 /** A field that breaks a limit or a rule. */
 export function invalid(field: string, limit: string): Refusal {
-  return new Refusal(Reason.INVALID_FIELD, `${field}: ${limit}`, field, limit);
+  return new Refusal(Reason.INVALID_FIELD, `${field}: must be ${limit}`, field, limit);
 }
 
 /** What anything that was thrown is for the caller. What nobody meant is a bug, and says nothing. */
@@ -57,7 +57,7 @@ export function refusalOf(error: unknown): Refusal {
 
 export const unauthenticated = new Refusal(
   Reason.UNAUTHENTICATED,
-  "no valid API key: send one as 'Authorization: Bearer wf_...'",
+  "no valid API key; send one as 'Authorization: Bearer wf_...'",
 );
 export const attemptEnded = new Refusal(
   Reason.ATTEMPT_ENDED,

@@ -145,7 +145,7 @@ function claimMany(
   let budget = replyBytesMax;
   return items.map((m, i) =>
     itemOf("claim", i, call, () => {
-      if (m.wait !== undefined) throw invalid("wait", "not in batches");
+      if (m.wait !== undefined) throw invalid("wait", "unset in a batch");
       const answer = answerOf(served, m, askedOf(served, m, call));
       if (answer.decision !== "DUPLICATE" || answer.result === undefined) return claimReply(m, answer);
       const { result } = answer;

@@ -12,7 +12,7 @@ test.each([
   "http://user:secret@warifu.example", "https://warifu.example?tenant=1", "https://warifu.example/path?tenant=1",
   "https://warifu.example/#here", "https:///path", "https://warifu example",
 ])("no URL to call at: %s", (url) => {
-  expect(() => createClient({ url, apiKey: "wf_key" })).toThrow("want http(s)://host:port");
+  expect(() => createClient({ url, apiKey: "wf_key" })).toThrow("must be http(s)://host:port");
 });
 
 test.each(["http://[::1]:8080", "https://warifu.example/a/path/", "HTTPS://warifu.example", "https://warifu.example/@team"])(

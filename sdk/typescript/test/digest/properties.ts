@@ -68,7 +68,7 @@ test.each([
   const nested = (n: number): string => `${open.repeat(n - 1)}[]${close.repeat(n - 1)}`;
   expect(digest.canonical(nested(digest.depthMax))).toBe(nested(digest.depthMax));
   for (const n of [digest.depthMax + 1, 100_000]) {
-    expect(() => digest.canonical(nested(n))).toThrow("nested too deep");
+    expect(() => digest.canonical(nested(n))).toThrow("nesting too deep");
   }
 });
 

@@ -106,16 +106,16 @@ describe("texts with half a surrogate pair have no digest", () => {
   });
 
   test("a document", () => {
-    expect(() => digest.canonical(`{"é":"x\ud800"}`)).toThrow(`digest: a lone surrogate at "/é", byte 8`);
+    expect(() => digest.canonical(`{"é":"x\ud800"}`)).toThrow(`digest: unpaired surrogate at "/é", byte 8`);
   });
 
   test("a key", () => {
-    expect(() => digest.key("a", "\udc00")).toThrow(`digest: a lone surrogate at "/1"`);
+    expect(() => digest.key("a", "\udc00")).toThrow(`digest: unpaired surrogate at "/1"`);
   });
 
   test("a pointer", () => {
     const create = (): unknown => digest.createScheme({ schema: "s", version: 1, include: ["/\ud800"] });
-    expect(create).toThrow("must begin with / and be UTF-8");
+    expect(create).toThrow("must start with / and be UTF-8");
   });
 });
 
@@ -146,7 +146,7 @@ describe("a set", () => {
       kind: "RANGE",
       pointer: "/sent",
       scheme: older.name,
-      message: `scheme jcs-sha256/test.v1: digest: a number that a double cannot hold at "/sent"`,
+      message: `scheme jcs-sha256/test.v1: digest: number out of range for a double at "/sent"`,
     });
     await expect(both.json("[")).rejects.toMatchObject({ kind: "SYNTAX", scheme: undefined });
   });
@@ -188,7 +188,7 @@ describe("what is no content has no digest, and what is no part makes no key", (
 });
 
 test.each([1.5, Number.NaN, 2 ** 31, Number.POSITIVE_INFINITY])("version %s is refused", (version) => {
-  expect(() => digest.createScheme({ schema: "s", version })).toThrow("version must be 1 or more");
+  expect(() => digest.createScheme({ schema: "s", version })).toThrow("version must be at least 1");
 });
 
 test("a value is read only, never changed", () => {

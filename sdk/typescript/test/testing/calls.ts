@@ -72,7 +72,7 @@ export function theClaims(onBoth: OnBoth): void {
   onBoth("an attempt ID that is left out is made, but not under HOLD", async (s) => {
     const grant = await granted(s, { consumer: "plain", eventId: `${s.prefix}made` });
     expect(grant.attemptId).toMatch(/^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
-    await expect(s.rpc.claim({ consumer: "hold", eventId: `${s.prefix}made` })).rejects.toThrow("attempt_id: required for consumers");
+    await expect(s.rpc.claim({ consumer: "hold", eventId: `${s.prefix}made` })).rejects.toThrow("client-generated UUID");
     const upper = await granted(s, { consumer: "plain", eventId: `${s.prefix}upper`, attemptId: own.toUpperCase().replaceAll("-", "") });
     expect(upper.attemptId).toBe(own);
   });
@@ -145,13 +145,13 @@ export function theOwners(onBoth: OnBoth): void {
     });
     expect(results.map(({ result }) => (result.case === "claim" ? result.value.decision : result.value?.message))).toEqual([
       GRANTED, IN_PROGRESS, GRANTED, DUPLICATE,
-      "items[4].event_id: 1-512 bytes of UTF-8 without NUL", "items[5].wait: not in batches",
+      "items[4].event_id: must be 1-512 bytes of UTF-8 without NUL", "items[5].wait: must be unset in a batch",
     ]);
     const twice = await s.rpc.batchComplete({
       items: [{ ...event, attemptId: own, fence: 1n, completion: done }, { ...event, attemptId: own, fence: 1n }],
     });
     expect(twice.results.map(({ result }) => (result.case === "complete" ? result.value.status : result.value?.message))).toEqual([
-      STALE, "items[1].completion.outcome: OUTCOME_SUCCEEDED or OUTCOME_REJECTED",
+      STALE, "items[1].completion.outcome: must be OUTCOME_SUCCEEDED or OUTCOME_REJECTED",
     ]);
   });
 
