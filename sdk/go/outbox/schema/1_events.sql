@@ -1,5 +1,5 @@
--- Times are microseconds since 1970, as the database's clock tells them. States:
--- 0 waits, 1 is sent, 2 is parked, 3 is skipped.
+-- One row per event. Times are microseconds since the Unix epoch, from the database
+-- clock. States: 0 waiting, 1 sent, 2 parked, 3 skipped.
 CREATE TABLE IF NOT EXISTS warifu_outbox (
   id TEXT NOT NULL PRIMARY KEY,
   order_key TEXT NOT NULL,

@@ -1,3 +1,3 @@
--- Whether an earlier event of a key is in the way, and whether a key has any. The
--- state comes first: those that were sent are not read one by one.
+-- Finds whether a key has any events, and whether an earlier one blocks the next.
+-- state precedes seq so that queries can skip sent events.
 CREATE INDEX IF NOT EXISTS warifu_outbox_order ON warifu_outbox (order_key, state, seq)

@@ -1,2 +1,2 @@
--- Keys that nobody has written for long.
+-- Finds idle keys for the sweep.
 CREATE INDEX IF NOT EXISTS warifu_outbox_idle ON warifu_outbox_keys (seq)

@@ -1,5 +1,5 @@
--- Which relay works on which slot. Apart from the keys: a relay never waits for
--- a writer.
+-- Records which relay holds each slot. Leases are separate from keys so that a relay
+-- never waits for a writer.
 CREATE TABLE IF NOT EXISTS warifu_outbox_leases (
   slot INT2 NOT NULL PRIMARY KEY,
   token TEXT NOT NULL,

@@ -1,4 +1,5 @@
--- As on PostgreSQL, but times are milliseconds since 1970, which SQLite can compare.
+-- One row per processed event. key_hash is a hash of tenant, consumer and event_id.
+-- Times are milliseconds since the Unix epoch.
 CREATE TABLE IF NOT EXISTS warifu_inbox (
   key_hash     BLOB    NOT NULL PRIMARY KEY,
   tenant       TEXT    NOT NULL,

@@ -1,9 +1,11 @@
 /** The table, byte for byte as the Go SDK and `warifu inbox ddl` have it. */
 export const table = `\
--- The key is a hash: 32 bytes in the index however long the three names are, equal
--- by bytes under every collation, and spread over CockroachDB's ranges. The names
--- stand beside it for people. outcome 0 is a record whose transaction has not
--- ended: whoever sees it committed knows that somebody committed too early.
+-- One row per processed event. key_hash is a 32-byte hash of tenant, consumer and
+-- event_id, so index entries have a fixed size, do not depend on the collation and
+-- spread evenly over CockroachDB ranges. The three columns are also stored as text
+-- so that you can read and query them. Outcome 0 marks a record whose
+-- transaction is still open. A committed row with outcome 0 means that the
+-- application committed before the handler finished.
 CREATE TABLE IF NOT EXISTS warifu_inbox (
   key_hash     BYTEA       NOT NULL,
   tenant       TEXT        NOT NULL,
