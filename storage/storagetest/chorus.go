@@ -120,7 +120,7 @@ func (c *chorus) same(v *voice, method string, want []storage.Found, wantErr err
 		g, w := got[i], want[i]
 		g.Record = c.normal(v, g.Record, w.Record)
 		if g.Err != nil || g.Applied != w.Applied || g.Now != w.Now || !SameRecord(g.Record, w.Record) {
-			c.t.Fatalf("%s of %s, item %d\nanswers  applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
+			c.t.Fatalf("%s of %s, item %d\nthe store applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
 				method, v.name, i, g.Applied, g.Now.Std(), g.Err, show(g.Record), w.Applied, w.Now.Std(), show(w.Record))
 		}
 	}

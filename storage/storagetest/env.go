@@ -113,7 +113,7 @@ func checked[I any](e *env, method string, items []I, key func(*I) claim.Key, fo
 		e.Fatalf("%s: %v", method, err)
 	}
 	if len(found) != len(items) {
-		e.Fatalf("%s answered %d items of %d", method, len(found), len(items))
+		e.Fatalf("%s returned %d items, want %d", method, len(found), len(items))
 	}
 	for i := range found {
 		f := &found[i]
@@ -123,11 +123,11 @@ func checked[I any](e *env, method string, items []I, key func(*I) claim.Key, fo
 		case f.Now != e.now():
 			e.Fatalf("%s, item %d: store time is %v, want %v", method, i, f.Now.Std(), e.clock.Now())
 		case f.Record.State != claim.Absent && f.Record.Key != key(&items[i]):
-			e.Fatalf("%s, item %d answers %+v instead of %+v", method, i, f.Record.Key, key(&items[i]))
+			e.Fatalf("%s, item %d: got %+v, want %+v", method, i, f.Record.Key, key(&items[i]))
 		case f.Record.State == claim.Absent && !reflect.ValueOf(f.Record).IsZero():
 			e.Fatalf("%s, item %d: absent, but the record is not zero: %+v", method, i, f.Record)
 		case f.Applied && (method == "Get" || method == "InsertOrGet"):
-			e.Fatalf("%s, item %d: says applied", method, i)
+			e.Fatalf("%s, item %d: unexpectedly reported as applied", method, i)
 		}
 	}
 	return found

@@ -124,7 +124,7 @@ var lapseCases = []testCase{
 			{Shard: -1, Limit: 1}, {Shard: shards, Limit: 1}, {Limit: 0}, {Limit: -1}, {Limit: storage.LapseLimitMax + 1},
 		} {
 			if got, err := e.store.Lapsed(e.Context(), s); err == nil {
-				e.Errorf("%+v was taken: %+v", s, got)
+				e.Errorf("invalid request %+v was accepted: %+v", s, got)
 			}
 		}
 		for _, garbage := range garbageCursors() {
@@ -166,7 +166,7 @@ func (e *env) lapsed(step storage.LapseStep, meanwhile func()) (all []claim.Reco
 			}
 			all = append(all, lapses.Records...)
 			if len(all) > pagesMax {
-				e.Fatalf("Lapsed finds no end")
+				e.Fatalf("Lapsed does not terminate")
 			}
 			if step.Cursor = lapses.Cursor; step.Cursor == nil {
 				break
@@ -188,7 +188,7 @@ func (e *env) lapsedStep(step storage.LapseStep) storage.Lapses {
 	case lapses.Now != e.now():
 		e.Fatalf("Lapsed: store time is %v, want %v", lapses.Now.Std(), e.clock.Now())
 	case lapses.Cursor != nil && lapses.Looked == 0:
-		e.Fatalf("Lapsed: a step that looks at nothing goes on")
+		e.Fatalf("Lapsed: a step examined no records but returned a cursor")
 	}
 	return lapses
 }

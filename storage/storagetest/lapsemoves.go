@@ -87,7 +87,7 @@ func lapseRaces(e *env) {
 		}
 		moved := c.act(rec)
 		if f := e.replace(swapOf(claim.PutInDoubt, found[0], nil))[0]; f.Applied {
-			e.Fatalf("%s: put in doubt all the same: %s", c.name, show(f.Record))
+			e.Fatalf("%s: unexpectedly marked in doubt: %s", c.name, show(f.Record))
 		}
 		e.wantStored(moved)
 		e.wantOverdue()

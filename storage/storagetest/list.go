@@ -63,7 +63,7 @@ var listCases = []testCase{
 			{Tenant: testTenant, Limit: 1, Prefix: "a"},
 		} {
 			if page, err := e.store.List(e.Context(), l); err == nil {
-				e.Errorf("%+v was taken: %d records", l, len(page.Records))
+				e.Errorf("invalid request %+v was accepted: %d records", l, len(page.Records))
 			}
 		}
 		for _, garbage := range garbageCursors() {

@@ -48,7 +48,7 @@ var purgeCases = []testCase{
 			purged := e.purgeStep(step)
 			e.purgeStep(step) // its answer was lost
 			if step.Cursor = purged.Cursor; step.Cursor == nil {
-				e.Fatalf("%d records went in steps of %d", len(keys), step.Limit)
+				e.Fatalf("%d records were purged in steps of %d", len(keys), step.Limit)
 			}
 		}
 		step.Cursor = nil

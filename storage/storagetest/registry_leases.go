@@ -117,7 +117,7 @@ var registryLeaseCases = []registryCase{
 			e.Fatalf("%+v follows %+v", yours, mine)
 		}
 		if err := e.Unlease(e.Context(), "nobodys", 1); err != nil {
-			e.Fatalf("Unlease of nothing: %v", err)
+			e.Fatalf("Unlease of an unknown lease: %v", err)
 		}
 	}},
 	{"lease/all-are-listed-by-name", func(e *registryEnv) {

@@ -240,7 +240,7 @@ func registryBadQueries(e *registryEnv) {
 		}
 		for _, s := range []registry.Scope{{}, registry.Of(0), registry.Of(-1)} {
 			if _, err := list(s, nil, 1); !errors.Is(err, registry.ErrInvalid) {
-				e.Errorf("%s of nobody: %v", name, err)
+				e.Errorf("%s without a scope: %v", name, err)
 			}
 		}
 		cursor, err := list(registry.Of(7), nil, 1)
@@ -252,12 +252,12 @@ func registryBadQueries(e *registryEnv) {
 	for name, list := range lists {
 		for other, cursor := range cursors {
 			if _, err := list(registry.Of(7), cursor, 1); other != name && !errors.Is(err, storage.ErrCursor) {
-				e.Errorf("%s took a cursor of %s: %v", name, other, err)
+				e.Errorf("%s accepted a cursor of %s: %v", name, other, err)
 			}
 		}
 		for _, s := range []registry.Scope{registry.Of(8), registry.Platform()} {
 			if _, err := list(s, cursors[name], 1); !errors.Is(err, storage.ErrCursor) {
-				e.Errorf("%s took the cursor of another tenant: %v", name, err)
+				e.Errorf("%s accepted the cursor of another tenant: %v", name, err)
 			}
 		}
 		for _, garbage := range garbageCursors() {

@@ -141,7 +141,7 @@ func (e *registryEnv) refused(c registry.Change, ref *registry.Ref) {
 		e.Fatalf("Apply: conflict over %s, want %s", conflict.Ref, ref)
 	}
 	if after := e.everything(); !alike(before, after) {
-		e.Fatalf("a refused change has changed something:\n%s\n%s", asJSON(before), asJSON(after))
+		e.Fatalf("a rejected change modified the registry:\n%s\n%s", asJSON(before), asJSON(after))
 	}
 }
 

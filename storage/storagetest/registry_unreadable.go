@@ -86,7 +86,7 @@ func unreadableLoad(e *registryEnv, s Scribbler) {
 			e.Fatalf("%q: %+v", doc, part)
 		}
 		if part := e.load(want.Revision); size(part) != 0 || len(part.Unreadable) != 0 {
-			e.Fatalf("%q is told of again: %+v", doc, part)
+			e.Fatalf("%q is reported again: %+v", doc, part)
 		}
 	}
 	e.Registry = e.Reopen(e.T)

@@ -44,7 +44,7 @@ var roundTripCases = []testCase{
 		for i, f := range e.get(keys...) {
 			e.wantRecord(f.Record, want[i])
 			if !bytes.Equal(f.Record.Completion.Body, pattern(claim.ResultBytesMax, i)) {
-				e.Fatalf("body %d came back as other bytes", i)
+				e.Fatalf("body %d was read back with different bytes", i)
 			}
 		}
 	}},
@@ -55,7 +55,7 @@ var roundTripCases = []testCase{
 		req := request("a", 2)
 		anew := e.must(e.replace(swapOf(claim.BeginAnew, old, &req)))
 		if anew.Completion != nil {
-			e.Fatalf("begun anew as %s", show(anew))
+			e.Fatalf("recreated as %s", show(anew))
 		}
 		e.wantStored(anew)
 		empty := claim.Completion{Outcome: claim.Rejected}.Summed()

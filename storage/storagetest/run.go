@@ -204,11 +204,11 @@ func (p *plain) Fatalf(format string, args ...any) {
 func (p *plain) TempDir() string {
 	dir, err := os.MkdirTemp("", "conformance-")
 	if err != nil {
-		p.Fatalf("temporary folder: %v", err)
+		p.Fatalf("temporary directory: %v", err)
 	}
 	p.Cleanup(func() {
 		if err := os.RemoveAll(dir); err != nil {
-			p.Errorf("remove temporary folder: %v", err)
+			p.Errorf("remove temporary directory: %v", err)
 		}
 	})
 	return dir

@@ -64,7 +64,7 @@ var sweepCases = []testCase{
 		next.Policy.Retention, next.Policy.Window = time.Minute, time.Second
 		rec := e.must(e.replace(swapOf(claim.BeginAnew, gone, &next)))
 		if rec.ExpiresAt >= gone.ExpiresAt {
-			e.Fatalf("begun anew as %s", show(rec))
+			e.Fatalf("recreated as %s", show(rec))
 		}
 		e.goTo(rec.ExpiresAt.Add(e.grace) - 1)
 		e.wantSwept(0)
@@ -109,7 +109,7 @@ var sweepCases = []testCase{
 			{Limit: 0}, {Limit: -1}, {Limit: storage.SweepLimitMax + 1},
 		} {
 			if got, err := e.store.Sweep(e.Context(), s); err == nil {
-				e.Errorf("%+v was taken: %+v", s, got)
+				e.Errorf("invalid request %+v was accepted: %+v", s, got)
 			}
 		}
 		for _, garbage := range garbageCursors() {
@@ -279,7 +279,7 @@ func sweepDry(e *env) {
 		return due
 	}
 	if got := dry(100); got != 0 {
-		e.Fatalf("%d are due a moment before they are", got)
+		e.Fatalf("%d records are reported as due before they expire", got)
 	}
 	e.goTo(recs[0].Record.ExpiresAt.Add(e.grace))
 	for _, limit := range []int{7, storage.SweepLimitMax} {

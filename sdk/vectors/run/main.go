@@ -1,6 +1,6 @@
-// Command run says what Go makes of the cases of a folder, and of more documents that
-// come on standard input, one line of JSON for each. A program in another language that
-// says the same of them writes the same bytes.
+// Command run prints the Go SDK's result for each digest, number, key and message
+// vector in a directory, and for extra documents on standard input, one JSON line each.
+// An SDK in another language must produce the same bytes.
 //
 //	go run ./sdk/vectors/run sdk/vectors < documents.json
 package main
@@ -58,7 +58,7 @@ type line map[string]any
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) != 2 {
-		log.Fatal("usage: run FOLDER < DOCUMENTS")
+		log.Fatal("usage: run DIRECTORY < DOCUMENTS")
 	}
 	if err := run(os.DirFS(os.Args[1]), os.Stdin, os.Stdout); err != nil {
 		log.Fatal(err)
