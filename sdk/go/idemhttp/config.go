@@ -14,10 +14,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Backend runs a handler once for an event and keeps what it returned. It is
-// [warifu.Client.Do], which a *warifu.Client has: over the service the consumer's
-// failure policy holds, so that a request is answered 503 or runs unprotected while
-// nobody can be asked. See [Transactional] for the handler's own database.
+// Backend runs a handler once per event and stores its result. A *warifu.Client is a
+// Backend. While Warifu is unavailable, the consumer's failure policy decides whether a
+// request gets 503 or runs unprotected. To store responses in the handler's own
+// database, use [Transactional].
 type Backend interface {
 	Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error)
 }
@@ -44,84 +44,86 @@ const (
 	headerOmitted  = "Idempotent-Body-Omitted"
 )
 
-// Config is what New takes. Backend, Consumer, and Principal or Webhook are required.
+// Config configures a [Middleware]. Backend, Consumer, and either Principal or Webhook
+// are required.
 type Config struct {
+	// Backend stores keys and responses.
 	Backend Backend
-	// Consumer is the service's name in Warifu, which has the policy.
+	// Consumer is the service's consumer name in Warifu. It selects the policy.
 	Consumer string
-	// Principal names whose request it is, for as long as the account lives: an
-	// account's ID, not its API key or session, so that a key rotated between two
-	// tries changes nothing. It is asked before the body is read, and sees none. An
-	// error, or an empty name, is answered 403; its text goes to the log.
+	// Principal returns a stable ID of the caller's account. Do not return an API key or
+	// session ID, which can change between retries. Principal cannot read the body. If it
+	// returns an error or an empty string, the response is 403 and the error is logged.
 	Principal func(r *http.Request) (string, error)
-	// Webhook puts a sender's webhook deliveries in front of an existing handler. It
+	// Webhook verifies and deduplicates a sender's deliveries for an existing handler. It
 	// replaces Principal and Key. Content is not compared unless Fingerprint is set, and
 	// only a 2xx response is final, because the sender redelivers after any other.
 	Webhook *Webhook
 
-	// Key finds the key. Default: Header("Idempotency-Key").
+	// Key extracts the idempotency key. Default: Header("Idempotency-Key").
 	Key Extractor
-	// Optional lets requests without a key through, unprotected. An invalid key is
-	// refused all the same. Where the key is not in the body, theirs is left alone:
-	// it is not read, and RequestBytesMax does not hold.
+	// Optional passes requests without a key to the handler, without deduplication. An
+	// invalid key is still rejected. If Key does not need the body, the middleware does
+	// not read the body of such a request, and RequestBytesMax does not apply to it.
 	Optional bool
-	// Methods are what needs a key, in capitals; others pass. Default: POST and
-	// PATCH; in Stripe mode POST.
+	// Methods lists the upper-case methods that need a key. Other requests pass through.
+	// Default: POST and PATCH, or only POST in Stripe mode.
 	Methods []string
-	// Path is the path that a key belongs to. Default: that of the request line,
-	// whatever was stripped of it since. A pattern ("/orders/{id}") will not do:
-	// the same key on two orders would be one request. The host is no part of it, so
-	// that a try may come by another name: where hosts are different services, put
-	// it in front.
+	// Path returns the path that a key is scoped to. The default is the path in the request
+	// line, before a router strips any prefix. Do not return a pattern such as
+	// "/orders/{id}", because one key on two orders would count as one request. The default
+	// omits the host, so that a retry can use another hostname. If your hosts are
+	// different services, prepend the host.
 	Path func(r *http.Request) string
-	// Fingerprint is what must be the same in every try. The default is like
+	// Fingerprint defines what must be identical in every retry. The default is like
 	// RawContent, but it ignores a multipart boundary and the order of form fields.
 	Fingerprint Fingerprint
-	// Time is when the request was made first, the same in every try, where the
-	// request tells (a UUIDv7 key does): with it requests that are older than what
-	// is remembered are refused. Default: not known.
+	// Time returns when the request was first sent, for example from a UUIDv7 key. It must
+	// return the same time for every retry. A request that is too old to deduplicate
+	// gets 410. By default the age is not checked.
 	Time func(r *http.Request, key string) time.Time
 
-	// Wait is how long a request waits for another with its key to end before it is
-	// answered 409; at most 30 s. Default: not at all.
+	// Wait is how long a request waits for a running request with the same key before it
+	// gets 409. The maximum is 30 s. By default it does not wait.
 	Wait time.Duration
-	// Lease is as in [warifu.WithLease]: the handler may run longer, since its lease
-	// is extended. Default: the consumer's.
+	// Lease is the lease duration, as in [warifu.WithLease]. The handler may run longer,
+	// because the lease is extended automatically. Default: the consumer's lease.
 	Lease time.Duration
-	// RequestBytesMax bounds the body, which is read into memory; more is answered
-	// 413. Default: 1 MiB.
+	// RequestBytesMax limits the request body, which is read into memory. A larger body
+	// gets 413. Default: 1 MiB.
 	RequestBytesMax int64
-	// ResponseBytesMax is how much of a response is held back and kept, at most
-	// 512 KiB. A longer one is sent as it is made, and stored without its body.
-	// Default: 256 KiB. The consumer's own limit holds beside it.
+	// ResponseBytesMax limits the response body that is buffered and stored. A larger
+	// response is streamed, and stored without its body. The consumer's result limit also
+	// applies. Default: 256 KiB. Maximum: 512 KiB.
 	ResponseBytesMax int
-	// ServerErrors says what a 5xx of the handler means for the key.
+	// ServerErrors selects what happens to the key when the handler responds with 5xx.
 	ServerErrors ServerErrors
 	// FinalStatuses are stored and replayed. RetryStatuses release the key, so that a
 	// retry runs the handler. Both take 300-599 and override ServerErrors and the
 	// default, which releases after 401, 403, 408, 409, 425 and 429.
 	FinalStatuses, RetryStatuses []int
-	// AllowHeaders, unless empty, are the only response headers that are stored.
-	// DenyHeaders are not. Cookies, credentials, challenges and what belongs to one
-	// connection are never stored.
+	// If AllowHeaders is not empty, only those response headers are stored. DenyHeaders are
+	// not stored. Cookies, credentials, authentication challenges and hop-by-hop headers
+	// are never stored.
 	AllowHeaders, DenyHeaders []string
 
-	// ReplayedHeader is the header that says "true" on replays, and is on nothing
-	// else. Default: Idempotent-Replayed.
+	// ReplayedHeader is the header that is set to "true" on replayed responses only.
+	// Default: Idempotent-Replayed.
 	ReplayedHeader string
-	// ProblemBase is what the types of problems begin with. Default: the page in
-	// the project's repository that describes them.
+	// ProblemBase is the URI prefix of problem types. Default: the URL of PROBLEMS.md in
+	// Warifu's repository.
 	ProblemBase string
-	// Stripe answers as Stripe does: a key belongs to the account alone, another
-	// endpoint or content under it is 400, 5xx are replayed unless ServerErrors
-	// says otherwise, only POST has keys, problems also carry an "error" member, and
-	// Stripe-Should-Retry says what to do.
+	// Stripe makes the middleware respond as Stripe's API does. A key is scoped to the
+	// account only, and reusing it for another endpoint or content gets 400. By default
+	// only POST needs a key, and 5xx responses are replayed. Problem responses also have an
+	// "error" member and a Stripe-Should-Retry header.
 	Stripe bool
 
-	// Logger gets what clients are not told; never keys, names or contents.
-	// By default set-up errors and panics go to slog.Default, and the rest nowhere.
+	// Logger receives errors that are not sent to clients. The middleware does not log keys,
+	// principals or bodies. By default, setup errors and panics go to slog.Default, and
+	// other messages are discarded.
 	Logger *slog.Logger
-	// Clock is the time from which expiry headers are counted. Default: time.Now.
+	// Clock returns the current time for the Idempotency-Expires header. Default: time.Now.
 	Clock func() time.Time
 }
 
@@ -179,23 +181,23 @@ func (c *Config) validate() error {
 	}
 	refuse(c.Backend == nil, "Backend is missing")
 	refuse(!validConsumer(c.Consumer), "Consumer must be 1-%d characters of [A-Za-z0-9._/-]", consumerBytesMax)
-	refuse(c.Principal == nil && c.Webhook == nil, "Principal is missing: keys of different callers must stay apart")
+	refuse(c.Principal == nil && c.Webhook == nil, "Principal is missing: it is required to scope keys to each caller")
 	if c.Webhook != nil {
 		errs = append(errs, c.Webhook.check())
 		refuse(c.Principal != nil || c.Optional, "Webhook cannot be combined with Principal or Optional")
 	}
 	if err := c.Key.check(); err != nil {
-		errs = append(errs, fmt.Errorf("the Key: %w", err))
+		errs = append(errs, fmt.Errorf("invalid Key: %w", err))
 	}
 	for _, m := range c.Methods {
-		refuse(!isToken(m) || m != strings.ToUpper(m), "Methods: %q is no method: they are in capitals", m)
+		refuse(!isToken(m) || m != strings.ToUpper(m), "Methods: %q is not an upper-case HTTP method", m)
 	}
 	errs = append(errs, c.Fingerprint.check())
 	refuse(c.Wait < 0 || c.Wait > waitMax, "Wait must be 0-%s", waitMax)
 	refuse(c.Lease != 0 && (c.Lease < leaseMin || c.Lease > leaseMax), "Lease must be %s-%s", leaseMin, leaseMax)
 	refuse(c.RequestBytesMax < 0, "RequestBytesMax must not be negative")
 	refuse(c.ResponseBytesMax < 0 || c.ResponseBytesMax > responseBytesMax, "ResponseBytesMax must be 0-%d", responseBytesMax)
-	refuse(c.ServerErrors > ReplayServerErrors, "ServerErrors: no such policy")
+	refuse(c.ServerErrors > ReplayServerErrors, "ServerErrors must be LeaveServerErrors, ReleaseServerErrors or ReplayServerErrors")
 	for _, status := range slices.Concat(c.FinalStatuses, c.RetryStatuses) {
 		refuse(status < 300 || status > 599, "FinalStatuses and RetryStatuses: %d is not within 300-599", status)
 	}
@@ -203,13 +205,13 @@ func (c *Config) validate() error {
 		refuse(slices.Contains(c.RetryStatuses, status), "%d is in both FinalStatuses and RetryStatuses", status)
 	}
 	for _, name := range slices.Concat(c.AllowHeaders, c.DenyHeaders, []string{c.ReplayedHeader}) {
-		refuse(!isToken(name), "header %q is no header name", name)
+		refuse(!isToken(name), "invalid header name %q", name)
 	}
 	for _, name := range c.AllowHeaders {
 		refuse(slices.Contains(never, http.CanonicalHeaderKey(name)), "AllowHeaders: %s is never stored", name)
 	}
 	_, err := url.Parse(c.ProblemBase)
-	refuse(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase is no URI")
+	refuse(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase must be a URI")
 	return errors.Join(errs...)
 }
 

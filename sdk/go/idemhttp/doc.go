@@ -1,6 +1,5 @@
-// Package idemhttp makes POST and PATCH handlers idempotent: a request that comes
-// again with the same Idempotency-Key gets the first one's response instead of a
-// second run.
+// Package idemhttp makes POST and PATCH handlers idempotent. A retry with the same
+// Idempotency-Key header gets the stored response, and the handler does not run again.
 //
 //	idempotent, err := idemhttp.New(idemhttp.Config{
 //		Backend:   client, // a *warifu.Client
@@ -10,53 +9,59 @@
 //	…
 //	mux.Handle("POST /orders", authenticate(idempotent.Wrap(createOrder)))
 //
-// It follows the IETF draft draft-ietf-httpapi-idempotency-key-header and, with
-// [Config.Stripe], what Stripe's clients expect. What it answers by itself is
-// application/problem+json; PROBLEMS.md beside this file lists the types.
+// The middleware follows the IETF draft draft-ietf-httpapi-idempotency-key-header. With
+// [Config.Stripe] it responds as Stripe's clients expect. Its own error responses are
+// application/problem+json, and PROBLEMS.md in this directory lists their types.
 //
-// # What is promised
+// For Echo and Gin, use the modules idemecho, idemecho5 and idemgin under this package.
 //
-// At most one run of the handler has a live lease on a key, and once a response
-// is stored every later request with the key is answered with it, as long as it
-// is remembered. That is the promise of [warifu.Client.Do], with its limit: a run
-// that was paused past its lease may act late. Over a [Backend] that stores in the
-// handler's own database transaction ([Tx]) effect and response are one.
+// # Guarantees
 //
-// A response is stored before it is sent. A client that sees a whole response
-// from the handler sees one that is stored, or one that is never stored by its
-// status. Where storing failed it sees 503, whose type says that the outcome is
-// unknown, and asks again with the same key. Responses that are too large to hold
-// back, or that the handler flushes, are sent as they are made, without their end:
-// the last chunk, or the last byte of a declared length, follows when the response
-// is stored, and the connection is cut when it is not. To a client of HTTP/1.0 a cut
-// looks like an end, unless the handler declares a length: have proxies speak 1.1.
-// Trailers are sent with the handler's own response and are not stored.
+// At most one run of the handler holds an unexpired lease on a key. Once a response is
+// stored, every retry gets it until the record expires. This is the guarantee of
+// [warifu.Client.Do], and it has the same limit: a handler that is paused beyond its
+// lease can still act late. With a [Transactional] backend, the handler's database
+// writes and the response commit atomically.
 //
-// # Whose key it is
+// The middleware stores a response before it sends it, unless the status is one that
+// it does not store. If storing fails, the client gets 503 with the type
+// outcome-unknown, and should retry with the same key.
 //
-// A key belongs to a principal, a method and a path: nobody is answered with
-// another's response. The principal is the account, not the credential, so that a
-// key rotated between two tries is still the same caller. The content, and the
-// query with it, is compared by a digest; another content under the same key is
-// refused.
+// A response is streamed if it exceeds [Config.ResponseBytesMax] or if the handler
+// flushes it. The middleware withholds the last chunk, or the last byte of a declared
+// length, until the response is stored. If storing fails, it aborts the connection.
+// An HTTP/1.0 client cannot detect that unless the handler sets Content-Length, so
+// configure proxies to use HTTP/1.1. Trailers are sent but not stored.
 //
-// Each request holds its body in memory, and of its response what is held back. A
-// canonical form ([JSONContent]) takes up to 100 times the body while it is made: a
-// list of digits does. Lower RequestBytesMax for it.
+// # Key scope
 //
-// # The handler
+// A key is scoped to a principal, a method and a path, so a caller never gets another
+// caller's response. The principal is the account and not its credential, which may be
+// rotated between retries. The middleware compares a digest of the query and the body,
+// and rejects a key that is reused with different content.
 //
-// A handler that has begun is not ended because its client went away: the client
-// comes back for the answer. Its context ends at the server's own deadline and
-// when the lease is lost. It reads the whole body from memory. A panic leaves the
-// key to the consumer's policy, unless it follows a complete response: one with its
-// declared length, a whole JSON document, or a status that has no body.
-// [Release] says that nothing has happened, whatever the status.
+// # Memory
 //
-// For Echo and Gin use the modules idemecho, idemecho5 and idemgin below this package.
+// Each request holds its body and its buffered response in memory. [JSONContent] can
+// temporarily use 100 times the body's size, for example for an array of single digits.
+// Lower [Config.RequestBytesMax] when you use it.
 //
-// What changes a response for one client only belongs outside of Wrap:
-// authentication, CORS, compression. http.TimeoutHandler may stand on either side;
-// inside, its 503 is another 5xx, which by default leaves the key, because the
-// handler behind it still runs.
+// # Handlers
+//
+// A running handler is not cancelled when its client disconnects, so that a retry can
+// get the response. Its context is cancelled at the request context's deadline, or when
+// the lease is lost. The handler reads the body from memory. It can call [Release] to
+// report that it had no effect, whatever its status.
+//
+// After a panic the outcome is unknown, and the consumer's policy applies when the lease
+// expires. The exception is a panic after a complete response, which is stored unless the
+// backend is [Transactional]. A response is complete if it has its declared length, is
+// one JSON document, or has a status without a body.
+//
+// # Middleware order
+//
+// Put authentication, CORS, compression and other middleware that depends on the client
+// before [Middleware.Wrap]. [http.TimeoutHandler] works on either side. Inside Wrap, its
+// 503 counts as any other 5xx. By default that does not release the key, which is correct
+// because the handler may still be running.
 package idemhttp

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// A store in memory stands for the service: in a program it is a *warifu.Client.
+// memory replaces Warifu in these examples. A real program uses a *warifu.Client.
 type memory map[string]warifu.Completion
 
 func (m memory) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, _ ...warifu.ClaimOption) (warifu.Result, error) {
@@ -74,11 +74,11 @@ func Example() {
 	// 201 Created: 97 left, replayed: "true"
 }
 
-// A sender repeats a delivery until it is accepted, and stops on proof alone.
+// A sender retries a delivery until Accepted confirms it. The handler runs once.
 func ExampleReceiver() {
 	receiver, err := idemhttp.NewReceiver(idemhttp.ReceiverConfig{
 		Backend: memory{}, Consumer: "shop-webhooks", ID: idemhttp.JSONPointer("/id"),
-		Sender: func(r *http.Request, _ []byte) (string, error) { // checks the signature
+		Sender: func(r *http.Request, _ []byte) (string, error) { // a real Sender verifies a signature
 			return r.Header.Get("X-Shop"), nil
 		},
 		Handle: func(_ context.Context, d idemhttp.Delivery) error {
@@ -106,8 +106,8 @@ func ExampleReceiver() {
 	// true <nil>
 }
 
-// Over an inbox the response is stored in the handler's own transaction, which
-// needs no server.
+// With an inbox, the response is stored in the handler's own transaction. No Warifu
+// server is needed.
 func ExampleTransactional() {
 	var db *sql.DB // opened for PostgreSQL
 	in, err := inbox.New(inbox.Config{RedeliveryWindow: 24 * time.Hour, UndoRejected: true})
@@ -123,7 +123,7 @@ func ExampleTransactional() {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		tx, _ := idemhttp.Tx[*sql.Tx](r.Context())
 		if _, err := tx.ExecContext(r.Context(), "UPDATE stock SET quantity = quantity - 3"); err != nil {
-			idemhttp.Fail(r.Context(), err) // rolled back, and run again if the database says so
+			idemhttp.Fail(r.Context(), err) // rolls back, and retries after a serialization failure
 			http.Error(w, "try again", http.StatusInternalServerError)
 			return
 		}

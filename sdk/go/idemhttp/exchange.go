@@ -84,8 +84,8 @@ func detached(r *http.Request) (ctx context.Context, begin func() bool, end func
 
 // errLeft and errReleased are the handler's status, as an error for the backend.
 var (
-	errLeft     = errors.New("idemhttp: the handler does not say what happened")
-	errReleased = errors.New("idemhttp: the handler did nothing")
+	errLeft     = errors.New("idemhttp: the handler's outcome is unknown")
+	errReleased = errors.New("idemhttp: the key was released")
 )
 
 // handle runs the handler, and judges. A backend whose transaction has to be
@@ -122,7 +122,7 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	}
 	c, lost := x.m.completion(&x.response, x.expires)
 	if len(lost) > 0 {
-		x.m.c.Logger.WarnContext(ctx, "idemhttp: response headers are too long to be stored", "names", lost)
+		x.m.c.Logger.WarnContext(ctx, "idemhttp: response headers are too long to store", "names", lost)
 	}
 	if x.verdict == rejected {
 		return warifu.Completion{}, warifu.Reject(c)
@@ -276,5 +276,5 @@ func (x *exchange) log(p *problem, err error) {
 	} else if p != &unavailable && p != &outcomeUnknown {
 		return
 	}
-	logger.ErrorContext(x.r.Context(), "idemhttp: answered with a problem", "problem", p.slug, "consumer", x.m.c.Consumer, "error", err)
+	logger.ErrorContext(x.r.Context(), "idemhttp: request failed", "problem", p.slug, "consumer", x.m.c.Consumer, "error", err)
 }

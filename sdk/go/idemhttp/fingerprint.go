@@ -20,15 +20,15 @@ const (
 	schemeIDOnly = "http-id-only/v1"
 )
 
-// Fingerprint tells a request that comes again from another one that reuses its
-// key. It covers the method, the path, and what Content makes of the rest.
+// Fingerprint distinguishes a retry from a different request that reuses the key. It
+// covers the method, the path, and the bytes that Content returns.
 type Fingerprint struct {
-	// Scheme names the fingerprint, version included; 1-64 characters. Change it
-	// whenever Content changes: keys that were used before are then refused
-	// unless the consumer accepts digests without a common scheme.
+	// Scheme is the fingerprint's name and version, in 1-64 characters. Change it whenever
+	// Content changes. Retries of earlier requests are then rejected, unless the consumer's
+	// policy sets accept_no_common_scheme.
 	Scheme string
-	// Content returns the bytes that must be the same in every try. Its error
-	// refuses the request with 400 and is told to the client.
+	// Content returns the bytes that must be identical in every retry. If it returns an
+	// error, the response is 400 and includes the error's text.
 	Content func(r *http.Request, body []byte) ([]byte, error)
 }
 
@@ -45,11 +45,10 @@ func IDOnly() Fingerprint {
 	return Fingerprint{Scheme: schemeIDOnly, Content: func(*http.Request, []byte) ([]byte, error) { return nil, nil }}
 }
 
-// JSONContent compares JSON bodies by their canonical form, so that the order of
-// members and the space between them do not matter, and by the fields that scheme
-// selects, where tries differ in others. A body that is not JSON, or ambiguous, is
-// refused; an empty one is only like an empty one. Integers of any size are compared
-// exactly, and a leading byte order mark is ignored.
+// JSONContent compares the query and the canonical form of a JSON body, so member order
+// and whitespace do not matter. It compares only the fields that scheme selects. Invalid or
+// ambiguous JSON is rejected, and an empty body matches only an empty body. Integers of any
+// size are compared exactly, and a leading byte order mark is ignored.
 func JSONContent(scheme *digest.Scheme) Fingerprint {
 	if scheme == nil {
 		return Fingerprint{}
@@ -60,17 +59,18 @@ func JSONContent(scheme *digest.Scheme) Fingerprint {
 		}
 		canonical, err := scheme.CanonicalLossless(jsonptr.TrimBOM(body))
 		if err != nil {
-			return nil, fmt.Errorf("the body: %w", err)
+			return nil, fmt.Errorf("invalid body: %w", err)
 		}
 		return []byte(digest.Key(r.URL.RawQuery, string(canonical))), nil
 	}}
 }
 
-// EventID is the ID under which the store knows a request: look an event up, or
-// forget it, by the key that a client reports. Method and path are empty in
-// [Config.Stripe] mode and for a [Receiver], which had better share no consumer. It
-// is a digest, so that neither keys nor names of accounts are stored, and whatever is
-// put in stays apart.
+// EventID returns the event ID under which a request is stored. Use it to look up or forget
+// the event for a key that a client reports. The ID is a hash, so neither keys nor
+// principals are stored.
+//
+// Pass an empty method and path in [Config.Stripe] mode and for a [Receiver]. Give those two
+// separate consumers, because their IDs can collide.
 func EventID(principal, method, path, key string) string {
 	sum := sha256.Sum256([]byte(digest.Key(principal, method, path, key)))
 	return "http/v1/" + hex.EncodeToString(sum[:])

@@ -72,7 +72,7 @@ func (x *exchange) principal() (string, *problem) {
 	r.Body = http.NoBody
 	principal, err := x.m.c.Principal(r)
 	if err != nil || principal == "" {
-		x.m.c.Logger.WarnContext(r.Context(), "idemhttp: a request without a principal", "error", err)
+		x.m.c.Logger.WarnContext(r.Context(), "idemhttp: request has no principal", "error", err)
 		return "", &callerUnknown
 	}
 	return principal, nil

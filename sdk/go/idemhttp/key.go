@@ -13,18 +13,18 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
-// Errors of an [Extractor].
+// Errors that an [Extractor] returns.
 var (
-	// ErrNoKey: the request has no key where it should be.
+	// ErrNoKey means that the request has no idempotency key.
 	ErrNoKey = errors.New("no idempotency key")
-	// ErrInvalidKey: it has one that breaks the published format.
+	// ErrInvalidKey means that the request's idempotency key is malformed.
 	ErrInvalidKey = errors.New("invalid idempotency key")
 )
 
 // keyBytesMax bounds a key, and each part of a composite one.
 const keyBytesMax = 255
 
-// Extractor finds the key in a request. Make one with [Header], [JSONPointer],
+// Extractor finds the idempotency key in a request. Create one with [Header], [JSONPointer],
 // [Composite] or [ExtractFunc].
 type Extractor struct {
 	extract   func(r *http.Request, body []byte) (string, error)
@@ -33,13 +33,13 @@ type Extractor struct {
 	err       error  // what was wrong with its arguments; New reports it
 }
 
-// Header takes the key from a header: a structured-field String ("8e03…" with its
-// quotes) or the same characters bare, which are the same key. 1-255 printable
-// ASCII characters, one header line, no parameters.
+// Header reads the key from a header, which must occur once. The key is 1-255 printable
+// ASCII characters. It may be bare, or quoted as a structured-field string without
+// parameters. Both forms are the same key.
 func Header(name string) Extractor {
 	e := Extractor{header: http.CanonicalHeaderKey(name)}
 	if !isToken(name) {
-		e.err = fmt.Errorf("header %q is no header name", name)
+		e.err = fmt.Errorf("invalid header name %q", name)
 	}
 	e.extract = func(r *http.Request, _ []byte) (string, error) {
 		switch values := r.Header.Values(name); len(values) {
@@ -48,16 +48,16 @@ func Header(name string) Extractor {
 		case 1:
 			return parseKey(values[0])
 		default:
-			return "", fmt.Errorf("%w: header %s came %d times", ErrInvalidKey, e.header, len(values))
+			return "", fmt.Errorf("%w: header %s occurs %d times", ErrInvalidKey, e.header, len(values))
 		}
 	}
 	return e
 }
 
-// JSONPointer takes the key from a member of the JSON body, by RFC 6901 ("/id",
-// "/order/number"): a string of 1-255 bytes without control characters, or an
-// integer, whose digits are the key. A name on the way that occurs twice makes the
-// request invalid, since it would mean what each reader makes of it.
+// JSONPointer reads the key from the JSON body at an RFC 6901 pointer, such as "/id" or
+// "/order/number". The value must be an integer, or a string of 1-255 bytes without control
+// characters. If a member on the pointer's path occurs twice, the request is rejected,
+// because parsers disagree on which value applies.
 func JSONPointer(pointer string) Extractor {
 	path, err := jsonptr.Parse(pointer)
 	return Extractor{needsBody: true, err: err, extract: func(_ *http.Request, body []byte) (string, error) {
@@ -76,9 +76,8 @@ func JSONPointer(pointer string) Extractor {
 	}}
 }
 
-// Composite makes one key of several, in order. All have to be there: a request
-// without one of them has no key. They are joined with their lengths, so that "ab"
-// and "c" are not "a" and "bc".
+// Composite combines several keys into one, in order. A request that lacks any part has
+// no key. The parts are length-prefixed, so ("ab", "c") differs from ("a", "bc").
 func Composite(parts ...Extractor) Extractor {
 	e := Extractor{}
 	if len(parts) == 0 {
@@ -102,9 +101,8 @@ func Composite(parts ...Extractor) Extractor {
 	return e
 }
 
-// ExtractFunc takes the key by a function of the caller's, which returns errors
-// that match [ErrNoKey] or [ErrInvalidKey], and never an empty key. Their text is
-// told to the client.
+// ExtractFunc reads the key with a custom function. Its errors should match [ErrNoKey] or
+// [ErrInvalidKey], and their text is sent to the client. An empty key counts as ErrNoKey.
 func ExtractFunc(f func(r *http.Request, body []byte) (string, error)) Extractor {
 	e := Extractor{needsBody: true}
 	if f == nil {
@@ -124,7 +122,7 @@ func (e *Extractor) unset() bool { return e.err == nil && e.extract == nil }
 
 func (e *Extractor) check() error {
 	if e.unset() {
-		return errors.New("the zero Extractor finds no key")
+		return errors.New("the Extractor is not set; use Header, JSONPointer, Composite or ExtractFunc")
 	}
 	return e.err
 }
@@ -135,7 +133,7 @@ func parseKey(value string) (string, error) {
 	if strings.HasPrefix(key, `"`) {
 		inner, ok := unquote(key)
 		if !ok {
-			return "", fmt.Errorf("%w: the quoted value is not one structured-field string", ErrInvalidKey)
+			return "", fmt.Errorf("%w: the quoted value is not a valid structured-field string", ErrInvalidKey)
 		}
 		key = inner
 	}

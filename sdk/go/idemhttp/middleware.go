@@ -14,8 +14,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Middleware makes handlers idempotent. It is shared by any number of them, and
-// safe for concurrent use.
+// Middleware makes handlers idempotent. It can wrap any number of handlers, and is safe
+// for concurrent use.
 type Middleware struct {
 	c           Config
 	allow, deny []string
@@ -25,7 +25,7 @@ type Middleware struct {
 	errorLog    *slog.Logger // for what only the developer can fix
 }
 
-// New checks the configuration and reports all that is wrong with it.
+// New returns a Middleware, or an error that lists every invalid setting in c.
 func New(c Config) (*Middleware, error) {
 	if c.Webhook != nil && !c.Key.unset() {
 		return nil, errors.New("idemhttp: Webhook cannot be combined with Key")
@@ -51,7 +51,8 @@ func New(c Config) (*Middleware, error) {
 	return m, nil
 }
 
-// Wrap returns next under idempotency keys.
+// Wrap returns a handler that runs next once per idempotency key, and replays the stored
+// response to retries.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(m.c.Methods, r.Method) {
@@ -130,7 +131,7 @@ func keyProblem(err error) *problem {
 }
 
 // errBodyBroken: the body ended early, or its encoding is wrong.
-var errBodyBroken = errors.New("it did not arrive whole")
+var errBodyBroken = errors.New("the body is incomplete")
 
 // errBodyRead: another middleware read the body and left nothing; its fingerprint
 // would be the same for every request.
@@ -142,7 +143,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 		return []byte{}, nil, nil
 	}
 	if r.ContentLength > limit {
-		return nil, &bodyTooLarge, fmt.Errorf("at most %d bytes", limit)
+		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	var tooLarge *http.MaxBytesError
@@ -153,7 +154,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 			// only if w is not wrapped.
 			w.Header().Set("Connection", "close")
 		}
-		return nil, &bodyTooLarge, fmt.Errorf("at most %d bytes", limit)
+		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
 	case errors.Is(err, http.ErrBodyReadAfterClose):
 		return nil, &internal, errBodyRead
 	case err != nil: // what it says is about the connection

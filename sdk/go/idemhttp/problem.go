@@ -41,25 +41,25 @@ var (
 		stripeType: "invalid_request_error", stripeCode: "idempotency_key_invalid"}
 	bodyInvalid = problem{slug: "body-invalid", status: http.StatusBadRequest, title: "The body could not be read.",
 		stripeType: "invalid_request_error", stripeCode: "body_invalid"}
-	bodyTooLarge = problem{slug: "body-too-large", status: http.StatusRequestEntityTooLarge, title: "The body is larger than this service takes.",
+	bodyTooLarge = problem{slug: "body-too-large", status: http.StatusRequestEntityTooLarge, title: "The request body is too large.",
 		stripeType: "invalid_request_error", stripeCode: "body_too_large"}
-	callerUnknown = problem{slug: "caller-unknown", status: http.StatusForbidden, title: "It is not known whose request this is.",
+	callerUnknown = problem{slug: "caller-unknown", status: http.StatusForbidden, title: "The caller could not be identified.",
 		stripeType: "invalid_request_error", stripeCode: "caller_unknown"}
 	keyReused = problem{slug: "key-reused", status: http.StatusUnprocessableEntity, title: "The idempotency key was used for another request.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_key_reused"}
-	inFlight = problem{slug: "in-flight", status: http.StatusConflict, title: "A request with this key is being handled.",
+	inFlight = problem{slug: "in-flight", status: http.StatusConflict, title: "A request with this key is in progress.",
 		again: soon, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_use"}
-	inDoubt = problem{slug: "in-doubt", status: http.StatusConflict, title: "It is not known whether an earlier request with this key had its effect.",
+	inDoubt = problem{slug: "in-doubt", status: http.StatusConflict, title: "The outcome of an earlier request with this key is unknown.",
 		again: later, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_doubt"}
-	tooOld = problem{slug: "too-old", status: http.StatusGone, title: "The request is older than what is remembered.",
+	tooOld = problem{slug: "too-old", status: http.StatusGone, title: "The request is too old to deduplicate.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_key_too_old"}
-	responseGone = problem{slug: "response-gone", status: http.StatusGone, title: "The request was handled; its response is not kept any more.",
+	responseGone = problem{slug: "response-gone", status: http.StatusGone, title: "The request was processed, but its response is not stored.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_response_gone"}
-	outcomeUnknown = problem{slug: "outcome-unknown", status: http.StatusServiceUnavailable, title: "The request ran, and its outcome could not be stored.",
+	outcomeUnknown = problem{slug: "outcome-unknown", status: http.StatusServiceUnavailable, title: "The request ran, but its outcome could not be stored.",
 		again: soon, stripeType: "api_error", stripeCode: "idempotency_outcome_unknown"}
-	unavailable = problem{slug: "unavailable", status: http.StatusServiceUnavailable, title: "The request was not handled, because the key could not be checked.",
+	unavailable = problem{slug: "unavailable", status: http.StatusServiceUnavailable, title: "The request did not run because its key could not be checked.",
 		again: soon, stripeType: "api_error", stripeCode: "idempotency_unavailable"}
-	internal = problem{slug: "internal", status: http.StatusInternalServerError, title: "The request was not handled, because the key could not be checked.",
+	internal = problem{slug: "internal", status: http.StatusInternalServerError, title: "The request did not run because its key could not be checked.",
 		stripeType: "api_error", stripeCode: "idempotency_internal"}
 )
 

@@ -7,40 +7,41 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Transactional is a Backend that stores the response in the handler's own
-// transaction, so that effect and response are one: both are there, or neither. T
-// is the transaction, such as pgx.Tx or *sql.Tx, which the handler takes from its
-// context with [Tx]. A response that is not to be stored ([Release], 5xx) rolls
-// the transaction back.
+// Transactional is a Backend that stores the response in the handler's own database
+// transaction, so the handler's writes and the response commit atomically. T is the
+// transaction type, such as pgx.Tx or *sql.Tx. The handler gets the transaction from
+// [Tx]. A response that is not stored (after [Release], or a 5xx by default) rolls the
+// transaction back.
 //
-// A 4xx is stored as a refusal, with all that the handler wrote to the transaction
-// before, unless Apply undoes it, as an inbox with UndoRejected does.
+// A final 4xx is stored as a rejection. The handler's earlier writes commit with it,
+// unless Apply undoes them, as an inbox with UndoRejected does.
 type Transactional[T any] struct {
-	// Apply begins a transaction, has run act in it unless the event was applied
-	// before, and commits what run returned together with the record of the event,
-	// as package inbox does. When run fails it rolls back. It may call run again,
-	// after a serialization failure for one.
+	// Apply starts a transaction and calls run, unless the event was already applied. It
+	// commits run's result together with the event's record, as package inbox does, or
+	// rolls back if run fails. It may call run again, for example after a serialization
+	// failure.
 	Apply func(ctx context.Context, e warifu.Event, run func(ctx context.Context, tx T) (warifu.Completion, error)) (warifu.Result, error)
-	// Retention is how long records are kept, for the expiry header. Default: none.
+	// Retention is how long records are kept. It is used only for the Idempotency-Expires
+	// header, which is omitted by default.
 	Retention time.Duration
 }
 
 type txKey struct{}
 
-// Do implements [Backend]. Options are those of the service, and mean nothing here.
+// Do implements [Backend]. It ignores claim options, which apply only to a Warifu server.
 func (t *Transactional[T]) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, _ ...warifu.ClaimOption) (warifu.Result, error) {
 	return t.Apply(ctx, e, func(ctx context.Context, tx T) (warifu.Completion, error) {
 		return handler(context.WithValue(ctx, txKey{}, tx), warifu.Grant{Consumer: e.Consumer, EventID: e.ID})
 	})
 }
 
-// Policy tells how long events are remembered.
+// Policy returns a policy with the configured Retention.
 func (t *Transactional[T]) Policy(_ context.Context, consumer string) (warifu.Policy, error) {
 	return warifu.Policy{Consumer: consumer, Retention: t.Retention}, nil
 }
 
-// Tx returns the transaction of the request whose context ctx is; false when its
-// backend has none, or another type of it.
+// Tx returns the request's transaction from its context. It returns false if the backend
+// has no transaction of type T.
 func Tx[T any](ctx context.Context) (T, bool) {
 	tx, ok := ctx.Value(txKey{}).(T)
 	return tx, ok

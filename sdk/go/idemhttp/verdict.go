@@ -9,29 +9,28 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// ServerErrors says what becomes of a key whose handler answered 5xx.
+// ServerErrors selects what happens to a key when its handler responds with 5xx.
 type ServerErrors uint8
 
-// What 5xx means for the key.
+// The values of [Config.ServerErrors].
 const (
-	// DefaultServerErrors: LeaveServerErrors, and ReplayServerErrors in Stripe mode.
+	// DefaultServerErrors means LeaveServerErrors, or ReplayServerErrors in Stripe mode.
 	DefaultServerErrors ServerErrors = iota
-	// LeaveServerErrors: nobody knows how far the handler came, so the key is left
-	// as it is: until its lease is over the next tries see 409, and then the
-	// consumer's policy decides (run again, or in doubt).
+	// LeaveServerErrors treats the outcome as unknown. Retries get 409 until the lease
+	// expires. The consumer's policy then runs the request again or puts it in doubt.
 	LeaveServerErrors
-	// ReleaseServerErrors: a handler that answers 5xx has done nothing, and the
-	// next try runs at once. Only for handlers of which that is true, such as
-	// those over a transaction that is rolled back.
+	// ReleaseServerErrors releases the key, so the next retry runs the handler. Use it only
+	// if a handler that responds with 5xx has had no effect, for example because its
+	// transaction was rolled back.
 	ReleaseServerErrors
-	// ReplayServerErrors: 5xx are stored and replayed like any response, for as
-	// long as the key is remembered, as Stripe's first API does.
+	// ReplayServerErrors stores a 5xx response and replays it until the record expires,
+	// as Stripe's v1 API does.
 	ReplayServerErrors
 )
 
 var serverErrorsNames = [...]string{"DEFAULT", "LEAVE", "RELEASE", "REPLAY"}
 
-// String names the policy.
+// String returns the value's name, such as "LEAVE".
 func (s ServerErrors) String() string {
 	if int(s) < len(serverErrorsNames) {
 		return serverErrorsNames[s]
@@ -93,11 +92,10 @@ func scopeOf(ctx context.Context) *scope {
 	return s
 }
 
-// Release gives the key of the request back, whose context ctx is: the handler
-// says that nothing has happened, whatever it answers, and the next try runs. For
-// input that was found invalid before anything began, which is not to be
-// remembered, and for 5xx of which the handler knows better than the policy. It
-// reports whether ctx is of a request under a key.
+// Release reports that the handler had no effect. The key is released whatever the
+// response's status, and the next retry runs the handler. Use it for a validation error
+// that should not be replayed, or for a 5xx that is known to be safe to retry. It returns
+// false if ctx does not belong to a request with an idempotency key.
 func Release(ctx context.Context) bool {
 	s, ok := ctx.Value(scopeKey{}).(*scope)
 	if ok {
@@ -106,11 +104,10 @@ func Release(ctx context.Context) bool {
 	return ok
 }
 
-// Fail tells why the handler of the request failed whose context ctx is, beside
-// what it answers: nobody knows what happened, and the response is not stored,
-// whatever its status. A [Transactional] backend goes by the error: it runs a
-// transaction again that the database wants run again, unless the response has been
-// flushed. It reports whether ctx is of a request under a key.
+// Fail reports that the handler failed with err and that the outcome is unknown. The
+// response is not stored, whatever its status. A [Transactional] backend receives err, and
+// can retry the transaction after a serialization failure unless the response was flushed.
+// Fail returns false if ctx does not belong to a request with an idempotency key.
 func Fail(ctx context.Context, err error) bool {
 	s, ok := ctx.Value(scopeKey{}).(*scope)
 	if ok && err != nil {
@@ -119,8 +116,8 @@ func Fail(ctx context.Context, err error) bool {
 	return ok
 }
 
-// Grant returns the grant under which the request runs, with its fence; false when
-// ctx is not of a request under a key.
+// Grant returns the request's grant, which includes the fencing token. It returns false
+// if ctx does not belong to a request with an idempotency key.
 func Grant(ctx context.Context) (warifu.Grant, bool) {
 	s, ok := ctx.Value(scopeKey{}).(*scope)
 	if !ok {

@@ -18,38 +18,40 @@ import (
 // attempt had. Later attempts will differ too.
 const metaBodyVaries = "http-body-varies"
 
-// Delivery is one webhook, or another message that is posted until it is accepted.
+// Delivery is a webhook request, or any other message that is resent until it is accepted.
 type Delivery struct {
-	// ID is the sender's, Sender who sent it.
+	// ID is the ID that the sender assigned. Sender identifies the sender.
 	ID, Sender string
 	Header     http.Header
 	Body       []byte
-	// Grant has the fence.
+	// Grant includes the fencing token.
 	Grant warifu.Grant
 }
 
-// ReceiverConfig is what NewReceiver takes. All but the defaults is required.
+// ReceiverConfig configures a [Receiver]. Backend, Consumer and Handle are required, and so
+// is either Webhook or both Sender and ID.
 type ReceiverConfig struct {
 	Backend Backend
-	// Consumer is the receiver's name in Warifu.
+	// Consumer is the receiver's consumer name in Warifu.
 	Consumer string
-	// Sender checks who sent the request, by its signature for one, and names the
-	// sender: IDs of different senders are different events. An error, or an empty
-	// name, is answered 403; its text goes to the log.
+	// Sender authenticates the request, for example by its signature, and returns the
+	// sender's name. Each sender's IDs are deduplicated separately. If it returns an error or
+	// an empty name, the response is 403 and the error is logged.
 	Sender func(r *http.Request, body []byte) (string, error)
-	// ID finds the delivery's ID, the same on every redelivery.
+	// ID extracts the delivery's ID, which must be the same on every redelivery.
 	ID Extractor
 	// Webhook replaces Sender and ID with a preset, such as [StripeWebhook].
 	Webhook *Webhook
-	// Handle acts on a delivery, with the meaning of errors that [warifu.Handler]
-	// has: nil and warifu.Reject are accepted, now and when it comes again;
-	// warifu.Retryable runs again; anything else is left to the consumer's policy.
+	// Handle processes a delivery. Its errors mean the same as those of a [warifu.Handler].
+	// After nil or warifu.Reject, the delivery and its redeliveries are accepted. After
+	// warifu.Retryable, a redelivery runs Handle again. After any other error, the consumer's
+	// policy applies when the lease expires.
 	Handle func(ctx context.Context, d Delivery) error
 
-	// Fingerprint is what must be the same in every delivery: choose one without
-	// fields that count or date the tries, or [IDOnly], which a Webhook uses. By default
-	// the body may change until a delivery is accepted. If the first body was accepted,
-	// another one under its ID is rejected as a different event.
+	// Fingerprint defines what must be identical in every redelivery. Exclude attempt
+	// counters and timestamps, or use [IDOnly], as a Webhook does. By default the body may
+	// change until a delivery is accepted. If the first body was accepted, another body with
+	// the same ID is rejected as a different event.
 	Fingerprint Fingerprint
 	// RequestBytesMax, ProblemBase, Logger and Lease are as in [Config].
 	RequestBytesMax int64
@@ -58,17 +60,17 @@ type ReceiverConfig struct {
 	Lease           time.Duration
 }
 
-// Receiver answers deliveries: 200 with {"id":…,"accepted":true} when the sender
-// may stop, for the first one and each repetition alike, and a problem with the
-// same ID and "accepted":false when it is to try again or to look into it. Senders
-// check it with [Accepted].
+// Receiver is an HTTP handler that deduplicates webhook deliveries. It responds to an
+// accepted delivery and to its duplicates with 200 and {"id":…,"accepted":true}. Otherwise
+// it sends a problem response with the ID and "accepted":false. Senders can check the
+// response with [Accepted].
 type Receiver struct {
 	c        ReceiverConfig
 	relaxed  bool         // the default fingerprint is in use
 	errorLog *slog.Logger // for what only the developer can fix
 }
 
-// NewReceiver checks the configuration and reports all that is wrong with it.
+// NewReceiver returns a Receiver, or an error that lists the invalid settings in c.
 func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	v := &Receiver{errorLog: or(c.Logger, slog.Default())}
 	if c.Webhook != nil {
@@ -95,7 +97,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 		c.Fingerprint, c.RequestBytesMax, c.ProblemBase, c.Logger = filled.Fingerprint, filled.RequestBytesMax, filled.ProblemBase, filled.Logger
 	}
 	if c.Sender == nil {
-		err = errors.Join(err, errors.New("a Sender is missing: IDs of different senders must stay apart"))
+		err = errors.Join(err, errors.New("a Sender function is missing: it is required to scope IDs to each sender"))
 	}
 	if idErr := c.ID.check(); idErr != nil {
 		err = errors.Join(err, fmt.Errorf("ID: %w", idErr))
@@ -110,7 +112,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	return v, nil
 }
 
-// ServeHTTP takes one delivery.
+// ServeHTTP handles one delivery.
 func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
@@ -166,7 +168,7 @@ func (v *Receiver) logFailure(ctx context.Context, p *problem, err error) {
 	if p == &internal {
 		logger = v.errorLog
 	}
-	logger.WarnContext(ctx, "idemhttp: a delivery was not accepted", "consumer", v.c.Consumer, "problem", p.slug, "error", err)
+	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", v.c.Consumer, "problem", p.slug, "error", err)
 }
 
 // read finds out which delivery it is.
@@ -179,7 +181,7 @@ func (v *Receiver) read(w http.ResponseWriter, r *http.Request) (Delivery, warif
 	}
 	d.Body = body
 	if d.Sender, err = v.c.Sender(r, body); err != nil || d.Sender == "" {
-		v.c.Logger.WarnContext(r.Context(), "idemhttp: a delivery without a sender", "error", err)
+		v.c.Logger.WarnContext(r.Context(), "idemhttp: webhook sender could not be identified", "error", err)
 		return d, none, &callerUnknown, nil
 	}
 	if d.ID, err = v.c.ID.extract(r, body); err != nil {
@@ -221,9 +223,9 @@ func writeAccepted(w http.ResponseWriter, id string) {
 	writeWhole(w, http.StatusOK, body)
 }
 
-// ErrNoProof is of a response that says nothing about the delivery that can be relied on.
-// Send it again.
-var ErrNoProof = errors.New("the response is no proof that the delivery was accepted")
+// ErrNoProof means that a response does not show whether the delivery was accepted. Send
+// the delivery again.
+var ErrNoProof = errors.New("the response does not confirm the delivery")
 
 // answerBytesMax bounds what Accepted reads.
 const answerBytesMax = 64 << 10
@@ -234,20 +236,20 @@ var (
 	pathAccepted = []string{"accepted"}
 )
 
-// Accepted reports whether a response proves that the delivery with this ID was
-// accepted, so that its sender may stop. Only a 2xx whose JSON body names the same
-// ID as a string and has "accepted" as the boolean true is proof: a status alone,
-// "true", 1, or the answer to another delivery are none. False without an error is
-// the receiver's own word that it has not accepted; after [ErrNoProof] nothing is
-// known. In both cases the delivery is sent again. It reads the body, and leaves
-// closing it to its caller.
+// Accepted reports whether resp confirms the delivery with this ID, so that the sender can
+// stop retrying. That requires a 2xx status and a JSON body in which "id" is this ID, as a
+// string, and "accepted" is the boolean true.
+//
+// It returns false and no error if the receiver reported that it did not accept the
+// delivery. For any other response, the error matches [ErrNoProof]. In both cases, send the
+// delivery again. Accepted reads the body but does not close it.
 func Accepted(resp *http.Response, id string) (bool, error) {
 	body, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax+1))
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("%w: read: %w", ErrNoProof, err)
+		return false, fmt.Errorf("%w: read the body: %w", ErrNoProof, err)
 	case len(body) > answerBytesMax:
-		return false, fmt.Errorf("%w: it is longer than %d bytes", ErrNoProof, answerBytesMax)
+		return false, fmt.Errorf("%w: the body exceeds %d bytes", ErrNoProof, answerBytesMax)
 	case id == "":
 		return false, fmt.Errorf("%w: the delivery has no ID", ErrNoProof)
 	}
@@ -256,7 +258,7 @@ func Accepted(resp *http.Response, id string) (bool, error) {
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)
 	}
 	if text, ok := about.(string); !ok || text != id {
-		return false, fmt.Errorf("%w: status %d, and the ID is not the delivery's", ErrNoProof, resp.StatusCode)
+		return false, fmt.Errorf("%w: status %d: id is missing or does not match the delivery", ErrNoProof, resp.StatusCode)
 	}
 	said, _, err := jsonptr.Lookup(body, pathAccepted)
 	accepted, ok := said.(bool)
@@ -264,9 +266,9 @@ func Accepted(resp *http.Response, id string) (bool, error) {
 	case err != nil:
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)
 	case !ok:
-		return false, fmt.Errorf("%w: status %d, and accepted is not a boolean", ErrNoProof, resp.StatusCode)
+		return false, fmt.Errorf("%w: status %d: accepted is missing or not a boolean", ErrNoProof, resp.StatusCode)
 	case accepted && (resp.StatusCode < 200 || resp.StatusCode > 299):
-		return false, fmt.Errorf("%w: accepted, with status %d", ErrNoProof, resp.StatusCode)
+		return false, fmt.Errorf("%w: accepted is true, but status %d is not 2xx", ErrNoProof, resp.StatusCode)
 	}
 	return accepted, nil
 }

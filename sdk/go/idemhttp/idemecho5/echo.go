@@ -17,7 +17,7 @@ type output struct{ http.ResponseWriter }
 func (w *output) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // Middleware runs the rest of the chain under m. If the chain returns an error,
-// Middleware calls Echo's HTTPErrorHandler, so that m judges and stores the real response.
+// Middleware calls Echo's HTTPErrorHandler, so that m sees and stores the real response.
 // It then returns the error for outer middleware to log. Middleware that translates
 // errors must therefore come after this one.
 //

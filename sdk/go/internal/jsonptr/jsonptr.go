@@ -13,8 +13,8 @@ import (
 
 // Why a body has no answer to a pointer.
 var (
-	errNotJSON = errors.New("the body is not one JSON text")
-	errTwice   = errors.New("a name occurs twice in the body")
+	errNotJSON = errors.New("the body is not valid JSON")
+	errTwice   = errors.New("duplicate JSON member")
 )
 
 // Parse reads a JSON pointer (RFC 6901).

@@ -93,7 +93,7 @@ export class Exchange<R> {
     } catch (e) {
       error = e;
     }
-    this.s.logger.warn("warifu: a request without a principal", { consumer: this.s.consumer, error });
+    this.s.logger.warn("warifu: request has no principal", { consumer: this.s.consumer, error });
     return "";
   }
 
@@ -161,7 +161,7 @@ export class Exchange<R> {
       // A response that has been sent already cannot be taken back.
       if (!host.repeats || this.last.response?.streaming !== false) throw left(undefined);
     } else if (!begin()) {
-      throw retryable(host.client.reason ?? new Error("the client has left"));
+      throw retryable(host.client.reason ?? new Error("client disconnected"));
     }
     const run = new Run(grant, signal);
     const last: LastRun = { run, judgement: "LEFT" };
@@ -176,11 +176,11 @@ export class Exchange<R> {
     }
     last.response = response;
     last.judgement = run.judge(response.status, this.s);
-    if (last.judgement === "RELEASED") throw retryable(new Error("warifu: the handler did nothing"));
+    if (last.judgement === "RELEASED") throw retryable(new Error("warifu: the key was released"));
     if (last.judgement === "LEFT") throw left(run.failed?.error);
     const { completion, left: lost } = completionOf(this.s, response, this.expires);
     if (lost.length > 0) {
-      this.s.logger.warn("warifu: response headers are too long to be stored", { consumer: this.s.consumer, names: lost });
+      this.s.logger.warn("warifu: response headers are too long to store", { consumer: this.s.consumer, names: lost });
     }
     if (last.judgement === "REJECTED") throw reject(completion);
     return completion;
@@ -288,7 +288,7 @@ export class Exchange<R> {
 /** The error for the backend of a handler that does not say what happened. A verdict within it would be another event's. */
 function left(cause: unknown): Error {
   const why = cause === undefined || verdictOf(cause) !== undefined ? {} : { cause };
-  return new Error("warifu: the handler does not say what happened", why);
+  return new Error("warifu: the handler's outcome is unknown", why);
 }
 
 function setExpires(headers: HeaderLines, at: Date | undefined): void {

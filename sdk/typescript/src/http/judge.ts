@@ -3,16 +3,13 @@
 import type { Grant, WarifuEvent } from "../event.js";
 
 /**
- * What becomes of a key whose handler answered 5xx.
+ * What happens to a key when its handler responds with 5xx.
  *
- * - LEAVE: nobody knows how far the handler came, so the key is left as it is: until its
- *   lease is over the next tries see 409, and then the consumer's policy decides (run
- *   again, or in doubt).
- * - RELEASE: a handler that answers 5xx has done nothing, and the next try runs at once.
- *   Only for handlers of which that is true, such as those over a transaction that is
- *   rolled back.
- * - REPLAY: 5xx are stored and replayed like any response, for as long as the key is
- *   remembered, as Stripe's first API does.
+ * - LEAVE treats the outcome as unknown. Retries get 409 until the lease expires. The
+ *   consumer's policy then runs the request again or puts it in doubt.
+ * - RELEASE releases the key, so the next retry runs the handler. Use it only if a handler
+ *   that responds with 5xx has had no effect, for example because its transaction was rolled back.
+ * - REPLAY stores the response and replays it until the record expires, as Stripe's v1 API does.
  */
 export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
 
@@ -78,10 +75,10 @@ export function holds(request: object, event: WarifuEvent): boolean {
 }
 
 /**
- * Gives the key of the request back: the handler says that nothing has happened, whatever
- * it answers, and the next try runs. For input that was found invalid before anything
- * began, which is not to be remembered, and for 5xx of which the handler knows better
- * than the policy. False when the request runs under no key.
+ * Reports that the handler had no effect. The key is released whatever the response's status,
+ * and the next retry runs the handler. Use it for a validation error that should not be
+ * replayed, or for a 5xx that is known to be safe to retry. Returns false if the request has
+ * no idempotency key.
  */
 export function release(request: object): boolean {
   const run = runs.get(request);
@@ -90,9 +87,8 @@ export function release(request: object): boolean {
 }
 
 /**
- * Tells why the handler of the request failed, beside what it answers: nobody knows what
- * happened, and the response is not stored, whatever its status. False when the request
- * runs under no key.
+ * Reports that the handler failed and that the outcome is unknown. The response is not stored,
+ * whatever its status. Returns false if the request has no idempotency key.
  */
 export function fail(request: object, error: unknown): boolean {
   const run = runs.get(request);
@@ -100,14 +96,14 @@ export function fail(request: object, error: unknown): boolean {
   return run !== undefined;
 }
 
-/** The grant under which the request runs, with its fence; undefined when it runs under no key. */
+/** Returns the request's grant, which includes the fencing token, or undefined if the request has no idempotency key. */
 export function grantOf(request: object): Grant | undefined {
   return runs.get(request)?.grant;
 }
 
 /**
- * Aborted when the lease under which the request runs is lost: its handler must then
- * change nothing more. Undefined when the request runs under no key.
+ * Returns a signal that aborts when the request's lease is lost. The handler must then stop
+ * making changes. Returns undefined if the request has no idempotency key.
  */
 export function signalOf(request: object): AbortSignal | undefined {
   return runs.get(request)?.signal;

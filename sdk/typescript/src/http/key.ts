@@ -8,33 +8,33 @@ import { lookUp, parsePointer } from "./pointer.js";
 /** Bounds a key, and each part of a composite one, in bytes. */
 const keyBytesMax = 255;
 
-/** What of a request has to do with its key, whatever the framework. */
+/** A framework-independent view of a request. */
 export interface RequestView {
   readonly method: string;
-  /** The target of the request line as the client wrote it: "/orders?dry_run=1". */
+  /** The request target as the client sent it, such as "/orders?dry_run=1". */
   readonly target: string;
-  /** The lines of a header. */
+  /** Returns a header's values, one for each time it occurs. */
   lines(name: string): readonly string[];
-  /** Lines cannot be told from a list in one line, as in fetch's Headers. */
+  /** True if repeated headers are joined with commas, as in fetch's `Headers`. */
   readonly joinsLines: boolean;
 }
 
-/** The key, or why there is none; `detail` is told to the client. */
+/** The key, or the reason why there is none. `detail` is sent to the client. */
 export type KeyFound =
   | { readonly found: "KEY"; readonly key: string }
   | { readonly found: "MISSING" | "INVALID"; readonly detail: string };
 
 /**
- * Finds the key in a request. Make one with `headerKey`, `pointerKey`, `compositeKey` or
- * `customKey`. `R` is the framework's request.
+ * Finds the idempotency key in a request. Create one with `headerKey`, `pointerKey`,
+ * `compositeKey` or `customKey`. `R` is the framework's request type.
  */
 export interface KeySource<R> {
   /** Finds the key of a request. */
   readonly extract: (view: RequestView, request: R, body: Uint8Array) => KeyFound | Promise<KeyFound>;
   readonly needsBody: boolean;
-  /** The header whose value is echoed; empty for none. */
+  /** The request header to echo in the response, or an empty string. */
   readonly header: string;
-  /** What was wrong with its arguments; the middleware reports it. */
+  /** Errors in the source's arguments. The middleware throws them when it is created. */
   readonly faults: readonly string[];
 }
 
@@ -47,24 +47,24 @@ function invalid(detail: string): KeyFound {
 }
 
 /**
- * Takes the key from a header: a structured-field String ("8e03…" with its quotes) or the
- * same characters bare, which are the same key. 1-255 printable ASCII characters, one
- * header line, no parameters. In fetch handlers quote a key with a comma: a bare one
- * could be two lines, and is refused.
+ * Reads the key from a header, which must occur once. The key is 1-255 printable ASCII
+ * characters. It may be bare, or quoted as a structured-field string without parameters. Both
+ * forms are the same key. Fetch handlers reject a bare key that contains a comma, because it
+ * looks like a repeated header.
  */
 export function headerKey(name: string): KeySource<unknown> {
   const header = canonicalName(name);
   return {
     needsBody: false,
     header,
-    faults: isToken(name) ? [] : [`header ${JSON.stringify(name)} is no header name`],
+    faults: isToken(name) ? [] : [`invalid header name ${JSON.stringify(name)}`],
     extract: (view) => {
       const [line, ...more] = view.lines(header);
       if (line === undefined) return missing(`: header ${header} is missing`);
-      if (more.length > 0) return invalid(`: header ${header} came ${String(more.length + 1)} times`);
+      if (more.length > 0) return invalid(`: header ${header} occurs ${String(more.length + 1)} times`);
       const found = parseKey(line);
       if (found.found === "KEY" && view.joinsLines && line.includes(",") && !line.trimStart().startsWith('"')) {
-        return invalid(`: header ${header} may have come several times; quote a key that has a comma`);
+        return invalid(`: header ${header} may be repeated; quote a key that contains a comma`);
       }
       return found;
     },
@@ -76,7 +76,7 @@ export function parseKey(value: string): KeyFound {
   let key = value.replace(/^[ \t]+|[ \t]+$/g, "");
   if (key.startsWith('"')) {
     // A structured-field String (RFC 9651, 3.3.3) and nothing after it.
-    if (!/^"(?:[^"\\]|\\["\\])*"$/s.test(key)) return invalid(": the quoted value is not one structured-field string");
+    if (!/^"(?:[^"\\]|\\["\\])*"$/s.test(key)) return invalid(": the quoted value is not a valid structured-field string");
     key = key.slice(1, -1).replace(/\\(["\\])/g, "$1");
   }
   if (!/^[ -~]+$/.test(key) || key.length > keyBytesMax) {
@@ -86,9 +86,9 @@ export function parseKey(value: string): KeyFound {
 }
 
 /**
- * Takes the key from a member of the JSON body, by RFC 6901 ("/id", "/order/number"): a
- * string of 1-255 bytes without control characters, or an integer, whose digits are the
- * key. A name on the way that occurs twice makes the request invalid.
+ * Reads the key from the JSON body at an RFC 6901 pointer, such as "/id" or "/order/number".
+ * The value must be an integer, or a string of 1-255 bytes without control characters. If a
+ * member on the pointer's path occurs twice, the request is rejected.
  */
 export function pointerKey(pointer: string): KeySource<unknown> {
   const path = parsePointer(pointer);
@@ -119,9 +119,8 @@ function faultOf(value: unknown, text: string): string {
 }
 
 /**
- * Makes one key of several, in order. All have to be there: a request without one of
- * them has no key. They are joined with their lengths, so that "ab" and "c" are not "a"
- * and "bc".
+ * Combines several keys into one, in order. A request that lacks any part has no key. The
+ * parts are length-prefixed, so ("ab", "c") differs from ("a", "bc").
  */
 export function compositeKey<R>(...parts: readonly KeySource<R>[]): KeySource<R> {
   return {
@@ -141,8 +140,8 @@ export function compositeKey<R>(...parts: readonly KeySource<R>[]): KeySource<R>
 }
 
 /**
- * Takes the key by a function of the caller's. Undefined or an empty text is no key;
- * what it throws makes the key invalid, and its message is told to the client.
+ * Reads the key with a custom function. Undefined or an empty string means that the request
+ * has no key. If the function throws, the response is 400 and includes the error's message.
  */
 export function customKey<R>(
   find: (request: R, body: Uint8Array) => string | undefined | Promise<string | undefined>,
@@ -155,7 +154,7 @@ export function customKey<R>(
       try {
         const key = await find(request, body);
         if (key === undefined || key === "") return missing(""); // never a key that all share
-        return wellFormed(key) ? { found: "KEY", key } : invalid(": half of a surrogate pair is no character");
+        return wellFormed(key) ? { found: "KEY", key } : invalid(": it has an unpaired surrogate");
       } catch (error) {
         return { found: "INVALID", detail: messageOf(error) };
       }

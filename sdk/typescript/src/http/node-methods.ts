@@ -21,7 +21,7 @@ type Method<T> = (...args: readonly unknown[]) => T;
 export function methodsOf(response: ServerResponse): Methods {
   const method = (name: string): Method<unknown> => {
     const f: unknown = Reflect.get(response, name);
-    if (typeof f !== "function") throw new TypeError(`a response has no ${name}`);
+    if (typeof f !== "function") throw new TypeError(`response has no ${name} method`);
     return (...args) => Reflect.apply(f, response, args) as unknown; // cast: of any
   };
   return {

@@ -21,7 +21,7 @@ export function sendReply(response: ServerResponse, reply: Reply): void {
 export function clientOf(response: ServerResponse): AbortSignal {
   const client = new AbortController();
   const leave = (): void => {
-    client.abort(new Error("the client has left"));
+    client.abort(new Error("client disconnected"));
   };
   response.once("close", leave); // also behind its end
   const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
@@ -141,11 +141,11 @@ export class NodeCapture {
     const { response, held } = this;
     if (!bodyAllowed(response.statusCode)) return later(done);
     const bytes = typeof chunk === "string" ? Buffer.from(chunk, encoding) : chunk;
-    if (!(bytes instanceof Uint8Array)) throw new TypeError("a response is written in texts and bytes");
+    if (!(bytes instanceof Uint8Array)) throw new TypeError("chunk must be a string or bytes");
     if (bytes.length === 0) return later(done);
     const taken = held.take(bytes);
     if (taken === "EXCESS") {
-      later(done, new Error("more was written than the declared length"));
+      later(done, new Error("response exceeds its Content-Length"));
       return true;
     }
     if (typeof taken !== "string") return this.pass(taken, done);
@@ -195,7 +195,7 @@ export class NodeCapture {
     const [chunk, ...rest] = typeof all[0] === "function" ? [undefined, ...all] : all;
     const done = doneIn(rest);
     if (this.ended) {
-      later(done, new Error("end after end"));
+      later(done, new Error("response already ended"));
       return response;
     }
     if (chunk !== undefined && chunk !== null) this.write(chunk, encodingIn(rest), undefined);
@@ -221,13 +221,13 @@ export class NodeCapture {
     this.gone = true;
     this.giveUp();
     const { socket, httpVersionMajor } = this.response.req;
-    if (httpVersionMajor < 2 && !socket.readableEnded && !socket.errored) this.breakOff(new Error("the connection was ended around the handler"));
+    if (httpVersionMajor < 2 && !socket.readableEnded && !socket.errored) this.breakOff(new Error("server closed the connection"));
     else if (this.held.streaming) this.server.emit("drain"); // who waits for it would wait forever
     return false;
   }
 
   private giveUp(): void {
-    if (this.sourceLost) this.breakOff(new Error("the response's source was closed before its end"));
+    if (this.sourceLost) this.breakOff(new Error("the response's source closed early"));
   }
 
   private breakOff(error: Error): void {

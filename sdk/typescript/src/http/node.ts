@@ -27,7 +27,7 @@ export interface NodeHost {
   readonly reply?: (reply: Reply) => void;
 }
 
-const lost = "the client left before the handler had read the body";
+const lost = "client disconnected before the body was read";
 
 /**
  * Parsers take no body of a client that is gone, and handlers refuse a request without

@@ -27,93 +27,94 @@ export const never: readonly string[] = [
 ]; // prettier-ignore
 
 /**
- * Runs a handler once for an event and keeps what it returned: a client is one. Over the
- * service the consumer's failure policy holds, so that a request is answered 503 or runs
- * unprotected while nobody can be asked. One that knows for how long events are
- * remembered has `policy` too.
+ * Runs a handler once per event and stores its result. A Warifu client is a backend. While
+ * Warifu is unavailable, the consumer's failure policy decides whether a request gets 503 or
+ * runs unprotected.
  */
 export interface Backend extends Doer {
-  /** As a client's `policy`. */
+  /** Returns the consumer's retention, for the Idempotency-Expires header. */
   policy?(consumer: string, options?: { readonly timeoutMs?: number }): Promise<Pick<Policy, "retentionMs">>;
 }
 
-/** `backend`, `consumer` and `principal` are required. `R` is the framework's request. */
+/** The middleware's options. `R` is the framework's request type. */
 export interface IdempotencyOptions<R> {
+  /** Stores keys and responses. */
   readonly backend: Backend;
-  /** The service's name in Warifu, which has the policy. */
+  /** The service's consumer name in Warifu. It selects the policy. */
   readonly consumer: string;
   /**
-   * Names whose request it is, for as long as the account lives: an account's ID, not its
-   * API key or session, so that a key rotated between two tries changes nothing. It is
-   * asked before the body is read, and must not read it. What it throws, and an empty
-   * name, is answered 403; the error goes to the log.
+   * Returns a stable ID of the caller's account. Do not return an API key or session ID,
+   * which can change between retries. It must not read the body. If it throws or returns an
+   * empty string, the response is 403 and the error is logged.
    */
   readonly principal: (request: R) => string | Promise<string>;
-  /** Finds the key. Default: `headerKey("Idempotency-Key")`. */
+  /** Extracts the idempotency key. Default: `headerKey("Idempotency-Key")`. */
   readonly key?: KeySource<R>;
   /**
-   * Lets requests without a key through, unprotected. An invalid key is refused all the
-   * same. Where the key is not in the body, theirs is left alone: it is not read, and
-   * `requestBytesMax` does not hold.
+   * Passes requests without a key to the handler, without deduplication. An invalid key is
+   * still rejected. If `key` does not need the body, the middleware does not read the body of
+   * such a request, and `requestBytesMax` does not apply to it.
    */
   readonly optional?: boolean;
-  /** What needs a key, in capitals; others pass. Default: POST and PATCH; in Stripe's mode POST. */
+  /** The upper-case methods that need a key. Others pass through. Default: POST and PATCH, or only POST in Stripe mode. */
   readonly methods?: readonly string[];
   /**
-   * The path that a key belongs to. Default: that of the request line, whatever a router
-   * took off it. A pattern ("/orders/:id") will not do: the same key on two orders would
-   * be one request. The host is no part of it, so that a try may come by another name:
-   * where hosts are different services, put it in front.
+   * Returns the path that a key is scoped to. The default is the path in the request line,
+   * before a router strips any prefix. Do not return a pattern such as "/orders/:id", because
+   * one key on two orders would count as one request. The default omits the host, so that a
+   * retry can use another hostname. If your hosts are different services, prepend the host.
    */
   readonly path?: (request: R) => string;
   /**
-   * What must be the same in every try. The default is like `rawContent()`, but it ignores
-   * a multipart boundary and the order of form fields.
+   * Defines what must be identical in every retry. The default is like `rawContent()`, but it
+   * ignores a multipart boundary and the order of form fields.
    */
   readonly fingerprint?: Fingerprint<R>;
   /**
-   * When the request was made first, the same in every try, where the request tells (a
-   * UUIDv7 key does): with it requests that are older than what is remembered are
-   * refused. Default: not known.
+   * Returns when the request was first sent, for example from a UUIDv7 key. It must return the
+   * same time for every retry. A request that is too old to deduplicate gets 410. By default
+   * the age is not checked.
    */
   readonly time?: (request: R, key: string) => Date | undefined;
   /**
-   * How long a request waits for another with its key to end before it is answered 409;
-   * at most 30 s. Default: not at all.
+   * How long a request waits for a running request with the same key before it gets 409. The
+   * maximum is 30 s. By default it does not wait.
    */
   readonly waitMs?: number;
-  /** As for a claim: the handler may run longer, since its lease is extended. Default: the consumer's. */
+  /** The lease duration. The handler may run longer, because the lease is extended automatically. Default: the consumer's. */
   readonly leaseMs?: number;
-  /** Bounds the body, which is read into memory; more is answered 413. Default: 1 MiB. */
+  /** Limits the request body, which is read into memory. A larger body gets 413. Default: 1 MiB. */
   readonly requestBytesMax?: number;
   /**
-   * How much of a response is held back and kept, at most 512 KiB. A longer one is sent
-   * as it is made, and stored without its body. Default: 256 KiB. The consumer's own
-   * limit holds beside it.
+   * Limits the response body that is buffered and stored. A larger response is streamed, and
+   * stored without its body. The consumer's result limit also applies. Default: 256 KiB.
+   * Maximum: 512 KiB.
    */
   readonly responseBytesMax?: number;
-  /** What a 5xx of the handler means for the key. Default: LEAVE; in Stripe's mode REPLAY. */
+  /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */
   readonly serverErrors?: ServerErrors;
-  /** Statuses (300-599) that are stored and replayed, whatever the default and `serverErrors` say. */
+  /** Statuses (300-599) that are stored and replayed. They override the default and `serverErrors`. */
   readonly finalStatuses?: readonly number[];
   /** Statuses (300-599) that release the key, in addition to 401, 403, 408, 409, 425 and 429. */
   readonly retryStatuses?: readonly number[];
-  /** Unless empty, the only response headers that are stored. */
+  /** If this is not empty, only these response headers are stored. */
   readonly allowHeaders?: readonly string[];
-  /** Not stored. Cookies, credentials, challenges and what belongs to one connection never are. */
+  /** Response headers not to store. Cookies, credentials, authentication challenges and hop-by-hop headers are never stored. */
   readonly denyHeaders?: readonly string[];
-  /** The header that says "true" on replays, and is on nothing else. Default: Idempotent-Replayed. */
+  /** The header that is set to "true" on replayed responses only. Default: Idempotent-Replayed. */
   readonly replayedHeader?: string;
-  /** What the types of problems begin with. Default: the page of the project that describes them. */
+  /** The URI prefix of problem types. Default: the URL of PROBLEMS.md in Warifu's repository. */
   readonly problemBase?: string;
   /**
-   * Answers as Stripe does: a key belongs to the account alone, another endpoint or
-   * content under it is 400, 5xx are replayed unless `serverErrors` says otherwise, only
-   * POST has keys, problems also carry an "error" member, and Stripe-Should-Retry says
-   * what to do.
+   * Responds as Stripe's API does. A key is scoped to the account only, and reusing it for
+   * another endpoint or content gets 400. By default only POST needs a key, and 5xx responses
+   * are replayed. Problem responses also have an "error" member and a Stripe-Should-Retry header.
    */
   readonly stripe?: boolean;
-  /** Gets what clients are not told; never keys, names or contents. Default: set-up errors go to the console. */
+  /**
+   * Receives errors that are not sent to clients. The middleware does not log keys, principals
+   * or bodies. By default, setup errors go to the console and other messages are discarded.
+   */
   readonly logger?: Logger;
 }
 
@@ -199,17 +200,17 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
   const rules: readonly (readonly [bad: boolean, fault: string])[] = [
     [!hasMethod(o.backend, "do"), "backend is missing"],
     [typeof o.consumer !== "string" || !/^[A-Za-z0-9._/-]{1,128}$/.test(o.consumer), "consumer must be 1-128 characters of [A-Za-z0-9._/-]"],
-    [typeof o.principal !== "function", "principal is missing: keys of different callers must stay apart"],
-    ...s.key.faults.map((fault): readonly [boolean, string] => [true, `the key: ${fault}`]),
+    [typeof o.principal !== "function", "principal is missing: it scopes keys to each caller"],
+    ...s.key.faults.map((fault): readonly [boolean, string] => [true, `key: ${fault}`]),
     ...s.methods
       .filter((m) => !isToken(m) || m !== m.toUpperCase())
-      .map((m): readonly [boolean, string] => [true, `methods: ${JSON.stringify(m)} is no method: they are in capitals`]),
+      .map((m): readonly [boolean, string] => [true, `methods: ${JSON.stringify(m)} is not an upper-case HTTP method`]),
     ...fingerprintFaults(s.fingerprint).map((fault): readonly [boolean, string] => [true, fault]),
     [!within(waitMs, 0, waitMaxMs), "waitMs must be 0-30000"],
     [!within(leaseMs, leaseMinMs, leaseMaxMs), "leaseMs must be 1000-86400000"],
     [!within(s.requestBytesMax, 0, Number.MAX_SAFE_INTEGER), "requestBytesMax must not be negative"],
     [!within(s.responseBytesMax, 0, responseBytesMax), `responseBytesMax must be 0-${String(responseBytesMax)}`],
-    [!["LEAVE", "RELEASE", "REPLAY"].includes(s.serverErrors), "serverErrors: no such policy"],
+    [!["LEAVE", "RELEASE", "REPLAY"].includes(s.serverErrors), "serverErrors must be LEAVE, RELEASE or REPLAY"],
     [
       ![...s.finalStatuses, ...s.retryStatuses].every((status) => Number.isInteger(status) && within(status, 300, 599)),
       "finalStatuses and retryStatuses must be integers within 300-599",
@@ -217,11 +218,11 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
     [s.finalStatuses.some((status) => s.retryStatuses.includes(status)), "a status is in both finalStatuses and retryStatuses"],
     ...headers
       .filter((name) => !isToken(name))
-      .map((name): readonly [boolean, string] => [true, `header ${JSON.stringify(name)} is no header name`]),
+      .map((name): readonly [boolean, string] => [true, `invalid header name ${JSON.stringify(name)}`]),
     ...s.allow
       .filter((name) => never.includes(name))
       .map((name): readonly [boolean, string] => [true, `allowHeaders: ${name} is never stored`]),
-    [/[<> "]/.test(s.problemBase), "problemBase is no URI"],
+    [/[<> "]/.test(s.problemBase), "problemBase must be a URI"],
   ];
   return rules.flatMap(([bad, fault]) => (bad ? [fault] : []));
 }

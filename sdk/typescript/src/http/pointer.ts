@@ -9,8 +9,8 @@ export type Found =
 /** Reads a JSON pointer (RFC 6901); a text says what is wrong with it. */
 export function parsePointer(pointer: string): readonly string[] | string {
   const told = JSON.stringify(pointer);
-  if (!pointer.startsWith("/")) return `JSON pointer ${told} must begin with a slash`;
-  if (/~(?![01])/.test(pointer)) return `JSON pointer ${told}: after ~ comes 0 or 1`;
+  if (!pointer.startsWith("/")) return `JSON pointer ${told} must start with a slash`;
+  if (/~(?![01])/.test(pointer)) return `JSON pointer ${told}: ~ must be followed by 0 or 1`;
   return pointer.slice(1).split("/").map((name) => name.replaceAll("~1", "/").replaceAll("~0", "~"));
 }
 
@@ -25,7 +25,7 @@ export function lookUp(body: Uint8Array, path: readonly string[]): Found {
     text = new TextDecoder("utf-8", { fatal: true }).decode(body); // drops a byte order mark
     JSON.parse(text); // so that what follows need not look for faults
   } catch {
-    return { found: "FAULT", fault: "the body is not one JSON text" };
+    return { found: "FAULT", fault: "the body is not valid JSON" };
   }
   for (const name of path) {
     const inside = member(text.trim(), name);
@@ -52,7 +52,7 @@ function member(text: string, name: string): string | Found {
     }
     const end = afterValue(text, at);
     if (here === name) {
-      if (value !== undefined) return { found: "FAULT", fault: `a name occurs twice in the body: ${JSON.stringify(name)}` };
+      if (value !== undefined) return { found: "FAULT", fault: `duplicate JSON member: ${JSON.stringify(name)}` };
       value = text.slice(at, end);
     }
     at = afterSpace(text, end) + 1; // behind the comma, or the end

@@ -47,8 +47,8 @@ export const problems = {
   keyMissing: problem("key-missing", 400, "The request needs an idempotency key.", [request, "idempotency_key_missing"]),
   keyInvalid: problem("key-invalid", 400, "The idempotency key is not valid.", [request, "idempotency_key_invalid"]),
   bodyInvalid: problem("body-invalid", 400, "The body could not be read.", [request, "body_invalid"]),
-  bodyTooLarge: problem("body-too-large", 413, "The body is larger than this service takes.", [request, "body_too_large"]),
-  callerUnknown: problem("caller-unknown", 403, "It is not known whose request this is.", [request, "caller_unknown"]),
+  bodyTooLarge: problem("body-too-large", 413, "The request body is too large.", [request, "body_too_large"]),
+  callerUnknown: problem("caller-unknown", 403, "The caller could not be identified.", [request, "caller_unknown"]),
   keyReused: problem("key-reused", 422, "The idempotency key was used for another request.", [
     idempotency,
     "idempotency_key_reused",
@@ -56,40 +56,40 @@ export const problems = {
   inFlight: problem(
     "in-flight",
     409,
-    "A request with this key is being handled.",
+    "A request with this key is in progress.",
     [idempotency, "idempotency_key_in_use"],
     soonMs,
   ),
   inDoubt: problem(
     "in-doubt",
     409,
-    "It is not known whether an earlier request with this key had its effect.",
+    "The outcome of an earlier request with this key is unknown.",
     [idempotency, "idempotency_key_in_doubt"],
     laterMs,
   ),
-  tooOld: problem("too-old", 410, "The request is older than what is remembered.", [
+  tooOld: problem("too-old", 410, "The request is too old to deduplicate.", [
     idempotency,
     "idempotency_key_too_old",
   ]),
-  responseGone: problem("response-gone", 410, "The request was handled; its response is not kept any more.", [
+  responseGone: problem("response-gone", 410, "The request was processed, but its response is not stored.", [
     idempotency,
     "idempotency_response_gone",
   ]),
   outcomeUnknown: problem(
     "outcome-unknown",
     503,
-    "The request ran, and its outcome could not be stored.",
+    "The request ran, but its outcome could not be stored.",
     [api, "idempotency_outcome_unknown"],
     soonMs,
   ),
   unavailable: problem(
     "unavailable",
     503,
-    "The request was not handled, because the key could not be checked.",
+    "The request did not run because its key could not be checked.",
     [api, "idempotency_unavailable"],
     soonMs,
   ),
-  internal: problem("internal", 500, "The request was not handled, because the key could not be checked.", [
+  internal: problem("internal", 500, "The request did not run because its key could not be checked.", [
     api,
     "idempotency_internal",
   ]),

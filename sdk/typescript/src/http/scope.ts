@@ -16,20 +16,19 @@ export const schemeIdOnly = "http-id-only/v1";
 const schemeBytesMax = 64;
 
 /**
- * Tells a request that comes again from another one that reuses its key. It covers the
- * method, the path, and what `content` makes of the rest.
+ * Distinguishes a retry from a different request that reuses the key. It covers the method,
+ * the path, and the bytes that `content` returns.
  */
 export interface Fingerprint<R> {
   /**
-   * Names the fingerprint, version included; 1-64 characters. Change it whenever
-   * `content` changes: keys that were used before are then refused unless the consumer
-   * accepts digests without a common scheme.
+   * The fingerprint's name and version, in 1-64 characters. Change it whenever `content`
+   * changes. Retries of earlier requests are then rejected, unless the consumer's policy sets
+   * `accept_no_common_scheme`.
    */
   readonly scheme: string;
   /**
-   * Returns the bytes that must be the same in every try. `query` is the raw query of the
-   * request line. What it throws refuses the request with 400, and its message is told to
-   * the client.
+   * Returns the bytes that must be identical in every retry. `query` is the raw query string.
+   * If it throws, the response is 400 and includes the error's message.
    */
   readonly content: (body: Uint8Array, query: Uint8Array, request: R) => Uint8Array | Promise<Uint8Array>;
 }
@@ -45,11 +44,10 @@ export function idOnly(): Fingerprint<unknown> {
 }
 
 /**
- * Compares JSON bodies by their canonical form, so that the order of members and the
- * space between them do not matter, and by the fields that the scheme selects, where
- * tries differ in others. A body that is not JSON, or ambiguous, is refused; an empty one
- * is only like an empty one. Integers of any size are compared exactly, and a leading byte
- * order mark is ignored.
+ * Compares the query and the canonical form of a JSON body, so member order and whitespace do
+ * not matter. It compares only the fields that the scheme selects. Invalid or ambiguous JSON is
+ * rejected, and an empty body matches only an empty body. Integers of any size are compared
+ * exactly, and a leading byte order mark is ignored.
  */
 export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
   return {
@@ -60,7 +58,7 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
         const marked = body[0] === 0xef && body[1] === 0xbb && body[2] === 0xbf;
         return joinKey(query, scheme.canonical(body.subarray(marked ? 3 : 0), { lossless: true }));
       } catch (error) {
-        throw new Error(`the body: ${messageOf(error)}`, { cause: error });
+        throw new Error(`invalid body: ${messageOf(error)}`, { cause: error });
       }
     },
   };
@@ -74,10 +72,11 @@ export function fingerprintFaults<R>(f: Fingerprint<R>): string[] {
 }
 
 /**
- * The ID under which the store knows a request: look an event up, or forget it, by the
- * key that a client reports. Method and path are empty in Stripe's mode and for a webhook
- * receiver, which had better share no consumer. It is a digest, so that neither keys nor
- * names of accounts are stored, and whatever is put in stays apart.
+ * Returns the event ID under which a request is stored. Use it to look up or forget the event
+ * for a key that a client reports. The ID is a hash, so neither keys nor principals are stored.
+ *
+ * Pass an empty method and path in Stripe mode and for a webhook receiver. Give those two
+ * separate consumers, because their IDs can collide.
  */
 export async function eventId(principal: string, method: string, path: string, key: string): Promise<string> {
   return `http/v1/${hex(await sha256(joinKey(principal, method, path, key)))}`;

@@ -131,11 +131,11 @@ export function readStored(s: Settings, stored: Stored): Replay {
   const none: Replay = { status: 0, headers: new Map(), body, omitted, expires: undefined, fault: "" };
   if (status === undefined) return none;
   const headers = decodeForm(lines);
-  if (headers === undefined) return { ...none, fault: "read stored header" };
+  if (headers === undefined) return { ...none, fault: "invalid stored header" };
   const code = Number(status);
-  if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, fault: "read stored status: out of range" };
+  if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, fault: "invalid stored status" };
   const expires = at === undefined ? undefined : new Date(at);
-  if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, fault: "read stored expiry" };
+  if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, fault: "invalid stored expiry" };
   return { ...none, status: code, headers: kept(s, headers), expires }; // also what was stored before a name was denied
 }
 

@@ -4,14 +4,14 @@ import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
 import { runOf } from "./judge.js";
 import type { Backend } from "./options.js";
 
-/** What makes a backend of a database. */
+/** The options of `transactional`. `T` is the transaction type. */
 export interface TransactionalOptions<T> {
   /**
-   * Begins a transaction, has `run` act in it unless the event was applied before, and
-   * commits what `run` returned together with the record of the event, as `run` of an
-   * inbox of `@warifu/client/pg` does. When `run` fails it rolls back. It may call `run`
-   * again, after a serialization failure for one: a fetch handler then runs again, a
-   * handler over Node's response cannot, and its client is told to.
+   * Starts a transaction and calls `run`, unless the event was already applied. It commits the
+   * result together with the event's record, as `inbox.run` from `@warifu/client/pg` does, or
+   * rolls back if `run` throws. It may call `run` again, for example after a serialization
+   * failure. A fetch handler then runs again. A handler that writes to a Node.js response
+   * cannot run twice, so its client has to retry.
    */
   readonly apply: (
     event: WarifuEvent,
@@ -19,21 +19,21 @@ export interface TransactionalOptions<T> {
     run: (tx: T, signal: AbortSignal) => Completion | void | Promise<Completion | void>,
     options: { readonly signal?: AbortSignal },
   ) => Promise<Result>;
-  /** How long records are kept, for the expiry header. Default: none. */
+  /** How long records are kept. It is used only for the Idempotency-Expires header, which is omitted by default. */
   readonly retentionMs?: number;
 }
 
-/** A backend, and the way to the transaction that a request runs in. */
+/** A backend that gives each handler access to its transaction. */
 export interface Transactional<T> extends Backend {
-  /** The transaction of the request; undefined when it runs in none. */
+  /** Returns the request's transaction, or undefined if it has none. */
   txOf(request: object): T | undefined;
 }
 
 /**
- * Makes a backend that stores the response in the handler's own transaction, so that
- * effect and response are one: both are there, or neither. A response that is not to be
- * stored (`release`, 5xx) rolls the transaction back. A 4xx is stored as a refusal, with
- * all that the handler wrote to the transaction before, unless `apply` undoes it.
+ * Creates a backend that stores the response in the handler's own database transaction, so
+ * the handler's writes and the response commit atomically. A response that is not stored
+ * (after `release`, or a 5xx by default) rolls the transaction back. A final 4xx is stored as
+ * a rejection. The handler's earlier writes commit with it, unless `apply` undoes them.
  *
  * ```ts
  * const backend = transactional<PoolClient>({ apply: (event, run, o) => inbox.run(pool, event, run, o) });

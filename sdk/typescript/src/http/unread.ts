@@ -20,13 +20,13 @@ const bodyReadBefore =
 export function report(s: Settings, p: Problem, error: unknown): void {
   if (p !== problems.internal && p !== problems.unavailable && p !== problems.outcomeUnknown) return;
   const logger = p === problems.internal ? s.errorLogger : s.logger;
-  logger.warn("warifu: answered with a problem", { problem: p.slug, consumer: s.consumer, error });
+  logger.warn("warifu: request failed", { problem: p.slug, consumer: s.consumer, error });
 }
 
 /** What a request is told whose body cannot be had; who does not know why finds it in the log. */
 export function unread(s: Settings, why: Unread): { readonly problem: Problem; readonly detail: string } {
-  if (why === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `at most ${String(s.requestBytesMax)} bytes` };
-  if (why === "BROKEN") return { problem: problems.bodyInvalid, detail: "it did not arrive whole" };
+  if (why === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
+  if (why === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };
   report(s, problems.internal, new Error(bodyReadBefore));
   return { problem: problems.internal, detail: "" };
 }

@@ -119,7 +119,7 @@ class WebCapture {
     private readonly host: WebHost,
     private readonly own: (headers: HeaderLines, status: number) => void,
   ) {
-    if (response.status < 200) throw new RangeError(`status ${String(response.status)} is no response's that could be replayed`);
+    if (response.status < 200) throw new RangeError(`status ${String(response.status)} cannot be replayed`);
     this.held = new Held(host.responseBytesMax);
     this.headers = fromFetch(response.headers);
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
@@ -138,7 +138,7 @@ class WebCapture {
         const part = await reader?.read();
         if (part === undefined || part.done) break;
         const value: unknown = part.value; // whatever a stream's source puts there
-        if (!(value instanceof Uint8Array)) throw new TypeError("a response's stream has parts that are no bytes");
+        if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
         const taken = held.take(value);
         if (taken === "OVER") streamIfHeld();
         else if (typeof taken !== "string") await this.pass(taken);
@@ -191,7 +191,7 @@ class WebCapture {
     if (held.streaming) {
       if (held.last !== undefined) out?.enqueue(held.last);
       if (held.complete) out?.close();
-      else out?.error(new Error("the response is shorter than its declared length"));
+      else out?.error(new Error("response is shorter than its Content-Length"));
       return new Response(null); // the other one was returned long ago
     }
     const headers: HeaderLines = new Map(this.headers);

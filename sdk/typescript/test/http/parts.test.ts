@@ -213,7 +213,7 @@ it("faults of options are reported together", () => {
     text = String(error);
   }
   for (const want of [
-    "TypeError", "backend", "consumer", "principal", "the key", "methods", "fingerprint", "waitMs", "leaseMs", "requestBytesMax",
+    "TypeError", "backend", "consumer", "principal", "key: ", "methods", "fingerprint", "waitMs", "leaseMs", "requestBytesMax",
     "responseBytesMax", "serverErrors", "allowHeaders: Set-Cookie", '"a:b"', "problemBase",
   ]) expect(text).toContain(want); // prettier-ignore
   for (const source of [headerKey("a b"), pointerKey("/~2"), compositeKey(), compositeKey(headerKey(""))]) expect(source.faults).not.toHaveLength(0);
