@@ -16,8 +16,12 @@ func (e *handled) Unwrap() error { return e.cause }
 // Disposition returns what to do with a message, given the result and error of [Run],
 // or of [Inbox.Apply] and the commit that followed it. It extends
 // [warifu.DispositionOf] to this package's errors. If your commit fails, pass its
-// error with a zero Result, and the action is a nack.
+// error, and the action is a nack.
 func Disposition(r warifu.Result, err error) warifu.Action {
+	// Apply reports Accepted before the commit, so a later error overrides it.
+	if _, rejected := errors.AsType[*warifu.RejectedError](err); err != nil && !rejected {
+		r.Accepted = false
+	}
 	if r.Accepted || err == nil || isHandled(err) {
 		return warifu.DispositionOf(r, err)
 	}

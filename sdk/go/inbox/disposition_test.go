@@ -16,16 +16,17 @@ func TestDisposition(t *testing.T) {
 		err    error
 		want   warifu.ActionKind
 	}{
-		"applied":                   {warifu.Result{Applied: true, Accepted: true}, nil, warifu.ActionAck},
-		"replayed":                  {warifu.Result{Replayed: true, Accepted: true}, nil, warifu.ActionAck},
-		"rejected":                  {warifu.Result{Accepted: true}, &warifu.RejectedError{}, warifu.ActionAck},
-		"other content":             {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrMismatch), warifu.ActionDeadLetter},
-		"too old":                   {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrTooOld), warifu.ActionDeadLetter},
-		"invalid":                   {warifu.Result{}, fmt.Errorf("inbox: %w", errNoHandler), warifu.ActionDeadLetter},
-		"unfinished":                {warifu.Result{}, fmt.Errorf("inbox: %w", ErrUnfinished), warifu.ActionPark},
-		"the database's error":      {warifu.Result{}, fmt.Errorf("inbox: %w", context.DeadlineExceeded), warifu.ActionNack},
-		"the commit failed":         {warifu.Result{}, &commitError{errors.New("reset")}, warifu.ActionNack},
-		"the handler's other event": {warifu.Result{}, fmt.Errorf("inbox: %w", &handled{warifu.ErrMismatch}), warifu.ActionNack},
+		"applied":                    {warifu.Result{Applied: true, Accepted: true}, nil, warifu.ActionAck},
+		"replayed":                   {warifu.Result{Replayed: true, Accepted: true}, nil, warifu.ActionAck},
+		"rejected":                   {warifu.Result{Accepted: true}, &warifu.RejectedError{}, warifu.ActionAck},
+		"other content":              {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrMismatch), warifu.ActionDeadLetter},
+		"too old":                    {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrTooOld), warifu.ActionDeadLetter},
+		"invalid":                    {warifu.Result{}, fmt.Errorf("inbox: %w", errNoHandler), warifu.ActionDeadLetter},
+		"unfinished":                 {warifu.Result{}, fmt.Errorf("inbox: %w", ErrUnfinished), warifu.ActionPark},
+		"the database's error":       {warifu.Result{}, fmt.Errorf("inbox: %w", context.DeadlineExceeded), warifu.ActionNack},
+		"the commit failed":          {warifu.Result{}, &commitError{errors.New("reset")}, warifu.ActionNack},
+		"the caller's commit failed": {warifu.Result{Applied: true, Accepted: true}, errors.New("reset"), warifu.ActionNack},
+		"the handler's other event":  {warifu.Result{}, fmt.Errorf("inbox: %w", &handled{warifu.ErrMismatch}), warifu.ActionNack},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
