@@ -14,7 +14,7 @@ import (
 // Bounds on one document. Aliases can expand exponentially, and the YAML library
 // compares every pair of keys in a mapping.
 const (
-	nodesMax  = 1_000_000
+	nodesMax  = 500_000
 	keysMax   = 10_000
 	depthMax  = 100
 	errorsMax = 20

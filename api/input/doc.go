@@ -3,6 +3,5 @@
 // all use it, so that a spelling accepted in one place is accepted in the others.
 // docs/input.md lists the accepted forms.
 //
-// The package is exported only because both cmd and loadtest import it. It is not
-// part of the supported API.
+// The package is not internal because both cmd and loadtest import it.
 package input

@@ -100,7 +100,7 @@ func Float(text string) (float64, error) {
 func Size(text string) (int64, error) {
 	parts := withUnit.FindStringSubmatch(clean(text))
 	switch {
-	case parts == nil:
+	case parts == nil || prefixed.MatchString(parts[0]):
 		return Int(text, 64)
 	case strings.EqualFold(parts[2], "B"):
 		return Int(parts[1], 64)

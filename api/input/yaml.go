@@ -69,6 +69,9 @@ func syntaxError(text []byte, err error) error {
 
 // strayNoBreak reports a no-break space that the parser took for part of a value.
 func strayNoBreak(n *yaml.Node, isText bool) bool {
+	if n.Kind == yaml.MappingNode && len(n.Content) > 0 {
+		return strayNoBreak(n.Content[0], false) // after the hyphen of a list item
+	}
 	if n.Kind != yaml.ScalarNode || n.Style != 0 {
 		return false
 	}

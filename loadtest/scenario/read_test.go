@@ -85,98 +85,98 @@ func TestRefused(t *testing.T) {
 	t.Parallel()
 	const lab = "lab: {store: postgresql, replicas: 2}\n"
 	for name, tt := range map[string]struct{ text, want string }{
-		"empty":                {"", "it is empty"},
-		"no YAML":              {"name: [", "read scenario: yaml"},
-		"unknown field":        {with("colour: red", "", ""), "line 4: field colour not found"},
-		"unknown at the top":   {plain + "color: red\n", "line 6: field color not found"},
-		"second document":      {plain + "---\nname: b\n", "second document"},
-		"too long":             {plain + "#" + strings.Repeat("x", 1<<20), "longer than 1048576 bytes"},
+		"empty":                {"", "empty"},
+		"no YAML":              {"name: [", "line 1"},
+		"unknown field":        {with("colour: red", "", ""), "line 4: streams[0]: unknown key \"colour\""},
+		"unknown at the top":   {plain + "color: red\n", "line 6: unknown key \"color\""},
+		"second document":      {plain + "---\nname: b\n", "line 6"},
+		"too long":             {plain + "#" + strings.Repeat("x", 1<<20), "1 MiB"},
 		"name":                 {strings.Replace(plain, "name: plain", "name: Not Plain", 1), `name "Not Plain"`},
-		"no streams":           {"name: a\nstages: [{name: s, for: 1s, rate: 1}]", "there are 0 streams"},
-		"no stages":            {"name: a\nstreams: [{name: s}]", "there are 0 stages"},
+		"no streams":           {"name: a\nstages: [{name: s, for: 1s, rate: 1}]", "has 0 streams"},
+		"no stages":            {"name: a\nstreams: [{name: s}]", "has 0 stages"},
 		"nothing wrong":        {plain, ""},
 		"knee share":           {plain + "knee: {achieved: 1.5}\n", "knee: achieved 1.5"},
-		"knee NaN":             {plain + "knee: {achieved: .nan}\n", "knee: achieved NaN"},
+		"knee NaN":             {plain + "knee: {achieved: .nan}\n", "knee.achieved"},
 		"knee p99":             {plain + "knee: {p99: 1us}\n", "knee: p99 1µs"},
 		"stage name":           {strings.Replace(plain, "{name: steady", "{name: A B", 1), `stage "A B"`},
-		"stage too short":      {strings.Replace(plain, "for: 10s", "for: 1ms", 1), "1ms is not within 100ms-7d"},
-		"stage negative":       {strings.Replace(plain, "for: 10s", "for: -10s", 1), "-10s is not within"},
-		"rate negative":        {with("", "rate: -1", ""), "a rate of -1"},
-		"rate NaN":             {with("", "rate: .nan", ""), "a rate of NaN"},
-		"rate infinite":        {with("", "rate: .inf", ""), "a rate of +Inf"},
-		"rate impossible":      {with("", "rate: 1e7", ""), "a rate of 1e+07"},
-		"no rate":              {with("", "warm_up: false", ""), "needs one of rate, of_knee and ramp"},
-		"two rates":            {with("", "rate: 1, ramp: {from: 1, to: 2, steps: 2}", ""), "needs one of rate"},
-		"rate nobody follows":  {with("rate: 5", "", ""), "its streams have rates of their own"},
+		"stage too short":      {strings.Replace(plain, "for: 10s", "for: 1ms", 1), "1ms is outside the range 100ms-7d"},
+		"stage negative":       {strings.Replace(plain, "for: 10s", "for: -10s", 1), "-10s is outside the range"},
+		"rate negative":        {with("", "rate: -1", ""), "rate -1"},
+		"rate NaN":             {with("", "rate: .nan", ""), "stages[0].rate"},
+		"rate infinite":        {with("", "rate: .inf", ""), "stages[0].rate"},
+		"rate impossible":      {with("", "rate: 1e7", ""), "rate 1e+07"},
+		"no rate":              {with("", "warm_up: false", ""), "one of rate, of_knee and ramp"},
+		"two rates":            {with("", "rate: 1, ramp: {from: 1, to: 2, steps: 2}", ""), "one of rate"},
+		"rate nobody follows":  {with("rate: 5", "", ""), "set their own rate"},
 		"nobody runs":          {with("stages: [steady]", "rate: 1}\n  - {name: quiet, for: 1s", ""), `stage "quiet": no stream runs in it`},
-		"all warm up":          {with("", "rate: 1, warm_up: true", ""), "nothing counts"},
-		"no knee before":       {with("", "of_knee: 1", ""), "no ramp before it"},
-		"knee of a warm-up":    {with("", "warm_up: true, ramp: {from: 1, to: 2, steps: 2}}\n  - {name: b, for: 1s, of_knee: 1", ""), "no ramp before it"},
-		"of_knee too much":     {with("", "ramp: {from: 1, to: 2, steps: 2}}\n  - {name: b, for: 1s, of_knee: 11", ""), "11 of the knee"},
-		"ramp down":            {with("", "ramp: {from: 2, to: 1, steps: 2}", ""), "does not go up"},
-		"ramp from nothing":    {with("", "ramp: {from: 0, to: 1, steps: 2}", ""), "a ramp from 0 to 1"},
-		"ramp NaN":             {with("", "ramp: {from: 1, to: .nan, steps: 2}", ""), "a ramp from 1 to NaN"},
-		"one step":             {with("", "ramp: {from: 1, to: 2, steps: 1}", ""), "1 steps"},
-		"too many steps":       {with("", "ramp: {from: 1, to: 2, steps: 101}", ""), "101 steps"},
+		"all warm up":          {with("", "rate: 1, warm_up: true", ""), "every stage is a warm-up"},
+		"no knee before":       {with("", "of_knee: 1", ""), "needs an earlier ramp"},
+		"knee of a warm-up":    {with("", "warm_up: true, ramp: {from: 1, to: 2, steps: 2}}\n  - {name: b, for: 1s, of_knee: 1", ""), "needs an earlier ramp"},
+		"of_knee too much":     {with("", "ramp: {from: 1, to: 2, steps: 2}}\n  - {name: b, for: 1s, of_knee: 11", ""), "of_knee 11"},
+		"ramp down":            {with("", "ramp: {from: 2, to: 1, steps: 2}", ""), "ramp from 2 to 1"},
+		"ramp from nothing":    {with("", "ramp: {from: 0, to: 1, steps: 2}", ""), "ramp from 0 to 1"},
+		"ramp NaN":             {with("", "ramp: {from: 1, to: .nan, steps: 2}", ""), "ramp.to"},
+		"one step":             {with("", "ramp: {from: 1, to: 2, steps: 1}", ""), "steps 1 "},
+		"too many steps":       {with("", "ramp: {from: 1, to: 2, steps: 101}", ""), "steps 101"},
 		"tenant":               {with("tenant: A", "", ""), `tenant "A"`},
 		"call":                 {with("call: shout", "", ""), `call "shout"`},
 		"work":                 {with("work: rest", "", ""), `work "rest"`},
-		"do must complete":     {with("call: do\nwork: claim", "", ""), "Do completes"},
-		"batch with handlers":  {with("call: batch\nhandler_time: 1s", "", ""), "a batch has no handlers"},
-		"claim with handlers":  {with("work: claim\nhandler_time: 1s", "", ""), "nothing follows a claim"},
+		"do must complete":     {with("call: do\nwork: claim", "", ""), "requires work: complete"},
+		"batch with handlers":  {with("call: batch\nhandler_time: 1s", "", ""), "handler_time"},
+		"claim with handlers":  {with("work: claim\nhandler_time: 1s", "", ""), "handler_time"},
 		"arrivals":             {with("arrivals: late", "", ""), `arrivals "late"`},
-		"rate and share":       {with("rate: 1\nshare: 1", "", ""), "a rate of its own and a share"},
-		"stream rate":          {with("rate: -1", "", ""), `stream "orders": a rate of -1`},
+		"rate and share":       {with("rate: 1\nshare: 1", "", ""), "rate or share"},
+		"stream rate":          {with("rate: -1", "", ""), `stream "orders": rate -1`},
 		"share":                {with("share: -1", "", ""), "share -1"},
-		"share NaN":            {with("share: .nan", "", ""), "share NaN"},
-		"stream's stage":       {with("stages: [nowhere]", "", ""), `there is no stage "nowhere"`},
+		"share NaN":            {with("share: .nan", "", ""), "streams[0].share"},
+		"stream's stage":       {with("stages: [nowhere]", "", ""), `unknown stage "nowhere"`},
 		"keys":                 {with("keys: rusty", "", ""), `keys "rusty"`},
-		"no space":             {with("keys: uniform", "", ""), "a space of 0 events"},
-		"space too large":      {with("keys: uniform\nspace: 10000001", "", ""), "a space of 10000001"},
-		"space of fresh":       {with("space: 5", "", ""), "space is for uniform and zipf"},
-		"exponent":             {with("keys: zipf\nspace: 5\nexponent: 1", "", ""), "an exponent of 1 is not above 1"},
-		"exponent NaN":         {with("keys: zipf\nspace: 5\nexponent: .nan", "", ""), "an exponent of NaN"},
-		"exponent of uniform":  {with("keys: uniform\nspace: 5\nexponent: 2", "", ""), "exponent is for zipf"},
-		"all duplicates":       {with("duplicates: {share: 1}", "", ""), "a share of duplicates of 1"},
-		"duplicates NaN":       {with("duplicates: {share: .nan}", "", ""), "a share of duplicates of NaN"},
-		"duplicates of drawn":  {with("keys: uniform\nspace: 5\nduplicates: {share: 0.1}", "", ""), "repeat by themselves"},
-		"lag alone":            {with("duplicates: {lag: 1s}", "", ""), "a lag needs a share"},
-		"lag":                  {with("duplicates: {share: 0.5, lag: 25h}", "", ""), "a lag of 25h0m0s"},
-		"results":              {with("result_bytes: 600000", "", ""), "results of 600000 bytes"},
-		"results negative":     {with("result_bytes: -1", "", ""), "results of -1 bytes"},
-		"digests":              {with("digest_bytes: 65", "", ""), "digests of 65 bytes"},
-		"short IDs":            {with("event_id_bytes: 32", "", ""), "event IDs of 32 bytes"},
-		"long IDs":             {with("event_id_bytes: 513", "", ""), "event IDs of 513 bytes"},
-		"handler":              {with("handler_time: 2h", "", ""), "a handler that takes 2h0m0s"},
-		"lease":                {with("lease: 10ms", "", ""), "a lease of 10ms"},
+		"no space":             {with("keys: uniform", "", ""), "space 0"},
+		"space too large":      {with("keys: uniform\nspace: 10000001", "", ""), "space 10000001"},
+		"space of fresh":       {with("space: 5", "", ""), "space applies only"},
+		"exponent":             {with("keys: zipf\nspace: 5\nexponent: 1", "", ""), "exponent 1 "},
+		"exponent NaN":         {with("keys: zipf\nspace: 5\nexponent: .nan", "", ""), "streams[0].exponent"},
+		"exponent of uniform":  {with("keys: uniform\nspace: 5\nexponent: 2", "", ""), "exponent applies only"},
+		"all duplicates":       {with("duplicates: {share: 1}", "", ""), "duplicates.share 1"},
+		"duplicates NaN":       {with("duplicates: {share: .nan}", "", ""), "duplicates.share"},
+		"duplicates of drawn":  {with("keys: uniform\nspace: 5\nduplicates: {share: 0.1}", "", ""), "duplicates applies only"},
+		"lag alone":            {with("duplicates: {lag: 1s}", "", ""), "lag requires"},
+		"lag":                  {with("duplicates: {share: 0.5, lag: 8d}", "", ""), "duplicates.lag 192h"},
+		"results":              {with("result_bytes: 600000", "", ""), "result_bytes 600000"},
+		"results negative":     {with("result_bytes: -1", "", ""), "result_bytes -1"},
+		"digests":              {with("digest_bytes: 65", "", ""), "digest_bytes 65"},
+		"short IDs":            {with("event_id_bytes: 32", "", ""), "event_id_bytes 32"},
+		"long IDs":             {with("event_id_bytes: 513", "", ""), "event_id_bytes 513"},
+		"handler":              {with("handler_time: 2h", "", ""), "handler_time 2h0m0s"},
+		"lease":                {with("lease: 10ms", "", ""), "lease 10ms"},
 		"in flight":            {with("in_flight_max: -1", "", ""), "in_flight_max -1"},
 		"backlog":              {with("backlog_max: 10000001", "", ""), "backlog_max 10000001"},
-		"linger alone":         {with("linger: 1ms", "", ""), "are for batches"},
-		"batch_max alone":      {with("batch_max: 5", "", ""), "are for batches"},
-		"senders alone":        {with("senders: 5", "", ""), "are for batches"},
-		"in flight of a batch": {with("call: batch\nin_flight_max: 5", "", ""), "in_flight_max is not for batches"},
+		"linger alone":         {with("linger: 1ms", "", ""), "only to call: batch"},
+		"batch_max alone":      {with("batch_max: 5", "", ""), "only to call: batch"},
+		"senders alone":        {with("senders: 5", "", ""), "only to call: batch"},
+		"in flight of a batch": {with("call: batch\nin_flight_max: 5", "", ""), "in_flight_max does not apply"},
 		"batch":                {with("call: batch\nbatch_max: 501", "", ""), "batch_max 501"},
 		"senders":              {with("call: batch\nsenders: 65", "", ""), "senders 65"},
-		"linger":               {with("call: batch\nlinger: 2s", "", ""), "a linger of 2s"},
-		"batch of a MiB":       {with("call: batch\nresult_bytes: 65536", "", ""), "make batch_max smaller"},
-		"fault without lab":    {plain + "faults: [{kind: slow_disk, at: 1s, for: 1s, delay: 1s}]\n", "servers of the load test's own"},
+		"linger":               {with("call: batch\nlinger: 2s", "", ""), "linger 2s"},
+		"batch of a MiB":       {with("call: batch\nresult_bytes: 65536", "", ""), "lower batch_max"},
+		"fault without lab":    {plain + "faults: [{kind: slow_disk, at: 1s, for: 1s, delay: 1s}]\n", "require a lab"},
 		"store":                {plain + "lab: {store: paper}\n", `store "paper"`},
-		"replicas":             {plain + "lab: {store: postgresql, replicas: 9}\n", "9 replicas"},
-		"embedded replicas":    {plain + "lab: {replicas: 2}\n", "the embedded store has one server"},
+		"replicas":             {plain + "lab: {store: postgresql, replicas: 9}\n", "replicas 9"},
+		"embedded replicas":    {plain + "lab: {replicas: 2}\n", "only one replica"},
 		"fault kind":           {plain + lab + "faults: [{kind: rain, at: 1s, for: 1s}]\n", `fault 1: kind "rain"`},
-		"fault that lasts 0":   {plain + lab + "faults: [{kind: kill_replica, at: 1s}]\n", "a for above 0"},
-		"fault before":         {plain + lab + "faults: [{kind: kill_replica, at: -1s, for: 1s}]\n", "it needs an at"},
-		"fault at the end":     {plain + lab + "faults: [{kind: kill_replica, at: 9s, for: 1s}]\n", "nobody would see what comes after"},
-		"slow disk, no delay":  {plain + lab + "faults: [{kind: slow_disk, at: 1s, for: 1s}]\n", "a delay of up to 1m"},
-		"delay of a kill":      {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, delay: 1s}]\n", "a delay of up to 1m"},
-		"delay negative":       {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, delay: -1s}]\n", "a delay of up to 1m"},
-		"replica":              {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, replica: 2}]\n", "there is no replica 2"},
-		"no database":          {plain + "lab: {}\nfaults: [{kind: restart_database, at: 1s, for: 1s}]\n", "has no database"},
-		"threshold's stage":    {plain + "thresholds: ['warm: errors < 1%']\n", `there is no stage "warm"`},
-		"threshold's stream":   {plain + "thresholds: ['/x: errors < 1%']\n", `there is no stream "x"`},
-		"recovery of nothing":  {plain + "thresholds: ['recovery < 1s']\n", "no fault to recover from"},
+		"fault that lasts 0":   {plain + lab + "faults: [{kind: kill_replica, at: 1s}]\n", "for must be above 0"},
+		"fault before":         {plain + lab + "faults: [{kind: kill_replica, at: -1s, for: 1s}]\n", "at must be"},
+		"fault at the end":     {plain + lab + "faults: [{kind: kill_replica, at: 9s, for: 1s}]\n", "ends at 10s"},
+		"slow disk, no delay":  {plain + lab + "faults: [{kind: slow_disk, at: 1s, for: 1s}]\n", "requires a delay"},
+		"delay of a kill":      {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, delay: 1s}]\n", "requires a delay"},
+		"delay negative":       {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, delay: -1s}]\n", "requires a delay"},
+		"replica":              {plain + lab + "faults: [{kind: kill_replica, at: 1s, for: 1s, replica: 2}]\n", "replica 2"},
+		"no database":          {plain + "lab: {}\nfaults: [{kind: restart_database, at: 1s, for: 1s}]\n", "requires store: postgresql"},
+		"threshold's stage":    {plain + "thresholds: ['warm: errors < 1%']\n", `unknown stage "warm"`},
+		"threshold's stream":   {plain + "thresholds: ['/x: errors < 1%']\n", `unknown stream "x"`},
+		"recovery of nothing":  {plain + "thresholds: ['recovery < 1s']\n", "requires a fault"},
 		"threshold's line":     {plain + "thresholds:\n  - errors < 1%\n  - nonsense\n", "line 8: threshold"},
-		"threshold no text":    {plain + "thresholds: [[1]]\n", "line 6: a threshold is text"},
+		"threshold no text":    {plain + "thresholds: [[1]]\n", "line 6: a threshold must be a string"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -197,6 +197,20 @@ func TestRefused(t *testing.T) {
 	}
 }
 
+func TestSharedParsers(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for text, lag := range map[string]time.Duration{"1d": day, "1w": 7 * day} {
+		s := read(t, with("call: SDK\nresult_bytes: 1.5KiB\nduplicates: {share: '0.25', lag: "+text+"}", `rate: "20"`,
+			"lab: {store: Embedded}\nfaults: [{kind: kill-replica, at: 1s, for: 1s}]\nthresholds: ['recovery < 1min']\n"))
+		stream := s.Streams[0]
+		if stream.Duplicates != (scenario.Duplicates{Share: 0.25, Lag: lag}) || stream.Call != scenario.CallSDK || *stream.ResultBytes != 1536 ||
+			s.Stages[0].Rate != 20 || s.Faults[0].Kind != scenario.FaultKillReplica || s.Thresholds[0].Value != 60 {
+			t.Errorf("lag %s: %+v", text, s)
+		}
+	}
+}
+
 func TestCounts(t *testing.T) {
 	t.Parallel()
 	s := read(t, plain)
@@ -212,8 +226,8 @@ func TestCounts(t *testing.T) {
 	}
 	err := s.Validate()
 	for _, want := range []string{
-		"there are 34 streams", "there are 102 stages", "more than 100 faults", "more than 200 thresholds",
-		`stream "orders" is there twice`, `stage "steady" is there twice`,
+		"has 34 streams", "has 102 stages", "more than 100 faults", "more than 200 thresholds",
+		`stream "orders" is defined twice`, `stage "steady" is defined twice`,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -225,7 +239,7 @@ func TestCounts(t *testing.T) {
 func TestAllAtOnce(t *testing.T) {
 	t.Parallel()
 	_, err := scenario.Read(strings.NewReader(with("call: shout\nlease: 1ms\nshare: -1", "rate: -5", "knee: {p99: 5h}\n")))
-	for _, want := range []string{`call "shout"`, "a lease of 1ms", "share -1", "a rate of -5", "p99 5h"} {
+	for _, want := range []string{`call "shout"`, "lease 1ms", "share -1", "rate -5", "p99 5h"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -30,6 +30,13 @@ func TestRejected(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ method, body, field, hint string }{
 		{"Claim", `{"eventTim":"2020-01-01T00:00:00Z"}`, "eventTim", `"eventTime"`},
+		{"Claim", `{"lease":"5m"}`, "lease", `"300s"`},
+		{"Claim", `{"lease":300}`, "lease", `"300s"`},
+		{"Claim", "\ufeff" + `{"eventTime":"2027-01-31"}`, "eventTime", "2027-01-31T12:00:00Z"},
+		{"Claim", `{"lease":null,"eventId":4711}`, "eventId", "string"},
+		{"Complete", `{"completion":{"outcome":"succeeded","result":"reserved 3"}}`, "completion.result", "base64"},
+		{"Complete", `{"fence":1.5}`, "fence", "whole number"},
+		{"BatchClaim", `{"items":[{"lease":"1s"},{"lease":"1h"}]}`, "items[1].lease", `"300s"`},
 		{"Claim", `{"evnetTime":1}`, "evnetTime", `"eventTime"`},
 		{"Claim", `{"EventID":"e"}`, "EventID", `"eventId"`},
 		{"Claim", `{"\u0064igest":{}}`, "digest", `"digests"`},

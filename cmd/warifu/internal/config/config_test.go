@@ -58,6 +58,40 @@ func TestConfigFlagDefault(t *testing.T) {
 	}
 }
 
+func TestEveryLayerParsesAlike(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		key, text string
+		ok        func(*Config) bool
+	}{
+		{"quota_bytes", "10GiB", func(c *Config) bool { return c.Quotas().Bytes == 10<<30 }},
+		{"journal_size", "64MB", func(c *Config) bool { return c.JournalSize == 64e6 }},
+		{"filter_memory", "1.5GiB", func(c *Config) bool { return c.FilterMemory == 3<<29 }},
+		{"filter_memory", "32Mi", func(c *Config) bool { return c.FilterMemory == 32<<20 }},
+		{"quota_keys", "1e6", func(c *Config) bool { return c.Quotas().Keys == 1e6 }},
+		{"sweep_grace", "1w", func(c *Config) bool { return c.SweepGrace == 7*24*time.Hour }},
+		{"console", "yes", func(c *Config) bool { return c.Console }},
+		{"filter", "OFF", func(c *Config) bool { return c.Filter == FilterOff }},
+		{"store_isolation", "READ_COMMITTED", func(c *Config) bool { return c.Isolation == "read committed" }},
+		{"metrics_listen", "", func(c *Config) bool { return c.MetricsListen == "" }},
+	} {
+		s := Setting{Key: c.key}
+		for _, in := range []struct {
+			yaml          string
+			environ, args []string
+		}{
+			{yaml: c.key + ": " + c.text},
+			{yaml: c.key + `: "` + c.text + `"`},
+			{environ: []string{s.Variable() + "=" + c.text + "\r"}},
+			{args: []string{"--" + s.Flag() + "=" + c.text}},
+		} {
+			if got, err := load(t, in.yaml, in.environ, in.args); err != nil || !c.ok(got) {
+				t.Errorf("%+v: got %+v, %v", in, got, err)
+			}
+		}
+	}
+}
+
 func TestConfigFaults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -68,13 +102,13 @@ func TestConfigFaults(t *testing.T) {
 		{"UnknownKey", "lisen: a:1\n", nil, []string{"lisen"}},
 		{"UnknownTenantKey", "tenants: [{id: 1, nam: x}]\n", nil, []string{"nam"}},
 		{"UnknownPolicyKey", "tenants: [{id: 1, name: x, consumers: [{name: c, leese: 3s}]}]\n", nil, []string{"leese"}},
-		{"UnknownVariable", "", []string{"WARIFU_LISTNE=a:1"}, []string{"WARIFU_LISTNE", "WARIFU_LISTEN"}},
+		{"UnknownVariable", "", []string{"WARIFU_LISTNE=a:1"}, []string{"WARIFU_LISTNE"}},
 		{"KeyTwice", "data: a\ndata: b\n", nil, []string{"data"}},
 		{"NotYAML", "data: [\n", nil, []string{"warifu.yaml"}},
 		{"DurationWithoutUnit", "drain_delay: 5\n", nil, []string{"30s"}},
-		{"NotADuration", "tenants: [{id: 1, name: x, default: {retention: 2 days}}]\n", nil, []string{"2 days"}},
+		{"NotADuration", "tenants: [{id: 1, name: x, default: {retention: 2 moons}}]\n", nil, []string{"2 moons"}},
 		{"TextForNumber", "tenants: [{id: one, name: x}]\n", nil, []string{"id"}},
-		{"NumberForText", "data: 3\n", nil, []string{"data"}},
+		{"ListForText", "data: [a]\n", nil, []string{"data"}},
 		{
 			"AllAtOnce", "listen: nowhere\ndata: ''\nlog_level: loud\nlog_format: xml\ndrain_delay: 6m\nshutdown_timeout: 0s\nmetrics_listen: x\n", nil,
 			[]string{"listen", "metrics_listen", "data", "log_level", "log_format", "drain_delay", "shutdown_timeout"},
@@ -183,7 +217,7 @@ tenants:
 		t.Fatal(err)
 	}
 	_, err = TenantTable(c.Tenants)
-	for _, want := range []string{`consumer "x": labels[1] is not`, `labels[2] is labels[0] again`, `consumer "x": retention`, `consumer "y": labels[0] is not`} {
+	for _, want := range []string{`consumer "x": labels[1] must be`, `labels[2] repeats`, `consumer "x": retention`, `consumer "y": labels[0] must be`} {
 		if exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %v", want, err)
 		}

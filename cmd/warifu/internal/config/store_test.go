@@ -80,23 +80,23 @@ func TestConfigStoreFaults(t *testing.T) {
 		environ    []string
 		says       []string
 	}{
-		{"Scheme", "store: mysql://u:pw@h/x\n", nil, []string{"store: it is pebble:DIR"}},
+		{"Scheme", "store: mysql://u:pw@h/x\n", nil, []string{"store: must be pebble:DIR"}},
 		{"NotEscaped", "store: postgres://u:pw@pw@h/x\n", nil, []string{"write @ as %40"}},
-		{"NoFolder", "store: 'pebble:'\n", nil, []string{"names no folder"}},
-		{"Both", "store: postgres://h/x\nstore_file: f\n", nil, []string{"store and store_file are both given"}},
+		{"NoFolder", "store: 'pebble:'\n", nil, []string{"directory is missing"}},
+		{"Both", "store: postgres://h/x\nstore_file: f\n", nil, []string{"store and store_file are both set"}},
 		{"NoFile", "store_file: nowhere\n", nil, []string{"store_file", "nowhere"}},
 		{"EmptyFile", "", []string{"WARIFU_STORE_FILE=" + os.DevNull}, []string{"is empty"}},
-		{"DataToo", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@h/x"}, []string{"postgres://u:xxxxx@h/x", "data is d"}},
-		{"OtherData", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data is d"}},
-		{"DataIsDefault", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"give one of them"}},
+		{"DataToo", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@h/x"}, []string{"postgres://u:xxxxx@h/x", "data (d)"}},
+		{"OtherData", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data (d)"}},
+		{"DataIsDefault", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"set only one"}},
 		{
 			"Bounds", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
 				"store_acquire_timeout: 0s\nstore_lock_timeout: 0s\non_history_loss: ignore\nfilter: maybe\nfilter_memory: 1KiB\n", nil,
 			[]string{"store_conns", "store_sweep_conns", "store_isolation", "store_timeout", "store_connect_timeout", "store_acquire_timeout", "store_lock_timeout", "on_history_loss", "filter:", "filter_memory"},
 		},
-		{"NotANumber", "", []string{"WARIFU_STORE_CONNS=many"}, []string{`"many" is not a number`}},
-		{"NoUnit", "filter_memory: 64\n", nil, []string{"64MiB"}},
-		{"TooLarge", "filter_memory: 99999999999GiB\n", nil, []string{"64MiB"}},
+		{"NotANumber", "", []string{"WARIFU_STORE_CONNS=many"}, []string{`"many" is not a whole number`}},
+		{"NoUnit", "filter_memory: 64\n", nil, []string{"filter_memory", "1 MiB"}},
+		{"TooLarge", "filter_memory: 99999999999GiB\n", nil, []string{"filter_memory"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
