@@ -64,9 +64,9 @@ nfpms:
     maintainer: The authors of Warifu <https://github.com/warifu/warifu>
     license: Apache-2.0
     description: |-
-      Idempotency keys, leases and replayed results
-      Warifu tells the consumer of an event whether it may act on it, once. It is one
-      program with a store of its own, or a server on PostgreSQL or CockroachDB.
+      Event deduplication and idempotency-key service
+      Warifu decides which delivery of an event a consumer may process, and replays
+      the stored result to duplicates. It uses an embedded store, PostgreSQL or CockroachDB.
     section: net
     bindir: /usr/bin
     mtime: "{{ .CommitDate }}"

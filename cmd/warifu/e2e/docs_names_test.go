@@ -35,7 +35,7 @@ func TestDocumentsNames(t *testing.T) {
 		}
 	}
 	found := 0
-	for file := range documents(t) {
+	for _, file := range documents(t) {
 		for _, code := range inlineCode(t, file) {
 			if known, checked := knownName(scopes, code); checked {
 				found++
@@ -96,7 +96,7 @@ func TestDocumentsCommands(t *testing.T) {
 	tree := cli.Root()
 	tree.InitDefaultCompletionCmd()
 	found := 0
-	for file := range documents(t) {
+	for _, file := range documents(t) {
 		lines := inlineCode(t, file)
 		for _, b := range readBlocks(t, file) {
 			if b.language != "go" {

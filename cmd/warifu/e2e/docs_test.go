@@ -12,10 +12,8 @@ import (
 	"go/token"
 	"go/types"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,7 +21,7 @@ import (
 
 // imported is what blocks of Go may name.
 var imported = []string{
-	"context", "crypto/hmac", "crypto/sha256", "database/sql", "encoding/base64", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
+	"context", "database/sql", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/redis/go-redis/v9",
 	module + "/sdk/go", module + "/sdk/go/consumer", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
 	module + "/sdk/go/sqltx", module + "/sdk/go/warifutest",
@@ -57,11 +55,11 @@ func TestDocumentsCompile(t *testing.T) {
 	fset := token.NewFileSet()
 	imports := importerOf(t, fset)
 	checked := 0
-	for file, given := range documents(t) {
+	for _, file := range documents(t) {
 		for _, b := range readBlocks(t, file) {
 			if b.kind() == "go" {
 				checked++
-				b.check(t, fset, imports, given)
+				b.check(t, fset, imports)
 			}
 		}
 	}
@@ -71,7 +69,7 @@ func TestDocumentsCompile(t *testing.T) {
 }
 
 // check type-checks a block: a program, declarations or statements.
-func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer, given string) {
+func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer) {
 	t.Helper()
 	header := "package docs\nimport (\n"
 	for _, path := range imported {
@@ -88,7 +86,7 @@ func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer,
 	}
 	sources := []string{source}
 	if !strings.HasPrefix(b.text, "package") {
-		sources = append(sources, header+world+given)
+		sources = append(sources, header+world)
 	}
 	var files []*ast.File
 	for _, text := range sources {
@@ -147,7 +145,7 @@ var exported = sync.OnceValues(func() (map[string]string, error) {
 func TestSnippets(t *testing.T) {
 	t.Parallel()
 	ran, not := 0, 0
-	for _, file := range slices.Sorted(maps.Keys(documents(t))) {
+	for _, file := range documents(t) {
 		for _, b := range readBlocks(t, file) {
 			check, known := checks[b.kind()]
 			switch {

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,21 +8,11 @@ import (
 	"testing"
 )
 
-// guides are documents whose blocks of Go take more as given than the world.
-var guides = map[string]string{
-	"sdk/go/README.md": `var msg message
-		type message struct{ Body []byte }
-		func (message) Ack() {}
-		func (message) Nack(time.Duration) {}
-		func (message) DeadLetter(error) {}`,
-}
-
 // documents are all that people read: README.md, those of docs, and the SDKs'. What is
 // made of the program (docs/reference) has no snippets. It is no variable: this binary
 // also runs as the program, elsewhere.
-func documents(t *testing.T) map[string]string {
+func documents(t *testing.T) (all []string) {
 	t.Helper()
-	all := maps.Clone(guides)
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md", "sdk/*/README.md", "deploy/README.md", "deploy/*/README.md"} {
 		pages, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil || len(pages) == 0 {
@@ -35,7 +24,7 @@ func documents(t *testing.T) map[string]string {
 				t.Fatal(err)
 			}
 			if file = filepath.ToSlash(file); !strings.HasPrefix(file, reference) {
-				all[file] = guides[file]
+				all = append(all, file)
 			}
 		}
 	}
@@ -56,8 +45,12 @@ func readBlocks(t *testing.T, file string) (all []block) {
 		t.Fatal(err)
 	}
 	var open *block
-	before := ""
+	before, indent := "", ""
 	for n, line := range strings.SplitAfter(string(text), "\n") {
+		if open == nil { // blocks in list items are indented
+			indent = line[:len(line)-len(strings.TrimLeft(line, " "))]
+		}
+		line = strings.TrimPrefix(line, indent)
 		language, fence := strings.CutPrefix(line, "```")
 		switch {
 		case fence && open == nil:

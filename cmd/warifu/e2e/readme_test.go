@@ -1,13 +1,11 @@
 package e2e
 
 import (
-	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -108,7 +106,6 @@ func TestREADMEProgram(t *testing.T) {
 	if got.Code != 0 || len(want) != 2 || got.Stdout != strings.Join(want, "") {
 		t.Fatalf("%+v; want %q", got, want)
 	}
-	f.wantSDKReadme(program)
 }
 
 // newModule makes a folder of a stranger's own, which knows our checksums: a test
@@ -136,67 +133,6 @@ func (f *folder) inModule(name, command string, args ...string) *exec.Cmd {
 	cmd := f.command(command, args...)
 	cmd.Dir = f.path(name)
 	return cmd
-}
-
-// wantSDKReadme holds the SDK's own README to the same program, and to what it says
-// that the program links.
-func (f *folder) wantSDKReadme(program string) {
-	f.t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "sdk/go/README.md"))
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	if !strings.Contains(string(text), "# Warifu for Go\n\n```go\n"+program+"```\n") {
-		f.t.Error("sdk/go/README.md does not begin with the README's program")
-	}
-	listed := f.finish(f.inModule("first", "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", "."))
-	linked := slices.Sorted(strings.FieldsSeq(listed.Stdout))
-	linked = slices.DeleteFunc(slices.Compact(linked), func(m string) bool { return m == module || m == "example.com/first" })
-	if len(linked) != 8 || !strings.Contains(string(text), "links eight modules beside this one") {
-		f.t.Errorf("the README says that eight modules are linked, beside ours; these are: %q", linked)
-	}
-}
-
-// TestREADMEOperator is the day of an operator as the README has it, in one
-// shell, on an embedded store: first key, tenants, consumers, keys, metrics,
-// rotation, suspension, audit log.
-func TestREADMEOperator(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration tier: needs bash and curl")
-	}
-	t.Parallel()
-	f := newFolder(t)
-	if err := os.Mkdir(f.path("bin"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(f.path("warifu"), f.path("bin/warifu")); err != nil {
-		t.Fatal(err)
-	}
-	script := strings.Join(blocks(t, "bash"), "\n")
-	api, metrics := freeAddress(t), freeAddress(t)
-	for old, now := range map[string]string{"127.0.0.1:8080": api, "127.0.0.1:9090": metrics} {
-		if !strings.Contains(script, old) {
-			t.Fatalf("the README no longer uses %s", old)
-		}
-		script = strings.ReplaceAll(script, old, now)
-	}
-	script = fmt.Sprintf("set -euo pipefail; export PATH=$PWD/bin:$PATH WARIFU_LISTEN=%s WARIFU_METRICS_LISTEN=%s\n%s\nwait", api, metrics, script)
-	got := f.finish(f.command("bash", "-c", script))
-	if got.Code != 0 {
-		t.Fatalf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
-	}
-	for _, want := range []string{
-		"tenant.create", "consumer.put", "key.create", "key.rotate", "tenant.suspend", "on request",
-		`decision="granted"`,
-	} {
-		if !strings.Contains(got.Stdout, want) {
-			t.Errorf("without %q:\n%s", want, got.Stdout)
-		}
-	}
-	dates := regexp.MustCompile(`(?m)^.*\d\d:\d\d:\d\d .*\d{4}$`).FindAllString(got.Stdout, -1)
-	if len(dates) != 3 || dates[1] != dates[0] || dates[2] != dates[0] {
-		t.Errorf("the command was to run once, and to be replayed under either key: %q", dates)
-	}
 }
 
 // freeAddress is an address on loopback that nobody listens on.

@@ -15,6 +15,7 @@ import (
 	openapi "github.com/warifu/warifu/api"
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/cli"
+	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/server/fault"
 )
@@ -26,7 +27,7 @@ func TestReferenceOfCommands(t *testing.T) {
 	tree := cli.Root()
 	tree.InitDefaultCompletionCmd()
 	pages := map[string]string{}
-	index := "# Commands\n\n" + madeOf + fenced(tree.Long) + "\nFlags of all commands:\n\n" + fenced(tree.PersistentFlags().FlagUsages()) + "\n| | |\n|---|---|\n"
+	index := "# Commands\n\n" + madeOf + fenced(tree.Long) + "\n| Command | Description |\n|---|---|\n"
 	for _, cmd := range tree.Commands() {
 		if (cmd.IsAvailableCommand() || cmd.IsAdditionalHelpTopicCommand()) && cmd.Name() != "help" {
 			page := cmd.Name() + ".md"
@@ -52,7 +53,7 @@ func commandText(cmd *cobra.Command, level int) string {
 		text += "\n" + fenced(cmd.Example)
 	}
 	cmd.InitDefaultHelpFlag()
-	text += "\n" + fenced(cmd.NonInheritedFlags().FlagUsages())
+	text += "\n" + fenced(cmdline.FlagUsages(cmd))
 	for _, below := range cmd.Commands() {
 		if below.IsAvailableCommand() {
 			text += "\n" + strings.Repeat("#", level) + " " + below.CommandPath() + "\n\n" + commandText(below, min(level+1, 4))
@@ -67,17 +68,20 @@ func fenced(text string) string { return "```text\n" + strings.Trim(text, "\n") 
 // TestReferenceOfSettings: every setting, with its defaults.
 func TestReferenceOfSettings(t *testing.T) {
 	t.Parallel()
-	text := "# Settings\n\n" + madeOf + "Settings of `warifu serve` and `warifu dev`. Each stands in the YAML file under its name, in\n" +
-		"a variable, or in a flag; the later overrides. An unknown name is an error. `tenants` stands in\n" +
-		"the file only: `warifu serve --help` shows it.\n\n| setting | variable, flag | `serve` | `dev` | meaning |\n|---|---|---|---|---|\n"
+	text := "# Settings\n\n" + madeOf + "These settings configure `warifu serve` and `warifu dev`. Flags override environment variables, which\n" +
+		"override the YAML file. An unknown name is an error. Only the file can define `tenants`; see [`warifu serve`](cli/serve.md).\n" +
+		"[Input formats](../input.md) lists the forms that each type accepts.\n"
 	value := func(s string) string {
 		if s == "" {
 			return ""
 		}
 		return "`" + s + "`"
 	}
-	for _, s := range config.Settings {
-		text += fmt.Sprintf("| `%s` | `%s`, `--%s` | %s | %s | %s |\n", s.Key, s.Variable(), s.Flag(), value(s.Serve), value(s.Dev), tableText(s.Help))
+	for _, g := range config.Groups {
+		text += "\n## " + g.Title + "\n\n| Setting | Variable, flag | Type | `serve` default | `dev` default | Description |\n|---|---|---|---|---|---|\n"
+		for _, s := range g.Settings {
+			text += fmt.Sprintf("| `%s` | `%s`, `--%s` | %s | %s | %s | %s |\n", s.Key, s.Variable(), s.Flag(), s.Type(), value(s.Serve), value(s.Dev), tableText(s.Help))
+		}
 	}
 	holdPages(t, map[string]string{"config.md": text})
 }
@@ -99,10 +103,12 @@ func TestReferenceOfErrors(t *testing.T) {
 			meanings[name] = meaning
 		}
 	}
-	text := "# Errors\n\n" + madeOf + "An error says that a question was not answered. Its first detail is an\n" +
-		"[ErrorInfo](rpc/claim-service.md#errorinfo) with one of these reasons. *Not applied* is a promise: the call\n" +
-		"changed nothing. Where it is not said, send the same attempt ID again to find out. The table shows the usual value: OVERLOADED, STORE_FULL and CLOCK_SUSPECT can follow a write with an unknown outcome, so read the field.\n\n" +
-		"| reason | code | not applied | ask again after | meaning |\n|---|---|---|---|---|\n"
+	text := "# Errors\n\n" + madeOf + "An error means that the server returned no decision. The error's first detail is an\n" +
+		"[ErrorInfo](rpc/claim-service.md#errorinfo) with one of these reasons.\n\n" +
+		"*Not applied* guarantees that the call changed nothing. Without it the outcome is unknown: resend the request with the\n" +
+		"same attempt ID to find out. The table shows the usual value. OVERLOADED, STORE_FULL and CLOCK_SUSPECT can also follow\n" +
+		"a write with an unknown outcome, so always read the field.\n\n" +
+		"| Reason | Code | Not applied | Retry after | Description |\n|---|---|---|---|---|\n"
 	for _, number := range reasons() {
 		f, name := fault.New(number, ""), number.String()
 		if meanings[name] == "" {

@@ -28,7 +28,7 @@ var elsewhere = map[string]string{
 	"ts":                          "sdk/typescript/test/package/readme.test.ts",
 	"docs/proxy.md yaml":          "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
 	"README.md sh":                "TestREADMECommands",
-	"README.md bash":              "TestREADMEOperator",
+	"docs/start.md bash":          "TestStartGuideInstallation",
 	"README.md shell":             "TestREADMEProgram",
 	"sdk/typescript/README.md js": "sdk/typescript/test/package/package.test.ts",
 	"sdk/typescript/README.md sh": "sdk/typescript/test/package/package.test.ts",
@@ -68,7 +68,7 @@ func TestSnippetsRun(t *testing.T) {
 		t.Skip("integration tier: needs curl, and runs every document against its own server")
 	}
 	t.Parallel()
-	for file := range documents(t) {
+	for _, file := range documents(t) {
 		script := scriptOf(t, file)
 		if script == "" {
 			continue
@@ -125,21 +125,33 @@ func runDocument(t *testing.T, file, script string) {
 	if err := os.Symlink(f.path("warifu"), f.path("bin/warifu")); err != nil {
 		t.Fatal(err)
 	}
+	key := teamKeyFile
+	if strings.HasPrefix(file, "docs/runbooks/") {
+		key, script = f.adminKeyFor(file), runbookWorld+script
+	}
 	server := f.dev("--backup-dir", "backups")
 	address := strings.TrimPrefix(server.url, "http://")
 	for _, given := range []string{"127.0.0.1:8080", "127.0.0.1:9090", "localhost:8080", "localhost:9090"} {
 		script = strings.ReplaceAll(script, given, address)
-	}
-	key := teamKeyFile
-	if strings.HasPrefix(file, "docs/runbooks/") {
-		key = operatorKeyFile
-		script = runbookWorld + script
 	}
 	f.setenv("PATH="+f.path("bin")+string(filepath.ListSeparator)+os.Getenv("PATH"), "WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+key)
 	got := f.sh(script)
 	if got.Code != 0 {
 		t.Errorf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
+}
+
+// adminKeyFor creates the platform admin key as docs/start.md does, and returns its file.
+// The restore runbook must also work with a key that has only the default scopes.
+func (f *folder) adminKeyFor(runbook string) string {
+	f.t.Helper()
+	args := []string{"keys", "bootstrap", "-o", "json"}
+	if filepath.Base(runbook) != "restore.md" {
+		args = append(args, "--scope", "read,resolve")
+	}
+	var created clitest.BootstrapKey
+	f.spawn(args...).Decode(f.t, &created)
+	return f.write("admin.key", created.Key)
 }
 
 // runbookWorld is the installation that runbooks take as given.
@@ -177,7 +189,7 @@ func TestSnippetsOfSQL(t *testing.T) {
 	}
 	t.Parallel()
 	found := 0
-	for file := range documents(t) {
+	for _, file := range documents(t) {
 		for _, b := range readBlocks(t, file) {
 			if b.kind() == "sql fence" {
 				found++

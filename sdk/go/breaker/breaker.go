@@ -1,6 +1,5 @@
 // Package breaker is the circuit breaker shared by the Warifu server and Go client.
 // The server uses it for calls to the store, and the client for calls to the server.
-// Its API is not covered by compatibility guarantees.
 //
 // During an outage, the breaker lets claims apply their failure policy immediately
 // instead of waiting for a timeout.

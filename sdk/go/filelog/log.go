@@ -2,8 +2,8 @@
 // The Warifu server and client use it for their journals, which record the handlers that
 // ran without deduplication during an outage.
 //
-// The package is exported only so that the client and the server can share it. Its API may
-// change in any release, but later releases will still read its files.
+// The package is exported so that the client and the server can share it. Later releases
+// read the files of earlier ones.
 //
 // # Guarantees
 //
