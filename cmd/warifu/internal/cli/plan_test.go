@@ -44,7 +44,7 @@ func TestPlan(t *testing.T) {
 		{"plan window webhook --initial 1s --attempts 5 --attempt-timeout 1s --resend 30d", exit.OK, "redelivery window  30d 20s", ""},
 		{"plan size", exit.Usage, "", "--events-per-second: 0 is not within"},
 		{"plan size --events-per-second 1 --retention 1h --store tape", exit.Usage, "", "embedded, postgresql, cockroachdb"},
-		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exit.OK, "329 GB", ""}, // an hour of grace more than the textbook
+		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exit.OK, "306 GiB", ""}, // an hour of grace more than the textbook
 		{"plan size --in-per-second 1200 --out-per-second 1000 --duration 10m --message-bytes 1024", exit.OK, "122880000 B", ""},
 		{"plan size --in-per-second -1", exit.Usage, "", "--in-per-second: -1 is not within"},
 	} {

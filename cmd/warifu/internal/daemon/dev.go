@@ -207,7 +207,7 @@ Or deduplicate a command in another terminal. The second call replays the first:
   {{sh .Program}} once --consumer demo --event-id hello-1 -- date
   {{sh .Program}} claims list
 
-Press Ctrl-C to stop. Acknowledged claims survive a restart.
+Stop with Ctrl-C. Acknowledged claims survive a restart.
 `))
 
 // urlOf is where a client on this machine finds the listener.

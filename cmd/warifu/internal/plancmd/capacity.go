@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/loadcmd"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -55,9 +54,9 @@ it was measured or extrapolated. See docs/capacity.md.`,
 	flags.Float64Var(&f.demand.Peak, "peak", 0, "claims per second at peak, including duplicates (required)")
 	flags.Float64Var(&f.demand.PeakFactor, "peak-factor", 0, "ratio of peak to average load (default 3)")
 	flags.Float64Var(&f.duplicates, "duplicates", 0, "fraction of claims that are redeliveries, from 0 to below 1 (default: as measured)")
-	flags.Var(daysFlag{&f.demand.Retention}, "retention", "how long records are kept (required unless --window is set)")
-	flags.Var(daysFlag{&f.window}, "window", "redelivery window; sets the retention to twice this value if --retention is not set")
-	flags.Var(daysFlag{&f.demand.SweepGrace}, "sweep-grace", "minimum time that expired records are kept before deletion (default 1h)")
+	flags.DurationVar(&f.demand.Retention, "retention", 0, "how long records are kept (required unless --window is set)")
+	flags.DurationVar(&f.window, "window", 0, "redelivery window; sets the retention to twice this value if --retention is not set")
+	flags.DurationVar(&f.demand.SweepGrace, "sweep-grace", 0, "minimum time that expired records are kept before deletion (default 1h)")
 	flags.Float64Var(&f.result, "result-bytes", 0, "average size of a stored result in bytes (default: as measured)")
 	flags.StringVar(&f.demand.Store, "store", "", "store to plan for: embedded, postgresql or cockroachdb (default: the store in the report)")
 	flags.Float64Var(&f.demand.RecordBytes, "record-bytes", 0, "size of a record without its result, in bytes (default: as measured)")
@@ -68,7 +67,7 @@ it was measured or extrapolated. See docs/capacity.md.`,
 	flags.Float64Var(&f.demand.Utilisation, "utilisation", 0, "target CPU utilisation at peak, 0.05-0.95 (default 0.6)")
 	flags.IntVar(&f.spare, "spare", 0, "number of servers that may be down at peak (default 1, or 0 for embedded)")
 	flags.Float64Var(&f.databaseUS, "database-cpu", 0, "database CPU time per claim in microseconds (default: as measured)")
-	flags.Var(daysFlag{&f.demand.TripTime}, "trip-time", "latency of one database call in production (default: as measured)")
+	flags.DurationVar(&f.demand.TripTime, "trip-time", 0, "latency of one database call in production (default: as measured)")
 	flags.IntVar(&f.demand.VCPUsPerNode, "vcpus-per-node", 0, "vCPUs per database node (default 8)")
 	_ = cmd.RegisterFlagCompletionFunc("store", cobra.FixedCompletions([]string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity.StoreCockroachDB}, cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{output.Table, output.JSON, output.YAML, outputMarkdown}, cobra.ShellCompDirectiveNoFileComp))
@@ -169,24 +168,3 @@ func tableOfCapacity(w io.Writer, p *capacity.Plan) {
 	output.Row(w, "")
 	output.Row(w, "measured: "+output.Plain(p.From.About))
 }
-
-// daysFlag is a duration with days: 14d, 36h.
-type daysFlag struct{ to *time.Duration }
-
-func (f daysFlag) Set(text string) error {
-	d, err := cmdline.ParseDuration(text)
-	if err != nil {
-		return err
-	}
-	*f.to = d
-	return nil
-}
-
-func (f daysFlag) String() string {
-	if f.to == nil || *f.to == 0 {
-		return ""
-	}
-	return f.to.String()
-}
-
-func (daysFlag) Type() string { return "duration" }

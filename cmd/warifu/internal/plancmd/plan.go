@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -67,7 +68,7 @@ func flagOf(cmd *cobra.Command, field string) string {
 type spanFlag struct{ to **durationpb.Duration }
 
 func (f spanFlag) Set(text string) error {
-	d, err := cmdline.ParseDuration(text)
+	d, err := input.Duration(text)
 	if err != nil {
 		return err
 	}
@@ -89,7 +90,7 @@ type spansFlag struct{ to *[]*durationpb.Duration }
 
 func (f spansFlag) Set(text string) error {
 	for part := range strings.SplitSeq(text, ",") {
-		d, err := cmdline.ParseDuration(strings.TrimSpace(part))
+		d, err := input.Duration(strings.TrimSpace(part))
 		if err != nil {
 			return err
 		}

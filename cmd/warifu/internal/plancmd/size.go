@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -74,16 +75,10 @@ func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 // figure is a number digit by digit, which %g would round.
 func figure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// scaled is a size in bytes in the unit that disks are sold in, or nothing where
-// that says no more.
+// scaled returns a size with a unit, or "" for other figures and for less than 1 KiB.
 func scaled(f *warifuv1.PlanFigure) string {
-	v, n := f.GetValue(), 0
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB"}
-	for ; v >= 1000 && n < len(units)-1; n++ {
-		v /= 1000
-	}
-	if f.GetUnit() != "B" || n == 0 {
+	if f.GetUnit() != "B" || f.GetValue() < 1024 {
 		return ""
 	}
-	return strconv.FormatFloat(v, 'g', 3, 64) + " " + units[n]
+	return input.FormatSize(f.GetValue())
 }

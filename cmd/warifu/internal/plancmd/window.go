@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -198,7 +199,7 @@ func newPlanDuration(sys *system.System) *cobra.Command {
   warifu plan window duration 4h --retention 6h`,
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		d, err := cmdline.ParseDuration(args[0])
+		d, err := input.Duration(args[0])
 		if err != nil {
 			return exit.Usagef("%w", err)
 		}
