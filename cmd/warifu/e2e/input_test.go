@@ -148,22 +148,24 @@ func (*terminalBuffer) IsTerminal() bool { return true }
 
 func TestOnceAnnouncesReplayOnATerminal(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, server := onceFolder(t)
 	const event = "-it's 1"
 	f.once(event, nil, "echo out").Want(t, exit.OK, "out", "")
 	if piped := f.once(event, nil, "echo out"); piped.Stderr != "" {
 		t.Errorf("a script got the notice: %q", piped.Stderr)
 	}
 
+	f.setenv("WARIFU_URL=")
 	var stdout bytes.Buffer
 	var stderr terminalBuffer
 	code := cli.Run(t.Context(), system.System{
-		Args: []string{"once", "--consumer", "c", "--event-id", event, "--", "true"}, Environ: f.env, Stdout: &stdout, Stderr: &stderr, Now: time.Now,
+		Args:    []string{"once", "--url", server.url, "--consumer", "c", "--event-id", event, "--", "true"},
+		Environ: f.env, Stdout: &stdout, Stderr: &stderr, Now: time.Now,
 	})
 	_, command, found := strings.Cut(stderr.String(), "\n  warifu ")
-	if code != exit.OK || stdout.String() != "out\n" || !found {
+	if code != exit.OK || stdout.String() != "out\n" || !found || !strings.Contains(command, server.url) {
 		t.Fatalf("code %d, stdout %q, stderr %q", code, &stdout, &stderr.Buffer)
 	}
 	f.sh("./warifu "+strings.Replace(command, " -- ", " --yes -- ", 1)).Want(t, exit.OK, "", "")
-	f.once(event, nil, "echo again").Want(t, exit.OK, "again", "")
+	f.once(event, []string{"--url", server.url}, "echo again").Want(t, exit.OK, "again", "")
 }

@@ -195,9 +195,15 @@ func (o *once) announceReplay() {
 	if !system.IsTerminal(o.sys.Stderr) {
 		return
 	}
-	key := output.ShellWord(output.Plain(o.event.Consumer)) + " " + output.ShellWord(output.Plain(o.event.ID))
+	forget := "  warifu claims forget --reason 'run again'"
+	for _, name := range []string{"context", "url", "api-key-file", "ca-file", "client-cert-file", "client-key-file"} {
+		if f := o.client.Cmd.Flags().Lookup(name); f.Changed {
+			forget += " --" + name + " " + output.ShellWord(f.Value.String())
+		}
+	}
+	forget += " -- " + output.ShellWord(output.Plain(o.event.Consumer)) + " " + output.ShellWord(output.Plain(o.event.ID))
 	output.Row(o.sys.Stderr, "warifu once: replayed the stored result; the command did not run. To run it again, use a new --event-id or run:")
-	output.Row(o.sys.Stderr, "  warifu claims forget --reason 'run again' -- "+key)
+	output.Row(o.sys.Stderr, forget)
 }
 
 func (o *once) replay(stored warifu.Stored) error {
