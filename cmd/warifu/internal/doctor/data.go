@@ -9,6 +9,8 @@ import (
 
 	engine "github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/warifu/warifu/api/input"
 )
 
 // freeBytesWarn is below what an operator has time to react; the store itself
@@ -22,7 +24,7 @@ func examineData(dir string) []finding {
 		return []finding{{"data", statusFail, err.Error()}}
 	}
 	if !info.IsDir() {
-		return []finding{{"data", statusFail, dir + " is not a folder"}}
+		return []finding{{"data", statusFail, dir + " is not a directory"}}
 	}
 	findings := []finding{examineStore(dir)}
 	if findings[0].Status == statusOK {
@@ -34,7 +36,7 @@ func examineData(dir string) []finding {
 func examineStore(dir string) finding {
 	_, err := os.Stat(filepath.Join(dir, "STORE"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return finding{"store", statusWarn, dir + " holds no store yet; starting a server makes one"}
+		return finding{"store", statusWarn, dir + " has no store yet; the server creates one when it starts"}
 	}
 	if err != nil {
 		return finding{"store", statusFail, err.Error()}
@@ -48,7 +50,7 @@ func examineFormat(dir string) finding {
 		return finding{"format", statusFail, err.Error()}
 	}
 	if !desc.Exists {
-		return finding{"format", statusFail, "the engine's files are missing; restore the store from a backup"}
+		return finding{"format", statusFail, "the storage engine's files are missing; restore the store from a backup"}
 	}
 	return finding{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
 }
@@ -57,17 +59,17 @@ func examineFormat(dir string) finding {
 func examineLock(dir string) finding {
 	lock, err := engine.LockDirectory(dir, vfs.Default)
 	if err != nil {
-		return finding{"lock", statusOK, "held: a server is running on this folder"}
+		return finding{"lock", statusOK, "held: a server is running on this directory"}
 	}
 	if err := lock.Close(); err != nil {
 		return finding{"lock", statusWarn, err.Error()}
 	}
-	return finding{"lock", statusOK, "free: no server is running on this folder"}
+	return finding{"lock", statusOK, "free: no server is running on this directory"}
 }
 
 func examineMode(dir string, info fs.FileInfo) finding {
 	if info.Mode().Perm()&0o077 != 0 {
-		return finding{"mode", statusWarn, fmt.Sprintf("others can look into %s (mode %04o); chmod 700 it", dir, info.Mode().Perm())}
+		return finding{"mode", statusWarn, fmt.Sprintf("other users can access %s (mode %04o); run chmod 700 on it", dir, info.Mode().Perm())}
 	}
 	return finding{"mode", statusOK, fmt.Sprintf("%04o", info.Mode().Perm())}
 }
@@ -77,11 +79,9 @@ func examineSpace(dir string) finding {
 	if err != nil {
 		return finding{"space", statusFail, err.Error()}
 	}
-	detail := fmt.Sprintf("%.1f GiB free of %.1f", gib(usage.AvailBytes), gib(usage.TotalBytes))
+	detail := input.FormatSize(float64(usage.AvailBytes)) + " free of " + input.FormatSize(float64(usage.TotalBytes))
 	if usage.AvailBytes < freeBytesWarn {
-		return finding{"space", statusWarn, detail + "; new claims are refused when it runs out"}
+		return finding{"space", statusWarn, detail + "; the server rejects new claims when space runs out"}
 	}
 	return finding{"space", statusOK, detail}
 }
-
-func gib(bytes uint64) float64 { return float64(bytes) / (1 << 30) }

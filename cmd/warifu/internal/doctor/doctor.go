@@ -46,27 +46,28 @@ func Command(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var live bool
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Check that a server can be used from here, or what its store is like", GroupID: cmdline.GroupClient, Args: cobra.NoArgs,
-		Long: `Checks that the server answers and is ready, that the API key is accepted, that
-both clocks agree, and how long a request takes. With --write it also claims and
-completes an event of consumer warifu-doctor, which stays until it expires. With
---data it looks at a store's folder on this machine instead, without changing
-it. Exit code 1: a check failed.
+		Use: "doctor", Short: "Diagnose a server, a data directory or a database", GroupID: cmdline.GroupClient, Args: cobra.NoArgs,
+		Long: `Checks that the server is reachable and ready, that it accepts the API key and that its
+clock agrees with this machine's, and measures a round trip. With --write, it also
+claims and completes an event of the consumer warifu-doctor. That record remains until
+it expires. The exit code is 1 if a check fails.
 
-With --store, --store-file or --config it looks at that store instead. Of a
-database it says whether it can be reached, and whether its version, isolation
-level, encoding, schema, clock, connections and plans of statements are what a
-server needs. It changes nothing there. With WARIFU_STORE or WARIFU_STORE_FILE it
-does so after it has looked at the server.
+With --data, --store, --store-file or --config, it checks that store instead of a
+server, and changes nothing. For a database, the checks include the connection, version,
+isolation level, encoding, schema, clock, connection limit and query plans. If
+WARIFU_STORE or WARIFU_STORE_FILE is set, it checks the server and then that store.
 
---live asks nothing but /livez and prints nothing: for health checks of
-containers.`,
+--live requests only /livez and prints nothing on success. Use it for container health
+checks.`,
+		Example: `  warifu doctor --url https://warifu.example.com --write
+  warifu doctor --data /var/lib/warifu
+  warifu doctor --store postgres://warifu@db.example.com/warifu`,
 	}
 	d.client.Bind(sys, cmd)
 	out.Bind(cmd)
-	cmd.Flags().BoolVar(&live, "live", false, "only ask whether the process is alive")
+	cmd.Flags().BoolVar(&live, "live", false, "only check that the server process is alive")
 	cmd.Flags().BoolVar(&d.write, "write", false, "also claim and complete an event")
-	cmd.Flags().StringVar(&d.data, "data", "", "look at the store in this folder instead of a server")
+	cmd.Flags().StringVar(&d.data, "data", "", "check the embedded store in this `directory` instead of a server")
 	config.BindStoreFlags(cmd)
 	d.flags = cmd.Flags()
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -170,14 +171,15 @@ func (d *doctor) get(ctx context.Context, path string) (page, error) {
 
 func skew(date time.Time, before, after time.Time) finding {
 	if date.IsZero() {
-		return finding{"clock", statusWarn, "the server sent no Date"}
+		return finding{"clock", statusWarn, "the server's response has no Date header"}
 	}
 	// The header is cut to a second: the server's clock was half of one later.
 	off := date.Add(500 * time.Millisecond).Sub(before.Add(after.Sub(before) / 2))
 	if off.Abs() > clockSkewMax {
-		return finding{"clock", statusWarn, fmt.Sprintf("the server's clock differs by %v; its own decides, but event times are compared with it", off.Round(time.Second))}
+		return finding{"clock", statusWarn,
+			fmt.Sprintf("the server's clock differs by %v; this matters for event times, which the server compares with its clock", off.Round(time.Second))}
 	}
-	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's", clockSkewMax)}
+	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
 }
 
 // ask checks what needs the API key.
@@ -191,7 +193,7 @@ func (d *doctor) ask(ctx context.Context) []finding {
 	accepted := "accepted"
 	switch {
 	case connect.CodeOf(err) == connect.CodePermissionDenied: // known, and for other things
-		accepted = "accepted; it may not claim"
+		accepted = "accepted, but not permitted to claim events of " + doctorConsumer
 	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // strict tenants do not know the doctor
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
@@ -200,9 +202,9 @@ func (d *doctor) ask(ctx context.Context) []finding {
 		{"round trip", statusOK, d.sys.Now().Sub(begin).Round(10 * time.Microsecond).String()},
 	}
 	if v := policy.GetProtocolVersion(); policy != nil && v != system.ProtocolVersion {
-		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server speaks version %d, this program %d", v, system.ProtocolVersion)})
+		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server uses version %d, but this client uses %d", v, system.ProtocolVersion)})
 	} else {
-		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d, this program is %s", system.ProtocolVersion, d.sys.Build().Version)})
+		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d; this client is warifu %s", system.ProtocolVersion, d.sys.Build().Version)})
 	}
 	if d.write {
 		findings = append(findings, d.writeOnce(ctx))
@@ -225,7 +227,7 @@ func (d *doctor) writeOnce(ctx context.Context) finding {
 		return finding{"write", statusFail, err.Error()}
 	}
 	if !answer.Grant.Recorded {
-		return finding{"write", statusFail, "a new event was answered " + answer.Decision.String()}
+		return finding{"write", statusFail, "a new event got the unexpected decision " + answer.Decision.String()}
 	}
 	return finding{"write", statusOK, "claimed and completed in " + took.Round(10*time.Microsecond).String()}
 }

@@ -68,12 +68,12 @@ func TestDoctorClockAndRoom(t *testing.T) {
 		c            sqlstore.Connections
 		status, says string
 	}{
-		{sqlstore.Connections{Max: 97, InUse: 1, Server: 18}, statusOK, "room for 5 more"},
-		{sqlstore.Connections{Max: 97, InUse: 80, Server: 18}, statusOK, "room for 1 more"},
-		{sqlstore.Connections{Max: 97, InUse: 81, Server: 18}, statusWarn, "room for 0 more"},
+		{sqlstore.Connections{Max: 97, InUse: 1, Server: 18}, statusOK, "can be added: 5"},
+		{sqlstore.Connections{Max: 97, InUse: 80, Server: 18}, statusOK, "can be added: 1"},
+		{sqlstore.Connections{Max: 97, InUse: 81, Server: 18}, statusWarn, "can be added: 0"},
 		{sqlstore.Connections{Max: 17, InUse: 1, Server: 18}, statusFail, "lower store_conns"},
-		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "room for 1 more"},
-		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "room for 0 more"},
+		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "can be added: 1"},
+		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "can be added: 0"},
 	} {
 		if got := room(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
 			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.says)

@@ -22,7 +22,7 @@ func durabilityOf(d sqlstore.Durability) []finding {
 	synchronous := d.StandbyNames != "" && d.SynchronousCommit != "local"
 	switch {
 	case synchronous && d.Standbys == 0:
-		replication = finding{"replication", statusFail, "synchronous_standby_names is set and no standby is connected: claims fail until one is back"}
+		replication = finding{"replication", statusFail, "synchronous_standby_names is set but no standby is connected, so claims fail until one connects"}
 	case synchronous:
 		replication.Detail = "commits wait for " + output.Plain(d.StandbyNames)
 	case d.Standbys > 0:
@@ -58,7 +58,7 @@ func licenceOf(ctx context.Context, c *config.Config) finding {
 	case throttling.Message != "":
 		return finding{"licence", statusWarn, output.Plain(throttling.Message) + remedy}
 	}
-	return finding{"licence", statusOK, "no throttling was reported; each node counts for itself, so check one directly if there is a load balancer"}
+	return finding{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
 }
 
 // historyOf fails while a history_lost finding is unresolved.

@@ -43,7 +43,7 @@ func (d *doctor) examineDatabase(ctx context.Context, c *config.Config) []findin
 	findings = append(findings, settingsOf(seen)...)
 	schema, there := d.schema(ctx, c)
 	findings = append(findings, schema, clockOf(seen), finding{"database round trip", statusOK,
-		seen.RoundTrip.Round(10*time.Microsecond).String() + "; a claim takes one or two"})
+		seen.RoundTrip.Round(10*time.Microsecond).String() + "; a claim needs one or two round trips"})
 	findings = append(findings, room(seen.Connections)...)
 	findings = append(findings, privilegesOf(seen))
 	if seen.Dialect == sqlstore.Cockroach {
@@ -58,7 +58,7 @@ func (d *doctor) examineDatabase(ctx context.Context, c *config.Config) []findin
 		findings = append(findings, historyOf(ctx, c, seen.Durability))
 	}
 	if !there {
-		return append(findings, finding{"plans", statusWarn, "not looked at: there is no schema yet"})
+		return append(findings, finding{"plans", statusWarn, "not checked, because there is no schema yet"})
 	}
 	return append(findings, plans(ctx, c)...)
 }
@@ -72,16 +72,16 @@ func connection(seen sqlstore.Inspection) finding {
 	case local:
 		return finding{"connect", statusOK, seen.Address + ", on this machine, without TLS"}
 	}
-	return finding{"connect", statusWarn, seen.Address + ", without TLS: others on the network can read and change what is sent; add sslmode=verify-full to the URL"}
+	return finding{"connect", statusWarn, seen.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
 }
 
 // kind is which database it is.
 func kind(seen sqlstore.Inspection) []finding {
 	dialect := finding{"dialect", statusOK, string(seen.Dialect)}
 	if seen.Dialect != seen.Named {
-		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL begins with %s:// and the server is %s; write %s://…", seen.Named, seen.Dialect, seen.Dialect)}
+		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL starts with %s:// but the database is %s; use %s://…", seen.Named, seen.Dialect, seen.Dialect)}
 	}
-	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is needed", output.Plain(seen.Version), seen.VersionMin)}
+	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is required", output.Plain(seen.Version), seen.VersionMin)}
 	if seen.TooOld {
 		version.Status = statusFail
 		version.Detail += ": upgrade the database"
@@ -91,27 +91,29 @@ func kind(seen sqlstore.Inspection) []finding {
 
 // settingsOf are what the store depends on.
 func settingsOf(seen sqlstore.Inspection) []finding {
-	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as asked for by each connection", seen.Isolation)}
+	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", seen.Isolation)}
 	if seen.Isolation != seen.Wanted {
-		isolation = finding{"isolation", statusFail, fmt.Sprintf("transactions are %q and must be %q: does a pooler in between drop connection parameters?", seen.Isolation, seen.Wanted)}
+		isolation = finding{"isolation", statusFail,
+			fmt.Sprintf("the isolation level is %q but must be %q; check whether a connection pooler drops connection parameters", seen.Isolation, seen.Wanted)}
 	}
 	encoding := finding{"encoding", statusOK, "UTF8"}
 	if seen.Dialect == sqlstore.Postgres && seen.Encoding != "UTF8" {
-		encoding = finding{"encoding", statusFail, seen.Encoding + ": create the database anew WITH ENCODING 'UTF8'"}
+		encoding = finding{"encoding", statusFail, seen.Encoding + ": recreate the database WITH ENCODING 'UTF8'"}
 	}
 	writable := finding{"writable", statusOK, "yes"}
 	if seen.ReadOnly {
-		writable = finding{"writable", statusFail, "transactions are read-only: is it a standby? Name the primary, or all hosts"}
+		writable = finding{"writable", statusFail, "transactions are read-only, so this may be a standby; put the primary, or all hosts, in the URL"}
 	}
 	return []finding{isolation, encoding, writable}
 }
 
 func clockOf(seen sqlstore.Inspection) finding {
 	off := seen.Offset.Round(time.Millisecond)
+	detail := fmt.Sprintf("%+.3f s from this machine's clock; leases and record expiry use the database's clock", off.Seconds())
 	if off.Abs() > databaseSkewMax {
-		return finding{"database clock", statusWarn, fmt.Sprintf("the database's is %+.3f s from this machine's; leases and expiries follow the database's, event times are compared with the server's", off.Seconds())}
+		return finding{"database clock", statusWarn, detail + ", but event times are compared with the server's"}
 	}
-	return finding{"database clock", statusOK, fmt.Sprintf("the database's is %+.3f s from this machine's; it is the one that counts", off.Seconds())}
+	return finding{"database clock", statusOK, detail}
 }
 
 // room is how many servers the database has connections for.
@@ -121,14 +123,14 @@ func room(c sqlstore.Connections) []finding {
 	}
 	free := c.Max - c.InUse + 1 // one is the doctor's own
 	more := max(free, 0) / c.Server
-	f := finding{"connections", statusOK, fmt.Sprintf("a server takes up to %d of %d, %d are in use: room for %d more", c.Server, c.Max, c.InUse, more)}
+	f := finding{"connections", statusOK, fmt.Sprintf("%d of %d are in use and each server needs up to %d; servers that can be added: %d", c.InUse, c.Max, c.Server, more)}
 	switch {
 	case c.Server > c.Max:
 		f.Status = statusFail
 		f.Detail += "; lower store_conns or raise max_connections"
 	case more < 1:
 		f.Status = statusWarn
-		f.Detail += ": if the servers are not running yet, lower store_conns or raise max_connections"
+		f.Detail += "; if the servers are not running yet, lower store_conns or raise max_connections"
 	}
 	return []finding{f}
 }
@@ -136,7 +138,7 @@ func room(c sqlstore.Connections) []finding {
 // schema says where the schema is, and whether there are tables to plan for.
 func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there bool) {
 	fail := func(err error) (finding, bool) {
-		return finding{"schema", statusFail, c.Target().WrapError("look at", err).Error()}, false
+		return finding{"schema", statusFail, c.Target().WrapError("inspect", err).Error()}, false
 	}
 	s, err := stores.OpenSchema(ctx, d.sys, c)
 	if err != nil {
@@ -148,16 +150,16 @@ func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there
 		return fail(err)
 	}
 	there = now.Version > 0
-	version := fmt.Sprintf("version %d, this program knows %d", now.Version, now.Known)
+	version := fmt.Sprintf("version %d (latest known: %d)", now.Version, now.Known)
 	switch {
 	case err != nil:
 		return finding{"schema", statusFail, version + ": " + err.Error()}, there
 	case len(now.Pending) > 0 && now.Holder != "":
 		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(now.Holder))}, there
 	case len(now.Pending) > 0:
-		return finding{"schema", statusFail, fmt.Sprintf("%s, %d steps are missing: run 'warifu migrate up'", version, len(now.Pending))}, there
+		return finding{"schema", statusFail, fmt.Sprintf("%s; %d migration steps are pending: run 'warifu migrate up'", version, len(now.Pending))}, there
 	case now.Newer:
-		return finding{"schema", statusOK, version + "; newer is fine"}, there
+		return finding{"schema", statusOK, version + "; a newer schema is supported"}, there
 	}
 	return finding{"schema", statusOK, version}, there
 }
@@ -166,7 +168,7 @@ func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there
 func plans(ctx context.Context, c *config.Config) []finding {
 	all, err := sqlstore.Plans(ctx, c.SQLConfig(nil))
 	if err != nil {
-		return []finding{{"plans", statusFail, c.Target().WrapError("ask for plans", err).Error()}}
+		return []finding{{"plans", statusFail, c.Target().WrapError("read the query plans of", err).Error()}}
 	}
 	return judgePlans(all)
 }
@@ -177,7 +179,7 @@ const nearlyEmpty = 1 << 20
 
 // judgePlans has one finding for each bad plan, or one for all.
 func judgePlans(all sqlstore.Planned) []finding {
-	const remedy = ": compare the indexes with 'warifu migrate print --all' (an invalid one has to be dropped and made again), and run ANALYZE"
+	const remedy = ": compare the indexes with 'warifu migrate print --all', drop and recreate any invalid index, and run ANALYZE"
 	var bad []finding
 	var early []string
 	for _, p := range all.Plans {
@@ -186,11 +188,11 @@ func judgePlans(all sqlstore.Planned) []finding {
 		case p.Err != nil:
 			bad = append(bad, finding{name, statusFail, output.Plain(p.Err.Error())})
 		case len(p.FullScans) > 0:
-			bad = append(bad, finding{name, statusFail, "reads all of " + strings.Join(p.FullScans, ", ") + remedy})
+			bad = append(bad, finding{name, statusFail, "scans all of " + strings.Join(p.FullScans, ", ") + remedy})
 		case len(p.WideScans) > 0 && all.ClaimsBytes >= 0 && all.ClaimsBytes < nearlyEmpty:
 			early = append(early, p.Statement)
 		case len(p.WideScans) > 0:
-			bad = append(bad, finding{name, statusFail, "reads much of " + strings.Join(p.WideScans, ", ") + remedy})
+			bad = append(bad, finding{name, statusFail, "scans a wide range of " + strings.Join(p.WideScans, ", ") + remedy})
 		case len(p.SmallScans) > 0:
 			early = append(early, p.Statement)
 		}
@@ -199,7 +201,8 @@ func judgePlans(all sqlstore.Planned) []finding {
 	case len(bad) > 0:
 		return bad
 	case len(early) > 0:
-		return []finding{{"plans", statusWarn, "the tables are nearly empty, so the database reads more than single keys for " + strings.Join(early, ", ") + ": check again when they have grown"}}
+		return []finding{{"plans", statusWarn,
+			"the tables are nearly empty, so the database scans instead of looking up keys for " + strings.Join(early, ", ") + "; check again when they have grown"}}
 	}
-	return []finding{{"plans", statusOK, fmt.Sprintf("%d statements, none reads more than it is asked for", len(all.Plans))}}
+	return []finding{{"plans", statusOK, fmt.Sprintf("%d statements checked; none scans more rows than it needs", len(all.Plans))}}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -41,9 +42,9 @@ func factsOf(dir string, m *pebble.Manifest) backupFacts {
 
 func (b *backupFacts) print(w io.Writer) {
 	output.Row(w, "backup", b.Dir)
-	output.Row(w, "of", b.Of.Format(time.RFC3339Nano))
+	output.Row(w, "as of", b.Of.Format(time.RFC3339Nano))
 	output.Row(w, "files", strconv.Itoa(b.Files))
-	output.Row(w, "bytes", strconv.FormatInt(b.Bytes, 10))
+	output.Row(w, "size", input.FormatSize(float64(b.Bytes)))
 }
 
 // dataCommand is a command on the folder of an embedded store that no server uses.
@@ -55,13 +56,13 @@ type dataCommand struct {
 
 func (c *dataCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
-	cmd.Flags().StringVar(&c.data, "data", "", "the folder of the embedded store (required)")
+	cmd.Flags().StringVar(&c.data, "data", "", "data `directory` of the embedded store (required)")
 	c.out.Bind(cmd)
 }
 
 func (c *dataCommand) validate() error {
 	if c.data == "" {
-		return exit.Usagef("--data is missing: the folder of the embedded store")
+		return exit.Usagef("--data is required: pass the data directory of the embedded store")
 	}
 	return c.out.Validate()
 }
@@ -71,13 +72,16 @@ func BackupCommand(sys *system.System) *cobra.Command {
 	var c dataCommand
 	cmd := &cobra.Command{
 		Use: "backup DIR --data DATA", Short: "Back up an embedded store whose server is stopped", GroupID: cmdline.GroupAdmin, Args: cobra.ExactArgs(1),
-		Long: `Writes a backup of an embedded store into a new folder, with a checksum of each
-file. It has everything that was acknowledged. Tables are hard links where DIR is on the
-store's disk: copy the folder to another machine. Databases are backed up with their own
-tools.
+		Long: `Writes a backup of an embedded store to the new directory DIR, with a checksum for each
+file. The backup contains every acknowledged write. If DIR is on the store's file
+system, its table files are hard links, so copy the directory to another machine.
 
-What is acknowledged after a backup is not in it. 'warifu restore from' says so to the
-store that it makes, and events that may have been lost are not granted as new.`,
+The backup does not contain later writes. 'warifu restore from' therefore marks the
+restored store, so that events that may have been lost are not granted as new.
+
+To back up a running server, use 'warifu backups make'. To back up PostgreSQL or
+CockroachDB, use the database's own tools.`,
+		Example: "  warifu backup /mnt/backups/monday --data /var/lib/warifu",
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -94,7 +98,7 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 		return exit.With(exit.NotFound, fmt.Errorf("--data: %w", err))
 	}
 	if _, err := os.Stat(dir); err == nil {
-		return exit.With(exit.Conflict, fmt.Errorf("%s is there already: a backup is written into a new folder", dir))
+		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
 	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now})
 	if err != nil {
@@ -114,25 +118,38 @@ func RestoreFromCommand(sys *system.System) *cobra.Command {
 	var c dataCommand
 	var reason string
 	cmd := &cobra.Command{
-		Use: "from BACKUP --data DATA", Short: "Make an embedded store of a backup, and mark what was lost; no server runs meanwhile", Args: cobra.ExactArgs(1),
-		Long: `Makes an embedded store of a backup, in a folder that is new or empty. Every file is
-checked while it is copied; fences go on above all that the lost store may have given
-out; and the restore is marked: events that the store does not have are granted only
-where their event_time says that they were made later, until 'warifu restore accept'.
-Until all of that is done no server opens the folder.`,
+		Use: "from BACKUP --data DATA", Short: "Restore an embedded store from a backup, with the server stopped", Args: cobra.ExactArgs(1),
+		Long: `Restores a backup into DATA, which must be a new or empty directory. The command:
+
+  1. verifies each file while it copies it
+  2. advances the fencing tokens past any that the lost store may have issued
+  3. marks the restore, so that events without a record are granted only if their
+     event_time is after the restore (see 'warifu restore --help')
+
+No server can open DATA until all three steps have finished.`,
+		Example: `  warifu restore from /mnt/backups/monday --data /var/lib/warifu --reason "disk failure"`,
 	}
 	c.bind(sys, cmd)
-	cmd.Flags().StringVar(&reason, "reason", "", "why, for the audit log (required)")
+	cmd.Flags().StringVar(&reason, "reason", "", reasonHelp+" (required)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.validate(); err != nil {
 			return err
 		}
-		if n := len(reason); n == 0 || n > client.ReasonBytesMax {
-			return exit.Usagef("--reason: it has 1-%d bytes", client.ReasonBytesMax)
+		if err := checkReason(reason); err != nil {
+			return err
 		}
 		return c.restore(cmd.Context(), args[0], reason)
 	}
 	return cmd
+}
+
+const reasonHelp = "reason for the audit log, up to 1024 bytes"
+
+func checkReason(reason string) error {
+	if n := len(reason); n == 0 || n > client.ReasonBytesMax {
+		return exit.Usagef("--reason is required for the audit log, and must be 1-%d bytes", client.ReasonBytesMax)
+	}
+	return nil
 }
 
 func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
@@ -151,15 +168,17 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 		return err
 	}
 	if behind {
-		output.Row(c.sys.Stderr, "this machine's clock is behind the backup: nothing new is granted until you correct it and run `warifu restore mark` or `warifu restore accept`")
+		output.Row(c.sys.Stderr, "warning: this machine's clock is behind the backup's time; no new claim is granted until you correct "+
+			"the clock and run 'warifu restore mark' or 'warifu restore accept'")
 	}
 	made := factsOf(from, m)
 	return c.out.Write(c.sys.Stdout, made, func(w io.Writer) {
 		made.print(w)
 		output.Row(w, "restored into", system.Absolute(c.data))
 		output.Row(w, "")
-		output.Row(w, "It is marked: events that are not stored, or unfinished in the backup, are granted only with an event_time of after this restore.")
-		output.Row(w, "Start the server; then compare effects with their senders, and `warifu restore accept`.")
+		output.Row(w, "The restore is marked. Events that have no record or were unfinished in the backup")
+		output.Row(w, "are granted only if their event_time is after this restore.")
+		output.Row(w, "Next, start the server, check the lost events with their producers, and run 'warifu restore accept'.")
 	})
 }
 
@@ -172,7 +191,7 @@ func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifes
 	}
 	leases, err := rows.Leases(ctx) // for the store's time
 	if err != nil {
-		return fmt.Errorf("ask for the store's time: %w", err)
+		return fmt.Errorf("read the store's time: %w", err)
 	}
 	next := &tenant.RestoreMark{At: marks.Until(leases.Now), RestoredTo: m.Of, Marked: leases.Now, Actor: restoreActor, Reason: reason}
 	next.ClockBehind = clockBehind
@@ -203,11 +222,12 @@ type verifiedFacts struct {
 func BackupsVerifyCommand(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
-		Use: "verify DIR", Short: "Look whether a backup, or a copy of one, can be restored; asks no server", Args: cobra.ExactArgs(1),
-		Long: `Compares every file of a backup with the manifest, which is written last: a copy that
-is not complete, or has changed, is found. Then it reads every record: a store that was
-damaged before its backup was made is found as well. It changes nothing. Exit code 9: it
-cannot be restored.`,
+		Use: "verify DIR", Short: "Check offline that a backup can be restored", Args: cobra.ExactArgs(1),
+		Long: `Compares each file of a backup with the manifest, which detects an incomplete or
+modified copy. It then reads every record, which detects corruption that the store had
+before the backup. The command changes nothing and needs no server. The exit code is 9
+if the backup cannot be restored.`,
+		Example: "  warifu backups verify /mnt/backups/monday",
 	}
 	out.Bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {

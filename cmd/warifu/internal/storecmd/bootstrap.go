@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -49,22 +49,24 @@ type bootstrapKey struct {
 func KeysBootstrapCommand(sys *system.System) *cobra.Command {
 	b := &bootstrapping{sys: sys}
 	cmd := &cobra.Command{
-		Use: "bootstrap", Short: "Make the first key of the platform, in the store itself", Args: cobra.NoArgs,
-		Long: `Makes a key of the platform in the store itself, and prints it, once. All other
-keys are made with it: 'warifu context add', 'warifu tenants create', 'warifu keys
-create'. It is refused while there is another such key that works, unless --force
-says so, for when that one was lost.
+		Use: "bootstrap", Short: "Create the first platform admin key directly in the store", Args: cobra.NoArgs,
+		Long: `Creates a platform admin key directly in the store and prints it once. Use that key with
+'warifu context add', 'warifu tenants create' and 'warifu keys create' to set up
+everything else. The command fails if an active platform admin key exists. If that
+key is lost, pass --force.
 
-The embedded store belongs to one process: stop the server first. With a database
-nothing has to be stopped; servers know the key within 5 s.`,
+Only one process can open an embedded store, so stop its server first. Servers on a
+database can keep running, and accept the key within 5 s.`,
+		Example: `  warifu keys bootstrap --data /var/lib/warifu --scope read,resolve
+  warifu keys bootstrap --store-file /run/secrets/store-url --force --reason "the admin key was lost"`,
 	}
 	config.BindStoreFlags(cmd)
 	config.BindSettings(cmd, "data")
 	b.out.Bind(cmd)
-	cmd.Flags().StringVar(&b.reason, "reason", "the first key of the platform", "why, for the audit log")
-	cmd.Flags().StringSliceVar(&b.more, "scope", nil, "beside admin:platform and admin:tenant: read, resolve")
-	cmd.Flags().StringVar(&b.env, "env", "live", "a word in the key that tells people where it belongs: 1-16 of [a-z0-9]")
-	cmd.Flags().BoolVar(&b.force, "force", false, "make a key although there is one")
+	cmd.Flags().StringVar(&b.reason, "reason", "the first key of the platform", reasonHelp)
+	cmd.Flags().StringSliceVar(&b.more, "scope", nil, "scopes to add to admin:platform and admin:tenant: read, resolve")
+	cmd.Flags().StringVar(&b.env, "env", "live", "environment label in the key's text, 1-16 characters of [a-z0-9]")
+	cmd.Flags().BoolVar(&b.force, "force", false, "create a key even if an active platform admin key exists")
 	_ = cmd.RegisterFlagCompletionFunc("scope", cobra.FixedCompletions([]string{"read", "resolve"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := b.validate(); err != nil {
@@ -90,16 +92,16 @@ type bootstrapping struct {
 }
 
 func (b *bootstrapping) validate() error {
-	for _, name := range b.more {
-		if !slices.Contains([]string{"read", "resolve"}, name) {
-			return exit.Usagef("--scope %q: it is read or resolve; admin:platform and admin:tenant are always there", name)
+	for i, name := range b.more {
+		if b.more[i] = input.Fold(name); !slices.Contains([]string{"read", "resolve"}, b.more[i]) {
+			return exit.Usagef("--scope must be read or resolve, not %q; the key always has admin:platform and admin:tenant", name)
 		}
 	}
 	if !tenant.ValidEnv(b.env) {
-		return exit.Usagef("--env %q: it is 1-16 characters of [a-z0-9]", b.env)
+		return exit.Usagef("--env must be 1-16 characters of [a-z0-9], not %q", b.env)
 	}
-	if n := len(b.reason); n == 0 || n > client.ReasonBytesMax {
-		return exit.Usagef("--reason: it has 1-%d bytes", client.ReasonBytesMax)
+	if err := checkReason(b.reason); err != nil {
+		return err
 	}
 	return b.out.Validate()
 }
@@ -112,17 +114,17 @@ func (b *bootstrapping) run(ctx context.Context, c *config.Config) (err error) {
 	defer func() { err = errors.Join(err, closeStore()) }()
 	text, row, err := b.make(ctx, rows)
 	if err != nil {
-		return c.Target().WrapError("make a key in", err)
+		return c.Target().WrapError("create a key in", err)
 	}
 	if err := b.print(bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.Target().String()}); err != nil {
-		return fmt.Errorf("the key %s was made and could not be printed, so it is lost: run it again with --force, and revoke this one: %w", row.ID, err)
+		return fmt.Errorf("key %s was created but could not be printed; run the command again with --force, then revoke the lost key: %w", row.ID, err)
 	}
 	return nil
 }
 
 func (b *bootstrapping) print(made bootstrapKey) error {
 	return b.out.Write(b.sys.Stdout, made, func(w io.Writer) {
-		output.Row(w, "# shown once and stored nowhere; it rules over all tenants in "+made.Store)
+		output.Row(w, "# This key is shown only once. It can administer all tenants in "+made.Store)
 		output.Row(w, "WARIFU_API_KEY="+made.Key)
 		output.Row(w, "")
 		output.Row(w, "id", made.ID)
@@ -137,7 +139,7 @@ func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text 
 		return "", made, err
 	}
 	if !held {
-		return "", made, exit.With(exit.Conflict, errors.New("another bootstrap is under way, or was broken off less than a minute ago; try again then"))
+		return "", made, exit.With(exit.Conflict, errors.New("another bootstrap is running or was interrupted; try again in a minute"))
 	}
 	defer b.unlease(ctx, rows, lease)
 	all, err := rows.Load(ctx, 0)
@@ -145,7 +147,8 @@ func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text 
 		return "", made, err
 	}
 	if k := platformKey(all.Keys, claim.FromTime(b.sys.Now())); k != nil && !b.force {
-		return "", made, exit.With(exit.Conflict, fmt.Errorf("the key %s of the platform works already: make others with it, or give --force if it is lost", k.ID))
+		return "", made, exit.With(exit.Conflict,
+			fmt.Errorf("platform admin key %s already exists; use it to create other keys, or pass --force if it is lost", k.ID))
 	}
 	text, key := tenant.NewKey(b.env)
 	scopes := []string{"admin:platform", "admin:tenant"}
@@ -162,7 +165,7 @@ func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text 
 // the key that was made must be told all the same.
 func (b *bootstrapping) unlease(ctx context.Context, rows registry.Registry, lease registry.Lease) {
 	if err := rows.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
-		output.Row(b.sys.Stderr, fmt.Sprintf("warning: another bootstrap has to wait for up to %v: %v", bootstrapTime, err))
+		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapTime, err))
 	}
 }
 

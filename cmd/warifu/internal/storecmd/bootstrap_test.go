@@ -62,10 +62,23 @@ func TestBootstrapTellsTheKey(t *testing.T) {
 	b.sys.Stderr = &stderr
 	rows := clinging{embedded(t)}
 	text, made, err := b.make(t.Context(), rows)
-	if err != nil || !strings.Contains(stderr.String(), "warning: another bootstrap has to wait for up to 1m0s") {
+	if err != nil || !strings.Contains(stderr.String(), "warning: could not release the bootstrap lock") {
 		t.Fatalf("%v, %q", err, stderr.String())
 	}
 	clitest.WantBootstrapped(t, rows, 1, clitest.BootstrapKey{Key: text, ID: made.ID, Scopes: made.Scopes}, "r")
+}
+
+func TestBootstrapScopesIgnoreCase(t *testing.T) {
+	t.Parallel()
+	b := newBootstrapping()
+	b.out.Format, b.more = "table", []string{"READ", "Resolve", "read"}
+	if err := b.validate(); err != nil {
+		t.Fatal(err)
+	}
+	_, made, err := b.make(t.Context(), embedded(t))
+	if got := strings.Join(made.Scopes, " "); err != nil || got != "admin:platform admin:tenant read resolve" {
+		t.Errorf("scopes %q: %v", got, err)
+	}
 }
 
 // TestBootstrapInDoubt: one key, however often the change is sent.

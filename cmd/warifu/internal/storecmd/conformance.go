@@ -25,30 +25,33 @@ func ConformanceCommand(sys *system.System) *cobra.Command {
 	var store, storeFile, isolation string
 	var mayMigrate bool
 	cmd := &cobra.Command{
-		Use: "conformance --store STORE", Short: "Run the storage suite on a store", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
-		Long: `Runs the suite that every store has to pass, each case on a store of its own,
-with a clock of its own. Stores are:
+		Use: "conformance --store STORE", Short: "Run the storage conformance tests against a store", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
+		Long: `Runs the tests that every store must pass. Each case gets an empty store and a simulated
+clock. STORE is one of:
 
-  mem            the model that the others are compared with
-  pebble:DIR     the embedded store, in new folders below DIR (on the disk that
-                 is to be trusted), which are removed afterwards
+  mem            the in-memory model that other stores are compared with
+  pebble:DIR     the embedded store, in temporary directories under DIR; choose a
+                 directory on the disk that you want to test
   cockroach://…, postgres://…
-                 an unused database: the suite fills and empties its tables. A
-                 database with claims is rejected, as is one without the tables
-                 unless --migrate is given
+                 an unused database, whose tables the tests fill and empty. The
+                 command rejects a database that has claims, and one without the
+                 tables unless you pass --migrate
 
-On a database it also runs the registry suite and, on the database's own clock,
-a sweep, a lock timeout and a transaction restart. It fails, and names them, if
-any of the store's statements did not run. If the database has tenants, keys or
-other registry data, it keeps them, runs only the claim suite and says so.
+On a database, the command also runs the registry tests. It then tests a sweep, a lock
+timeout and a transaction restart on the database's own clock. If any of the store's
+SQL statements did not run, it lists them and fails. If the database has tenants, keys
+or other registry data, the command keeps that data, runs only the claim tests and
+reports this.
 
-It prints a line for each case, and at the end what it was run against, and ends
-with code 1 when one failed.`,
+It prints one line for each case. The exit code is 1 if a case fails.`,
+		Example: `  warifu conformance --store pebble:/mnt/data/scratch
+  warifu conformance --store postgres://warifu@db.example.com/scratch --migrate`,
 	}
-	cmd.Flags().StringVar(&store, "store", "", "mem, pebble:DIR, cockroach://… or postgres://…")
-	cmd.Flags().StringVar(&storeFile, "store-file", "", "file with the store's URL, in place of --store")
-	cmd.Flags().StringVar(&isolation, "store-isolation", "", "of a database: read committed or serializable; empty: what suits it")
-	cmd.Flags().BoolVar(&mayMigrate, "migrate", false, "make the tables in a database that lacks them")
+	cmd.Flags().StringVar(&store, "store", "", "store to test: mem, "+config.TargetForms)
+	cmd.Flags().StringVar(&storeFile, "store-file", "", "`file` with the store's URL, instead of --store")
+	cmd.Flags().StringVar(&isolation, "store-isolation", "",
+		"isolation level: read committed or serializable (default: the level that suits the database)")
+	cmd.Flags().BoolVar(&mayMigrate, "migrate", false, "create the tables if the database does not have them")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		name, err := conformanceName(store, storeFile)
 		if err != nil {
@@ -86,9 +89,9 @@ func conformanceStore(name string) (storagetest.Opener, error) {
 			return openScratch(t, dir, clock, grace)
 		}, nil
 	case name == "":
-		return nil, exit.Usagef("--store is missing: mem, %s", config.TargetForms)
+		return nil, exit.Usagef("--store is required: pass mem, %s", config.TargetForms)
 	}
-	return nil, exit.Usagef("--store: it is mem, %s", config.TargetForms)
+	return nil, exit.Usagef("--store must be mem, %s", config.TargetForms)
 }
 
 // conformanceName is the store's name. It never comes from the configuration:
@@ -98,7 +101,7 @@ func conformanceName(store, file string) (string, error) {
 		return store, nil
 	}
 	if store != "" {
-		return "", exit.Usagef("--store and --store-file are both given; give one of them")
+		return "", exit.Usagef("pass either --store or --store-file, not both")
 	}
 	name, err := system.ReadSecretFile(file)
 	if err != nil {
@@ -110,11 +113,11 @@ func conformanceName(store, file string) (string, error) {
 // openScratch opens a new store below dir and removes it with the test.
 func openScratch(t storagetest.T, dir string, clock *storagetest.Clock, grace time.Duration) storage.Store {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatalf("make %s: %v", dir, err)
+		t.Fatalf("create %s: %v", dir, err)
 	}
 	scratch, err := os.MkdirTemp(dir, "conformance-")
 	if err != nil {
-		t.Fatalf("make a folder: %v", err)
+		t.Fatalf("create a temporary directory: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := os.RemoveAll(scratch); err != nil {

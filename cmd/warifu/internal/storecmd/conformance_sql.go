@@ -62,7 +62,7 @@ func conformanceOnDatabase(ctx context.Context, sys *system.System, t config.Tar
 		return err
 	}
 	err = s.run(ctx, sys.Stdout, seen.Dialect)
-	if _, printed := fmt.Fprintf(sys.Stdout, "run against %s, %s %s, %s\n", t, seen.Dialect, output.Plain(seen.Version), seen.Wanted); printed != nil {
+	if _, printed := fmt.Fprintf(sys.Stdout, "ran against %s, %s %s, %s\n", t, seen.Dialect, output.Plain(seen.Version), seen.Wanted); printed != nil {
 		return errors.Join(err, printed)
 	}
 	if errors.Is(err, storagetest.ErrFailed) {
@@ -118,10 +118,10 @@ func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) err
 		return s.migrate(ctx, w)
 	}
 	if errors.Is(err, migrate.ErrOld) {
-		return exit.With(exit.Schema, fmt.Errorf("%s lacks tables; make them with --migrate", s.target))
+		return exit.With(exit.Schema, fmt.Errorf("%s is missing tables; pass --migrate to create them", s.target))
 	}
 	if err != nil {
-		return s.target.WrapError("look at", err)
+		return s.target.WrapError("inspect", err)
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, 
 			continue
 		}
 		if err != nil {
-			return "", s.target.WrapError("look at", err)
+			return "", s.target.WrapError("inspect", err)
 		}
 		return table.name, nil
 	}
@@ -186,7 +186,7 @@ func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, 
 func (s *scratch) refuseUsed(ctx context.Context) error {
 	used, err := s.firstUsed(ctx, s.writable())
 	if used != "" {
-		return exit.Usagef("%s: table %s is not empty; the suite deletes all that it finds, so it needs an unused database", s.target, used)
+		return exit.Usagef("%s: table %s is not empty; the tests delete all rows, so they need an unused database", s.target, used)
 	}
 	return err
 }

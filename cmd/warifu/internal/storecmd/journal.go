@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -21,9 +22,16 @@ import (
 // JournalCommand returns `warifu journal`.
 func JournalCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "journal", Short: "Look after the list of unprotected runs of a server that is gone", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `A server settles its journal itself; metrics show what waits there. These commands
-are for the journal of a server that will not come back, and work on its folder.`,
+		Use: "journal", Short: "Inspect and reconcile the journal of a retired server",
+		GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `While the store is unavailable, a server lets the events of FAIL_OPEN consumers run
+without deduplication and records these unprotected runs in its journal. A running
+server reconciles its own journal and reports the backlog in its metrics.
+
+Use these commands for the journal of a server that will not run again. They work
+directly on the journal directory.`,
+		Example: `  warifu journal status --journal /mnt/old-server/journal
+  warifu journal settle --journal /mnt/old-server/journal --store-file /run/secrets/store-url`,
 	}
 	cmd.AddCommand(newJournalStatus(sys), newJournalList(sys), newJournalSettle(sys))
 	return cmd
@@ -52,7 +60,7 @@ func (w *journalWork) load(cmd *cobra.Command) (*config.Config, error) {
 func (w *journalWork) open(c *config.Config) (*journal.Journal, error) {
 	dir := c.JournalDir()
 	if dir == "" {
-		return nil, exit.Usagef("--journal is missing: the folder of the journal")
+		return nil, exit.Usagef("--journal is required: pass the journal directory")
 	}
 	if _, err := os.Stat(dir); err != nil {
 		return nil, exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
@@ -88,7 +96,10 @@ type journalStatus struct {
 
 func newJournalStatus(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
-	cmd := &cobra.Command{Use: "status", Short: "Show how much waits in a journal", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the size and age of a journal's backlog", Args: cobra.NoArgs,
+		Example: "  warifu journal status --journal /mnt/old-server/journal",
+	}
 	w.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		return w.with(cmd, func(j *journal.Journal) error {
@@ -101,7 +112,7 @@ func newJournalStatus(sys *system.System) *cobra.Command {
 				output.Row(out, "entries", fmt.Sprint(s.Entries))
 				output.Row(out, "oldest", output.OrDash(s.Oldest))
 				output.Row(out, "files", fmt.Sprint(s.Files))
-				output.Row(out, "bytes", fmt.Sprintf("%d of %d", s.Bytes, s.BytesMax))
+				output.Row(out, "size", input.FormatSize(float64(s.Bytes))+" of "+input.FormatSize(float64(s.BytesMax)))
 			})
 		})
 	}
@@ -122,12 +133,15 @@ type journalEntry struct {
 func newJournalList(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
 	var limit int
-	cmd := &cobra.Command{Use: "list", Short: "List what waits in a journal, oldest first, event IDs included", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List a journal's entries with their event IDs, oldest first", Args: cobra.NoArgs,
+		Example: "  warifu journal list --journal /mnt/old-server/journal --limit 0 -o json",
+	}
 	w.bind(cmd)
-	cmd.Flags().IntVar(&limit, "limit", 100, "at most so many; 0: all")
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of rows (0 = all)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if limit < 0 {
-			return exit.Usagef("--limit %d is negative", limit)
+			return exit.Usagef("--limit must not be negative, but is %d", limit)
 		}
 		return w.with(cmd, func(j *journal.Journal) error {
 			entries := []journalEntry{}

@@ -26,14 +26,16 @@ import (
 func newJournalSettle(sys *system.System) *cobra.Command {
 	w := &journalWork{sys: sys}
 	cmd := &cobra.Command{
-		Use: "settle", Short: "Settle what a server that is gone has left, in the store itself", Args: cobra.NoArgs,
-		Long: `Settles the journal of a server that does not run any more, as it would have done
-itself ten minutes after the store was back: nothing is written to claims, because
-nobody knows whether the events were handled; findings and the audit log of each
-tenant say how many there were and which. Files that are settled are removed. It
-may be run again at any time: nothing is counted twice.
+		Use: "settle", Short: "Reconcile a retired server's journal with the store", Args: cobra.NoArgs,
+		Long: `Reconciles the journal of a server that no longer runs, as that server would have done
+once the store was available and journal_grace had passed. It changes no claims,
+because it cannot tell whether the events were processed. Instead, it reports the
+affected events in each tenant's findings and audit log, and deletes the journal files
+that it has reconciled. Running it again is safe and counts nothing twice.
 
-The embedded store belongs to one process: stop its server first.`,
+Only one process can open an embedded store, so stop its server first.`,
+		Example: `  warifu journal settle --journal /mnt/old-server/journal --store-file /run/secrets/store-url
+  warifu journal settle --data /var/lib/warifu`,
 	}
 	w.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -59,10 +61,10 @@ func (w *journalWork) settle(ctx context.Context, c *config.Config) (err error) 
 		return err
 	}
 	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
-		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.Target().Dir))
+		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; pass its location with --data or --store", c.Target().Dir))
 	}
 	if !c.Target().IsSQL() && stores.Locked(c.Target().Dir) {
-		return exit.With(exit.Precondition, fmt.Errorf("a server is running on %s, and settles its journal itself", c.Target().Dir))
+		return exit.With(exit.Precondition, fmt.Errorf("a server is running on %s and reconciles its own journal", c.Target().Dir))
 	}
 	level, err := c.Level()
 	if err != nil {

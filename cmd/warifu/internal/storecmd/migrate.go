@@ -23,12 +23,15 @@ import (
 // MigrateCommand returns `warifu migrate`.
 func MigrateCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "migrate", Short: "Bring the schema of a database up to this program", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `Servers never change the schema of their database: they refuse one that is older
-than they need. Migrate before the new version is started. Servers of the version
-before go on working on the new schema.
+		Use: "migrate", Short: "Create or upgrade the database schema", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `Servers never change the database schema, and do not start if it is older than they
+need. Migrate before you start a new version. Servers of the previous version keep
+working on the new schema.
 
-The database is that of --store, or of the configuration of 'warifu serve'.`,
+These commands use the database in --store, or the one in the configuration of
+'warifu serve'.`,
+		Example: `  warifu migrate status --store postgres://warifu@db.example.com/warifu
+  warifu migrate up --config /etc/warifu/config.yaml`,
 	}
 	cmd.AddCommand(newMigrateUp(sys), newMigrateStatus(sys), newMigratePrint(sys))
 	return cmd
@@ -36,9 +39,11 @@ The database is that of --store, or of the configuration of 'warifu serve'.`,
 
 func newMigrateUp(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "up", Short: "Apply what is missing", Args: cobra.NoArgs,
-		Long: `Applies what is missing, one statement at a time, and prints it. It may be ended
-at any moment and run again; several at once wait for each other.`,
+		Use: "up", Short: "Apply pending migrations", Args: cobra.NoArgs,
+		Long: `Applies pending migrations one statement at a time and lists them. You can interrupt
+the command at any point and run it again. Concurrent runs wait for each other.`,
+		Example: `  warifu migrate up --store postgres://warifu@db.example.com/warifu
+  warifu migrate up --store-file /run/secrets/store-url`,
 	}
 	config.BindStoreFlags(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -66,10 +71,11 @@ at any moment and run again; several at once wait for each other.`,
 func newMigrateStatus(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
-		Use: "status", Short: "Say where the schema is; code 6: something is missing", Args: cobra.NoArgs,
-		Long: `Says where the schema is and what 'warifu migrate up' would apply, and changes
-nothing. It ends with code 6 where something is missing, and with 0 where nothing
-is, also when the schema is newer than this program.`,
+		Use: "status", Short: "Show the schema version and pending migrations", Args: cobra.NoArgs,
+		Long: `Shows the schema version and what 'warifu migrate up' would apply, and changes nothing.
+The exit code is 6 if migrations are pending. Otherwise it is 0, even if the schema is
+newer than this version of warifu.`,
+		Example: "  warifu migrate status --store postgres://warifu@db.example.com/warifu",
 	}
 	config.BindStoreFlags(cmd)
 	out.Bind(cmd)
@@ -84,7 +90,7 @@ is, also when the schema is newer than this program.`,
 		defer s.Close()
 		now, err := s.Migrator.Status(cmd.Context())
 		if err != nil {
-			return s.Target.WrapError("look at", err)
+			return s.Target.WrapError("inspect", err)
 		}
 		shown := statusOf(now)
 		if err := out.Write(sys.Stdout, shown, shown.table); err != nil {
@@ -101,13 +107,14 @@ is, also when the schema is newer than this program.`,
 func newMigratePrint(sys *system.System) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "print", Short: "Write what is missing as SQL, for databases that others look after", Args: cobra.NoArgs,
-		Long: `Writes what 'warifu migrate up' would do as SQL that leaves the same behind. With
---all it writes the whole schema without connecting: of the store's URL only the
-scheme is used then.`,
+		Use: "print", Short: "Print pending migrations as SQL for a database administrator to run", Args: cobra.NoArgs,
+		Long: `Prints SQL that has the same effect as 'warifu migrate up'. With --all, it prints the
+whole schema without connecting, and uses only the scheme of the store's URL.`,
+		Example: `  warifu migrate print --store postgres://warifu@db.example.com/warifu
+  warifu migrate print --all --store cockroach://db.example.com/warifu`,
 	}
 	config.BindStoreFlags(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "the whole schema, without asking the database what it has")
+	cmd.Flags().BoolVar(&all, "all", false, "print the whole schema without connecting to the database")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		s, err := openSchema(cmd.Context(), sys, cmd)
 		if err != nil {
@@ -118,12 +125,12 @@ scheme is used then.`,
 		if !all {
 			now, err := s.Migrator.Status(cmd.Context())
 			if err != nil {
-				return s.Target.WrapError("look at", err)
+				return s.Target.WrapError("inspect", err)
 			}
 			steps = now.Pending
 		}
 		if len(steps) == 0 {
-			_, err := fmt.Fprintln(sys.Stderr, "nothing is missing")
+			_, err := fmt.Fprintln(sys.Stderr, "no migrations are pending")
 			return err
 		}
 		return migrate.Print(sys.Stdout, s.Dialect, steps)
@@ -139,7 +146,7 @@ func openSchema(ctx context.Context, sys *system.System, cmd *cobra.Command) (*s
 		return nil, err
 	}
 	if !c.Target().IsSQL() {
-		return nil, exit.Usagef("the embedded store in %s has no schema to migrate; --store names a database: cockroach://… or postgres://…", c.Target().Dir)
+		return nil, exit.Usagef("the embedded store in %s has no schema to migrate; pass a cockroach://… or postgres://… URL with --store", c.Target().Dir)
 	}
 	return stores.OpenSchema(ctx, sys, c)
 }
@@ -147,11 +154,11 @@ func openSchema(ctx context.Context, sys *system.System, cmd *cobra.Command) (*s
 func sayVersion(ctx context.Context, s *stores.Schema, w io.Writer) error {
 	now, err := s.Migrator.Status(ctx)
 	if err != nil {
-		return s.Target.WrapError("look at", err)
+		return s.Target.WrapError("inspect", err)
 	}
-	text := fmt.Sprintf("the schema has version %d; nothing is missing", now.Version)
+	text := fmt.Sprintf("the schema is at version %d; no migrations are pending", now.Version)
 	if now.Newer {
-		text += "; it is newer than this program"
+		text += "; the schema is newer than this version of warifu"
 	}
 	_, err = fmt.Fprintln(w, text)
 	return err
@@ -185,14 +192,14 @@ func statusOf(now migrate.Status) schemaStatus {
 
 func (s schemaStatus) table(w io.Writer) {
 	output.Row(w, "version", strconv.FormatInt(s.Version, 10))
-	output.Row(w, "known", strconv.FormatInt(s.Known, 10))
+	output.Row(w, "latest known", strconv.FormatInt(s.Known, 10))
 	if s.Newer {
-		output.Row(w, "newer", "the schema has more than this program knows")
+		output.Row(w, "newer", "the schema is newer than this version of warifu")
 	}
 	if s.Holder != "" {
 		output.Row(w, "migrating", output.Plain(s.Holder)+", until "+s.HeldUntil)
 	}
 	for _, step := range s.Pending {
-		output.Row(w, "missing", step.ID+" ("+step.File+")")
+		output.Row(w, "pending", step.ID+" ("+step.File+")")
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -37,30 +36,33 @@ type rewrapped struct {
 func DataKeysRewrapCommand(sys *system.System) *cobra.Command {
 	r := &rewrapping{sys: sys}
 	cmd := &cobra.Command{
-		Use: "rewrap", Short: "Wrap all data keys with the first key of seal_key_files, in the store itself", Args: cobra.NoArgs,
-		Long: `Wraps every data key of the store with the first key-encryption key of
-seal_key_files, so that the others can be taken away. Results are not touched. What
-fails is named, the rest is done, and the next run goes on with it.
+		Use: "rewrap", Short: "Re-encrypt all data keys with the first key in seal_key_files", Args: cobra.NoArgs,
+		Long: `Re-encrypts (wraps) every data key with the first key-encryption key in seal_key_files,
+so that you can remove the other keys. It works directly on the store and does not
+touch results. It reports the keys that fail and continues with the rest. Run it again
+to retry them.
 
-A key-encryption key is changed so:
+To replace a key-encryption key:
 
-  1. Make a new one (32 random bytes) and put it first, under an ID that was never
-     used, with the old one behind it: new=/path/new.key,old=/path/old.key.
-  2. Embedded store: stop the server, run this command, start the server. Database:
-     restart all servers with both keys, run this command. Servers that share a
-     database all have to know a key before one of them uses it: put the new one
-     last first, restart them all, and only then put it first.
-  3. Take the old one out of seal_key_files and restart. With a database run this
-     command once more before that: it has to find 0 keys.
-  4. Keep the old one as long as backups that were made before: they need it.
+  1. Generate 32 random bytes and list the new key first, under an ID that was never
+     used before: new=/path/new.key,old=/path/old.key. Servers that share a database
+     must all have a key before any of them uses it. For those, list the new key last
+     and restart all servers before you move it to the front.
+  2. With the embedded store, stop the server, run this command and start the server.
+     With a database, restart all servers with both keys and run this command.
+  3. With a database, run this command again and check that it reports 0 data keys.
+  4. Remove the old key from seal_key_files and restart.
+  5. Keep the old key for as long as you keep earlier backups, because they need it.
 
-The embedded store belongs to one process: stop the server first. With a database
-nothing has to be stopped; servers know the change within 5 s.`,
+Only one process can open an embedded store, so stop its server first. Servers on a
+database can keep running, and see the change within 5 s.`,
+		Example: `  warifu data-keys rewrap --config /etc/warifu/config.yaml --reason "new key-encryption key"
+  warifu data-keys rewrap --data /var/lib/warifu --seal-key-files new=new.key,old=old.key --reason "yearly rotation"`,
 	}
 	config.BindStoreFlags(cmd)
 	config.BindSettings(cmd, "data", "seal_key_files")
 	r.out.Bind(cmd)
-	cmd.Flags().StringVar(&r.reason, "reason", "", "why, for the audit log: 1-1024 bytes (required)")
+	cmd.Flags().StringVar(&r.reason, "reason", "", reasonHelp+" (required)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := r.validate(); err != nil {
 			return err
@@ -84,8 +86,8 @@ type rewrapping struct {
 }
 
 func (r *rewrapping) validate() error {
-	if n := len(r.reason); n == 0 || n > client.ReasonBytesMax {
-		return exit.Usagef("--reason: it says why, in 1-%d bytes, for the audit log", client.ReasonBytesMax)
+	if err := checkReason(r.reason); err != nil {
+		return err
 	}
 	return r.out.Validate()
 }
@@ -96,10 +98,10 @@ func (r *rewrapping) run(ctx context.Context, c *config.Config) (err error) {
 		return exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	if len(keks) == 0 {
-		return exit.Usagef("seal_key_files is empty: name the key to wrap with first, and those that were used until now behind it")
+		return exit.Usagef("seal_key_files is empty; list the new key first, followed by the keys used so far")
 	}
 	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
-		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; --data or --store names its place", c.Target().Dir))
+		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; pass its location with --data or --store", c.Target().Dir))
 	}
 	rows, closeStore, err := stores.OpenRegistry(ctx, r.sys, c)
 	if err != nil {
@@ -131,7 +133,7 @@ func (r *rewrapping) explained(ctx context.Context, rows registry.Registry, keks
 	}
 	for id := range stores.LiveKeys(&all) {
 		if !slices.ContainsFunc(keks, func(k sealed.KEK) bool { return k.ID() == id }) {
-			return exit.With(exit.Usage, fmt.Errorf("%w\nseal_key_files has to name %q, too", err, id))
+			return exit.With(exit.Usage, fmt.Errorf("%w\nadd key %q to seal_key_files", err, id))
 		}
 	}
 	return err
@@ -141,7 +143,7 @@ func (r *rewrapping) print(done rewrapped) error {
 	return r.out.Write(r.sys.Stdout, done, func(w io.Writer) {
 		output.Row(w, "wrapped with", output.Plain(done.KEK))
 		output.Row(w, "data keys", strconv.Itoa(done.Keys))
-		output.Row(w, "of tenants and consumers", strconv.Itoa(done.Rows))
+		output.Row(w, "tenants and consumers", strconv.Itoa(done.Rows))
 		output.Row(w, "store", done.Store)
 	})
 }
