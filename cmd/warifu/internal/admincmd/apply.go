@@ -17,11 +17,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-const applyHelp = `Compares a file with what is declared on the server, shows the difference, and
-makes it: a second run says "no change". What a file leaves out of a tenant or a
-consumer is the default. A file looks so:
+const applyHelp = `Compares a YAML file with the server, prints the differences and applies them. A
+second run prints "no change". Tenant and consumer settings that the file omits
+are reset to their defaults.
 
-  tenants:                       # with a key of the platform
+  tenants:                       # requires a platform admin key
     - name: shop
       strict: true
       quotas: {retained_keys_max: 1000000}
@@ -31,22 +31,25 @@ consumer is the default. A file looks so:
           on_lease_loss: HOLD
           labels: [stock]
       keys:
-        - name: workers          # the key's note
+        - name: workers          # stored as the key's note
           scopes: [claim, read]
           consumer_prefix: inv
-          expires: 2030-01-01T00:00:00Z
-  consumers: []                  # with a key of one tenant, or --tenant
-  keys: []                       # the same
+          expires: 2030-01-01
+  consumers: []                  # consumers of the API key's tenant, or of --tenant
+  keys: []                       # keys of that tenant
 
-A key is made where none works that has its name, rights and expiry; its text goes into
-the folder of --keys, as [TENANT.]NAME.ID.key, and nowhere else. A key that was rotated
-is still the declared one. Keys of the platform are not declared.
+A key is created unless an active key already has the same name, scopes, consumer
+prefix and expiry. A rotated key still matches. The secret of a new key is written
+only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
+platform admin keys.
 
-Nothing is deleted unless --prune says so: then consumers go, and keys are revoked, that
-their list does not have; with an empty list, 'consumers: []', all of that tenant.
-What a tenant has no list of is not looked at. Tenants, and the key that this command
-runs with, always stay. A policy that promises less, and everything that --prune
-deletes, has to be confirmed.`
+Nothing is deleted without --prune. With it, the command deletes the consumers and
+revokes the keys that are missing from a tenant's lists. An empty list, such as
+'consumers: []', removes all of them, and an omitted list removes none. Tenants and
+the key that runs the command are never removed.
+
+The command asks for confirmation before it weakens a policy, tightens a tenant's
+limits or prunes anything.`
 
 // ApplyCommand returns `warifu apply`.
 func ApplyCommand(sys *system.System) *cobra.Command {
@@ -54,16 +57,19 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	var file string
 	var prune bool
 	cmd := &cobra.Command{
-		Use: "apply -f FILE", Short: "Make tenants, consumers and keys what a file says", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
+		Use: "apply -f FILE", Short: "Create and update tenants, consumers and keys from a file", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: applyHelp,
+		Example: `  warifu apply -f tenants.yaml --dry-run
+  warifu apply -f tenants.yaml --keys ./keys --reason "add the shop team"
+  warifu apply -f consumers.yaml --tenant shop --prune --reason "remove unused consumers"`,
 	}
 	a.bind(sys, cmd)
-	cmd.Flags().StringVarP(&file, "file", "f", "", "the file; -: standard input (required)")
-	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers and revoke keys that the file does not have, where it has a list of them")
-	cmd.Flags().StringVar(&a.keys, "keys", "", "the folder for the texts of new keys; required where one is made")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file` to apply, or - for standard input (required)")
+	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers and revoke keys that are missing from the file's lists")
+	cmd.Flags().StringVar(&a.keys, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
-			return exit.Usagef("--file is missing")
+			return exit.Usagef("--file is required")
 		}
 		wanted, err := readDeclaration(sys, file)
 		if err != nil {
@@ -178,11 +184,12 @@ func (a *applier) run(ctx context.Context, todo []*step) error {
 	}
 	for n, s := range todo {
 		if _, err := s.send(ctx, a.changeOf(s, false)); err != nil {
-			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\nmade %d of %s; run it again, and it goes on with the rest", s.name(), err, n, changesOf(len(todo))))
+			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\napplied %d of %s; run the command again to apply the rest",
+				s.name(), err, n, changesOf(len(todo))))
 		}
 		s.Done = true
 		if s.File != "" {
-			output.Row(a.sys.Stderr, s.name()+" is in "+output.Plain(s.File))
+			output.Row(a.sys.Stderr, s.name()+" was written to "+output.Plain(s.File))
 		}
 	}
 	return a.print(todo)
@@ -227,9 +234,9 @@ func (a *applier) print(todo []*step) error {
 		case len(todo) == 0:
 			output.Row(w, "no change")
 		case a.change.DryRun:
-			output.Row(w, "would make "+changesOf(len(todo)))
+			output.Row(w, "would apply "+changesOf(len(todo)))
 		default:
-			output.Row(w, "made "+changesOf(len(todo)))
+			output.Row(w, "applied "+changesOf(len(todo)))
 		}
 	})
 }

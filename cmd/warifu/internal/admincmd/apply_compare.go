@@ -98,7 +98,7 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	}
 	s.Action, s.version = stepUpdate, stored.GetVersion()
 	if tightens(stored, next) {
-		s.warnings = []string{"claims may be refused that were not refused before"}
+		s.warnings = []string{"claims that are accepted now may be rejected"}
 	}
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
 		answer, err := client.Call(ctx, &a.client, a.platform.UpdateTenant, &warifuv1.UpdateTenantRequest{
@@ -120,7 +120,8 @@ func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tena
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETED:
 		return nil, nil //nolint:nilnil // documented: there is none
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETING:
-		return nil, exit.With(exit.Precondition, fmt.Errorf("tenant %s is being deleted; its name is free when its records are gone", output.Plain(name)))
+		return nil, exit.With(exit.Precondition,
+			fmt.Errorf("tenant %s is being deleted; its name can be reused after its records are purged", output.Plain(name)))
 	}
 	return found.GetTenant(), nil
 }
@@ -216,7 +217,7 @@ func (a *applier) pruned(tenant string, left map[string]*warifuv1.Consumer) []*s
 	for name, c := range left {
 		todo = append(todo, &step{
 			Action: stepDelete, Tenant: tenant, Consumer: name, id: uuid.NewString(), version: c.GetVersion(),
-			warnings: []string{"the declaration is taken back"},
+			warnings: []string{"the consumer and its policy will be deleted"},
 			send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
 				answer, err := client.Call(ctx, &a.client, a.team.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
 				return answer.GetConsequence(), err

@@ -86,18 +86,29 @@ func readDeclaration(sys *system.System, path string) (*declaration, error) {
 func (d *declaration) check() error {
 	var faults []error
 	if len(d.Tenants) == 0 && d.Consumers == nil && d.Keys == nil {
-		faults = append(faults, errors.New("it declares neither tenants nor consumers nor keys"))
+		faults = append(faults, errors.New("the file declares no tenants, consumers or keys"))
 	}
 	seen := map[string]bool{}
 	for i := range d.Tenants {
 		t := &d.Tenants[i]
-		if t.Name == "" || seen[t.Name] {
-			faults = append(faults, fmt.Errorf("tenants[%d]: name %q is missing or there twice", i, t.Name))
+		if err := checkName(t.Name, seen); err != nil {
+			faults = append(faults, fmt.Errorf("tenants[%d]: %w", i, err))
 		}
-		seen[t.Name] = true
 		faults = append(faults, t.faults(fmt.Sprintf("tenant %q: ", t.Name))...)
 	}
 	return errors.Join(append(faults, d.faults("")...)...)
+}
+
+// checkName requires a name that is not in seen yet, and adds it.
+func checkName(name string, seen map[string]bool) error {
+	switch {
+	case name == "":
+		return errors.New("name is required")
+	case seen[name]:
+		return fmt.Errorf("name %q appears more than once", name)
+	}
+	seen[name] = true
+	return nil
 }
 
 func (l *declaredLists) faults(of string) []error {
@@ -108,10 +119,9 @@ func checkConsumers(of string, all []declaredConsumer) (faults []error) {
 	seen := map[string]bool{}
 	for i := range all {
 		c := &all[i]
-		if c.Name == "" || seen[c.Name] {
-			faults = append(faults, fmt.Errorf("%sconsumers[%d]: name %q is missing or there twice", of, i, c.Name))
+		if err := checkName(c.Name, seen); err != nil {
+			faults = append(faults, fmt.Errorf("%sconsumers[%d]: %w", of, i, err))
 		}
-		seen[c.Name] = true
 		_, err := c.Policy.message()
 		if err := errors.Join(err, registry.CheckLabels(c.Labels)); err != nil {
 			faults = append(faults, fmt.Errorf("%sconsumer %q: %w", of, c.Name, err))

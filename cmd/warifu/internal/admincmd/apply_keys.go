@@ -29,19 +29,22 @@ type declaredKey struct {
 	Expires        time.Time `yaml:"expires"` // zero: never
 }
 
+// checkKeys validates the keys and converts their scopes to lower case in place.
 func checkKeys(of string, all []declaredKey) (faults []error) {
 	seen := map[string]bool{}
 	for i, k := range all {
-		if !tenant.ValidName(k.Name) || seen[k.Name] {
-			faults = append(faults, fmt.Errorf("%skeys[%d]: name %q is there twice, or not 1-%d characters of [A-Za-z0-9._-]", of, i, k.Name, tenant.NameCharsMax))
+		if err := checkName(k.Name, seen); err != nil {
+			faults = append(faults, fmt.Errorf("%skeys[%d]: %w", of, i, err))
+		} else if !tenant.ValidName(k.Name) {
+			faults = append(faults, fmt.Errorf("%skeys[%d]: name %q must be 1-%d characters of [A-Za-z0-9._-]", of, i, k.Name, tenant.NameCharsMax))
 		}
-		seen[k.Name] = true
+		foldScopes(k.Scopes)
 		foreign := func(name string) bool {
 			s, ok := tenant.ParseScope(name)
 			return !ok || s == tenant.ScopeAdminPlatform
 		}
 		if len(k.Scopes) == 0 || slices.ContainsFunc(k.Scopes, foreign) {
-			faults = append(faults, fmt.Errorf("%skey %q: scopes are one or more of claim, read, resolve, admin:tenant", of, k.Name))
+			faults = append(faults, fmt.Errorf("%skey %q: scopes must be one or more of claim, read, resolve, admin:tenant", of, k.Name))
 		}
 	}
 	return faults
@@ -84,7 +87,7 @@ func (a *applier) compareKeys(ctx context.Context, of string, exists bool, wante
 		switch d := &wanted[i]; {
 		case slices.ContainsFunc(active, d.is):
 		case d.expiry() != nil && !d.Expires.After(a.sys.Now()):
-			output.Row(a.sys.Stderr, fmt.Sprintf("key %s is not made: the file has it end at %s", d.Name, output.Time(d.expiry())))
+			output.Row(a.sys.Stderr, fmt.Sprintf("key %s is skipped because its expiry, %s, has passed", d.Name, output.Time(d.expiry())))
 		default:
 			s := a.keyToMake(of, d)
 			s.unrehearsed = !exists
@@ -95,11 +98,11 @@ func (a *applier) compareKeys(ctx context.Context, of string, exists bool, wante
 		switch s := a.keyToRevoke(of, k); {
 		case slices.ContainsFunc(wanted, func(d declaredKey) bool { return d.allows(k) }):
 		case k.GetId() == a.client.KeyID:
-			output.Row(a.sys.Stderr, s.name()+" is not declared, and stays: this command runs with it")
+			output.Row(a.sys.Stderr, s.name()+" does not match the file, but is kept because this command uses it")
 		case prune:
 			todo = append(todo, s)
 		default:
-			output.Row(a.sys.Stderr, s.name()+" is not declared so, and works on: --prune revokes it")
+			output.Row(a.sys.Stderr, s.name()+" does not match the file and is still active; pass --prune to revoke it")
 		}
 	}
 	return todo, nil
@@ -131,7 +134,8 @@ func (a *applier) keyToMake(of string, d *declaredKey) *step {
 		case c.GetDryRun():
 			return nil, err
 		case err != nil:
-			return nil, fmt.Errorf("%w\nif 'warifu keys list' (with --tenant, for a key of the platform) shows a new key %s, nobody has its text: revoke it first", err, d.Name)
+			return nil, fmt.Errorf("%w\nthe key may have been created and its secret lost: if 'warifu keys list' shows a new key %s, "+
+				"revoke it before you retry (with a platform admin key, pass --tenant)", err, d.Name)
 		}
 		return nil, a.keep(ctx, s, made)
 	}
@@ -153,15 +157,15 @@ func (a *applier) keep(ctx context.Context, s *step, made *warifuv1.CreateKeyRes
 	}
 	undo := a.keyToRevoke(s.Tenant, made.GetKey())
 	if _, failed := undo.send(ctx, a.changeOf(undo, false)); failed != nil {
-		return errors.Join(err, fmt.Errorf("nobody has its text, so revoke it first, which failed here: %w", failed))
+		return errors.Join(err, fmt.Errorf("the key's secret is lost and revoking the key failed; revoke it before you retry: %w", failed))
 	}
-	return fmt.Errorf("%w; it is revoked", err)
+	return fmt.Errorf("%w; the new key was revoked", err)
 }
 
 func (a *applier) keyToRevoke(of string, k *warifuv1.Key) *step {
 	return &step{
 		Action: stepDelete, Tenant: of, Key: k.GetNote(), KeyID: k.GetId(), id: uuid.NewString(), version: k.GetVersion(),
-		warnings: []string{"it is revoked, and whoever has it is refused within 5 s; last used: " + output.Time(k.GetLastUsedAt())},
+		warnings: []string{"the key will be revoked, and servers will reject it within 5 s; last used: " + output.Time(k.GetLastUsedAt())},
 		send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
 			_, err := client.Call(ctx, &a.client, a.team.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: of, Id: k.GetId(), Change: c})
 			return nil, err
@@ -175,7 +179,7 @@ func (a *applier) roomForKeys(todo []*step) error {
 	case !slices.ContainsFunc(todo, func(s *step) bool { return s.Action == stepCreate && s.Key != "" }):
 		return nil
 	case a.keys == "":
-		return exit.Usagef("--keys is missing: the folder for the texts of new keys, which are given once; nothing was changed")
+		return exit.Usagef("--keys is required: name a directory for the secrets of the new keys; nothing was changed")
 	}
 	return system.PrepareKeyDir(a.keys)
 }

@@ -12,7 +12,10 @@ import (
 
 // AuditCommand returns `warifu audit`.
 func AuditCommand(sys *system.System) *cobra.Command {
-	cmd := &cobra.Command{Use: "audit", Short: "Read who did what, when and why", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd := &cobra.Command{
+		Use: "audit", Short: "Read the audit log", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: "  warifu audit list --from 7d",
+	}
 	cmd.AddCommand(newAuditList(sys))
 	return cmd
 }
@@ -26,14 +29,17 @@ func newAuditList(sys *system.System) *cobra.Command {
 	var list client.ListFlags
 	var from, until string
 	cmd := &cobra.Command{
-		Use: "list", Short: "List the audit log, newest first", Args: cobra.NoArgs,
-		Long: `Lists the audit log, newest first. With a key of the platform and no tenant it is
-the log of everything. JSON and YAML show what was before and after, too.`,
+		Use: "list", Short: "List audit log entries, newest first", Args: cobra.NoArgs,
+		Long: `Lists who changed what, when and why, newest first. With a platform admin key and
+no tenant, the list covers the whole installation. JSON and YAML output also include
+each object before and after the change.`,
+		Example: `  warifu audit list --from 7d
+  warifu audit list --tenant shop --from 2027-01-01 --until 2027-02-01 -o json`,
 	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, auditLimit)
-	cmd.Flags().StringVar(&from, "from", "", "not before this instant, or not longer ago than this, such as 7d")
-	cmd.Flags().StringVar(&until, "until", "", "before this instant, or longer ago than this")
+	cmd.Flags().StringVar(&from, "from", "", "only entries at or after this `time`: "+pastForms)
+	cmd.Flags().StringVar(&until, "until", "", "only entries before this `time`: "+pastForms)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		want := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
 		var err error

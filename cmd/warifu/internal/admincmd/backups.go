@@ -10,6 +10,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -23,11 +24,17 @@ const backupLookEvery = time.Second
 // BackupsCommand returns `warifu backups` with the subcommands that call a server.
 func BackupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "backups", Short: "Backups that a server makes of its embedded store; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `A server with an embedded store and a backup_dir makes backups while it runs: when
-asked, and every backup_every. They lie on its disk: copy them elsewhere, and look at
-the copies with 'warifu backups verify'. 'warifu restore from' makes a store of one;
-'warifu backup' makes one without a server.`,
+		Use: "backups", Short: "Manage a running server's backups of its embedded store",
+		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A server with an embedded store and a backup_dir creates backups while it runs, on
+request and at the backup_every interval. The backups stay on the server's disk, so
+copy them to another machine and check the copies with 'warifu backups verify'. The
+other subcommands call the server and require a platform admin key.
+
+To restore a backup, use 'warifu restore from'. To back up a store whose server is
+stopped, use 'warifu backup'.`,
+		Example: `  warifu backups make --reason "before the upgrade"
+  warifu backups list`,
 	}
 	cmd.AddCommand(newBackupsMake(sys), newBackupsList(sys), newBackupsDelete(sys))
 	return cmd
@@ -69,13 +76,15 @@ func newBackupsMake(sys *system.System) *cobra.Command {
 	var c backupsCommand
 	var noWait bool
 	cmd := &cobra.Command{
-		Use: "make", Short: "Make a backup, and wait until it is whole", Args: cobra.NoArgs,
-		Long: `Makes a backup of a store that goes on meanwhile. It has everything that was
-acknowledged before the call, and some of what came later. Exit code 1: it failed.`,
+		Use: "make", Short: "Create a backup and wait for it to finish", Args: cobra.NoArgs,
+		Long: `Creates a backup while the server keeps serving requests. The backup contains every
+write acknowledged before the command started, and may contain later ones. The exit
+code is 1 if the backup fails.`,
+		Example: `  warifu backups make --reason "before the upgrade"`,
 	}
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
-	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return when it is begun")
+	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the backup has started")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
 			return err
@@ -141,15 +150,18 @@ func printBackup(w io.Writer, b *warifuv1.Backup) {
 	output.Row(w, "backup", output.OrDash(output.Plain(b.GetName())))
 	output.Row(w, "state", output.Enum(b.GetState(), "BACKUP_STATE_"))
 	if b.GetState() == warifuv1.BackupState_BACKUP_STATE_WHOLE {
-		output.Row(w, "of", output.Time(b.GetOf()))
+		output.Row(w, "as of", output.Time(b.GetOf()))
 		output.Row(w, "files", output.Number(int64(b.GetFiles())))
-		output.Row(w, "bytes", output.Number(b.GetBytes()))
+		output.Row(w, "size", input.FormatSize(float64(b.GetBytes())))
 	}
 }
 
 func newBackupsList(sys *system.System) *cobra.Command {
 	var c backupsCommand
-	cmd := &cobra.Command{Use: "list", Short: "Show the backups in the server's folder, newest first", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the backups in the server's backup directory, newest first", Args: cobra.NoArgs,
+		Example: "  warifu backups list",
+	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
@@ -160,12 +172,13 @@ func newBackupsList(sys *system.System) *cobra.Command {
 			return err
 		}
 		return client.PrintMessage(c.sys, &c.out, all, func(w io.Writer) {
-			output.Row(w, "BACKUP", "STATE", "OF", "FILES", "BYTES")
+			output.Row(w, "BACKUP", "STATE", "AS OF", "FILES", "SIZE")
 			for _, b := range all.GetBackups() {
-				output.Row(w, output.Plain(b.GetName()), output.Enum(b.GetState(), "BACKUP_STATE_"), output.Time(b.GetOf()), output.Number(int64(b.GetFiles())), output.Number(b.GetBytes()))
+				output.Row(w, output.Plain(b.GetName()), output.Enum(b.GetState(), "BACKUP_STATE_"), output.Time(b.GetOf()),
+					output.Number(int64(b.GetFiles())), input.FormatSize(float64(b.GetBytes())))
 			}
 			if all.GetLastError() != "" {
-				output.Row(w, "the last one failed: "+output.Plain(all.GetLastError()))
+				output.Row(w, "the last backup failed: "+output.Plain(all.GetLastError()))
 			}
 		})
 	}
@@ -174,7 +187,10 @@ func newBackupsList(sys *system.System) *cobra.Command {
 
 func newBackupsDelete(sys *system.System) *cobra.Command {
 	var c backupsCommand
-	cmd := &cobra.Command{Use: "delete NAME", Short: "Delete a backup from the server's folder", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{
+		Use: "delete NAME", Short: "Delete a backup from the server's backup directory", Args: cobra.ExactArgs(1),
+		Example: `  warifu backups delete backup-20270131T020000Z --reason "copied to the archive"`,
+	}
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {

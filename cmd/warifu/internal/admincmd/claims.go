@@ -21,7 +21,15 @@ import (
 
 // ClaimsCommand returns `warifu claims`.
 func ClaimsCommand(sys *system.System) *cobra.Command {
-	cmd := &cobra.Command{Use: "claims", Short: "Look at stored claims, and decide what nobody else can", GroupID: cmdline.GroupClient, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd := &cobra.Command{
+		Use: "claims", Short: "Inspect claims and resolve those in doubt", GroupID: cmdline.GroupClient, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A claim is the record of one event for one consumer. It is in doubt when the server
+cannot tell whether the work happened and the policy forbids another attempt. Check
+the downstream system, then use 'resolve' if the work happened or 'retry' if it did not.`,
+		Example: `  warifu claims list --state IN_DOUBT
+  warifu claims get payments order-1042
+  warifu claims retry payments order-1042 --reason "the provider has no such charge"`,
+	}
 	cmd.AddCommand(newClaimsGet(sys), newClaimsList(sys), newClaimsHash(sys))
 	for _, verb := range []claimVerb{resolveVerb, retryVerb, forgetVerb} {
 		cmd.AddCommand(newClaimsDecide(sys, verb), newClaimsDecideAll(sys, verb))
@@ -33,9 +41,12 @@ func newClaimsGet(sys *system.System) *cobra.Command {
 	var remote client.Flags
 	var out output.Flag
 	cmd := &cobra.Command{
-		Use: "get CONSUMER EVENT_ID", Short: "Show what is stored of one event", Args: cobra.ExactArgs(2),
-		Long: `Shows what is stored of one event, its result included. With a key of the platform
-and --tenant the result is left out. Exit code 5: nothing is stored.`,
+		Use: "get CONSUMER EVENT_ID", Short: "Show the claim for one event", Args: cobra.ExactArgs(2),
+		Long: `Shows the claim for one event, including its stored result. The result is omitted
+when a tenant is selected, as it must be with a platform admin key. The exit code is
+5 if there is no such claim.`,
+		Example: `  warifu claims get payments order-1042
+  warifu claims get payments order-1042 --tenant shop -o json`,
 		ValidArgsFunction: remote.CompleteFirst(remote.CompleteConsumers),
 	}
 	remote.Bind(sys, cmd)
@@ -82,7 +93,7 @@ func lookUp(ctx context.Context, remote *client.Flags, consumer, eventID string)
 }
 
 func nothingStored(consumer, eventID string) error {
-	return exit.With(exit.NotFound, fmt.Errorf("nothing is stored of event %s of consumer %s", output.Plain(eventID), output.Plain(consumer)))
+	return exit.With(exit.NotFound, fmt.Errorf("no claim found for event %s of consumer %s", output.Plain(eventID), output.Plain(consumer)))
 }
 
 // describe writes a record; body says whether the reply it is from holds results.
@@ -117,10 +128,10 @@ func describe(w io.Writer, r *warifuv1.ClaimRecord, body bool) {
 		return
 	}
 	if !body {
-		output.Row(w, "result", "not shown here")
+		output.Row(w, "result", "not shown")
 		return
 	}
-	output.Row(w, "result", fmt.Sprintf("%d bytes: %s", len(stored.GetResult()), preview(stored.GetResult())))
+	output.Row(w, "result", input.FormatSize(float64(len(stored.GetResult())))+": "+preview(stored.GetResult()))
 }
 
 // stateWords are the states that records can have.
@@ -134,16 +145,18 @@ func newClaimsList(sys *system.System) *cobra.Command {
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
-		Use: "list", Short: "List stored claims, ordered by consumer and event ID", Args: cobra.NoArgs,
+		Use: "list", Short: "List claims, ordered by consumer and event ID", Args: cobra.NoArgs,
+		Example: `  warifu claims list --state IN_DOUBT
+  warifu claims list --consumer payments --prefix order- --age 36h`,
 	}
 	remote.Bind(sys, cmd)
 	remote.BindTenant(cmd)
 	out.Bind(cmd)
 	list.Bind(cmd, claimsLimit)
-	cmd.Flags().StringVar(&want.Consumer, "consumer", "", "only this consumer")
-	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs that begin so; needs --consumer")
+	cmd.Flags().StringVar(&want.Consumer, "consumer", "", "only claims of this consumer")
+	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs with this prefix (requires --consumer)")
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+stateWords)
-	cmd.Flags().StringVar(&age, "age", "", "only claims that were first made at least so long ago, such as 36h or 7d")
+	bindAge(cmd, &age)
 	completeStates(cmd, "state")
 	bindOutcomes(cmd, "outcome", &outcomes)
 	bindAttempts(cmd, &want.AttemptsMin)
@@ -189,8 +202,12 @@ func completeStates(cmd *cobra.Command, flag string) {
 
 const outcomeWords = "SUCCEEDED, REJECTED"
 
+func bindAge(cmd *cobra.Command, age *string) {
+	cmd.Flags().StringVar(age, "age", "", "only events first claimed at least this `duration` ago, such as 36h or 7d")
+}
+
 func bindAttempts(cmd *cobra.Command, attemptsMin *uint32) {
-	cmd.Flags().Uint32Var(attemptsMin, "attempts-min", 0, "only claims with at least so many attempts")
+	cmd.Flags().Uint32Var(attemptsMin, "attempts-min", 0, "only claims with at least this many attempts")
 }
 
 func bindOutcomes(cmd *cobra.Command, flag string, outcomes *[]string) {
@@ -209,7 +226,7 @@ func ageOf(text string) (*durationpb.Duration, error) {
 	}
 	d, err := input.Duration(text)
 	if err != nil || d < 0 {
-		return nil, exit.Usagef("--age %q: it is a length of time such as 36h or 7d", text)
+		return nil, exit.Usagef("--age must be a duration such as 36h or 7d, not %q", text)
 	}
 	return durationpb.New(d), nil
 }

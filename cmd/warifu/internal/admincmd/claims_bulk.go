@@ -30,19 +30,21 @@ func newClaimsDecideAll(sys *system.System, verb claimVerb) *cobra.Command {
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
-		Use: verb.name + "-all CONSUMER", Short: "The same for all claims of a consumer that match: " + verb.name, Args: cobra.ExactArgs(1),
-		Long: verb.long + `
+		Use: verb.name + "-all CONSUMER", Short: verb.shortAll, Args: cobra.ExactArgs(1),
+		Long: `Runs 'warifu claims ` + verb.name + `' on every claim of a consumer that matches the filters.
 
-Does so with all claims of a consumer that match the filter. They are counted
-first, and the number has to be confirmed. Claims that move on meanwhile are left
-alone and counted (exit code 7). When it is broken off, run it again: it goes on
-with what still matches.`,
+` + verb.long + `
+
+The command counts the matching claims and asks for confirmation. Claims that change
+in the meantime are skipped and counted, and the exit code is then 7. If the command
+is interrupted, run it again to process the claims that still match.`,
+		Example:           verb.exampleAll,
 		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
 	}
 	d.bind(sys, verb, cmd)
 	cmd.Flags().StringSliceVar(&states, "states", nil, "only these states (required): "+stateWords)
-	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs that begin so")
-	cmd.Flags().StringVar(&age, "age", "", "only claims that were first made at least so long ago, such as 36h or 7d")
+	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs with this prefix")
+	bindAge(cmd, &age)
 	completeStates(cmd, "states")
 	if verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET { // the others are for claims that have no outcome
 		bindOutcomes(cmd, "outcomes", &outcomes)
@@ -50,7 +52,7 @@ with what still matches.`,
 	bindAttempts(cmd, &want.AttemptsMin)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if len(states) == 0 {
-			return exit.Usagef("--states is missing: which claims? %s", stateWords)
+			return exit.Usagef("--states is required: pass one or more of %s", stateWords)
 		}
 		if want.States, err = enums[warifuv1.State]("--states", states, "STATE_", warifuv1.State_value, stateWords); err != nil {
 			return err
@@ -86,13 +88,14 @@ func (d *decision) all(ctx context.Context, want *warifuv1.ResolveClaimsRequest)
 	}
 	done, err := d.pages(ctx, want, false)
 	if err != nil {
-		return exit.With(exit.CodeOf(err), fmt.Errorf("after %d claims: %w\nrun it again: it goes on with what still matches", done.Changed, err))
+		return exit.With(exit.CodeOf(err),
+			fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", done.Changed, err))
 	}
 	if err := d.printCounts(done); err != nil {
 		return err
 	}
 	if done.MovedOn > 0 {
-		return exit.With(exit.Conflict, fmt.Errorf("%d claims moved on meanwhile and were left alone; look at them again", done.MovedOn))
+		return exit.With(exit.Conflict, fmt.Errorf("%d claims changed concurrently and were skipped; check them with 'warifu claims list'", done.MovedOn))
 	}
 	return nil
 }
@@ -126,6 +129,6 @@ func (d *decision) printCounts(c bulkCounts) error {
 	return d.out.Write(d.sys.Stdout, c, func(w io.Writer) {
 		output.Row(w, "matched", strconv.FormatUint(c.Matched, 10))
 		output.Row(w, "changed", strconv.FormatUint(c.Changed, 10))
-		output.Row(w, "moved on", strconv.FormatUint(c.MovedOn, 10))
+		output.Row(w, "skipped", strconv.FormatUint(c.MovedOn, 10))
 	})
 }

@@ -18,26 +18,43 @@ import (
 
 // claimVerb is what an operator decides about claims.
 type claimVerb struct {
-	name, short, long string
-	action            warifuv1.BulkAction
+	name, short, long, example string
+	shortAll, exampleAll       string // for the bulk command
+	action                     warifuv1.BulkAction
 }
 
 var resolveVerb = claimVerb{
 	name: "resolve", action: warifuv1.BulkAction_BULK_ACTION_COMPLETE,
-	short: "Say that the effect happened: duplicates are answered with the result given here",
-	long:  "Completes a claim whose outcome nobody knows: the effect happened, and duplicates are answered with the result given here.",
+	short:    "Complete an in-doubt claim whose work happened",
+	shortAll: "Complete all matching claims of a consumer",
+	long: `Resolving completes a claim whose outcome is unknown. Use it when you have confirmed
+that the work happened. Duplicates then receive the result that you pass here.`,
+	example: `  warifu claims resolve payments order-1042 --reason "the provider shows the charge"
+  warifu claims resolve payments order-1042 --result-file charge.json --content-type application/json`,
+	exampleAll: `  warifu claims resolve-all payments --states IN_DOUBT --age 1d --dry-run
+  warifu claims resolve-all payments --states IN_DOUBT --age 1d --reason "matched the provider's report"`,
 }
 
 var retryVerb = claimVerb{
 	name: "retry", action: warifuv1.BulkAction_BULK_ACTION_RETRY,
-	short: "Say that it did not happen, or may happen again: the next claim is granted",
-	long:  "Gives a claim back whose outcome nobody knows: the next claim of the event is granted. If the effect has happened after all, it happens twice.",
+	short:    "Release an in-doubt claim so that the event can run again",
+	shortAll: "Release all matching claims of a consumer so that the events can run again",
+	long: `Retrying releases a claim whose outcome is unknown, so the next claim of the event is
+granted. If the work already happened, it will happen twice.`,
+	example: `  warifu claims retry payments order-1042 --reason "the provider has no such charge"`,
+	exampleAll: `  warifu claims retry-all emails --states IN_DOUBT --dry-run
+  warifu claims retry-all emails --states IN_DOUBT --reason "the mail server was down"`,
 }
 
 var forgetVerb = claimVerb{
 	name: "forget", action: warifuv1.BulkAction_BULK_ACTION_FORGET,
-	short: "Drop content and result: the next claim is granted",
-	long:  "Drops content and result of a claim and keeps its fence: the next claim of the event is granted. If the effect has happened, it happens twice.",
+	short:    "Delete a claim's digests and result so that the event can run again",
+	shortAll: "Delete the digests and results of all matching claims of a consumer",
+	long: `Forgetting deletes a claim's digests and result but keeps its fencing token. The next
+claim of the event is granted. If the work already happened, it will happen twice.`,
+	example: `  warifu claims forget reports 2027-01-31 --reason "rebuild the report"`,
+	exampleAll: `  warifu claims forget-all imports --states COMPLETED --outcomes REJECTED --dry-run
+  warifu claims forget-all imports --states COMPLETED --outcomes REJECTED --reason "fixed the parser"`,
 }
 
 // completionFlags are the result that resolve stores.
@@ -51,11 +68,11 @@ func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
 	if f.used = verb.action == warifuv1.BulkAction_BULK_ACTION_COMPLETE; !f.used {
 		return
 	}
-	cmd.Flags().StringVar(&f.outcome, "outcome", "SUCCEEDED", "SUCCEEDED or REJECTED")
-	cmd.Flags().StringVar(&f.text, "result", "", "the result, as text")
-	cmd.Flags().StringVar(&f.file, "result-file", "", "file with the result")
-	cmd.Flags().StringVar(&f.contentType, "content-type", "", "what the result is")
-	cmd.Flags().StringToStringVar(&f.metadata, "metadata", nil, "NAME=VALUE beside the result; repeatable")
+	cmd.Flags().StringVar(&f.outcome, "outcome", "SUCCEEDED", "outcome to store: SUCCEEDED or REJECTED")
+	cmd.Flags().StringVar(&f.text, "result", "", "result to store, as text")
+	cmd.Flags().StringVar(&f.file, "result-file", "", "`file` with the result to store")
+	cmd.Flags().StringVar(&f.contentType, "content-type", "", "media type of the result, such as application/json")
+	cmd.Flags().StringToStringVar(&f.metadata, "metadata", nil, "`NAME=VALUE` pair to store with the result (repeatable)")
 	cmd.MarkFlagsMutuallyExclusive("result", "result-file")
 	_ = cmd.RegisterFlagCompletionFunc("outcome", cobra.FixedCompletions([]string{"SUCCEEDED", "REJECTED"}, cobra.ShellCompDirectiveNoFileComp))
 }
@@ -118,12 +135,13 @@ func newClaimsDecide(sys *system.System, verb claimVerb) *cobra.Command {
 		Use: verb.name + " CONSUMER EVENT_ID", Short: verb.short, Args: cobra.ExactArgs(2),
 		Long: verb.long + `
 
-The claim is looked at first, shown, and has to be confirmed; a claim that moves on
-meanwhile is left alone (exit code 7).`,
+The command shows the claim and asks for confirmation. If the claim changes in the
+meantime, the command does not modify it and exits with code 7.`,
+		Example:           verb.example,
 		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
 	}
 	d.bind(sys, verb, cmd)
-	cmd.Flags().Int64Var(&d.fence, "expected-fence", 0, "decide about this grant and no other; default: the one that is there now")
+	cmd.Flags().Int64Var(&d.fence, "expected-fence", 0, "fail unless the claim has this fencing token (default: the token that the command reads first)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		result, err := d.prepare()
 		if err != nil {
@@ -140,12 +158,14 @@ func (d *decision) one(ctx context.Context, consumer, eventID string, result *wa
 		return err
 	}
 	if d.fence != 0 && d.fence != rec.GetFence() {
-		return exit.With(exit.Conflict, fmt.Errorf("the claim has fence %d, not %d: it moved on; nothing was changed, look again", rec.GetFence(), d.fence))
+		return exit.With(exit.Conflict,
+			fmt.Errorf("the claim has fencing token %d, not %d; nothing was changed; check it with 'warifu claims get'", rec.GetFence(), d.fence))
 	}
 	output.Row(d.sys.Stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", output.Plain(eventID), output.Plain(consumer),
 		output.Enum(rec.GetState(), "STATE_"), rec.GetAttempt(), rec.GetFence(), output.Time(rec.GetGrantedAt())))
 	if rec.GetState() == warifuv1.State_STATE_IN_PROGRESS {
-		output.Row(d.sys.Stderr, fmt.Sprintf("- an attempt has it until %s: what it does may still happen, and it cannot complete", output.Time(rec.GetLeaseUntil())))
+		output.Row(d.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
+			output.Time(rec.GetLeaseUntil())))
 	}
 	if d.change.DryRun {
 		output.Row(d.sys.Stderr, "dry run: nothing was changed")

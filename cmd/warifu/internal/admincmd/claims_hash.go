@@ -33,14 +33,16 @@ func newClaimsHash(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var keyFile string
 	cmd := &cobra.Command{
-		Use: "hash EVENT_ID", Short: "Print the hash under which logs show an event", Args: cobra.ExactArgs(1),
-		Long: `Prints the hash under which the server's logs show an event: logs never hold event
-IDs. It needs the key that the server has (log_hash_key_file); a server without
-one draws a key at its start, and its hashes lead nowhere.`,
+		Use: "hash EVENT_ID", Short: "Print the hash that identifies an event in server logs", Args: cobra.ExactArgs(1),
+		Long: `Server logs contain a keyed hash in place of each event ID. This command prints the
+hash so that you can search the logs for it. It needs the key in the server's
+log_hash_key_file. A server without that setting generates a random key at startup,
+so its hashes cannot be reproduced.`,
+		Example:           "  warifu claims hash order-1042 --key-file /etc/warifu/log-hash.key",
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	out.Bind(cmd)
-	cmd.Flags().StringVar(&keyFile, "key-file", "", "file with the key ("+hashKeyVariable+")")
+	cmd.Flags().StringVar(&keyFile, "key-file", "", "`file` with the server's log hash key ("+hashKeyVariable+")")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := out.Validate(); err != nil {
 			return err
@@ -49,14 +51,14 @@ one draws a key at its start, and its hashes lead nowhere.`,
 			keyFile = sys.Env(hashKeyVariable)
 		}
 		if keyFile == "" {
-			return exit.Usagef("--key-file is missing: the file that the server's log_hash_key_file names")
+			return exit.Usagef("--key-file is required: pass the server's log_hash_key_file")
 		}
 		key, err := system.ReadSecretFile(keyFile)
 		if err != nil {
 			return exit.With(exit.Usage, err)
 		}
 		if len(key) < hashKeyBytesMin {
-			return exit.Usagef("--key-file: %s has %d bytes; a key has %d or more", keyFile, len(key), hashKeyBytesMin)
+			return exit.Usagef("--key-file: the key in %s has %d bytes, but must have at least %d", keyFile, len(key), hashKeyBytesMin)
 		}
 		shown := hashedEvent{EventID: args[0], Hash: eventHash([]byte(key), args[0])}
 		return out.Write(sys.Stdout, shown, func(w io.Writer) { output.Row(w, shown.Hash) })

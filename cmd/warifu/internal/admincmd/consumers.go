@@ -20,7 +20,9 @@ import (
 // ConsumersCommand returns `warifu consumers`.
 func ConsumersCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "consumers", Short: "Declare consumers and their policies", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "consumers", Short: "Manage consumers and their policies", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: `  warifu consumers put payments --on-lease-loss HOLD --reason "never charge twice"
+  warifu consumers list`,
 	}
 	cmd.AddCommand(newConsumersPut(sys), newConsumersGet(sys), newConsumersList(sys), newConsumersDelete(sys), newConsumersApplyRetention(sys))
 	return cmd
@@ -94,20 +96,22 @@ func newConsumersPut(sys *system.System) *cobra.Command {
 	var labels []string
 	var keep bool
 	cmd := &cobra.Command{
-		Use: "put NAME", Short: "Declare a consumer, or replace its policy", Args: cobra.ExactArgs(1),
+		Use: "put NAME", Short: "Create a consumer or replace its policy", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
-		Long: `Declares a consumer, or replaces its policy, labels and note as a whole: what is
-left out is the default. With --keep what is left out stays as it is.
+		Long: `Creates a consumer, or replaces its whole policy, its labels and its note. Settings
+that you omit are reset to their defaults unless you pass --keep.
 
-A policy that promises less than the one before is shown with what it means for
-what is stored, and has to be confirmed.`,
+If the new policy weakens a guarantee, the command shows the effect on stored
+records and asks for confirmation.`,
+		Example: `  warifu consumers put payments --redelivery-window 3d --on-lease-loss HOLD --reason "never charge twice"
+  warifu consumers put payments --keep --retention 14d --reason "allow later replays"`,
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	policy.bind(cmd)
-	cmd.Flags().StringSliceVar(&labels, "label", nil, "words for programs: 'loadtest' says that it may be loaded for a test; empty: none")
-	cmd.Flags().StringVar(&note, "note", "", "a note for people")
-	cmd.Flags().BoolVar(&keep, "keep", false, "keep what is stored of all that is not given")
+	cmd.Flags().StringSliceVar(&labels, "label", nil, "labels for tools to read, such as loadtest to allow load tests (--label= removes all)")
+	cmd.Flags().StringVar(&note, "note", "", "free-text description of the consumer")
+	cmd.Flags().BoolVar(&keep, "keep", false, "keep the current value of every setting that you omit")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if _, err := policy.message(); err != nil {
 			return err
@@ -176,7 +180,9 @@ func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) 
 func newConsumersGet(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
-		Use: "get NAME", Short: "Show a declared consumer; '-' is a default", Args: cobra.ExactArgs(1),
+		Use: "get NAME", Short: "Show a consumer and its policy", Args: cobra.ExactArgs(1),
+		Long:              "Shows a consumer and its policy. A setting shown as '-' uses its default.",
+		Example:           "  warifu consumers get payments",
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
 	c.bindRead(sys, cmd)
@@ -197,10 +203,14 @@ func newConsumersList(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var list client.ListFlags
 	var prefix string
-	cmd := &cobra.Command{Use: "list", Short: "List declared consumers by name", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List declared consumers, ordered by name", Args: cobra.NoArgs,
+		Example: `  warifu consumers list
+  warifu consumers list --tenant shop --prefix billing`,
+	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, 0)
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that begin so")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "only names with this prefix")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		api, err := ready(&c.out, &list, c.client.TenantAdmin)
 		if err != nil {
@@ -226,7 +236,8 @@ func newConsumersList(sys *system.System) *cobra.Command {
 func newConsumersDelete(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
-		Use: "delete NAME", Short: "Take a declaration back; records stay until they expire", Args: cobra.ExactArgs(1),
+		Use: "delete NAME", Short: "Delete a consumer's policy; its records remain until they expire", Args: cobra.ExactArgs(1),
+		Example:           `  warifu consumers delete newsletter --reason "the service was retired"`,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
 	c.bind(sys, cmd)

@@ -40,21 +40,21 @@ type declaredPolicy struct {
 
 // policyHelp says what each field means.
 var policyHelp = map[string]string{
-	"on_lease_loss":           "REGRANT: the next claim is granted; HOLD: it is in doubt until somebody decides",
-	"on_unavailable":          "while the store cannot be asked: FAIL_CLOSED or FAIL_OPEN",
-	"accept_hold_fail_open":   "accept HOLD together with FAIL_OPEN, which contradict each other",
-	"redelivery_window":       "how long after the first delivery an event may come again (default 24h)",
-	"retention":               "how long records are kept (default: twice the window)",
-	"lease_default":           "how long an attempt has when it asks for nothing (default 30s)",
-	"lease_max":               "the longest lease that an attempt may ask for (default 24h)",
-	"hold_max":                "how long an attempt may hold an event with all its extensions (default 24h)",
-	"attempts_max":            "attempts after which an event is in doubt; 0: no cap",
-	"result_bytes_max":        "the largest result that is kept; 0: 256 KiB",
-	"digest_required":         "refuse claims without a digest",
-	"accept_no_common_scheme": "digests that share no scheme agree; otherwise they are a mismatch",
-	"sliding":                 "while duplicates come, keep completed records for their retention from the last of them",
-	"on_too_old":              "an event that may have been handled and forgotten: REFUSE, or GRANT as new",
-	"event_time_required":     "refuse claims without an event time",
+	"on_lease_loss":           "when a lease expires: REGRANT (default) grants the next claim; HOLD puts the event in doubt until an operator resolves it",
+	"on_unavailable":          "when the store is unavailable: FAIL_CLOSED (default) fails claims; FAIL_OPEN lets events run without deduplication",
+	"accept_hold_fail_open":   "allow HOLD together with FAIL_OPEN, although HOLD prevents repeated runs and FAIL_OPEN permits them",
+	"redelivery_window":       "how long after the first delivery a duplicate can arrive (default 24h)",
+	"retention":               "how long records are retained (default: twice the redelivery window)",
+	"lease_default":           "lease for claims that specify none (default 30s)",
+	"lease_max":               "longest lease that a client may request (default 24h)",
+	"hold_max":                "how long one attempt may hold an event, including renewals (default 24h)",
+	"attempts_max":            "number of attempts after which an expired lease puts the event in doubt (0 = unlimited)",
+	"result_bytes_max":        "largest result that is stored (default 256KiB)",
+	"digest_required":         "reject claims without a digest",
+	"accept_no_common_scheme": "treat digests with no scheme in common as a match instead of a mismatch",
+	"sliding":                 "restart the retention period of a completed record whenever a duplicate arrives",
+	"on_too_old":              "for an event so old that its record may have expired: REFUSE (default) returns TOO_OLD; GRANT treats it as new",
+	"event_time_required":     "reject claims without an event time",
 }
 
 // bind adds a flag for every field.
@@ -179,13 +179,13 @@ func weakens(before, after *warifuv1.ConsumerPolicy) []string {
 	say(windowAfter < windowBefore, "the redelivery window is shortened")
 	say(retentionAfter < retentionBefore, "retention is shortened")
 	was, is := declared(before), declared(after)
-	say(was.OnLeaseLoss == "HOLD" && is.OnLeaseLoss != "HOLD", "lost leases are granted again, where somebody had to decide before")
-	say(is.OnUnavailable == "FAIL_OPEN" && was.OnUnavailable != "FAIL_OPEN", "events may be handled unprotected while the store cannot be asked")
+	say(was.OnLeaseLoss == "HOLD" && is.OnLeaseLoss != "HOLD", "events whose lease expires will be granted again instead of waiting for an operator")
+	say(is.OnUnavailable == "FAIL_OPEN" && was.OnUnavailable != "FAIL_OPEN", "events may run without deduplication while the store is unavailable")
 	say(was.DigestRequired && !is.DigestRequired, "digests are no longer required")
 	say(was.EventTimeRequired && !is.EventTimeRequired, "event times are no longer required")
-	say(was.Sliding && !is.Sliding, "duplicates no longer extend what is remembered")
-	say(is.OnTooOld == "GRANT" && was.OnTooOld != "GRANT", "events that may have been handled and forgotten are granted as new, and may run again")
-	say(is.AcceptNoCommonScheme && !was.AcceptNoCommonScheme, "digests that share no scheme agree from now on")
+	say(was.Sliding && !is.Sliding, "duplicates no longer extend retention")
+	say(is.OnTooOld == "GRANT" && was.OnTooOld != "GRANT", "events whose records may have expired will be granted as new, and may run again")
+	say(is.AcceptNoCommonScheme && !was.AcceptNoCommonScheme, "digests with no scheme in common will count as a match")
 	return out
 }
 

@@ -30,23 +30,27 @@ type retainCommand struct {
 func newConsumersApplyRetention(sys *system.System) *cobra.Command {
 	var c retainCommand
 	cmd := &cobra.Command{
-		Use: "apply-retention NAME", Short: "Have stored records follow the consumer's window and retention", Args: cobra.ExactArgs(1),
+		Use: "apply-retention NAME", Short: "Apply a consumer's current redelivery window and retention to existing records", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
-		Long: `A policy that is changed holds for new records. This has those that are stored
-follow its redelivery window and its retention; the rest of the policy they were
-granted under stays. It counts first what changes, and asks where records are kept
-for less long. The work is a job of the server, one at a time for each consumer:
---status shows it, and --pause, --resume and --cancel say what they do. What a job
-that is cancelled has changed stays changed. --wait ends with exit code 1 unless the
-job is done: it does not wait for one that is paused.`,
+		Long: `A policy change affects only new records. This command applies the consumer's current
+redelivery window and retention to existing records too. They keep the rest of the
+policy that they were granted under. The command first counts the affected records,
+and asks for confirmation if any would expire sooner.
+
+The server does the work in a background job, one at a time for each consumer.
+Cancelling a job does not undo its changes. With --wait, the exit code is 1 if the
+job fails, is cancelled or is paused.`,
+		Example: `  warifu consumers apply-retention payments --dry-run
+  warifu consumers apply-retention payments --wait --reason "retention is now 14 days"
+  warifu consumers apply-retention payments --status`,
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
-	cmd.Flags().BoolVar(&c.status, "status", false, "show the newest job")
-	cmd.Flags().BoolVar(&c.pause, "pause", false, "have the job wait")
-	cmd.Flags().BoolVar(&c.resume, "resume", false, "have it go on")
-	cmd.Flags().BoolVar(&c.cancel, "cancel", false, "end it")
-	cmd.Flags().BoolVar(&c.wait, "wait", false, "wait until the job has ended, and fail unless it is done then")
+	cmd.Flags().BoolVar(&c.status, "status", false, "show the latest job")
+	cmd.Flags().BoolVar(&c.pause, "pause", false, "pause the job")
+	cmd.Flags().BoolVar(&c.resume, "resume", false, "resume the paused job")
+	cmd.Flags().BoolVar(&c.cancel, "cancel", false, "cancel the job")
+	cmd.Flags().BoolVar(&c.wait, "wait", false, "wait for the job to stop, and fail unless it succeeded")
 	cmd.MarkFlagsMutuallyExclusive("status", "pause", "resume", "cancel")
 	cmd.MarkFlagsMutuallyExclusive("wait", "pause")
 	cmd.MarkFlagsMutuallyExclusive("wait", "cancel")
@@ -85,7 +89,7 @@ func unfinished(job *warifuv1.RetentionJob) error {
 	case state == warifuv1.JobState_JOB_STATE_DONE:
 		return nil
 	case job.GetPaused():
-		return exit.With(exit.Failed, errors.New("the job is paused: --resume has it go on"))
+		return exit.With(exit.Failed, errors.New("the job is paused; pass --resume to continue it"))
 	default:
 		return exit.With(exit.Failed, fmt.Errorf("the job is %s: %s", output.Enum(state, "JOB_STATE_"), output.OrDash(output.Plain(job.GetError()))))
 	}
@@ -135,7 +139,7 @@ func (c *retainCommand) begin(ctx context.Context, name string) (*warifuv1.Reten
 		output.Row(c.sys.Stderr, "dry run: nothing was changed")
 		return nil, client.PrintMessage(c.sys, &c.out, effect, func(w io.Writer) { describeEffect(w, effect) })
 	}
-	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d are kept longer, %d less long", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
+	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d will expire later, %d sooner", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
 	var job *warifuv1.RetentionJob
 	err = c.change.Apply(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		a, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
@@ -193,11 +197,11 @@ func addEffect(sum, e *warifuv1.RetentionEffect) {
 func describeEffect(w io.Writer, e *warifuv1.RetentionEffect) {
 	output.Row(w, "records", output.Number(e.GetLooked()))
 	output.Row(w, "unchanged", output.Number(e.GetUnchanged()))
-	output.Row(w, "kept longer", output.Number(e.GetLonger()))
-	output.Row(w, "kept less long", output.Number(e.GetShorter()))
+	output.Row(w, "expire later", output.Number(e.GetLonger()))
+	output.Row(w, "expire sooner", output.Number(e.GetShorter()))
 	output.Row(w, "same expiry", output.Number(e.GetSameExpiry()))
 	output.Row(w, "")
-	output.Row(w, "BY UP TO", "LONGER", "LESS LONG")
+	output.Row(w, "BY UP TO", "LATER", "SOONER")
 	for _, s := range e.GetShifts() {
 		by := "more"
 		if s.GetUpTo() != nil {
@@ -235,7 +239,7 @@ func (c *retainCommand) printJob(j *warifuv1.RetentionJob) error {
 		output.Row(w, "state", state)
 		output.Row(w, "redelivery window", input.FormatDuration(j.GetRedeliveryWindow().AsDuration()))
 		output.Row(w, "retention", input.FormatDuration(j.GetRetention().AsDuration()))
-		output.Row(w, "looked at", output.Number(j.GetLooked()))
+		output.Row(w, "scanned", output.Number(j.GetLooked()))
 		output.Row(w, "changed", output.Number(j.GetChanged()))
 		output.Row(w, "error", output.OrDash(output.Plain(j.GetError())))
 		output.Row(w, "updated", output.Time(j.GetUpdatedAt()))

@@ -23,17 +23,23 @@ import (
 // ContextCommand returns `warifu context`.
 func ContextCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "context", Short: "Keep servers and keys under names", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `A context is a server with a key, and for keys of the platform a tenant. Commands
-that ask a server take what their flags say, else what WARIFU_URL, WARIFU_API_KEY
-and WARIFU_API_KEY_FILE say, else what the context says. A context that --context
-names goes before those variables.
+		Use: "context", Short: "Save server URLs and API keys under names", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A context is a saved server URL and API key. For a platform admin key, it can also
+name a tenant. Commands that call a server take these settings from, in order:
 
-Contexts are kept in $XDG_CONFIG_HOME/warifu/contexts.yaml (~/.config/warifu/ without
-that variable), which only its owner may read. A context's key, tenant, authorities
-and client certificate are for the context's server only: with another URL the key
-is refused and the others do not count. In turn a key that is in a variable is sent
-to a server that a variable or --url names, never to one that a context names.`,
+  1. their flags
+  2. the context that --context names
+  3. WARIFU_URL, WARIFU_API_KEY and WARIFU_API_KEY_FILE
+  4. the context that WARIFU_CONTEXT names, or else the current context
+
+Contexts are stored in $XDG_CONFIG_HOME/warifu/contexts.yaml (by default
+~/.config/warifu/contexts.yaml). The file must be accessible only to its owner.
+
+A context's key, tenant and TLS files apply only to its own URL, and its key is never
+sent to another one. Likewise, a key from an environment variable is never sent to a
+URL that comes only from a context.`,
+		Example: `  warifu context add prod --url https://warifu.example.com --api-key-file prod.key
+  warifu context use prod`,
 	}
 	cmd.AddCommand(newContextAdd(sys), newContextUse(sys), newContextList(sys), newContextShow(sys), newContextRemove(sys))
 	return cmd
@@ -43,30 +49,33 @@ func newContextAdd(sys *system.System) *cobra.Command {
 	var c client.Context
 	var stdin, replace bool
 	cmd := &cobra.Command{
-		Use: "add NAME", Short: "Keep a server and a key; the first one added is in use from then on", Args: cobra.ExactArgs(1),
-		Long: `Keeps a server and a key. With --api-key-file the key stays in that file; with
---api-key-stdin it is kept among the contexts.`,
+		Use: "add NAME", Short: "Save a server URL and an API key as a context", Args: cobra.ExactArgs(1),
+		Long: `Saves a server URL and an API key under a name. If there is no current context, the
+new one becomes current. With --api-key-file, only the path of the key is saved. With
+--api-key-stdin, the key itself is saved in the contexts file.`,
+		Example: `  warifu context add prod --url https://warifu.example.com --api-key-file prod.key
+  warifu context add shop --url https://warifu.example.com --api-key-file admin.key --tenant shop`,
 	}
-	cmd.Flags().StringVar(&c.URL, "url", "", "the server (required)")
-	cmd.Flags().StringVar(&c.APIKeyFile, "api-key-file", "", "file with the API key, which is read whenever it is needed")
+	cmd.Flags().StringVar(&c.URL, "url", "", "server URL (required)")
+	cmd.Flags().StringVar(&c.APIKeyFile, "api-key-file", "", "`file` with the API key, read each time the context is used")
 	cmd.Flags().BoolVar(&stdin, "api-key-stdin", false, "read the API key from standard input")
-	cmd.Flags().StringVar(&c.Tenant, "tenant", "", "for keys of the platform: the tenant to act for")
-	cmd.Flags().StringVar(&c.CAFile, "ca-file", "", "PEM file with authorities that the server's certificate is checked against")
-	cmd.Flags().StringVar(&c.ClientCertFile, "client-cert-file", "", "PEM file with a certificate, for servers that ask for one")
-	cmd.Flags().StringVar(&c.ClientKeyFile, "client-key-file", "", "PEM file with its key")
-	cmd.Flags().BoolVar(&replace, "replace", false, "replace a context of this name")
+	cmd.Flags().StringVar(&c.Tenant, "tenant", "", "tenant to act on with a platform admin key")
+	cmd.Flags().StringVar(&c.CAFile, "ca-file", "", "PEM `file` with CA certificates that verify the server (default: the system's)")
+	cmd.Flags().StringVar(&c.ClientCertFile, "client-cert-file", "", "PEM `file` with a client certificate for mutual TLS")
+	cmd.Flags().StringVar(&c.ClientKeyFile, "client-key-file", "", "PEM `file` with the client certificate's private key")
+	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an existing context with this name")
 	cmd.MarkFlagsMutuallyExclusive("api-key-file", "api-key-stdin")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		name := args[0]
 		if !client.ContextNameForm.MatchString(name) {
-			return exit.Usagef("a context's name is 1-64 characters of [A-Za-z0-9._-] and begins with none of the last three")
+			return exit.Usagef("a context name must be 1-64 characters of [A-Za-z0-9._-] and start with a letter or digit")
 		}
 		kept, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
 		if _, there := kept.Contexts[name]; there && !replace {
-			return exit.With(exit.Conflict, fmt.Errorf("there is a context %q already; --replace replaces it", name))
+			return exit.With(exit.Conflict, fmt.Errorf("context %q already exists; pass --replace to overwrite it", name))
 		}
 		if err := checkContext(&c, sys, stdin); err != nil {
 			return err
@@ -76,12 +85,12 @@ func newContextAdd(sys *system.System) *cobra.Command {
 			kept.Current = name
 		}
 		if strings.HasPrefix(c.URL, "http://") && !isLoopbackURL(c.URL) {
-			output.Row(sys.Stderr, "warning: over http:// the key and all data travel readable")
+			output.Row(sys.Stderr, "warning: http:// sends the API key and all data unencrypted")
 		}
 		if err := kept.Write(); err != nil {
 			return err
 		}
-		output.Row(sys.Stderr, fmt.Sprintf("kept context %q in %s; in use: %q", name, kept.Path, kept.Current))
+		output.Row(sys.Stderr, fmt.Sprintf("saved context %q in %s; the current context is %q", name, kept.Path, kept.Current))
 		return nil
 	}
 	return cmd
@@ -90,7 +99,7 @@ func newContextAdd(sys *system.System) *cobra.Command {
 // checkContext checks what was given and reads the key, to find a wrong one now.
 func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 	if c.URL == "" {
-		return exit.Usagef("--url is missing")
+		return exit.Usagef("--url is required")
 	}
 	if err := client.CheckServerURL(c.URL); err != nil {
 		return err
@@ -113,13 +122,13 @@ func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 		c.APIKeyFile = system.Absolute(c.APIKeyFile)
 		key, err = client.ReadKey(c.APIKeyFile)
 	default:
-		return exit.Usagef("no API key: give --api-key-file, or --api-key-stdin")
+		return exit.Usagef("no API key: pass --api-key-file or --api-key-stdin")
 	}
 	if err != nil {
 		return err
 	}
 	if _, _, ok := tenant.ParseKey(key); !ok {
-		return exit.Usagef("that is no API key, or it has a typing error: it reads wf_ENVIRONMENT_ID_SECRET_CHECKSUM")
+		return exit.Usagef("the API key is malformed or mistyped; a key has the form wf_ENVIRONMENT_ID_SECRET_CHECKSUM")
 	}
 	return nil
 }
@@ -146,7 +155,8 @@ func isLoopbackURL(text string) bool {
 
 func newContextUse(sys *system.System) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Have commands use a context when nothing else is said", Args: cobra.ExactArgs(1),
+		Use: "use NAME", Short: "Set the current context", Args: cobra.ExactArgs(1),
+		Example:           "  warifu context use prod",
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
 			kept, err := client.ReadContexts(sys)
@@ -164,7 +174,8 @@ func newContextUse(sys *system.System) *cobra.Command {
 
 func newContextRemove(sys *system.System) *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NAME", Short: "Forget a context; its key stays valid", Args: cobra.ExactArgs(1),
+		Use: "remove NAME", Short: "Remove a context without revoking its key", Args: cobra.ExactArgs(1),
+		Example:           "  warifu context remove staging",
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
 			kept, err := client.ReadContexts(sys)
@@ -210,7 +221,7 @@ func showContext(k *client.ContextFile, name string) shownContext {
 
 func newContextList(sys *system.System) *cobra.Command {
 	var out output.Flag
-	cmd := &cobra.Command{Use: "list", Short: "List contexts", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "list", Short: "List saved contexts", Args: cobra.NoArgs, Example: "  warifu context list"}
 	out.Bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := out.Validate(); err != nil {
@@ -241,7 +252,9 @@ func newContextList(sys *system.System) *cobra.Command {
 func newContextShow(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
-		Use: "show [NAME]", Short: "Show a context, or the one in use", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeContext(sys),
+		Use: "show [NAME]", Short: "Show a context, by default the current one", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeContext(sys),
+		Example: `  warifu context show
+  warifu context show prod -o json`,
 	}
 	out.Bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -253,7 +266,7 @@ func newContextShow(sys *system.System) *cobra.Command {
 			return err
 		}
 		if c == nil {
-			return exit.With(exit.NotFound, errors.New("no context is in use; see 'warifu context add'"))
+			return exit.With(exit.NotFound, errors.New("there is no current context; see 'warifu context add' and 'warifu context use'"))
 		}
 		kept, err := client.ReadContexts(sys)
 		if err != nil {

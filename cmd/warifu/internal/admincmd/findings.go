@@ -18,7 +18,11 @@ import (
 // FindingsCommand returns `warifu findings`.
 func FindingsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "findings", Short: "Look after what the system wants people to look at", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "findings", Short: "List and resolve findings that need operator attention",
+		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A finding is a problem that the server detected and an operator should review, such
+as an event that may have run twice while the store was unavailable.`,
+		Example: "  warifu findings list --state OPEN,ASSIGNED",
 	}
 	cmd.AddCommand(newFindingsList(sys), newFindingsAssign(sys), newFindingsResolve(sys))
 	return cmd
@@ -31,12 +35,16 @@ func newFindingsList(sys *system.System) *cobra.Command {
 	var list client.ListFlags
 	var states []string
 	var asked warifuv1.ListFindingsRequest
-	cmd := &cobra.Command{Use: "list", Short: "List findings, newest first", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List findings, newest first", Args: cobra.NoArgs,
+		Example: `  warifu findings list --state OPEN,ASSIGNED
+  warifu findings list --kind reconcile. --consumer payments`,
+	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, 0)
 	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+findingStateWords)
-	cmd.Flags().StringVar(&asked.Kind, "kind", "", "only this kind; with a dot at its end all that begin so: reconcile.")
-	cmd.Flags().StringVar(&asked.Consumer, "consumer", "", "only this consumer")
+	cmd.Flags().StringVar(&asked.Kind, "kind", "", "only findings of this kind; a value that ends with a dot, such as 'reconcile.', is a prefix")
+	cmd.Flags().StringVar(&asked.Consumer, "consumer", "", "only findings for this consumer")
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions([]string{"OPEN", "ASSIGNED", "RESOLVED"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
 		asked.States, err = enums[warifuv1.FindingState]("--state", states, "FINDING_STATE_", warifuv1.FindingState_value, findingStateWords)
@@ -78,19 +86,22 @@ func (c *teamCommand) findingWith(ctx context.Context, id string) (*warifuv1.Fin
 			return f, nil
 		}
 	}
-	return nil, exit.With(exit.NotFound, fmt.Errorf("no finding %s; 'warifu findings list' shows all", output.Plain(id)))
+	return nil, exit.With(exit.NotFound, fmt.Errorf("finding %s not found; see 'warifu findings list'", output.Plain(id)))
 }
 
 func newFindingsAssign(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var to string
-	cmd := &cobra.Command{Use: "assign ID", Short: "Say who looks at a finding", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
+	cmd := &cobra.Command{
+		Use: "assign ID", Short: "Assign a finding to a person or team", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  warifu findings assign 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 --to alice --reason "on call this week"`,
+	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "who (required)")
+	cmd.Flags().StringVar(&to, "to", "", "name of the assignee (required)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if to == "" {
-			return exit.Usagef("--to is missing: who looks at it")
+			return exit.Usagef("--to is required: name the assignee")
 		}
 		return c.updateFinding(cmd.Context(), args[0], warifuv1.FindingState_FINDING_STATE_ASSIGNED, &to)
 	}
@@ -99,7 +110,10 @@ func newFindingsAssign(sys *system.System) *cobra.Command {
 
 func newFindingsResolve(sys *system.System) *cobra.Command {
 	var c teamCommand
-	cmd := &cobra.Command{Use: "resolve ID", Short: "Say that a finding is dealt with", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
+	cmd := &cobra.Command{
+		Use: "resolve ID", Short: "Mark a finding as resolved", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  warifu findings resolve 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 --reason "refunded the second charge"`,
+	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {

@@ -18,7 +18,9 @@ import (
 // JobsCommand returns `warifu jobs`.
 func JobsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "jobs", Short: "Follow background jobs; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "jobs", Short: "Monitor background jobs", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long:    "Shows background jobs, such as the purge of a deleted tenant. Requires a platform\nadmin key.",
+		Example: "  warifu jobs list",
 	}
 	cmd.AddCommand(newJobsList(sys))
 	return cmd
@@ -31,7 +33,10 @@ func newJobsList(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var list client.ListFlags
 	var states []string
-	cmd := &cobra.Command{Use: "list", Short: "List background jobs, newest first", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List background jobs, newest first", Args: cobra.NoArgs,
+		Example: "  warifu jobs list --state PENDING,RUNNING",
+	}
 	remote.Bind(sys, cmd)
 	out.Bind(cmd)
 	list.Bind(cmd, 0)
@@ -73,7 +78,7 @@ func enums[E ~int32](flag string, words []string, prefix string, values map[stri
 	for _, text := range words {
 		value := values[prefix+strings.ToUpper(text)]
 		if value == 0 || !slices.Contains(strings.Split(known, ", "), strings.ToUpper(text)) {
-			return nil, exit.Usagef("%s %q: it is one of %s", flag, text, known)
+			return nil, exit.Usagef("%s must be one of %s, not %q", flag, known, text)
 		}
 		if !slices.Contains(out, E(value)) {
 			out = append(out, E(value))

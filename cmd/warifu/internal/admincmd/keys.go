@@ -18,13 +18,18 @@ type newKey struct {
 	SecretSHA256 string `json:"secretSha256"`
 }
 
+const envHelp = "environment label in the key's text, 1-16 characters of [a-z0-9]"
+
 // KeysCommand returns `warifu keys` without the subcommand that opens a store.
 func KeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "keys", Short: "Make, rotate and revoke API keys", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `'bootstrap' makes the first key of the platform, in the store itself. 'create',
-'list', 'rotate' and 'revoke' ask a server. 'new' makes a key for a configuration
-file and asks nobody.`,
+		Use: "keys", Short: "Create, rotate and revoke API keys", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `'bootstrap' writes the first platform admin key directly to the store. 'create',
+'list', 'rotate' and 'revoke' call a server. 'new' works offline and generates a key
+for a tenant that is defined in the server's configuration file.`,
+		Example: `  warifu keys bootstrap --data /var/lib/warifu
+  warifu keys create --tenant shop --scope claim,read --reason "key for the workers"
+  warifu keys list --tenant shop`,
 	}
 	cmd.AddCommand(newKeysCreate(sys), newKeysList(sys), newKeysRotate(sys), newKeysRevoke(sys), newKeysNew(sys))
 	return cmd
@@ -34,9 +39,11 @@ func newKeysNew(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var env string
 	cmd := &cobra.Command{
-		Use: "new", Short: "Make an API key offline, and the lines that make a server accept it", Args: cobra.NoArgs,
-		Long: `Makes an API key. It is printed once and stored nowhere: give 'key' to the
-client and put 'id' and 'secret_sha256' into the server's configuration.`,
+		Use: "new", Short: "Generate an API key offline, for a server's configuration file", Args: cobra.NoArgs,
+		Long: `Generates an API key without calling a server. The key is printed once and is not
+stored. Give it to the client, and add its 'id' and 'secret_sha256' to the server's
+configuration file.`,
+		Example: "  warifu keys new --env test",
 		RunE: func(*cobra.Command, []string) error {
 			if err := out.Validate(); err != nil {
 				return err
@@ -44,16 +51,16 @@ client and put 'id' and 'secret_sha256' into the server's configuration.`,
 			text, key := tenant.NewKey(env)
 			made := newKey{Key: text, ID: key.ID, SecretSHA256: hex.EncodeToString(key.SecretSHA256[:])}
 			return out.Write(sys.Stdout, made, func(w io.Writer) {
-				output.Row(w, "# for the client, shown once")
+				output.Row(w, "# Give this key to the client. It is shown only once.")
 				output.Row(w, "WARIFU_API_KEY="+made.Key)
 				output.Row(w, "")
-				output.Row(w, "# for the server's configuration, under the tenant's keys")
+				output.Row(w, "# Add these lines to the tenant's keys in the server's configuration file.")
 				output.Row(w, `- id: "`+made.ID+`"`)
 				output.Row(w, `  secret_sha256: "`+made.SecretSHA256+`"`)
 			})
 		},
 	}
-	cmd.Flags().StringVar(&env, "env", "live", "a word in the key that tells people where it belongs: 1-16 of [a-z0-9]")
+	cmd.Flags().StringVar(&env, "env", "live", envHelp)
 	out.Bind(cmd)
 	return cmd
 }

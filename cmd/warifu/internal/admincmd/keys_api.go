@@ -25,22 +25,26 @@ func newKeysCreate(sys *system.System) *cobra.Command {
 	want := &warifuv1.CreateKeyRequest{}
 	var expires string
 	cmd := &cobra.Command{
-		Use: "create", Short: "Make an API key on a server; its text is shown once", Args: cobra.NoArgs,
-		Long: `Makes an API key and prints its text, once: it is stored nowhere. Without a tenant,
-a key of the platform makes another key of the platform.`,
+		Use: "create", Short: "Create an API key and print it once", Args: cobra.NoArgs,
+		Long: `Creates an API key and prints it. The server stores only a hash, so the key cannot be
+shown again. With a platform admin key and no tenant, the new key belongs to the
+platform instead of a tenant.`,
+		Example: `  warifu keys create --tenant shop --scope claim,read --reason "key for the workers"
+  warifu keys create --scope read --consumer-prefix billing --expires 90d --reason "support access"`,
 	}
 	c.bind(sys, cmd)
-	cmd.Flags().StringSliceVar(&want.Scopes, "scope", nil, "what the key may do (required): claim, read, resolve, admin:tenant, admin:platform")
-	cmd.Flags().StringVar(&want.ConsumerPrefix, "consumer-prefix", "", "only consumers whose names begin so")
-	cmd.Flags().StringVar(&expires, "expires", "", "when it ends: an instant such as 2027-01-31T00:00:00Z, or a time from now such as 90d")
-	cmd.Flags().StringVar(&want.Note, "note", "", "a note for people: whose key it is")
-	cmd.Flags().StringVar(&want.Environment, "env", "", "a word in the key that tells people where it belongs: 1-16 of [a-z0-9]; default: live")
+	cmd.Flags().StringSliceVar(&want.Scopes, "scope", nil, "permissions of the key (required): claim, read, resolve, admin:tenant, admin:platform")
+	cmd.Flags().StringVar(&want.ConsumerPrefix, "consumer-prefix", "", "restrict the key to consumers whose names have this prefix")
+	cmd.Flags().StringVar(&expires, "expires", "", "`time` when the key expires: "+futureForms+" such as 90d (default: never)")
+	cmd.Flags().StringVar(&want.Note, "note", "", "free-text description, such as the key's owner")
+	cmd.Flags().StringVar(&want.Environment, "env", "", envHelp+" (default live)")
 	_ = cmd.RegisterFlagCompletionFunc("scope", cobra.FixedCompletions(
 		[]string{"claim", "read", "resolve", "admin:tenant", "admin:platform"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
 		if len(want.GetScopes()) == 0 {
-			return exit.Usagef("--scope is missing: claim, read, resolve, admin:tenant or admin:platform")
+			return exit.Usagef("--scope is required: pass one or more of claim, read, resolve, admin:tenant, admin:platform")
 		}
+		foldScopes(want.GetScopes())
 		if want.ExpiresAt, err = timeOrFromNow(sys.Now(), "--expires", expires); err != nil {
 			return err
 		}
@@ -62,11 +66,18 @@ a key of the platform makes another key of the platform.`,
 	return cmd
 }
 
+// foldScopes converts scopes in place to the lower case that the server requires.
+func foldScopes(scopes []string) {
+	for i, name := range scopes {
+		scopes[i] = input.Fold(name)
+	}
+}
+
 func describeSecret(w io.Writer, k *warifuv1.Key, secret string) {
 	if secret == "" {
-		output.Row(w, "# nothing was made: a dry run")
+		output.Row(w, "# Dry run: no key was created.")
 	} else {
-		output.Row(w, "# for the client, shown once and stored nowhere")
+		output.Row(w, "# Give this key to the client. It is shown only once.")
 		output.Row(w, "WARIFU_API_KEY="+secret)
 	}
 	output.Row(w, "")
@@ -86,7 +97,10 @@ func describeKey(w io.Writer, k *warifuv1.Key) {
 func newKeysList(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var list client.ListFlags
-	cmd := &cobra.Command{Use: "list", Short: "List API keys by ID, revoked and expired ones included", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List API keys, including revoked and expired ones", Args: cobra.NoArgs,
+		Example: "  warifu keys list --tenant shop",
+	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, 0)
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
@@ -135,13 +149,13 @@ func (c *teamCommand) keyVersion(ctx context.Context, id string) (int64, error) 
 			return k.GetVersion(), nil
 		}
 	}
-	return 0, exit.With(exit.NotFound, fmt.Errorf("no key %s; 'warifu keys list' shows all", output.Plain(id)))
+	return 0, exit.With(exit.NotFound, fmt.Errorf("key %s not found; see 'warifu keys list'", output.Plain(id)))
 }
 
 // checkKeyID catches a whole key in place of its ID, before it gets into logs.
 func checkKeyID(id string) error {
 	if strings.HasPrefix(id, "wf_") {
-		return exit.With(exit.Usage, errors.New("that is a key, not its ID: the ID is the third part of it, between underscores"))
+		return exit.With(exit.Usage, errors.New("pass the key's ID, not the whole key; a key has the form wf_ENVIRONMENT_ID_SECRET_CHECKSUM"))
 	}
 	return nil
 }
@@ -150,19 +164,20 @@ func newKeysRotate(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var overlap, env string
 	cmd := &cobra.Command{
-		Use: "rotate ID", Short: "Make a key with the same rights, and let the old one expire after an overlap", Args: cobra.ExactArgs(1),
+		Use: "rotate ID", Short: "Replace an API key, keeping the old one valid for an overlap period", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteKeys),
-		Long: `Makes a key with the same rights, prints its text, once, and lets the old one
-expire after --overlap. Hand out the new one within that time: no call fails.`,
+		Long: `Creates a key with the same permissions and prints it once. The old key expires after
+--overlap. Deploy the new key within that period so that no request fails.`,
+		Example: `  warifu keys rotate 7k2m9q4xw8d3hb5t --tenant shop --overlap 2d --reason "quarterly rotation"`,
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
-	cmd.Flags().StringVar(&overlap, "overlap", "24h", "how long the old key works on: 0s-90d")
-	cmd.Flags().StringVar(&env, "env", "", "a word in the key that tells people where it belongs; default: live")
+	cmd.Flags().StringVar(&overlap, "overlap", "24h", "`duration` for which the old key stays valid, from 0s to 90d")
+	cmd.Flags().StringVar(&env, "env", "", envHelp+" (default live)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		length, err := input.Duration(overlap)
 		if err != nil || length < 0 {
-			return exit.Usagef("--overlap %q: it is a length of time such as 24h", overlap)
+			return exit.Usagef("--overlap must be a duration such as 24h, not %q", overlap)
 		}
 		if err := checkKeyID(args[0]); err != nil {
 			return err
@@ -195,7 +210,8 @@ expire after --overlap. Hand out the new one within that time: no call fails.`,
 func newKeysRevoke(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
-		Use: "revoke ID", Short: "End a key on every server within 5 s", Args: cobra.ExactArgs(1),
+		Use: "revoke ID", Short: "Revoke an API key on all servers within 5 s", Args: cobra.ExactArgs(1),
+		Example:           `  warifu keys revoke 7k2m9q4xw8d3hb5t --tenant shop --reason "the key leaked"`,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteKeys),
 	}
 	c.bind(sys, cmd)

@@ -18,13 +18,21 @@ import (
 // RestoreCommand returns `warifu restore` with the subcommands that call a server.
 func RestoreCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "restore", Short: "Restore an embedded store, and say that a store was restored from a backup", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `A store that was restored from a backup has lost what was handled since, and would
-have it handled again. Mark the restore before clients come back: then events that
-the store does not have, or that were unfinished in the backup, are granted only where
-their event_time says that they were made later. Those without one are answered
-"unavailable" (REASON_RESTORED) until the restore is accepted. What is completed, held
-or in doubt is answered as ever.`,
+		Use: "restore", Short: "Restore a backup and keep lost events from running again",
+		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A restored store has no record of the events processed after its backup, so they could
+run again. To prevent that, mark the restore before clients reconnect. 'restore from'
+restores an embedded store and marks it. For a database, use 'restore mark'.
+
+The mark affects events that have no record or were unfinished in the backup. Such an
+event is granted only if its event_time is after the mark. Without an event_time, the
+claim fails as unavailable (REASON_RESTORED) until you run 'restore accept'. Events
+that are completed, held or in doubt are not affected.
+
+'status', 'mark' and 'accept' call a server and require a platform admin key.`,
+		Example: `  warifu restore from /mnt/backups/monday --data /var/lib/warifu --reason "disk failure"
+  warifu restore status
+  warifu restore accept --reason "checked the lost events with their producers"`,
 	}
 	cmd.AddCommand(newRestoreStatus(sys), newRestoreMark(sys), newRestoreAccept(sys))
 	return cmd
@@ -62,7 +70,7 @@ func (c *restoreCommand) find(ctx context.Context) (*warifuv1.Restore, error) {
 
 func (c *restoreCommand) print(r *warifuv1.Restore) error {
 	if r == nil {
-		output.Row(c.sys.Stderr, "no restore was marked")
+		output.Row(c.sys.Stderr, "no restore has been marked")
 		r = &warifuv1.Restore{}
 	}
 	return client.PrintMessage(c.sys, &c.out, r, func(w io.Writer) {
@@ -82,7 +90,7 @@ func (c *restoreCommand) print(r *warifuv1.Restore) error {
 
 func newRestoreStatus(sys *system.System) *cobra.Command {
 	var c restoreCommand
-	cmd := &cobra.Command{Use: "status", Short: "Show the restore that is marked", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "status", Short: "Show the current restore mark", Args: cobra.NoArgs, Example: "  warifu restore status"}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		r, err := c.find(cmd.Context())
@@ -98,16 +106,20 @@ func newRestoreMark(sys *system.System) *cobra.Command {
 	var c restoreCommand
 	var at, to string
 	cmd := &cobra.Command{
-		Use: "mark", Short: "Say that the store was restored", Args: cobra.NoArgs,
-		Long: `Says that the store was restored from a backup, and that whatever was made until
-now may have been known and lost. It holds for all tenants, and all servers know it
-within 5 s. Marking again moves the instant, and opens what was accepted.`,
+		Use: "mark", Short: "Record that the store was restored from a backup", Args: cobra.NoArgs,
+		Long: `Records that the store was restored from a backup, so the records of events created
+until now may have been lost. The mark covers all tenants, and all servers apply it
+within 5 s. Marking again moves the time of the mark and reopens an accepted restore.
+See 'warifu restore --help' for the effect on claims.`,
+		Example: `  warifu restore mark --restored-to 2027-01-31T02:00:00Z --reason "restored the nightly backup"
+  warifu restore mark --at 5m --reason "restored; producer clocks may be ahead"`,
 	}
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
 	c.change.BindVersion(cmd)
-	cmd.Flags().StringVar(&at, "at", "", "until when events may have been known and lost, an instant or a time from now: at most an hour ahead, for clocks that are ahead; default: the store's time")
-	cmd.Flags().StringVar(&to, "restored-to", "", "what the backup was of, an instant or a time ago; it is noted and nothing depends on it")
+	cmd.Flags().StringVar(&at, "at", "", "`time` up to which events may have been lost: "+futureForms+
+		"; up to 1h ahead, to allow for producer clocks (default: the store's current time)")
+	cmd.Flags().StringVar(&to, "restored-to", "", "`time` that the backup captured, for information only: "+pastForms)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		m := &warifuv1.MarkRestoredRequest{}
 		var err error
@@ -129,11 +141,12 @@ within 5 s. Marking again moves the instant, and opens what was accepted.`,
 func newRestoreAccept(sys *system.System) *cobra.Command {
 	var c restoreCommand
 	cmd := &cobra.Command{
-		Use: "accept", Short: "Accept that what was lost may be handled again", Args: cobra.NoArgs,
-		Long: `Accepts that events which were handled and lost are handled again when they are
-claimed without event_time: after their effects were compared with their senders, or
-because they do no harm twice. Those with an event_time of before the mark stay
-TOO_OLD.`,
+		Use: "accept", Short: "Accept that events lost in a restore may run again", Args: cobra.NoArgs,
+		Long: `Accepts the data loss of a restore. Claims without an event_time are granted again, so
+events whose records were lost may run twice. Run it after you have checked those
+events with their producers, or if repeating them is harmless. Claims with an
+event_time up to the mark still return TOO_OLD.`,
+		Example: `  warifu restore accept --reason "checked the lost events with their producers"`,
 	}
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
@@ -141,7 +154,7 @@ TOO_OLD.`,
 	cmd.RunE = func(*cobra.Command, []string) error {
 		return c.make(cmd.Context(), "accept", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
 			if change.GetExpectedVersion() == 0 {
-				output.Row(sys.Stderr, "no restore was marked")
+				output.Row(sys.Stderr, "no restore has been marked")
 				return nil, nil, nil
 			}
 			a, err := client.Call(ctx, &c.client, c.api.AcceptRestore, &warifuv1.AcceptRestoreRequest{Change: change})

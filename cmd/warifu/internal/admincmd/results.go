@@ -17,7 +17,10 @@ import (
 
 // ResultsCommand returns `warifu results`.
 func ResultsCommand(sys *system.System) *cobra.Command {
-	cmd := &cobra.Command{Use: "results", Short: "Destroy stored results", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd := &cobra.Command{
+		Use: "results", Short: "Destroy stored results", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: "  warifu results shred --consumer signups --dry-run",
+	}
 	cmd.AddCommand(newResultsShred(sys))
 	return cmd
 }
@@ -26,7 +29,11 @@ func ResultsCommand(sys *system.System) *cobra.Command {
 // server.
 func DataKeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "data-keys", Short: "Change the keys that results are sealed with", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "data-keys", Short: "Manage the keys that encrypt results at rest", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `Results are encrypted with a data key of their consumer or tenant. Data keys are in turn
+encrypted (wrapped) with a key-encryption key from the seal_key_files setting.`,
+		Example: `  warifu data-keys rotate --tenant shop --reason "yearly rotation"
+  warifu data-keys rewrap --config /etc/warifu/config.yaml --reason "new key-encryption key"`,
 	}
 	cmd.AddCommand(newDataKeysRotate(sys))
 	return cmd
@@ -37,22 +44,25 @@ func newResultsShred(sys *system.System) *cobra.Command {
 	var consumer string
 	var all bool
 	cmd := &cobra.Command{
-		Use: "shred", Short: "Destroy the keys of stored results, of a consumer or of a whole tenant", Args: cobra.NoArgs,
-		Long: `Destroys the keys of stored results: nobody reads them again. Duplicates are
-answered without their result, and never granted again. It cannot be taken back.`,
+		Use: "shred", Short: "Make the stored results of a consumer or tenant permanently unreadable", Args: cobra.NoArgs,
+		Long: `Destroys the data keys that encrypt the stored results of a consumer or a whole tenant.
+Duplicates are still detected, but their responses no longer include a result. This
+cannot be undone.`,
+		Example: `  warifu results shred --consumer signups --reason "erasure request"
+  warifu results shred --all --tenant shop --dry-run`,
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
-	cmd.Flags().StringVar(&consumer, "consumer", "", "the results of this consumer")
-	cmd.Flags().BoolVar(&all, "all", false, "the results of all of the tenant's consumers")
+	cmd.Flags().StringVar(&consumer, "consumer", "", "shred the results of this consumer")
+	cmd.Flags().BoolVar(&all, "all", false, "shred the results of all of the tenant's consumers (requires --tenant)")
 	cmd.MarkFlagsMutuallyExclusive("consumer", "all")
 	_ = cmd.RegisterFlagCompletionFunc("consumer", c.client.CompleteConsumers)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if consumer == "" && !all {
-			return exit.Usagef("whose results? give --consumer, or --all for the whole tenant")
+			return exit.Usagef("pass --consumer, or --all for the whole tenant")
 		}
 		if all && c.client.Tenant() == "" {
-			return exit.Usagef("--tenant is missing: --all asks for its name, so that it is not the wrong one")
+			return exit.Usagef("--all requires --tenant, to guard against shredding the wrong tenant's results")
 		}
 		if err := c.prepare(); err != nil {
 			return err
@@ -92,7 +102,7 @@ func (c *teamCommand) versionOf(ctx context.Context, consumer string) (int64, er
 	}
 	found, err := client.Call(ctx, &c.client, api.GetTenant, &warifuv1.GetTenantRequest{Name: c.client.Tenant()})
 	if exit.CodeOf(err) == exit.Denied && err != nil {
-		return 0, exit.With(exit.Denied, fmt.Errorf("only a key of the platform sees the version of a tenant; use one, or give --expected-version: %w", err))
+		return 0, exit.With(exit.Denied, fmt.Errorf("reading the tenant's version requires a platform admin key; use one, or pass --expected-version: %w", err))
 	}
 	return found.GetTenant().GetVersion(), err
 }
@@ -100,9 +110,13 @@ func (c *teamCommand) versionOf(ctx context.Context, consumer string) (int64, er
 func newDataKeysRotate(sys *system.System) *cobra.Command {
 	var c teamCommand
 	var consumer string
-	cmd := &cobra.Command{Use: "rotate", Short: "Have new results sealed with a new key; old ones stay readable", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "rotate", Short: "Encrypt new results with a new data key; existing results stay readable", Args: cobra.NoArgs,
+		Example: `  warifu data-keys rotate --tenant shop --reason "yearly rotation"
+  warifu data-keys rotate --consumer payments --reason "yearly rotation"`,
+	}
 	c.bind(sys, cmd)
-	cmd.Flags().StringVar(&consumer, "consumer", "", "the key of this consumer; default: the tenant's, for consumers that have none")
+	cmd.Flags().StringVar(&consumer, "consumer", "", "rotate this consumer's key (default: the tenant's key, which consumers without their own use)")
 	_ = cmd.RegisterFlagCompletionFunc("consumer", c.client.CompleteConsumers)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.prepare(); err != nil {
@@ -119,7 +133,7 @@ func newDataKeysRotate(sys *system.System) *cobra.Command {
 			return err
 		}
 		return client.PrintMessage(sys, &c.out, made, func(w io.Writer) {
-			output.Row(w, c.change.Summary("made", fmt.Sprintf("data key %d", made.GetDataKeyId())))
+			output.Row(w, c.change.Summary("created", fmt.Sprintf("data key %d", made.GetDataKeyId())))
 		})
 	}
 	return cmd

@@ -20,9 +20,13 @@ import (
 // SweepCommand returns `warifu sweep`.
 func SweepCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "sweep", Short: "Look after the deletion of expired records; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
-		Long: `Servers delete expired records by themselves, beside traffic. No answer to a
-claim depends on it: sweeps that are off, or late, cost space and nothing else.`,
+		Use: "sweep", Short: "Monitor and control the deletion of expired records",
+		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `The sweep is the background task that deletes expired records. Claim decisions never
+depend on it, so a paused or late sweep only costs storage space. These commands
+require a platform admin key.`,
+		Example: `  warifu sweep status
+  warifu sweep run`,
 	}
 	cmd.AddCommand(newSweepStatus(sys), newSweepRun(sys), newSweepPreview(sys), newSweepPause(sys), newSweepResume(sys))
 	return cmd
@@ -66,7 +70,7 @@ func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
 		if p := s.GetPause(); p != nil {
 			output.Row(w, fmt.Sprintf("paused since %s by %s: %s", output.Time(p.GetSince()), output.OrDash(output.Plain(p.GetActor())), output.OrDash(output.Plain(p.GetReason()))))
 		}
-		output.Row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "LAST RUN", "EXPIRING/S", "LAST END", "ERROR")
+		output.Row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "IN LAST RUN", "EXPIRING/S", "FINISHED", "ERROR")
 		for _, x := range s.GetShards() {
 			output.Row(w, output.Number(int64(x.GetShard())), output.Enum(x.GetState(), "SWEEP_STATE_"), x.GetLag().AsDuration().Round(time.Second).String(), output.Number(x.GetBacklog()),
 				output.Number(x.GetDeleted()), output.Number(x.GetRunDeleted()), fmt.Sprintf("%.1f", x.GetExpiringPerSecond()), output.Time(x.GetDoneAt()), output.OrDash(output.Plain(x.GetError())))
@@ -76,7 +80,10 @@ func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
 
 func newSweepStatus(sys *system.System) *cobra.Command {
 	var c sweepCommand
-	cmd := &cobra.Command{Use: "status", Short: "Show how far sweeps are, of all servers", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the sweep's progress on each shard, across all servers", Args: cobra.NoArgs,
+		Example: "  warifu sweep status",
+	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
@@ -109,9 +116,11 @@ type sweepSum struct {
 func newSweepRun(sys *system.System) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{
-		Use: "run", Short: "Sweep everything now, to its end", Args: cobra.NoArgs,
-		Long: `Sweeps everything now, in calls of at most --timeout, until nothing more is due. A
-sweep that goes on already is waited for. It yields to traffic.`,
+		Use: "run", Short: "Sweep now, until no records are due for deletion", Args: cobra.NoArgs,
+		Long: `Sweeps all shards now and returns when no records are due for deletion. It sends as many
+requests as that takes, each limited by --timeout. If a sweep is already running, the
+command waits for it. Claims take priority over the sweep.`,
+		Example: "  warifu sweep run --timeout 30s",
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -129,9 +138,9 @@ sweep that goes on already is waited for. It yields to traffic.`,
 			sum.Held, sum.Complete = int64(a.GetHeld()), a.GetComplete()
 		}
 		return c.out.Write(sys.Stdout, sum, func(w io.Writer) {
-			output.Row(w, "looked at", output.Number(sum.Looked))
+			output.Row(w, "scanned", output.Number(sum.Looked))
 			output.Row(w, "deleted", output.Number(sum.Deleted))
-			output.Row(w, "shards of other servers", output.Number(sum.Held))
+			output.Row(w, "shards swept by other servers", output.Number(sum.Held))
 		})
 	}
 	return cmd
@@ -139,7 +148,10 @@ sweep that goes on already is waited for. It yields to traffic.`,
 
 func newSweepPreview(sys *system.System) *cobra.Command {
 	var c sweepCommand
-	cmd := &cobra.Command{Use: "preview", Short: "Count what a sweep would delete now, and delete nothing", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "preview", Short: "Count the records that a sweep would delete now", Args: cobra.NoArgs,
+		Example: "  warifu sweep preview",
+	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.find(); err != nil {
@@ -155,7 +167,7 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 				due = "at least " + due
 			}
 			output.Row(w, "due", due)
-			output.Row(w, "looked at", output.Number(p.GetLooked()))
+			output.Row(w, "scanned", output.Number(p.GetLooked()))
 			output.Row(w, "oldest expiry", output.Time(p.GetOldestDueAt()))
 		})
 	}
@@ -163,7 +175,7 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 }
 
 func newSweepPause(sys *system.System) *cobra.Command {
-	return newSweepChange(sys, "pause", "Stop the sweeps of all servers until they are resumed",
+	return newSweepChange(sys, "pause", "Pause the sweep on all servers until it is resumed", `  warifu sweep pause --reason "database maintenance"`,
 		func(ctx context.Context, c *sweepCommand, _ int64, dryRun bool) (*warifuv1.Sweeps, error) {
 			a, err := client.Call(ctx, &c.client, c.api.PauseSweep, &warifuv1.PauseSweepRequest{Change: c.change.Message(0, dryRun)})
 			return a.GetSweeps(), err
@@ -171,7 +183,7 @@ func newSweepPause(sys *system.System) *cobra.Command {
 }
 
 func newSweepResume(sys *system.System) *cobra.Command {
-	return newSweepChange(sys, "resume", "Let sweeps go on",
+	return newSweepChange(sys, "resume", "Resume a paused sweep", `  warifu sweep resume --reason "maintenance is finished"`,
 		func(ctx context.Context, c *sweepCommand, version int64, dryRun bool) (*warifuv1.Sweeps, error) {
 			a, err := client.Call(ctx, &c.client, c.api.ResumeSweep, &warifuv1.ResumeSweepRequest{Change: c.change.Message(version, dryRun)})
 			return a.GetSweeps(), err
@@ -179,10 +191,10 @@ func newSweepResume(sys *system.System) *cobra.Command {
 }
 
 func newSweepChange(
-	sys *system.System, name, short string, send func(context.Context, *sweepCommand, int64, bool) (*warifuv1.Sweeps, error),
+	sys *system.System, name, short, example string, send func(context.Context, *sweepCommand, int64, bool) (*warifuv1.Sweeps, error),
 ) *cobra.Command {
 	var c sweepCommand
-	cmd := &cobra.Command{Use: name, Short: short, Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: name, Short: short, Example: example, Args: cobra.NoArgs}
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -197,7 +209,7 @@ func newSweepChange(
 			return err
 		}
 		if now.GetVersion() == 0 && name == "resume" {
-			output.Row(sys.Stderr, "sweeps are not paused")
+			output.Row(sys.Stderr, "the sweep is not paused")
 			return c.print(now)
 		}
 		err = c.change.Apply(cmd.Context(), name, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {

@@ -19,7 +19,11 @@ import (
 // TenantsCommand returns `warifu tenants`.
 func TenantsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "tenants", Short: "Make, change and end tenants; needs a key of the platform", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "tenants", Short: "Create, update, suspend and delete tenants", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Long: `A tenant is a team or application with its own consumers, API keys and quotas. These
+commands require a platform admin key.`,
+		Example: `  warifu tenants create shop --reason "onboard the shop team"
+  warifu tenants list`,
 	}
 	cmd.AddCommand(newTenantsCreate(sys), newTenantsList(sys), newTenantsGet(sys), newTenantsUpdate(sys))
 	for _, verb := range []tenantVerb{suspendVerb, resumeVerb, deleteVerb} {
@@ -90,7 +94,11 @@ func quota(n int64) string {
 func newTenantsCreate(sys *system.System) *cobra.Command {
 	var c tenantCommand
 	var settings tenantFlags
-	cmd := &cobra.Command{Use: "create NAME", Short: "Make a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions}
+	cmd := &cobra.Command{
+		Use: "create NAME", Short: "Create a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  warifu tenants create shop --reason "onboard the shop team"
+  warifu tenants create billing --strict --stored-bytes-max 10GiB --reason "onboard the billing team"`,
+	}
 	c.bind(sys, cmd)
 	settings.bind(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -117,7 +125,10 @@ func newTenantsList(sys *system.System) *cobra.Command {
 	var remote client.Flags
 	var out output.Flag
 	var list client.ListFlags
-	cmd := &cobra.Command{Use: "list", Short: "List tenants by their numbers, those being deleted included", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "list", Short: "List tenants by ID, including those being deleted", Args: cobra.NoArgs,
+		Example: "  warifu tenants list",
+	}
 	remote.Bind(sys, cmd)
 	out.Bind(cmd)
 	list.Bind(cmd, 0)
@@ -154,7 +165,11 @@ func ready[S any](out *output.Flag, list *client.ListFlags, service func() (S, e
 
 func newTenantsGet(sys *system.System) *cobra.Command {
 	var c tenantCommand
-	cmd := &cobra.Command{Use: "get NAME", Short: "Show a tenant", Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants)}
+	cmd := &cobra.Command{
+		Use: "get NAME", Short: "Show a tenant and its quotas", Args: cobra.ExactArgs(1),
+		Example:           "  warifu tenants get shop",
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
+	}
 	c.sys = sys
 	c.client.Bind(sys, cmd)
 	c.out.Bind(cmd)
@@ -179,16 +194,18 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 	var settings tenantFlags
 	var newName string
 	cmd := &cobra.Command{
-		Use: "update NAME", Short: "Change what is given of a tenant; the rest stays", Args: cobra.ExactArgs(1),
+		Use: "update NAME", Short: "Change a tenant's settings; omitted settings keep their values", Args: cobra.ExactArgs(1),
+		Example: `  warifu tenants update shop --requests-per-second 5000 --reason "holiday traffic"
+  warifu tenants update shop --name store --reason "the team was renamed"`,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	settings.bind(cmd)
-	cmd.Flags().StringVar(&newName, "name", "", "the tenant's new name")
+	cmd.Flags().StringVar(&newName, "name", "", "new name for the tenant")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if newName == "" && !settings.given() {
-			return exit.Usagef("nothing to change was given; see --help")
+			return exit.Usagef("nothing to change: pass at least one setting; see --help")
 		}
 		if err := c.prepare(); err != nil {
 			return err
@@ -221,13 +238,16 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 // tenantVerb is a change of a tenant's state.
 type tenantVerb struct {
 	use, short, long string
+	example          string
 	dangerous        bool
 	send             func(context.Context, *tenantCommand, string, *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error)
 }
 
 var suspendVerb = tenantVerb{
-	use: "suspend NAME", short: "Refuse a tenant's new claims", dangerous: true,
-	long: "Refuses new claims within 5 s. What was granted can still be completed, extended and released; 'resume' takes it back.",
+	use: "suspend NAME", short: "Reject a tenant's new claims", dangerous: true,
+	long: `Suspends a tenant. Servers reject its new claims within 5 s. Workers can still complete,
+extend and release claims that were already granted. 'warifu tenants resume' undoes it.`,
+	example: `  warifu tenants suspend shop --reason "runaway retry loop"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
 		a, err := client.Call(ctx, &c.client, c.api.SuspendTenant, &warifuv1.SuspendTenantRequest{Name: name, Change: change})
 		return a.GetTenant(), a.GetConsequence(), err
@@ -235,7 +255,8 @@ var suspendVerb = tenantVerb{
 }
 
 var resumeVerb = tenantVerb{
-	use: "resume NAME", short: "Take a suspended tenant's claims again",
+	use: "resume NAME", short: "Accept a suspended tenant's claims again",
+	example: `  warifu tenants resume shop --reason "the retry loop is fixed"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
 		a, err := client.Call(ctx, &c.client, c.api.ResumeTenant, &warifuv1.ResumeTenantRequest{Name: name, Change: change})
 		return a.GetTenant(), nil, err
@@ -243,8 +264,11 @@ var resumeVerb = tenantVerb{
 }
 
 var deleteVerb = tenantVerb{
-	use: "delete NAME", short: "End a tenant and purge everything that is stored of it", dangerous: true,
-	long: "Ends a tenant: its keys are refused within 5 s, and a job purges its records ('warifu jobs list'). It cannot be taken back.",
+	use: "delete NAME", short: "Delete a tenant and all of its data", dangerous: true,
+	long: `Deletes a tenant. Servers reject its API keys within 5 s, and a background job purges its
+records (see 'warifu jobs list'). This cannot be undone.`,
+	example: `  warifu tenants delete shop --dry-run
+  warifu tenants delete shop --reason "the product was shut down"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
 		if c.seen == 0 { // the same tenant in the dry run and in earnest
 			if _, err := c.get(ctx, name); err != nil {
@@ -259,7 +283,8 @@ var deleteVerb = tenantVerb{
 func newTenantsVerb(sys *system.System, verb tenantVerb) *cobra.Command {
 	var c tenantCommand
 	cmd := &cobra.Command{
-		Use: verb.use, Short: verb.short, Long: verb.long, Args: cobra.ExactArgs(1), ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
+		Use: verb.use, Short: verb.short, Long: verb.long, Example: verb.example, Args: cobra.ExactArgs(1),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)

@@ -25,9 +25,12 @@ type quotaOf struct {
 
 func quotasOf(q *warifuv1.Quotas) []quotaOf {
 	return []quotaOf{
-		{"requests-per-second", "requests per second", &q.RequestsPerSecond}, {"items-per-second", "items per second", &q.ItemsPerSecond},
-		{"live-leases-max", "attempts that work at the same time", &q.LiveLeasesMax}, {"retained-keys-max", "records that are kept", &q.RetainedKeysMax},
-		{"stored-bytes-max", "bytes that are kept", &q.StoredBytesMax}, {"in-doubt-max", "claims that wait for an operator", &q.InDoubtMax},
+		{"requests-per-second", "rate limit in requests per second", &q.RequestsPerSecond},
+		{"items-per-second", "rate limit in events per second, counting each item of a batch", &q.ItemsPerSecond},
+		{"live-leases-max", "maximum number of active leases", &q.LiveLeasesMax},
+		{"retained-keys-max", "maximum number of retained records", &q.RetainedKeysMax},
+		{"stored-bytes-max", "storage quota, such as 10GiB", &q.StoredBytesMax},
+		{"in-doubt-max", "maximum number of in-doubt claims", &q.InDoubtMax},
 	}
 }
 
@@ -41,10 +44,10 @@ func quotasIn(t *warifuv1.Tenant) *warifuv1.Quotas {
 
 func (t *tenantFlags) bind(cmd *cobra.Command) {
 	t.cmd = cmd
-	cmd.Flags().BoolVar(&t.strict, "strict", false, "refuse claims of consumers that were not declared")
-	cmd.Flags().StringVar(&t.note, "note", "", "a note for people")
+	cmd.Flags().BoolVar(&t.strict, "strict", false, "reject claims for undeclared consumers")
+	cmd.Flags().StringVar(&t.note, "note", "", "free-text description of the tenant")
 	for _, q := range quotasOf(&t.quotas) {
-		cmd.Flags().Int64Var(q.value, q.name, 0, "quota: "+q.help+"; 0: the installation's default")
+		cmd.Flags().Int64Var(q.value, q.name, 0, q.help+" (0 = the installation's default)")
 	}
 }
 

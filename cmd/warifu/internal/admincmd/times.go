@@ -9,6 +9,12 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// The forms that timeOrAgo and timeOrFromNow accept, for flag descriptions.
+const (
+	pastForms   = "a date (midnight UTC), a time, or a duration ago such as 7d"
+	futureForms = "a date (midnight UTC), a time, or a duration from now"
+)
+
 // timeOrAgo parses a date, a time, or a duration before now. It returns nil for "".
 func timeOrAgo(now time.Time, flag, text string) (*timestamppb.Timestamp, error) {
 	return parseTimeFlag(now, -1, flag, text)

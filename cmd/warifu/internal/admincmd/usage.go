@@ -6,19 +6,25 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
+// usageBytes is the name of the storage quota in a usage response.
+const usageBytes = "bytes"
+
 // UsageCommand returns `warifu usage`.
 func UsageCommand(sys *system.System) *cobra.Command {
 	var c teamCommand
 	cmd := &cobra.Command{
-		Use: "usage", Short: "Show what a tenant uses of its quotas", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
-		Long: `Shows what a tenant uses of its quotas. Numbers of records are those of the last
-count; rates are those of the last minute on the server that answers.`,
+		Use: "usage", Short: "Show a tenant's usage and quotas", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
+		Long: `Shows a tenant's usage and quotas. Record counts are based on the last usage scan.
+Rates cover the last minute on the server that responds.`,
+		Example: `  warifu usage
+  warifu usage --tenant shop -o json`,
 	}
 	c.bindRead(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -30,22 +36,27 @@ count; rates are those of the last minute on the server that answers.`,
 			return err
 		}
 		return client.PrintMessage(sys, &c.out, now, func(w io.Writer) {
-			output.Row(w, "WHAT", "USED", "LIMIT")
+			output.Row(w, "RESOURCE", "USED", "LIMIT")
 			for _, u := range now.GetUsage() {
-				limit := "none"
-				if u.GetLimit() > 0 {
-					limit = output.Number(u.GetLimit())
+				used, limit := output.Number(u.GetUsed()), output.Number(u.GetLimit())
+				if u.GetWhat() == usageBytes {
+					used = input.FormatSize(float64(u.GetUsed()))
+					limit += " (" + input.FormatSize(float64(u.GetLimit())) + ")" // the exact quota can be copied into a flag
 				}
-				output.Row(w, output.Plain(u.GetWhat()), output.Number(u.GetUsed()), limit)
+				if u.GetLimit() <= 0 {
+					limit = "none"
+				}
+				output.Row(w, output.Plain(u.GetWhat()), used, limit)
 			}
 			output.Row(w, "")
-			output.Row(w, "CONSUMER", "KEYS", "LIVE", "IN DOUBT", "BYTES")
+			output.Row(w, "CONSUMER", "RECORDS", "ACTIVE LEASES", "IN DOUBT", "SIZE")
 			for _, u := range now.GetConsumers() {
 				name := output.Plain(u.GetConsumer())
 				if name == "" {
 					name = "(others)"
 				}
-				output.Row(w, name, output.Number(u.GetRetainedKeys()), output.Number(u.GetLiveLeases()), output.Number(u.GetInDoubt()), output.Number(u.GetStoredBytes()))
+				output.Row(w, name, output.Number(u.GetRetainedKeys()), output.Number(u.GetLiveLeases()), output.Number(u.GetInDoubt()),
+					input.FormatSize(float64(u.GetStoredBytes())))
 			}
 			output.Row(w, "")
 			output.Row(w, "counted at "+output.Time(now.GetCountedAt()))

@@ -147,7 +147,7 @@ func TestAdminTables(t *testing.T) {
 		"consumers get inventory": {"redelivery_window        4h", "attempts_max             5", "lease_max                -", "labels                   loadtest,stock"},
 		"keys list":               {"key1", "expired", "revoked", "shop's"},
 		"audit list":              {"2026-11-30T12:00:00Z", "tenant.suspend", `"\x1b[2Jgone"`},
-		"usage":                   {"retained_keys", "42", "100", "none", "(others)"},
+		"usage":                   {"retained_keys", "42", "100", "none", "(others)", "1.5 MiB", "10737418240 (10 GiB)"},
 		"findings list":           {"f1", "ann"},
 		"jobs list":               {"tenant.purge", "RUNNING", "5 of 9"},
 		"claims list":             {"inventory", "a-1", "IN_DOUBT", "78"},
@@ -191,10 +191,10 @@ func TestKeyIsShownOnce(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	got = f.do("keys", "create", "--scope", "read", "--reason", "r", "--dry-run")
-	if got.Code != exit.OK || strings.Contains(got.Stdout, "WARIFU_API_KEY") || !strings.Contains(got.Stdout, "nothing was made") {
+	if got.Code != exit.OK || strings.Contains(got.Stdout, "WARIFU_API_KEY") || !strings.Contains(got.Stdout, "no key was created") {
 		t.Errorf("%+v", got)
 	}
-	f.do("keys", "rotate", "none", "--reason", "r").Want(t, exit.NotFound, "", "no key none")
+	f.do("keys", "rotate", "none", "--reason", "r").Want(t, exit.NotFound, "", "key none not found")
 	f.do("keys", "rotate", "key1", "--reason", "r", "-o", "json").Want(t, exit.OK, `"secret": "wf_live_key9_secret_sum"`, "")
 }
 
@@ -203,7 +203,7 @@ func TestFindClaim(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "a-1", State: warifuv1.State_STATE_IN_DOUBT, Fence: 1}}
-	f.do("claims", "forget", "c", "a", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "nothing is stored of event a")
+	f.do("claims", "forget", "c", "a", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "no claim found for event a ")
 	if asked := f.methods(); asked != "ListClaims" {
 		t.Error(asked)
 	}
@@ -248,9 +248,9 @@ func TestClaimsHash(t *testing.T) {
 	f.do("claims", "hash", "order-1", "--key-file", path).Want(t, exit.OK, hashOfOrder1+"\n", "")
 	f.env = append(f.env, "WARIFU_LOG_HASH_KEY_FILE="+path)
 	f.do("claims", "hash", "order-1", "-o", "json").Want(t, exit.OK, `"hash": "`+hashOfOrder1+`"`, "")
-	f.do("claims", "hash", "order-1", "--key-file", f.keyFile("short")).Want(t, exit.Usage, "", "16 or more")
+	f.do("claims", "hash", "order-1", "--key-file", f.keyFile("short")).Want(t, exit.Usage, "", "at least 16")
 	f.env = nil
-	f.do("claims", "hash", "order-1").Want(t, exit.Usage, "", "--key-file is missing")
+	f.do("claims", "hash", "order-1").Want(t, exit.Usage, "", "--key-file is required")
 }
 
 const hashOfOrder1 = "b50d76ee9190799b"
@@ -264,6 +264,6 @@ func TestHashIsTheServers(t *testing.T) {
 	f.do("claims", "hash", "order-1", "--key-file", f.keyFile(key)).Want(t, exit.OK, interceptor.EventHash([]byte(key), "order-1")+"\n", "")
 
 	short := f.keyFile(key[1:])
-	f.do("claims", "hash", "order-1", "--key-file", short).Want(t, exit.Usage, "", "16 or more")
+	f.do("claims", "hash", "order-1", "--key-file", short).Want(t, exit.Usage, "", "at least 16")
 	f.do("config", "print", "--effective", "--log-hash-key-file", short).Want(t, exit.Usage, "", "15 bytes")
 }

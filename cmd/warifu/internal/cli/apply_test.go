@@ -61,7 +61,7 @@ func (f *fakeAPI) changes() string {
 func TestApply(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	f.apply(twoTenants).Want(t, exit.OK, "made 4 changes", "+ consumer shop/inventory")
+	f.apply(twoTenants).Want(t, exit.OK, "applied 4 changes", "+ consumer shop/inventory")
 	if got := f.changes(); got != "CreateTenant PutConsumer PutConsumer CreateTenant" {
 		t.Error(got)
 	}
@@ -77,7 +77,7 @@ func TestApply(t *testing.T) {
 		t.Errorf("the second run made %s", got)
 	}
 	longer := strings.Replace(twoTenants, "4h", "6h", 1)
-	f.apply(longer).Want(t, exit.OK, "made 1 change", "redelivery_window: 4h -> 6h")
+	f.apply(longer).Want(t, exit.OK, "applied 1 change", "redelivery_window: 4h -> 6h")
 	if got := f.changes(); got != "PutConsumer" {
 		t.Error(got)
 	}
@@ -93,12 +93,12 @@ func TestApplyOwn(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	const own = "consumers:\n  - name: inventory\n    retention: 3d\n"
-	f.pipe(own, "apply", "-f", "-", "--reason", "r").Want(t, exit.OK, "made 1 change", "+ consumer inventory")
+	f.pipe(own, "apply", "-f", "-", "--reason", "r").Want(t, exit.OK, "applied 1 change", "+ consumer inventory")
 	f.pipe(own, "apply", "-f", "-").Want(t, exit.OK, "no change", "")
 	if asked := f.methods(); strings.Contains(asked, "Tenant") {
 		t.Errorf("tenants were asked for: %s", asked)
 	}
-	f.pipe(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").Want(t, exit.OK, "made 1 change", "shop/inventory")
+	f.pipe(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").Want(t, exit.OK, "applied 1 change", "shop/inventory")
 	if f.mu.consumers["shop/inventory"] == nil {
 		t.Error("--tenant was not heard")
 	}
@@ -128,16 +128,16 @@ func TestApplyAsks(t *testing.T) {
 	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 	f.apply(twoTenants, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
 	f.apply(strings.Replace(twoTenants, "4h", "3h", 1)).Want(t, exit.Declined, "", "shortened")
-	f.apply(strings.Replace(twoTenants, "1000", "999", 1)).Want(t, exit.Declined, "", "claims may be refused")
+	f.apply(strings.Replace(twoTenants, "1000", "999", 1)).Want(t, exit.Declined, "", "may be rejected")
 	f.typing("no\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.Declined, "", "Type apply")
 	if got := f.changes(); got != "" {
 		t.Fatalf("%s without a confirmation", got)
 	}
-	f.do("apply", "-f", f.declare(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would make 1 change", "42 retained keys")
+	f.do("apply", "-f", f.declare(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "42 retained records")
 	if got := f.changes(); got != "" {
 		t.Fatalf("a dry run sends %s", got)
 	}
-	f.typing("apply\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.OK, "made 1 change", "42 retained keys")
+	f.typing("apply\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.OK, "applied 1 change", "42 retained records")
 	if got := f.changes(); got != "DeleteConsumer" {
 		t.Error(got)
 	}
@@ -165,8 +165,8 @@ func TestApplyPrunesLists(t *testing.T) {
 	if got := f.changes(); got != "" {
 		t.Fatalf("%s without a confirmation, or without a list", got)
 	}
-	f.apply(empty, "--prune", "--yes").Want(t, exit.OK, "made 1 change", "")
-	f.apply("consumers: []\n", "--prune", "--yes").Want(t, exit.OK, "made 1 change", "- consumer own")
+	f.apply(empty, "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "")
+	f.apply("consumers: []\n", "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "- consumer own")
 	if f.mu.consumers["shop/old"] != nil || f.mu.consumers["/own"] != nil || f.mu.consumers["paper/old"] == nil {
 		t.Errorf("left: %v", f.mu.consumers)
 	}
@@ -194,7 +194,7 @@ func TestApplyGoesOn(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.fail("PutConsumer", nil, refusal(warifuv1.Reason_REASON_CONFLICT))
-	f.apply(twoTenants).Want(t, exit.Conflict, "", "made 2 of 4 changes")
+	f.apply(twoTenants).Want(t, exit.Conflict, "", "applied 2 of 4 changes")
 	ids := map[string]bool{}
 	for _, r := range f.got() {
 		if c := changeIn(r.message); c != nil && !c.GetDryRun() {
@@ -204,7 +204,7 @@ func TestApplyGoesOn(t *testing.T) {
 	if len(ids) != 3 {
 		t.Errorf("change IDs: %v", ids)
 	}
-	f.apply(twoTenants).Want(t, exit.OK, "made 2 changes", "")
+	f.apply(twoTenants).Want(t, exit.OK, "applied 2 changes", "")
 	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 }
 
@@ -233,15 +233,15 @@ func TestApplyRefusesFiles(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	for text, says := range map[string]string{
-		"":                                    "EOF",
-		"tenants: []":                         "neither tenants nor consumers",
+		"":                                    "declares no tenants",
+		"tenants: []":                         "declares no tenants",
 		"consumers:\n  - nam: x":              "nam",
 		"consumers:\n  - {}":                  "name",
-		"consumers: [{name: x}, {name: x}]":   "there twice",
-		"tenants: [{name: x}, {name: x}]":     "there twice",
+		"consumers: [{name: x}, {name: x}]":   "more than once",
+		"tenants: [{name: x}, {name: x}]":     "more than once",
 		"tenants: [{name: x, retention: 1h}]": "retention",
-		"consumers: [{name: x, retention: 3 days}, {name: y, on_lease_loss: hold}]": "REGRANT or HOLD",
-		"consumers: []\n---\nconsumers: []":                                         "more than one document",
+		"consumers: [{name: x, retention: 3 dys}, {name: y, on_lease_loss: keep}]": "REGRANT or HOLD",
+		"consumers: []\n---\nconsumers: []":                                        "second YAML document",
 	} {
 		got := f.apply(text)
 		if got.Code != exit.Usage || !strings.Contains(got.Stderr, says) {
@@ -280,13 +280,13 @@ func TestApplyLabels(t *testing.T) {
 			t.Errorf("%s: %+v", text, got)
 		}
 	}
-	f.apply("consumers: [{name: a, labels: [x, stock]}, {name: b, labels: [one]}]").Want(t, exit.OK, "made 2 changes", "")
+	f.apply("consumers: [{name: a, labels: [x, stock]}, {name: b, labels: [one]}]").Want(t, exit.OK, "applied 2 changes", "")
 	if a, b := f.mu.consumers["/a"].GetLabels(), f.mu.consumers["/b"].GetLabels(); len(a) != 2 || len(b) != 1 {
 		t.Errorf("%q, %q", a, b)
 	}
 	_ = f.got()
 	bad := f.apply("consumers: [{name: a, labels: [A, b, b], on_too_old: OLD}, {name: c, labels: [-]}]")
-	for _, says := range []string{"labels[0] is not", "labels[2] is labels[1] again", "REFUSE or GRANT", `consumer "c": labels[0]`} {
+	for _, says := range []string{"labels[0] must be", "labels[2] repeats labels[1]", "REFUSE or GRANT", `consumer "c": labels[0]`} {
 		bad.Want(t, exit.Usage, "", says)
 	}
 	if asked := f.methods(); asked != "" {

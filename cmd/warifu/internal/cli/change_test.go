@@ -109,8 +109,8 @@ func TestConsequenceIsShown(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
 	got := f.typing("no\n", "tenants", "delete", "shop", "--reason", "why")
-	before, _, asked := strings.Cut(got.Stderr, "Type shop to go on: ")
-	if !asked || !strings.Contains(before, "42 retained keys, 3 live leases, 1 in doubt") || !strings.Contains(before, "a note of the server") {
+	before, _, asked := strings.Cut(got.Stderr, "Type shop to confirm: ")
+	if !asked || !strings.Contains(before, "42 retained records, 3 active leases, 1 in doubt") || !strings.Contains(before, "a note of the server") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -119,7 +119,7 @@ func TestConsequenceIsShown(t *testing.T) {
 func TestReasonIsAskedFor(t *testing.T) {
 	t.Parallel()
 	f := furnished(t)
-	f.typing("  they left \nshop\n", "tenants", "delete", "shop").Want(t, exit.OK, "DELETING", "Why?")
+	f.typing("  they left \nshop\n", "tenants", "delete", "shop").Want(t, exit.OK, "DELETING", "Reason for the audit log")
 	all := f.got()
 	if reason := changeIn(all[len(all)-1].message).GetReason(); reason != "they left" {
 		t.Errorf("reason %q", reason)
@@ -135,7 +135,7 @@ func TestExpectedVersion(t *testing.T) {
 	if asked := f.methods(); asked != "GetTenant DeleteTenant(dry)" { // its number has to be known
 		t.Errorf("%s was asked", asked)
 	}
-	f.do("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").Want(t, exit.Conflict, "", "fence 77, not 76")
+	f.do("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").Want(t, exit.Conflict, "", "token 77, not 76")
 	if asked := f.methods(); asked != "ListClaims" {
 		t.Errorf("%s was asked", asked)
 	}
@@ -210,7 +210,7 @@ func TestBulkPages(t *testing.T) {
 	f := furnished(t)
 	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}, {}, {Matched: 3, Changed: 2, MovedOn: 1}}
 	got := f.do("claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes", "-o", "json")
-	got.Want(t, exit.Conflict, `"changed": 4`, "1 claims moved on")
+	got.Want(t, exit.Conflict, `"changed": 4`, "1 claims changed concurrently")
 	if !strings.Contains(got.Stderr, "5 claims of inventory match") {
 		t.Errorf("%q", got.Stderr)
 	}
@@ -227,7 +227,7 @@ func TestBulkIsNotSentTwice(t *testing.T) {
 	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
 	f.fail("ResolveClaims", nil, lost())
 	args := []string{"claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes"}
-	f.do(args...).Want(t, exit.Unavailable, "", "run it again")
+	f.do(args...).Want(t, exit.Unavailable, "", "run the command again")
 	if asked := f.methods(); asked != "ResolveClaims(dry) ResolveClaims" {
 		t.Error(asked)
 	}

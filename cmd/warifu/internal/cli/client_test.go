@@ -90,7 +90,7 @@ func TestKeyOfVariable(t *testing.T) {
 	f.pipe(key, "context", "add", "prod", "--url", f.url, "--api-key-stdin").Want(t, exit.OK, "", "")
 	f.env = append(f.env, "WARIFU_API_KEY="+fakeKey)
 	refused := f.do("usage")
-	for _, says := range []string{f.url, "set WARIFU_URL or give --url", "unset WARIFU_API_KEY or give --context prod"} {
+	for _, says := range []string{f.url, "set WARIFU_URL or pass --url", "unset WARIFU_API_KEY or pass --context prod"} {
 		refused.Want(t, exit.Denied, "", says)
 	}
 	if asked := f.methods(); asked != "" {
@@ -116,7 +116,7 @@ func TestKeyOfVariableAndKeylessContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.env = append(f.env, "WARIFU_API_KEY="+fakeKey, "WARIFU_URL=http://127.0.0.1:1")
-	f.do("usage", "--context", "prod").Want(t, exit.Denied, "", "give --url")
+	f.do("usage", "--context", "prod").Want(t, exit.Denied, "", "pass --url")
 	if asked := f.methods(); asked != "" {
 		t.Errorf("%s was asked", asked)
 	}

@@ -15,7 +15,7 @@ func TestPolicyWords(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	const file = "consumers: [{name: stock, sliding: true, on_too_old: REFUSE, event_time_required: true}]"
-	f.apply(file).Want(t, exit.OK, "made 1 change", "")
+	f.apply(file).Want(t, exit.OK, "applied 1 change", "")
 	got := f.mu.consumers["/stock"].GetPolicy()
 	if !got.GetSliding() || got.GetOnTooOld() != warifuv1.OnTooOld_ON_TOO_OLD_REFUSE || !got.GetEventTimeRequired() {
 		t.Errorf("%v", got)
@@ -34,7 +34,7 @@ func TestPolicyWords(t *testing.T) {
 		field, _, _ := strings.Cut(text, ":")
 		f.apply(strings.NewReplacer(field+": true", text, field+": REFUSE", text).Replace(file)).Want(t, exit.Declined, "", says)
 	}
-	f.do("consumers", "put", "stock", "--keep", "--on-too-old", "grant", "--reason", "r", "--yes").Want(t, exit.Usage, "", "REFUSE or GRANT")
+	f.do("consumers", "put", "stock", "--keep", "--on-too-old", "allow", "--reason", "r", "--yes").Want(t, exit.Usage, "", "REFUSE or GRANT")
 	f.do("consumers", "put", "stock", "--keep", "--sliding=false", "--reason", "r", "--yes").Want(t, exit.OK, "", "no longer extend")
 	got = f.mu.consumers["/stock"].GetPolicy()
 	if got.GetSliding() || !got.GetEventTimeRequired() {

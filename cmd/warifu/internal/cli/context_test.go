@@ -46,8 +46,8 @@ func TestContexts(t *testing.T) {
 	f, key := desk(t)
 	f.do("context", "show").Want(t, exit.NotFound, "", "context add")
 	f.do("usage").Want(t, exit.Denied, "", "no API key")
-	f.pipe(key+"\n", "context", "add", "prod", "--url", f.url, "--api-key-stdin", "--tenant", "shop").Want(t, exit.OK, "", "in use")
-	f.do("context", "add", "other", "--url", "https://w.example", "--api-key-file", f.keyFile(key)).Want(t, exit.OK, "", `in use: "prod"`)
+	f.pipe(key+"\n", "context", "add", "prod", "--url", f.url, "--api-key-stdin", "--tenant", "shop").Want(t, exit.OK, "", "current context")
+	f.do("context", "add", "other", "--url", "https://w.example", "--api-key-file", f.keyFile(key)).Want(t, exit.OK, "", `current context is "prod"`)
 	f.do("context", "add", "prod", "--url", f.url, "--api-key-file", f.keyFile(key)).Want(t, exit.Conflict, "", "--replace")
 	id, _, _ := tenant.ParseKey(key)
 	for _, args := range [][]string{
@@ -72,7 +72,7 @@ func TestContexts(t *testing.T) {
 	f.do("context", "show").Want(t, exit.OK, "https://w.example", "")
 	f.do("context", "remove", "other").Want(t, exit.OK, "", "")
 	f.do("context", "show").Want(t, exit.NotFound, "", "")
-	f.do("context", "use", "other").Want(t, exit.NotFound, "", "no context")
+	f.do("context", "use", "other").Want(t, exit.NotFound, "", `"other" not found`)
 	left, err := os.ReadDir(filepath.Dir(f.file()))
 	if err != nil || len(left) != 1 {
 		t.Errorf("left behind: %v, %v", left, err)
@@ -88,12 +88,12 @@ func TestContextAddRefuses(t *testing.T) {
 		says string
 		args []string
 	}{
-		{"--url is missing", []string{"p", "--api-key-stdin"}},
+		{"--url is required", []string{"p", "--api-key-stdin"}},
 		{"https://HOST", []string{"p", "--url", "w.example:80", "--api-key-stdin"}},
-		{"without a user", []string{"p", "--url", "http://ann:geheim@w.example", "--api-key-stdin"}},
+		{"without credentials", []string{"p", "--url", "http://ann:geheim@w.example", "--api-key-stdin"}},
 		{"no API key", []string{"p", "--url", "http://w.example"}},
 		{"name", []string{"p/q", "--url", "http://w.example", "--api-key-stdin"}},
-		{"typing error", []string{"p", "--url", "http://w.example", "--api-key-file", f.keyFile(wrong)}},
+		{"mistyped", []string{"p", "--url", "http://w.example", "--api-key-file", f.keyFile(wrong)}},
 		{"none of the others can be", []string{"p", "--url", "http://w.example", "--api-key-file", "f", "--api-key-stdin"}},
 	} {
 		got := f.pipe(key, append([]string{"context", "add"}, c.args...)...)
@@ -107,7 +107,7 @@ func TestContextAddRefuses(t *testing.T) {
 	if _, err := os.Stat(f.file()); !os.IsNotExist(err) {
 		t.Errorf("something was kept: %v", err)
 	}
-	f.pipe(key, "context", "add", "far", "--url", "http://w.example", "--api-key-stdin").Want(t, exit.OK, "", "readable")
+	f.pipe(key, "context", "add", "far", "--url", "http://w.example", "--api-key-stdin").Want(t, exit.OK, "", "unencrypted")
 }
 
 // TestContextFileMode: a file that others can read, or change, is not used.

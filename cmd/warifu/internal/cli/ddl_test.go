@@ -16,11 +16,11 @@ func TestDDL(t *testing.T) {
 		code         int
 		stdout, says string
 	}{
-		{"inbox", exit.Usage, "", "needs a command"},
+		{"inbox", exit.Usage, "", "requires a subcommand"},
 		{"inbox ddl", exit.Usage, "", "postgres, cockroach, sqlite"},
 		{"inbox ddl --dialect oracle", exit.Usage, "", "postgres, cockroach, sqlite"},
-		{"inbox ddl --dialect postgres --table a;b", exit.Usage, "", "a name is 1-56"},
-		{"inbox ddl --dialect sqlite --table app.seen", exit.Usage, "", "has no schema"},
+		{"inbox ddl --dialect postgres --table a;b", exit.Usage, "", "must be 1-56"},
+		{"inbox ddl --dialect sqlite --table app.seen", exit.Usage, "", "schema prefix"},
 		{"inbox ddl --dialect postgres now", exit.Usage, "", "unknown command"},
 		{"inbox ddl --dialect postgres --table app.seen", exit.OK, "CREATE TABLE IF NOT EXISTS app.seen (", ""},
 		{"inbox ddl --dialect cockroach", exit.OK, "USING HASH;", ""},

@@ -114,7 +114,9 @@ func (f *fakeAPI) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*w
 	err := f.begin(ctx, "GetUsage", m)
 	defer f.mu.Unlock()
 	return &warifuv1.GetUsageResponse{
-		Usage:     []*warifuv1.Usage{{What: "retained_keys", Used: 42, Limit: 100}, {What: "in_doubt", Used: 1}},
+		Usage: []*warifuv1.Usage{
+			{What: "retained_keys", Used: 42, Limit: 100}, {What: "in_doubt", Used: 1}, {What: "bytes", Used: 3 << 19, Limit: 10 << 30},
+		},
 		Consumers: []*warifuv1.ConsumerUsage{{Consumer: "inventory", RetainedKeys: 40}, {RetainedKeys: 2}},
 	}, err
 }

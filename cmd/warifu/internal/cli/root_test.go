@@ -20,17 +20,17 @@ func TestUsage(t *testing.T) {
 		code         int
 		stdout, says string
 	}{
-		{nil, exit.OK, "Start with 'warifu dev'", ""},
+		{nil, exit.OK, "run 'warifu dev'", ""},
 		{[]string{"--help"}, exit.OK, "Run a command once per event", ""},
-		{[]string{"exit-codes", "--help"}, exit.OK, "somebody has to look at it", ""},
+		{[]string{"exit-codes", "--help"}, exit.OK, "IN_DOUBT or TOO_OLD", ""},
 		{[]string{"devv"}, exit.Usage, "", "unknown command"},
 		{[]string{"dev", "--lisen", "x"}, exit.Usage, "", "unknown flag: --lisen"},
 		{[]string{"dev", "extra"}, exit.Usage, "", "unknown command"},
-		{[]string{"claims"}, exit.Usage, "", "needs a command"},
+		{[]string{"claims"}, exit.Usage, "", "requires a subcommand"},
 		{[]string{"claims", "get", "one"}, exit.Usage, "", "accepts 2 arg"},
 		{[]string{"loadtest", "merge", "one"}, exit.Usage, "", "between 2 and 32"},
-		{[]string{"version", "-o", "xml"}, exit.Usage, "", "table, json, yaml"},
-		{[]string{"conformance"}, exit.Usage, "", "--store is missing"},
+		{[]string{"version", "-o", "xml"}, exit.Usage, "", "table, json or yaml"},
+		{[]string{"conformance"}, exit.Usage, "", "--store is required"},
 		{[]string{"conformance", "--store", "tape"}, exit.Usage, "", "mem, pebble:DIR"},
 		{[]string{"claims", "list"}, exit.Denied, "", "no API key"},
 		{[]string{"claims", "list", "--api-key-file", "none"}, exit.Usage, "", "none"},
