@@ -371,12 +371,12 @@ compat-check: $(BUF_READY) test-binary ## the released Go API, RPCs, commands an
 bench proof: CGO_ENABLED :=
 
 .PHONY: bench
-bench: ts-build ## the performance budgets, beside Redis from Debian; writes loadtest/RESULTS.md (BENCH='-only P1')
+bench: ts-build ## compare Warifu with Redis, NATS and PostgreSQL; writes loadtest/results/ (BENCH='-only P1')
 	@.ci/install redis-server postgres
 	$(GO) run ./loadtest/bench $(BENCH)
 
 .PHONY: proof
-proof: ## that plans come true: predicts the knee and the disk from low load, and goes there (8 min, an idle machine)
+proof: ## check the capacity model's predictions against a real run (8 min, needs an idle machine)
 	WARIFU_PROOF=1 $(GO) test -count=1 -v -timeout 20m ./loadtest/proof
 
 .PHONY: fuzz

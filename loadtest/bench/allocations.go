@@ -116,7 +116,7 @@ func post(ctx context.Context, h http.Handler, key string, body []byte) error {
 	w := discard{header: http.Header{}, status: http.StatusOK}
 	h.ServeHTTP(&w, r)
 	if w.status != http.StatusOK {
-		return fmt.Errorf("a batch was answered with status %d", w.status)
+		return fmt.Errorf("a batch request returned status %d", w.status)
 	}
 	return nil
 }

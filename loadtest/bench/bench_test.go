@@ -210,7 +210,7 @@ func TestChildEndsWithItsParent(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = child(t.Context(), bytes.NewReader(append(line, '\n')), &bytes.Buffer{})
-	if err == nil || !strings.Contains(err.Error(), "the parent is gone") {
+	if err == nil || !strings.Contains(err.Error(), "the parent process exited") {
 		t.Errorf("error = %v", err)
 	}
 }
@@ -225,7 +225,7 @@ func TestOptions(t *testing.T) {
 		t.Errorf("options = %+v, %v", o, err)
 	}
 	_, err = parseOptions([]string{"-only", "P1,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-growth", "1", "-updated", "1"}, &bytes.Buffer{})
-	for _, fault := range []string{`"P99" is unknown`, "-pairs", "-seconds", "-retained", "-completed", "-growth", "-updated"} {
+	for _, fault := range []string{`unknown experiment "P99"`, "-pairs", "-seconds", "-retained", "-completed", "-growth", "-updated"} {
 		if err == nil || !strings.Contains(err.Error(), fault) {
 			t.Errorf("error lacks %s: %v", fault, err)
 		}
@@ -275,13 +275,10 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// TestPublish: the table is written when all was measured, the notes behind it.
+// TestPublish checks that a run writes its report and samples to results/, and nothing outside it.
 func TestPublish(t *testing.T) {
 	t.Parallel()
 	o := &options{out: t.TempDir(), pairs: 1, seconds: 1}
-	if err := os.WriteFile(filepath.Join(o.out, "NOTES.md"), []byte("## What binds\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	about := &run{Commit: "abc", Changed: true, Began: time.Unix(0, 0).UTC()}
 	one := &ratio.Result{
 		Name: "P0", Order: []string{"a"}, Samples: map[string][]measure.Sample{"a": {{Ops: 10, Seconds: 1}}},
@@ -291,23 +288,26 @@ func TestPublish(t *testing.T) {
 	if err := o.publish(about, []*ratio.Result{one}, &printed); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(filepath.Join(o.out, "RESULTS.md")); err == nil {
-		t.Error("results of a part were written")
+	if entries, err := os.ReadDir(o.out); err != nil || len(entries) != 1 {
+		t.Errorf("want only results/ in the output directory: %v, %v", entries, err)
 	}
-	results := make([]*ratio.Result, len(all))
-	for i := range results {
-		results[i] = one
-	}
-	if err := o.publish(about, results, &printed); err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(filepath.Join(o.out, "RESULTS.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"Commit abc with uncommitted changes", "| P0 | a, claims | a |", "## What binds"} {
-		if !strings.Contains(string(text), want) {
-			t.Errorf("RESULTS.md lacks %q:\n%s", want, text)
+	base := filepath.Join(o.out, "results", "19700101-000000")
+	for extension, wants := range map[string][]string{
+		".md":   {"Commit abc with uncommitted changes", "| P0 | a, claims | a |", "## Costs"},
+		".json": {`"commit": "abc"`, `"P0"`},
+	} {
+		file := base + extension
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range wants {
+			if !strings.Contains(string(text), want) {
+				t.Errorf("%s lacks %q:\n%s", file, want, text)
+			}
+		}
+		if !strings.Contains(printed.String(), file) {
+			t.Errorf("the output does not name %s:\n%s", file, &printed)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func claimFresh(ctx context.Context, client *warifu.Client, ev *events) (warifu.
 func claimed(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {
 	answer, err := client.Claim(ctx, e)
 	if err == nil && answer.Decision != warifu.Granted {
-		err = fmt.Errorf("a fresh event was answered %s", answer.Decision)
+		err = fmt.Errorf("a new event got the decision %s", answer.Decision)
 	}
 	return answer.Grant, err
 }
@@ -134,7 +134,7 @@ func sdkReplay(ctx context.Context, j *job) (measure.Sample, error) {
 		return func(ctx context.Context, _ int) (int, error) {
 			answer, err := client.Claim(ctx, ev.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // a count
 			if err == nil && (answer.Decision != warifu.Duplicate || len(answer.Stored.Body) != resultLen) {
-				err = fmt.Errorf("a completed event was answered %s with %d bytes", answer.Decision, len(answer.Stored.Body))
+				err = fmt.Errorf("a completed event got the decision %s with %d bytes", answer.Decision, len(answer.Stored.Body))
 			}
 			return 1, err
 		}
@@ -161,7 +161,7 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 			return 0, nil // it took its time, and is no claim
 		}
 		if err == nil && answer.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-			err = fmt.Errorf("a fresh event was answered %s", answer.GetDecision())
+			err = fmt.Errorf("a new event got the decision %s", answer.GetDecision())
 		}
 		return 1, err
 	})

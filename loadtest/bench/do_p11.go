@@ -87,7 +87,7 @@ func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { re
 func doEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
 	result, err := client.Do(ctx, e, emptyHandler)
 	if err == nil && !result.Applied {
-		err = errors.New("a fresh event was done before")
+		err = errors.New("a new event was reported as a duplicate")
 	}
 	return err
 }

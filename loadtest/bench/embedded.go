@@ -64,7 +64,7 @@ func driverClaim(ctx context.Context, j *job) (s measure.Sample, err error) {
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
 			for _, a := range arb.Claim(ctx, ev.requests(batchLen)) {
 				if a.Err != nil || a.Decision != claim.Granted {
-					return 0, fmt.Errorf("a fresh event was answered %s: %w", a.Decision, a.Err)
+					return 0, fmt.Errorf("a new event got the decision %s: %w", a.Decision, a.Err)
 				}
 			}
 			return batchLen, nil
@@ -252,7 +252,7 @@ func retainedAfter(ctx context.Context, j *job, wait time.Duration) (s measure.S
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
 			found, err := store.InsertOrGet(ctx, ev.requests(batchLen))
 			if err == nil && found[0].Record.State != claim.InProgress {
-				err = fmt.Errorf("a fresh event is %s", found[0].Record.State)
+				err = fmt.Errorf("a new event has the state %s", found[0].Record.State)
 			}
 			return batchLen, err
 		})

@@ -196,7 +196,7 @@ func p8(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			f.side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)),
 		},
 		Comparisons: []ratio.Comparison{
-			{ID: "P8", Unit: "answers", Ours: "replays, 256 callers", Against: "fresh claims, 256 callers", Budget: 1},
+			{ID: "P8", Unit: "responses", Ours: "replays, 256 callers", Against: "fresh claims, 256 callers", Budget: 1},
 		},
 	}, nil
 }

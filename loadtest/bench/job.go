@@ -94,7 +94,7 @@ func child(ctx context.Context, in io.Reader, out io.Writer) error {
 	defer cancel(nil)
 	go func() { // ends with the process: a read cannot be interrupted
 		_, err := io.Copy(io.Discard, lines)
-		cancel(fmt.Errorf("the parent is gone: %w", errors.Join(err, io.EOF)))
+		cancel(fmt.Errorf("the parent process exited: %w", errors.Join(err, io.EOF)))
 	}()
 	if j.Role == roleEmpty {
 		return serveEmpty(ctx, out)

@@ -1,6 +1,6 @@
-// Command bench measures the performance budgets as ratios of what is measured
-// within the same minutes on the same machine, and writes the table to
-// loadtest/RESULTS.md. Run it from the root of the module:
+// Command bench measures Warifu against baselines on the same machine, in
+// alternating rounds, and writes its report to loadtest/results/. The method is
+// in docs/performance.md. Run it from the root of the module:
 //
 //	go run ./loadtest/bench
 package main
@@ -58,19 +58,19 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	o := &options{}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(out)
-	flags.StringVar(&o.only, "only", "", "budgets to measure, such as P1,P4; all when empty. RESULTS.md is written when all are")
-	flags.IntVar(&o.pairs, "pairs", 5, "rounds that count, after one that does not")
-	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement")
-	flags.IntVar(&o.retained, "retained", 2_000_000, "keys in the store of P6")
-	flags.IntVar(&o.many, "many", 20_000_000, "keys in the larger store of P5; 20 million take some 5 GB and minutes to make")
-	flags.IntVar(&o.completed, "completed", 50_000, "completed events that P8 replays, and that P6-sql meets again")
-	flags.IntVar(&o.growth, "growth", 1_000_000, "rows of the largest table of growth, a power of ten; 10000000 takes many minutes and some 10 GB")
-	flags.IntVar(&o.updated, "updated", 100_000, "events that a measurement of updates claims and completes")
-	flags.BoolVar(&o.quick, "quick", false, "one short round over few keys: to see that it works. Writes no RESULTS.md")
-	flags.StringVar(&o.profile, "profile", "", "folder for CPU profiles of servers and clients")
-	flags.StringVar(&o.dir, "dir", os.TempDir(), "where stores are made: a folder on a real disk")
-	flags.StringVar(&o.tools, "tools", ".tools/bin", "where the NATS server is kept once built")
-	flags.StringVar(&o.out, "out", "loadtest", "folder of RESULTS.md, NOTES.md and results/")
+	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run, such as P1,P4 (default all)")
+	flags.IntVar(&o.pairs, "pairs", 5, "number of measured rounds after the warm-up round")
+	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds")
+	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in P6")
+	flags.IntVar(&o.many, "many", 20_000_000, "number of records in the larger store of P5; 20 million need about 5 GB and take minutes to create")
+	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that P8 and P6-sql claim again")
+	flags.IntVar(&o.growth, "growth", 1_000_000, "rows in the largest table of the growth experiment, a power of ten; 10000000 needs about 10 GB")
+	flags.IntVar(&o.updated, "updated", 100_000, "number of events per measurement in the updates experiment")
+	flags.BoolVar(&o.quick, "quick", false, "run one short round with small stores, to check the setup")
+	flags.StringVar(&o.profile, "profile", "", "directory for CPU profiles, named EXPERIMENT-SIDE-ROUND.{client,server}.pprof")
+	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores, on the disk to measure")
+	flags.StringVar(&o.tools, "tools", ".tools/bin", "directory that caches the NATS server binary")
+	flags.StringVar(&o.out, "out", "loadtest", "directory whose results/ subdirectory receives the report and the samples")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (o *options) validate() error {
 	fault(o.updated < sqlBatch, fmt.Sprintf("-updated must be at least %d", sqlBatch))
 	for name := range strings.SplitSeq(o.only, ",") {
 		known := slices.ContainsFunc(all, func(e experiment) bool { return e.name == name })
-		fault(o.only != "" && !known, fmt.Sprintf("-only: %q is unknown", name))
+		fault(o.only != "" && !known, fmt.Sprintf("-only: unknown experiment %q", name))
 	}
 	return errors.Join(errs...)
 }

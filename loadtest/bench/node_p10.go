@@ -40,7 +40,7 @@ const (
 // users have.
 func p10(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	if _, err := os.Stat(nodePackage); err != nil {
-		return nil, fmt.Errorf("%w; run `make ts-build`, or leave P10 out with -only", err)
+		return nil, fmt.Errorf("%w; run `make ts-build`, or use -only to skip P10", err)
 	}
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -87,14 +87,14 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 // readNode reads what the program says, and what the server has spent when it does.
 func readNode(out *bufio.Reader, server int, s *measure.Sample) error {
 	if line, err := out.ReadString('\n'); err != nil || line != "counting\n" {
-		return fmt.Errorf("it said %q: %w", line, err)
+		return fmt.Errorf("unexpected output %q: %w", line, err)
 	}
 	before, err := process.CPUSeconds(server)
 	if err != nil {
 		return err
 	}
 	if err := json.NewDecoder(out).Decode(s); err != nil {
-		return fmt.Errorf("read what it counted: %w", err)
+		return fmt.Errorf("read its counters: %w", err)
 	}
 	after, err := process.CPUSeconds(server)
 	s.ServerCPU = after - before

@@ -174,7 +174,7 @@ func (b *bareClaims) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*wari
 		return nil, a.Err
 	}
 	if a.Decision != claim.Granted {
-		return nil, fmt.Errorf("a fresh event was answered %s", a.Decision)
+		return nil, fmt.Errorf("a new event got the decision %s", a.Decision)
 	}
 	return &warifuv1.ClaimResponse{
 		Decision: warifuv1.Decision_DECISION_GRANTED, Consumer: m.GetConsumer(), EventId: m.GetEventId(), ProtocolVersion: 1,
@@ -196,7 +196,7 @@ func (f *folder) startServed(ctx context.Context, role string) (t *target, noisy
 	line, err := bufio.NewReader(c.out).ReadString('\n')
 	words := strings.Fields(line)
 	if err != nil || len(words) != 3 {
-		return nil, "", fmt.Errorf("%s: says %q: %w", role, line, err)
+		return nil, "", fmt.Errorf("%s: unexpected output %q: %w", role, line, err)
 	}
 	return &target{url: words[0], key: words[1], pid: c.cmd.Process.Pid}, words[2], nil
 }

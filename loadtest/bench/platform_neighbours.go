@@ -53,7 +53,7 @@ func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			return sample, errors.Join(err, <-ended)
 		}}
 	}
-	const within, over, attacked = "beside a tenant at its quota", "beside one at ten times its quota", "beside bombs and 200 slow connections"
+	const within, over, attacked = "with a tenant at its quota", "with a tenant at 10 times its quota", "with gzip bombs and 200 slow connections"
 	e := &ratio.Experiment{Name: f.name, Sides: []ratio.Side{
 		quiet,
 		beside(within, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*9/10) }),
@@ -178,7 +178,7 @@ func throw(ctx context.Context, url, key string, bomb []byte) error {
 		return err
 	}
 	if answer.StatusCode != http.StatusNotImplemented {
-		return fmt.Errorf("a bomb was answered with status %d", answer.StatusCode)
+		return fmt.Errorf("a gzip bomb returned status %d", answer.StatusCode)
 	}
 	return nil
 }

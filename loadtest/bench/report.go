@@ -3,10 +3,8 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -58,7 +56,7 @@ func (r *run) finish() {
 // usable refuses to measure syncs where there are none.
 func (r *run) usable() error {
 	if r.FileSystem == "tmpfs" || r.FileSystem == "ramfs" {
-		return fmt.Errorf("the folder for stores is in memory (%s): syncs would cost nothing; name one on a disk with -dir", r.FileSystem)
+		return fmt.Errorf("the store directory is on %s, where syncs cost nothing; use -dir to choose a directory on a disk", r.FileSystem)
 	}
 	return nil
 }
@@ -75,8 +73,8 @@ func redisVersion(text string) string {
 	return version
 }
 
-// publish writes the raw numbers, prints the tables, and writes RESULTS.md
-// when all budgets were measured.
+// publish prints the tables, and writes the report and the raw samples under the
+// run's start time, so that no run overwrites another.
 func (o *options) publish(about *run, results []*ratio.Result, out io.Writer) error {
 	raw := filepath.Join(o.out, "results")
 	if err := os.MkdirAll(raw, 0o750); err != nil {
@@ -89,23 +87,15 @@ func (o *options) publish(about *run, results []*ratio.Result, out io.Writer) er
 	if err != nil {
 		return err
 	}
-	file := filepath.Join(raw, about.Began.Format("20060102-150405")+".json")
-	if err := os.WriteFile(file, data, 0o644); err != nil { //nolint:gosec // for everybody to read
+	base := filepath.Join(raw, about.Began.Format("20060102-150405"))
+	if err := os.WriteFile(base+".json", data, 0o644); err != nil { //nolint:gosec // holds no secrets
 		return err
 	}
-	if _, err := fmt.Fprintf(out, "\n%s\n%s\nraw numbers: %s\n", ratio.Table(results), ratio.Costs(results), file); err != nil {
+	if err := os.WriteFile(base+".md", []byte(o.document(about, results)), 0o644); err != nil { //nolint:gosec // holds no secrets
 		return err
 	}
-	if o.quick || len(results) < len(all) {
-		_, err := fmt.Fprintln(out, "RESULTS.md is left as it is: not everything was measured")
-		return err
-	}
-	notes, err := os.ReadFile(filepath.Join(o.out, "NOTES.md"))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	text := o.document(about, results) + "\n" + string(notes)
-	return os.WriteFile(filepath.Join(o.out, "RESULTS.md"), []byte(text), 0o644) //nolint:gosec // for everybody to read
+	_, err = fmt.Fprintf(out, "\n%s\n%s\nreport: %s.md\nsamples: %s.json\n", ratio.Table(results), ratio.Costs(results), base, base)
+	return err
 }
 
 func (o *options) document(about *run, results []*ratio.Result) string {
@@ -114,12 +104,12 @@ func (o *options) document(about *run, results []*ratio.Result) string {
 	if about.Changed {
 		changed = " with uncommitted changes"
 	}
-	fmt.Fprintf(&b, "# Results\n\nWritten by `go run ./loadtest/bench`; README.md says how to read it. Do not edit: remarks belong in NOTES.md.\n\n")
+	b.WriteString("# Benchmark results\n\nWritten by `go run ./loadtest/bench`. See docs/performance.md for the method.\n\n")
 	fmt.Fprintf(&b, "- Commit %s%s, %s to %s\n", about.Commit, changed, about.Began.Format(time.DateTime), about.Ended.Format("15:04:05 MST"))
 	fmt.Fprintf(&b, "- %s, %d cores, %s, Linux %s, %s, %s\n", about.CPU, about.Cores, about.Memory, about.Kernel, about.FileSystem, about.Go)
 	fmt.Fprintf(&b, "- Redis %s, NATS %s, PostgreSQL %s; load average %s before, %s after\n", about.Redis, about.NATS, about.Postgres, about.LoadBefore, about.LoadAfter)
-	fmt.Fprintf(&b, "- %d rounds of %g s per side, sides by turns, after one round that does not count; medians (least–greatest)\n\n", o.pairs, o.seconds)
-	b.WriteString("## Budgets\n\n" + ratio.Table(results))
+	fmt.Fprintf(&b, "- %d alternating rounds of %g s per side, after one warm-up round; values are medians (minimum–maximum)\n\n", o.pairs, o.seconds)
+	b.WriteString("## Targets\n\n" + ratio.Table(results))
 	b.WriteString("\n## Costs\n\n" + ratio.Costs(results))
 	return b.String()
 }

@@ -61,11 +61,11 @@ func p5(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		Name: f.name, Sides: sides[:],
 		Comparisons: []ratio.Comparison{{ID: f.name, Unit: "claims", Ours: many, Against: few, Budget: 0.85}},
 		Floors: []ratio.Floor{
-			{ID: f.name, What: many + ": bytes of the filter per key", Side: many, Key: filterPerKey},
-			{ID: f.name, What: many + ": keys per 2 bytes of the filter", Side: many, Key: keysPerFilter, Budget: 1},
+			{ID: f.name, What: many + ": filter bytes per key", Side: many, Key: filterPerKey},
+			{ID: f.name, What: many + ": keys per 2 filter bytes", Side: many, Key: keysPerFilter, Budget: 1},
 			{ID: f.name, What: many + ": bytes on disk per key, compacted", Side: many, Key: diskPerKey},
-			{ID: f.name, What: many + ": bytes of a key and its record", Side: many, Key: plainPerKey},
-			{ID: f.name, What: many + ": key and record ÷ disk", Side: many, Key: plainOverDisk, Budget: 1 / 1.5},
+			{ID: f.name, What: many + ": uncompressed bytes per key and record", Side: many, Key: plainPerKey},
+			{ID: f.name, What: many + ": uncompressed size ÷ size on disk", Side: many, Key: plainOverDisk, Budget: 1 / 1.5},
 		},
 	}, nil
 }

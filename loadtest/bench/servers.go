@@ -95,7 +95,7 @@ func (f *folder) startDev(ctx context.Context, store ...string) (*target, error)
 	}
 	f.stops = append(f.stops, p.Stop)
 	t := &target{pid: p.PID()}
-	if t.url, err = p.AwaitOutput(ctx, "to say where it listens", matchOf(welcome)); err != nil {
+	if t.url, err = p.AwaitOutput(ctx, "to print its address", matchOf(welcome)); err != nil {
 		return nil, err
 	}
 	if t.key, err = p.AwaitOutput(ctx, "to print its API key", matchOf(apiKey)); err != nil {

@@ -61,9 +61,9 @@ func p6SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			names[i] = fmt.Sprintf("%d %% duplicates, filter %s", share, [...]string{"on", "off"}[i])
 			e.Sides = append(e.Sides, db.side(f, names[i], ourTable, j))
 			e.Floors = append(e.Floors,
-				ratio.Floor{ID: "P6-sql", What: names[i] + ": trips per batch of 200", Side: names[i], Key: tripsPerBatch},
-				ratio.Floor{ID: "P6-sql", What: names[i] + ": keys that reach the inserting statement, %", Side: names[i], Key: insertedShare},
-				ratio.Floor{ID: "P6-sql", What: names[i] + ": bytes of the database's log per key", Side: names[i], Key: logPerKey})
+				ratio.Floor{ID: "P6-sql", What: names[i] + ": round trips per batch of 200", Side: names[i], Key: tripsPerBatch},
+				ratio.Floor{ID: "P6-sql", What: names[i] + ": keys that reach the INSERT, %", Side: names[i], Key: insertedShare},
+				ratio.Floor{ID: "P6-sql", What: names[i] + ": WAL bytes per key", Side: names[i], Key: logPerKey})
 		}
 		e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: "P6-sql", Unit: "keys", Ours: names[0], Against: names[1]})
 	}
@@ -94,7 +94,7 @@ func p8SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			db.side(f, replays, ourTable, replay),
 			db.side(f, fresh, ourTable, ours.job("sdk-claim", callersSDK)),
 		},
-		Comparisons: []ratio.Comparison{{ID: "P8-sql", Unit: "answers", Ours: replays, Against: fresh, Budget: 1}},
+		Comparisons: []ratio.Comparison{{ID: "P8-sql", Unit: "responses", Ours: replays, Against: fresh, Budget: 1}},
 	}, nil
 }
 

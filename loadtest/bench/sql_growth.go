@@ -118,7 +118,7 @@ func lookUps(ctx context.Context, url string) error {
 	}
 	for _, p := range planned.Plans {
 		if p.Err != nil || len(p.FullScans)+len(p.WideScans) > 0 {
-			err = errors.Join(err, fmt.Errorf("plan of %s: reads %v whole, %v in part: %w", p.Statement, p.FullScans, p.WideScans, p.Err))
+			err = errors.Join(err, fmt.Errorf("plan of %s: full scans %v, range scans %v: %w", p.Statement, p.FullScans, p.WideScans, p.Err))
 		}
 	}
 	return err
@@ -232,9 +232,9 @@ func (u use) check(events int64) error {
 	case u.inserted != events || u.updated != events:
 		return fmt.Errorf("%d rows were inserted and %d updated for %d events", u.inserted, u.updated, events)
 	case u.seqScans != 0 || u.expiryScans != 0:
-		return fmt.Errorf("the table was read whole %d times, the index of expiries was used %d times", u.seqScans, u.expiryScans)
+		return fmt.Errorf("expected only key lookups, but got %d sequential scans and %d scans of the expiry index", u.seqScans, u.expiryScans)
 	case u.entries > entriesMax*events:
-		return fmt.Errorf("%d index entries were read for %d events: these are no look-ups", u.entries, events)
+		return fmt.Errorf("%d index entries were read for %d events, too many for key lookups", u.entries, events)
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func claimAll(ctx context.Context, store storage.Store, reqs []claim.Request) ([
 
 func isFresh(found *storage.Found, r *claim.Request) error {
 	if rec := &found.Record; found.Err != nil || rec.State != claim.InProgress || rec.AttemptID != r.Attempt {
-		return fmt.Errorf("a fresh event is %s: %w", rec.State, found.Err)
+		return fmt.Errorf("a new event has the state %s: %w", rec.State, found.Err)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func completeAll(ctx context.Context, store storage.Store, ts []claim.Transition
 	found, err := store.Transition(ctx, ts)
 	for i := range found {
 		if err == nil && (found[i].Err != nil || !found[i].Applied || found[i].Record.State != claim.Completed) {
-			err = fmt.Errorf("a completed event is %s: %w", found[i].Record.State, found[i].Err)
+			err = fmt.Errorf("a completed event has the state %s: %w", found[i].Record.State, found[i].Err)
 		}
 	}
 	return err
@@ -175,7 +175,7 @@ func claimMix(ctx context.Context, store storage.Store, seen, fresh []claim.Requ
 		if i >= len(seen) {
 			err = isFresh(&found[i], &fresh[i-len(seen)])
 		} else if found[i].Err != nil || found[i].Record.State != claim.Completed {
-			err = fmt.Errorf("a completed event is %s: %w", found[i].Record.State, found[i].Err)
+			err = fmt.Errorf("a completed event has the state %s: %w", found[i].Record.State, found[i].Err)
 		}
 		if err != nil {
 			return err

@@ -43,7 +43,7 @@ var mayBeZero = map[string]bool{
 	"100 % duplicates, filter on" + insertedShare: true,
 	"100 % duplicates, filter on" + logPerKey:     true,
 	"100 % duplicates, filter off" + logPerKey:    true,
-	"partial index of expiries" + hotShare:        true,
+	"partial expiry index" + hotShare:             true,
 	"fill factor 100" + hotShare:                  true,
 }
 
@@ -69,7 +69,7 @@ var checkSQL = map[string]func(*testing.T, *ratio.Result){
 	"updates": func(t *testing.T, r *ratio.Result) {
 		t.Helper()
 		of := func(layout string) map[string]float64 { return r.Samples[layout][0].Extra }
-		plain, partial, roomy := of(layouts[0].name), of("partial index of expiries"), of("fill factor 40")
+		plain, partial, roomy := of(layouts[0].name), of("partial expiry index"), of("fill factor 40")
 		if plain[hotShare] < 30 || partial[hotShare] != 0 || roomy[hotShare] < 90 {
 			t.Errorf("updates that touch no index: %v %%, with the partial one %v %%, with more room %v %%",
 				plain[hotShare], partial[hotShare], roomy[hotShare])

@@ -29,9 +29,9 @@ type layout struct {
 // With a lower fill factor, all completions of a page find room on it even when
 // they come at once.
 var layouts = []layout{
-	{name: "as it is, 4 × 200"},
-	{name: "as it is, completed in another order", mixed: true},
-	{name: "partial index of expiries", change: `DO $$ DECLARE plain TEXT := pg_get_indexdef('claims_expiry_idx'::regclass); BEGIN
+	{name: "current schema, 4 × 200"},
+	{name: "current schema, completed out of order", mixed: true},
+	{name: "partial expiry index", change: `DO $$ DECLARE plain TEXT := pg_get_indexdef('claims_expiry_idx'::regclass); BEGIN
   DROP INDEX claims_expiry_idx;
   EXECUTE plain || ' WHERE state IN (2, 4, 5) OR (state = 1 AND NOT hold)';
 END $$`},
@@ -54,7 +54,7 @@ func updates(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		}
 	}
 	for _, what := range [][2]string{
-		{"updates that touch no index (HOT), %", hotShare}, {"bytes of log per claim", logPerClaim}, {"bytes of log per completion", logPerCompletion},
+		{"updates that touch no index (HOT), %", hotShare}, {"WAL bytes per claim", logPerClaim}, {"WAL bytes per completion", logPerCompletion},
 		{"claims per s", claimRate}, {"completions per s", completionRate}, {"bytes of table and indexes per event", bytesPerEvent},
 	} {
 		for _, side := range e.Sides {

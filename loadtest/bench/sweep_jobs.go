@@ -136,7 +136,7 @@ func claimOneByOne(ctx context.Context, j *job, store storage.Store, claims *ato
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
 			a := arb.Claim(ctx, ev.requests(1))[0]
 			if a.Err != nil || a.Decision != claim.Granted {
-				return 0, fmt.Errorf("a fresh event was answered %s: %w", a.Decision, a.Err)
+				return 0, fmt.Errorf("a new event got the decision %s: %w", a.Decision, a.Err)
 			}
 			claims.Add(1)
 			return 1, nil

@@ -83,7 +83,7 @@ func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 // what is reported has a least value.
 func sweeps(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
-	beside := fmt.Sprintf("%s: claims, %d callers, beside a sweep", store, callersSweep)
+	beside := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)
 	alone := fmt.Sprintf("%s: a sweep alone, %s keys", store, count(keys))
 	a, b := side(without, roleSweepWithout), side(beside, roleSweepBeside)
 	median, measureA, measureB := 0.0, a.Measure, b.Measure
@@ -103,11 +103,11 @@ func sweeps(id, store string, keys int, side func(name, role string) ratio.Side)
 		Name: id, Sides: []ratio.Side{a, b, side(alone, roleSweepAlone)},
 		Comparisons: []ratio.Comparison{{ID: id, Unit: "claims", Ours: beside, Against: without}},
 		Floors: []ratio.Floor{
-			{ID: id, What: store + ": p50 of claims without a sweep ÷ beside one", Side: beside, Key: medianShare, Budget: 0.8},
-			{ID: id, What: store + ": keys swept per claim meanwhile", Side: beside, Key: sweptShare, Budget: 1},
+			{ID: id, What: store + ": claim p50 without a sweep ÷ during a sweep", Side: beside, Key: medianShare, Budget: 0.8},
+			{ID: id, What: store + ": keys swept per concurrent claim", Side: beside, Key: sweptShare, Budget: 1},
 			{ID: id, What: store + ": rows/s of a sweep alone", Side: alone, Key: sweptPerSecond},
-			{ID: id, What: store + ": MiB on disk before the sweep alone", Side: alone, Key: diskBefore},
-			{ID: id, What: store + ": MiB on disk after it", Side: alone, Key: diskAfter},
+			{ID: id, What: store + ": MiB on disk before the sweep", Side: alone, Key: diskBefore},
+			{ID: id, What: store + ": MiB on disk after the sweep", Side: alone, Key: diskAfter},
 		},
 	}
 }

@@ -120,7 +120,7 @@ func NATSClaims(ctx context.Context, address string, key func() string) (measure
 	op := func(ctx context.Context, _ int) (int, error) {
 		ack, err := js.Publish(ctx, "claims", body, jetstream.WithMsgID(key()))
 		if err == nil && ack.Duplicate {
-			err = fmt.Errorf("nats: a fresh ID was taken")
+			err = fmt.Errorf("nats: a new ID was reported as a duplicate")
 		}
 		return 1, err
 	}

@@ -171,7 +171,7 @@ func checkNATSClaims(t *testing.T, address string) {
 			t.Errorf("a fresh ID: %d claims, %v", n, err)
 		}
 	}
-	if _, err := op(ctx, 0); err == nil || !strings.Contains(err.Error(), "nats: a fresh ID was taken") {
+	if _, err := op(ctx, 0); err == nil || !strings.Contains(err.Error(), "nats: a new ID was reported as a duplicate") {
 		t.Errorf("an ID that was taken: %v", err)
 	}
 	if err := end(); err != nil {

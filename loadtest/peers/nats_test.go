@@ -209,7 +209,7 @@ func TestNATSDoesNotStart(t *testing.T) {
 		cause            error
 		want             string
 	}{
-		"it ends":    {behaviour: behaviour{Fault: "nats.conf:4: unknown field"}, want: "nats ended while it was expected to listen on 127.0.0.1:"},
+		"it ends":    {behaviour: behaviour{Fault: "nats.conf:4: unknown field"}, want: "nats exited while it was expected to listen on 127.0.0.1:"},
 		"no folder":  {noDir: true, cause: fs.ErrNotExist, want: "nats: open "},
 		"no program": {noProgram: true, cause: fs.ErrNotExist, want: "start nats: "},
 		"no time":    {ended: true, cause: context.Canceled, want: "start nats: "},

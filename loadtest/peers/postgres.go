@@ -37,7 +37,7 @@ func PostgresClaims(ctx context.Context, url string, callers int, event func() (
 		key, digest := event()
 		tag, err := pool.Exec(ctx, postgresInsert, key, digest)
 		if err == nil && tag.RowsAffected() != 1 {
-			err = errors.New("postgres: a fresh key was taken")
+			err = errors.New("postgres: a new key already existed")
 		}
 		return 1, err
 	}, pool.Close, nil

@@ -39,7 +39,7 @@ func TestPostgresClaims(t *testing.T) {
 		}
 	}
 	n.Store(0)
-	if _, err := op(ctx, 0); err == nil || !strings.Contains(err.Error(), "a fresh key was taken") {
+	if _, err := op(ctx, 0); err == nil || !strings.Contains(err.Error(), "a new key already existed") {
 		t.Errorf("the same event again: %v", err)
 	}
 	var rows, digests int

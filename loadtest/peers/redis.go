@@ -27,7 +27,7 @@ const keep = 48 * time.Hour
 func StartRedis(ctx context.Context, dir string) (*process.Process, string, error) {
 	program, err := exec.LookPath(RedisProgram)
 	if err != nil {
-		return nil, "", fmt.Errorf("redis: %w; install the Debian package redis-server, or leave P1 out with -only", err)
+		return nil, "", fmt.Errorf("redis: %w; install the Debian package redis-server, or use -only to skip P1 and P10", err)
 	}
 	port, err := process.FreePort(ctx)
 	if err != nil {
@@ -59,7 +59,7 @@ func RedisClaims(address string, callers int, key func() string) (measure.Op, fu
 	return func(ctx context.Context, _ int) (int, error) {
 		fresh, err := client.SetNX(ctx, key(), "1", keep).Result()
 		if err == nil && !fresh {
-			err = fmt.Errorf("redis: a fresh key was taken")
+			err = fmt.Errorf("redis: a new key already existed")
 		}
 		return 1, err
 	}, client.Close

@@ -134,7 +134,7 @@ func checkRedisClaims(t *testing.T, address string) {
 			t.Errorf("a fresh key: %d claims, %v", n, err)
 		}
 	}
-	if _, err := op(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "redis: a fresh key was taken") {
+	if _, err := op(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "redis: a new key already existed") {
 		t.Errorf("a key that was taken: %v", err)
 	}
 	if err := end(); err != nil {

@@ -59,7 +59,7 @@ func TestRedisDoesNotStart(t *testing.T) {
 		cause     error // nil: one that is not a sentinel
 		want      string
 	}{
-		"it ends":   {behaviour: behaviour{Fault: "Can't open the append-only file"}, want: "redis ended while it was expected to listen on 127.0.0.1:"},
+		"it ends":   {behaviour: behaviour{Fault: "Can't open the append-only file"}, want: "redis exited while it was expected to listen on 127.0.0.1:"},
 		"no folder": {noDir: true, cause: fs.ErrNotExist, want: "start redis"},
 		"no time":   {ended: true, cause: context.Canceled, want: "start redis"},
 	} {

@@ -56,7 +56,7 @@ type stat struct {
 }
 
 // errGone: a process ended between the opening of its file and the reading.
-var errGone = errors.New("the process has ended")
+var errGone = errors.New("the process has exited")
 
 func readStat(pid string) (stat, error) {
 	text, err := os.ReadFile("/proc/" + pid + "/stat")

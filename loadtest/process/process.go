@@ -86,9 +86,9 @@ func (p *Process) await(ctx context.Context, what string, done func() bool) erro
 	for !done() {
 		select {
 		case <-p.ended:
-			return fmt.Errorf("%s ended while it was expected %s: %w; it said:\n%s", p.name, what, p.err, p.Output())
+			return fmt.Errorf("%s exited while it was expected %s: %w; output:\n%s", p.name, what, p.err, p.Output())
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %s %s: %w; it said:\n%s", p.name, what, ctx.Err(), p.Output())
+			return fmt.Errorf("wait for %s %s: %w; output:\n%s", p.name, what, ctx.Err(), p.Output())
 		case <-ticker.C:
 		}
 	}

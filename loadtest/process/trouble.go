@@ -44,7 +44,7 @@ func (p *Process) Resume() error { return p.signal(syscall.SIGCONT) }
 func (p *Process) Ended() error {
 	select {
 	case <-p.ended:
-		return fmt.Errorf("%s has ended (%v); it said:\n%s", p.name, p.cmd.ProcessState, p.Output())
+		return fmt.Errorf("%s has exited (%v); output:\n%s", p.name, p.cmd.ProcessState, p.Output())
 	default:
 		return nil
 	}

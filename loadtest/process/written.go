@@ -73,7 +73,7 @@ func parseWritten(text []byte) (int64, error) {
 		least, found = min(least, n), found+1
 	}
 	if found != 2 {
-		return 0, fmt.Errorf("written bytes: there are none in %q", text)
+		return 0, fmt.Errorf("written bytes: no counter found in %q", text)
 	}
 	return least, nil
 }

@@ -66,7 +66,7 @@ func (e *Experiment) Run(ctx context.Context, pairs int, note func(string)) (*Re
 		for _, side := range e.Sides {
 			s, err := side.Measure(ctx, round)
 			if err == nil && s.Ops == 0 {
-				err = errors.New("nothing was done within the window")
+				err = errors.New("no operation finished within the measurement window")
 			}
 			if err != nil {
 				return nil, fmt.Errorf("%s: %s: round %d: %w", e.Name, side.Name, round, err)
@@ -136,5 +136,5 @@ func Verdict(value, budget float64) string {
 	case value >= budget:
 		return "pass"
 	}
-	return "**short**"
+	return "**missed**"
 }

@@ -94,7 +94,7 @@ func TestVerdict(t *testing.T) {
 	for _, row := range []struct {
 		value, budget float64
 		want          string
-	}{{2, 2, "pass"}, {1.999, 2, "**short**"}, {math.NaN(), 2, "**short**"}, {0.1, 0, "–"}} {
+	}{{2, 2, "pass"}, {1.999, 2, "**missed**"}, {math.NaN(), 2, "**missed**"}, {0.1, 0, "–"}} {
 		if got := Verdict(row.value, row.budget); got != row.want {
 			t.Errorf("Verdict(%v, %v) = %s, want %s", row.value, row.budget, got, row.want)
 		}
@@ -121,9 +121,9 @@ func TestTable(t *testing.T) {
 		Comparisons: []Comparison{{ID: "P0", Unit: "claims", Ours: "a", Against: "b", Budget: 3.5}},
 		Floors:      []Floor{{ID: "P0", What: "skipped, %", Side: "a", Key: "skipped", Budget: 99}},
 	}
-	wantTable := `| # | ours | against | ours, per s | theirs, per s | ratio | budget | | CPU ratio |
+	wantTable := `| ID | measured | baseline | measured per s | baseline per s | ratio | target | result | CPU ratio |
 |---|---|---|---|---|---|---|---|---|
-| P0 | a, claims | b | 15.0 k (15.0 k–15.0 k) | 5.00 k (5.00 k–5.00 k) | **3.00×** (3.00–3.00) | ≥ 3.50× | **short** | 3.00× |
+| P0 | a, claims | b | 15.0 k (15.0 k–15.0 k) | 5.00 k (5.00 k–5.00 k) | **3.00×** (3.00–3.00) | ≥ 3.50× | **missed** | 3.00× |
 | P0 | skipped, % |  | 99.5 (99.5–99.5) |  |  | ≥ 99 | pass |  |
 `
 	if d := cmp.Diff(wantTable, Table([]*Result{r})); d != "" {

@@ -11,7 +11,7 @@ import (
 // Table renders the comparisons of all results as Markdown.
 func Table(results []*Result) string {
 	var b strings.Builder
-	b.WriteString("| # | ours | against | ours, per s | theirs, per s | ratio | budget | | CPU ratio |\n")
+	b.WriteString("| ID | measured | baseline | measured per s | baseline per s | ratio | target | result | CPU ratio |\n")
 	b.WriteString("|---|---|---|---|---|---|---|---|---|\n")
 	for _, r := range results {
 		for i := range r.Comparisons {
@@ -34,7 +34,7 @@ func Table(results []*Result) string {
 // Costs renders what each side cost, as Markdown.
 func Costs(results []*Result) string {
 	var b strings.Builder
-	b.WriteString("| # | side | per s | p50 ms | p99 ms | client CPU s / 1k | server CPU s / 1k | of it the database | server, work left behind included | cores busy |\n")
+	b.WriteString("| ID | side | per s | p50 ms | p99 ms | client CPU s / 1k | server CPU s / 1k | database part | server with deferred work | cores busy |\n")
 	b.WriteString("|---|---|---|---|---|---|---|---|---|---|\n")
 	for _, r := range results {
 		for _, side := range r.Order {
