@@ -55,7 +55,7 @@ func (s *Stream) callBatch(ctx context.Context, load []Arrival) {
 	res, err := s.target.rpc.BatchClaim(ctx, m)
 	now := s.clock()
 	if err == nil && len(res.GetResults()) != len(load) {
-		err = fmt.Errorf("%d answers for %d claims", len(res.GetResults()), len(load))
+		err = fmt.Errorf("got %d results for %d claims", len(res.GetResults()), len(load))
 	}
 	granted := make([]int, 0, len(load))
 	for i := range answers {
@@ -88,7 +88,7 @@ func (s *Stream) completeBatch(ctx context.Context, answers []answer, granted []
 	sent := s.clock()
 	res, err := s.target.rpc.BatchComplete(ctx, m)
 	if err == nil && len(res.GetResults()) != len(granted) {
-		err = fmt.Errorf("%d answers for %d completions", len(res.GetResults()), len(granted))
+		err = fmt.Errorf("got %d results for %d completions", len(res.GetResults()), len(granted))
 	}
 	now := s.clock()
 	for i, at := range granted {

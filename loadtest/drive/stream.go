@@ -156,7 +156,7 @@ func (s *Stream) Finish() { s.oracle.Settle(oracle.All, s.loser) }
 func (s *Stream) loser(n uint64) {
 	s.found(report.Violation{
 		At: s.clock(), Stream: s.Name, EventID: s.events.ID(n), Rule: oracle.RuleOneWinner,
-		What: "everybody was told that another attempt is in progress, and nobody was granted",
+		What: "every claim got IN_PROGRESS, but no attempt was granted",
 	})
 }
 
@@ -171,7 +171,7 @@ func (s *Stream) judgeAll(all []answer) {
 		a := &all[i]
 		s.broken(s.oracle.Claimed(a.N, &a.claim), a.claim.Sent, a.claim.Answered)
 		if a.code == codeOther {
-			s.broken(&oracle.Violation{Event: a.N, Rule: oracle.RuleAnswer, What: "the reply names another event or attempt"}, a.claim.Sent, a.claim.Answered)
+			s.broken(&oracle.Violation{Event: a.N, Rule: oracle.RuleAnswer, What: "the response names a different event or attempt"}, a.claim.Sent, a.claim.Answered)
 		}
 	}
 	s.record.answered(all)

@@ -342,7 +342,7 @@ func TestNewTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		way, stop := (&fake.Server{Key: "good", Labels: []string{"loadtest"}}).Start()
 		defer stop()
-		for key, want := range map[string]string{"good": "", "bad": "the API key is missing, wrong or revoked"} {
+		for key, want := range map[string]string{"good": "", "bad": "the API key is missing"} {
 			target, err := drive.NewTarget(drive.TargetConfig{URL: fake.URL, Key: key, Transport: way})
 			if err != nil {
 				t.Fatal(err)

@@ -1,12 +1,12 @@
-// Claims and completions for teams that use k6 (https://k6.io). It speaks Connect's
-// JSON over HTTP, one RPC for one claim, at a constant arrival rate.
+// A k6 (https://k6.io) script that claims and completes events at a constant arrival
+// rate. It uses the JSON API over HTTP, with one request per claim.
 //
 //   k6 run -e WARIFU_URL=http://127.0.0.1:8080 -e WARIFU_API_KEY="$(cat warifu-data/dev.key)" loadtest/k6/claims.js
 //
-// It was tried with k6 1.2.3. CI has no k6: a test
-// runs its functions under Node with stand-ins for k6's modules, against a server.
-// `warifu loadtest run` checks more: one winner for each event across all callers,
-// and latency from when a claim was due rather than from when it was sent.
+// It was tested with k6 1.2.3. CI runs its functions under Node against a real
+// server, with stubs for the k6 modules.
+// `warifu loadtest run` checks more. It verifies one winner per event across all
+// callers, and it measures latency from the time that a claim was scheduled.
 
 import http from "k6/http";
 import { check, fail } from "k6";
@@ -16,7 +16,7 @@ import exec from "k6/execution";
 const url = __ENV.WARIFU_URL || "http://127.0.0.1:8080";
 const key = __ENV.WARIFU_API_KEY || "";
 const consumer = __ENV.CONSUMER || "loadtest";
-// Claims a second, for how long, and what share of them repeats an earlier event.
+// Claims per second, test duration, and the fraction of claims that repeat an earlier event.
 const rate = Number(__ENV.RATE || 200);
 const duration = __ENV.DURATION || "30s";
 const duplicates = Number(__ENV.DUPLICATES || 0.2);
@@ -33,7 +33,7 @@ export const options = {
     },
   },
   thresholds: {
-    // Arrivals that found no free VU were never sent: the figures are then too good.
+    // k6 drops an iteration when no VU is free, which makes the results look too good.
     dropped_iterations: ["count==0"],
     http_req_failed: ["rate<0.001"],
     checks: ["rate==1"],
@@ -45,7 +45,7 @@ const claimed = new Trend("claim_ms", true);
 const completed = new Trend("complete_ms", true);
 const decisions = new Counter("decisions");
 
-// What this run's events begin with, the same in all its VUs.
+// setup returns a random event ID prefix that all VUs of this run share.
 export function setup() {
   if (key === "") {
     fail("set WARIFU_API_KEY");
@@ -53,7 +53,7 @@ export function setup() {
   return { run: Math.random().toString(36).slice(2, 10) };
 }
 
-// uuid is a random UUID of version 4; k6 has no crypto.randomUUID everywhere.
+// uuid returns a random version 4 UUID. Not every k6 version has crypto.randomUUID.
 export function uuid() {
   return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replace(/[xy]/g, (c) => {
     const r = Math.floor(Math.random() * 16);
@@ -68,14 +68,14 @@ function call(method, body) {
   });
 }
 
-// eventOf is the event of the n-th arrival: now and then one that came before. The
-// same arrival always has the same event.
+// eventOf returns the event ID of the n-th arrival. If the random number draw is below
+// the duplicate fraction, it returns the ID of an earlier arrival.
 export function eventOf(run, n, draw) {
   const earlier = n > 0 && draw < duplicates ? Math.floor(n * (draw / duplicates)) : n;
   return `k6-${run}-${String(earlier).padStart(12, "0")}`;
 }
 
-// resultOf is what whoever wins an event stores: base64, as JSON has bytes.
+// resultOf returns the result to store for an event. The JSON API requires valid base64.
 export function resultOf(eventId) {
   return eventId.length % 4 === 0 ? eventId.replace(/-/g, "+") : eventId.replace(/-/g, "+").padEnd(Math.ceil(eventId.length / 4) * 4, "A");
 }
@@ -101,9 +101,9 @@ export default function (data) {
       break;
     }
     case "DECISION_DUPLICATE":
-      check(claim, { "a replay is what was stored": (c) => c.result.result === resultOf(eventId) });
+      check(claim, { "replay matches the stored result": (c) => c.result.result === resultOf(eventId) });
       break;
     default:
-      check(claim, { "nothing but in progress is left": (c) => c.decision === "DECISION_IN_PROGRESS" });
+      check(claim, { "any other decision is IN_PROGRESS": (c) => c.decision === "DECISION_IN_PROGRESS" });
   }
 }

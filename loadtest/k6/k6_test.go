@@ -55,7 +55,7 @@ func TestScript(t *testing.T) {
 	if s.Calls["Complete"] != granted || s.Checks["completion is accepted"] != granted {
 		t.Errorf("%d grants, calls %v, checks %v", granted, s.Calls, s.Checks)
 	}
-	if s.Checks["a replay is what was stored"] != duplicates || len(s.Times["claim_ms"]) != iterations {
+	if s.Checks["replay matches the stored result"] != duplicates || len(s.Times["claim_ms"]) != iterations {
 		t.Errorf("%d duplicates, checks %v, %d times", duplicates, s.Checks, len(s.Times["claim_ms"]))
 	}
 	// What was not sent must not pass for fast.

@@ -61,7 +61,7 @@ type Lab struct {
 // New checks the configuration and starts nothing. It names every fault of it.
 func New(c Config) (*Lab, error) {
 	if c.Scenario == nil || c.Scenario.Lab == nil || c.Program == "" || c.Clock == nil {
-		return nil, errors.New("lab: the configuration lacks a scenario with a lab, a program or a clock")
+		return nil, errors.New("lab: the configuration needs a scenario with a lab section, a program and a clock")
 	}
 	if err := check(c.Scenario); err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
@@ -73,7 +73,7 @@ func New(c Config) (*Lab, error) {
 // runs.
 func (l *Lab) Start(ctx context.Context) (err error) {
 	if l.folder, err = os.MkdirTemp(l.config.Dir, "warifu-lab-"); err != nil {
-		return fmt.Errorf("lab: make a folder: %w", err)
+		return fmt.Errorf("lab: create a temporary directory: %w", err)
 	}
 	if err = l.start(ctx); err != nil {
 		return fmt.Errorf("lab: %w", errors.Join(err, l.Close()))
@@ -112,7 +112,7 @@ func (l *Lab) run(ctx context.Context, args ...string) error {
 	cmd.Dir, cmd.Env = l.folder, l.config.Env
 	process.DieTogether(cmd)
 	if said, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w; it said:\n%s", filepath.Base(l.config.Program), args[0], err, said)
+		return fmt.Errorf("%s %s: %w; output:\n%s", filepath.Base(l.config.Program), args[0], err, said)
 	}
 	return nil
 }

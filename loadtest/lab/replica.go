@@ -80,7 +80,7 @@ func (r *replica) start(ctx context.Context) error {
 	r.mu.process, r.mu.pid = p, p.PID()
 	r.mu.starts++
 	r.mu.Unlock()
-	_, err = p.AwaitOutput(ctx, "to say where it listens", func(said []byte) string { return string(listens.Find(said)) })
+	_, err = p.AwaitOutput(ctx, "to print its address", func(said []byte) string { return string(listens.Find(said)) })
 	return err
 }
 
@@ -88,7 +88,7 @@ func (r *replica) running() (*process.Process, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.process == nil {
-		return nil, fmt.Errorf("%s does not run", r.name)
+		return nil, fmt.Errorf("%s is not running", r.name)
 	}
 	return r.mu.process, nil
 }

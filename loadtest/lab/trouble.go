@@ -16,17 +16,17 @@ func check(s *scenario.Scenario) error {
 	var errs []error
 	for i := range s.Streams {
 		if st := &s.Streams[i]; st.Tenant != "" {
-			errs = append(errs, fmt.Errorf("stream %q has a tenant, and servers of the load test's own have only one", st.Name))
+			errs = append(errs, fmt.Errorf("stream %q sets a tenant, but lab servers have only one tenant; remove the field", st.Name))
 		}
 	}
 	for i := range s.Faults {
 		f := &s.Faults[i]
 		if f.Kind == scenario.FaultSlowDisk && s.Lab.Store == storePostgreSQL && f.Delay > commitDelayMax {
-			errs = append(errs, fmt.Errorf("fault %d: PostgreSQL delays its syncs by up to %v", i+1, commitDelayMax))
+			errs = append(errs, fmt.Errorf("fault %d: delay must be at most %v on PostgreSQL", i+1, commitDelayMax))
 		}
 		for j := range s.Faults[:i] {
 			if g := &s.Faults[j]; victim(s.Lab, f) == victim(s.Lab, g) && f.At < g.At+g.For+settle && g.At < f.At+f.For+settle {
-				errs = append(errs, fmt.Errorf("faults %d and %d are on the same process: the second begins within %v of the first's end", j+1, i+1, settle))
+				errs = append(errs, fmt.Errorf("faults %d and %d target the same process and must be at least %v apart", j+1, i+1, settle))
 			}
 		}
 	}
@@ -75,7 +75,7 @@ func (l *Lab) Make(ctx context.Context, f *scenario.Fault) error {
 	case scenario.FaultSlowDisk:
 		return during(ctx, f.For, func() error { return l.slow(ctx, f.Delay) }, func() error { return l.slow(undoing, 0) })
 	}
-	return fmt.Errorf("there is no fault %q", f.Kind)
+	return fmt.Errorf("unknown fault kind %q", f.Kind)
 }
 
 func during(ctx context.Context, lasts time.Duration, begin, end func() error) error {

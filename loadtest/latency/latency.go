@@ -106,7 +106,7 @@ func (h *Histogram) UnmarshalJSON(b []byte) error {
 		return fmt.Errorf("read histogram: %w", err)
 	}
 	if read.LowestTrackableValue() != 1 || read.HighestTrackableValue() != most || read.SignificantFigures() != digits {
-		return errors.New("read histogram: it is not one of a load test")
+		return errors.New("read histogram: not a load test histogram")
 	}
 	h.h = read
 	return nil

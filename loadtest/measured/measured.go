@@ -18,7 +18,7 @@ import (
 const shortest = 100 * time.Millisecond
 
 // ErrNotEnough says that a report has too little to plan from.
-var ErrNotEnough = errors.New("not enough to plan from")
+var ErrNotEnough = errors.New("not enough data for a capacity plan")
 
 // tally is what the stages of a measurement come to together.
 type tally struct{ answered, fresh, completed float64 }
@@ -48,7 +48,7 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 		}
 	}
 	if len(m.Points) == 0 || len(m.Levels) == 0 {
-		return nil, fmt.Errorf("no stage kept up and has a credible CPU time of the server beside it; give --metrics to the load test: %w", ErrNotEnough)
+		return nil, fmt.Errorf("no stage kept up and recorded a usable server CPU time; run the load test with --metrics: %w", ErrNotEnough)
 	}
 	slices.SortStableFunc(m.Levels, func(a, b capacity.Level) int { return cmp.Compare(a.Rate, b.Rate) })
 	m.RateMost = m.Levels[len(m.Levels)-1].Rate
@@ -161,9 +161,9 @@ func (m of) doubt(r *report.Report) {
 			m.Doubts = append(m.Doubts, fmt.Sprintf(format, args...))
 		}
 	}
-	say(r.Generator.Loopback, "server and generator shared a machine: caches and cores of both were in each other's way")
+	say(r.Generator.Loopback, "the server and the generator shared a machine and competed for cores and caches")
 	say(r.Interrupted, "the run was interrupted")
-	say(r.Violations > 0, "%d promises were broken in this run: mend that first", r.Violations)
-	say(m.Rest == nil, "what the server uses at rest was not measured by itself")
-	say(len(r.Faults) > 0, "troubles were made while it ran")
+	say(r.Violations > 0, "the run had %d guarantee violations; fix those first", r.Violations)
+	say(m.Rest == nil, "the server's idle CPU use was not measured separately")
+	say(len(r.Faults) > 0, "faults were injected during the run")
 }

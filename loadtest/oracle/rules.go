@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The rules, as reports name them.
+// The rules. JSON reports store these strings, so they must not change.
 const (
 	RuleOneWinner  = "one winner for each event"
 	RuleFence      = "fences only grow"
@@ -27,10 +27,10 @@ func (e *event) judge(n uint64, c *Claim, result func(uint64, int64) []byte) (ru
 		return e.judgeDuplicate(n, c, result)
 	case InProgress, InDoubt:
 		if e.completed != 0 && c.Sent > e.completed {
-			return RuleCompleted, fmt.Sprintf("%s %v after its completion was known", c.Word, c.Sent-e.completed)
+			return RuleCompleted, fmt.Sprintf("%s %v after its completion was confirmed", c.Word, c.Sent-e.completed)
 		}
 		if c.Answer == InDoubt && !e.mayBeInDoubt(c) {
-			return RuleUnexpected, c.Word + ", and no lease can have lapsed"
+			return RuleUnexpected, c.Word + ", but no lease can have expired"
 		}
 	case Unexpected:
 		return RuleUnexpected, c.Word
@@ -44,7 +44,7 @@ func (e *event) judgeDuplicate(n uint64, c *Claim, result func(uint64, int64) []
 	case e.alone: // whose result it is, nobody can say
 		return "", ""
 	case !e.completing:
-		return RuleUnfounded, "DUPLICATE, and nobody has sent a completion"
+		return RuleUnfounded, "DUPLICATE, but no completion was sent"
 	case c.Omitted:
 		return "", ""
 	case !bytes.Equal(c.Result, result(n, e.fence)):
@@ -63,7 +63,7 @@ func (e *event) mayBeInDoubt(c *Claim) bool {
 func (e *event) judgeGrant(c *Claim) (rule, what string) {
 	switch {
 	case e.completed != 0 && c.Sent > e.completed:
-		return RuleCompleted, fmt.Sprintf("GRANTED with fence %d %v after its completion was known", c.Fence, c.Sent-e.completed)
+		return RuleCompleted, fmt.Sprintf("GRANTED with fence %d %v after its completion was confirmed", c.Fence, c.Sent-e.completed)
 	case c.Fence <= 0:
 		return RuleFence, fmt.Sprintf("GRANTED with fence %d", c.Fence)
 	case e.fence == 0:
@@ -84,7 +84,7 @@ func (e *event) judgeGrant(c *Claim) (rule, what string) {
 		second, lapses = e.granted, c.Sent+c.Lease
 	}
 	if second < lapses {
-		return RuleOneWinner, fmt.Sprintf("fences %d and %d were granted, the later one %v before the lease of the other could lapse",
+		return RuleOneWinner, fmt.Sprintf("fences %d and %d were granted, the second %v before the first lease could expire",
 			min(c.Fence, e.fence), max(c.Fence, e.fence), lapses-second)
 	}
 	return "", ""
@@ -95,7 +95,7 @@ func (e *event) judgeCompletion(c *Completion) (rule, what string) {
 	case e.done != 0 && e.done != c.Fence:
 		return RuleOneWinner, fmt.Sprintf("completions with fences %d and %d were both acknowledged", e.done, c.Fence)
 	case c.Fence < e.fence && c.Sent > e.granted:
-		return RuleOneWinner, fmt.Sprintf("a completion with fence %d was acknowledged, and fence %d had been granted before it was sent", c.Fence, e.fence)
+		return RuleOneWinner, fmt.Sprintf("a completion with fence %d was acknowledged, but fence %d had been granted before it was sent", c.Fence, e.fence)
 	}
 	return "", ""
 }

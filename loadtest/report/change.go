@@ -38,12 +38,12 @@ func stageChange(a, b *Stage, tolerance float64) StageChange {
 	achieved := change(QuantityAchieved, x.achieved, y.achieved, true, tolerance)
 	apart := a.Offered() != b.Offered() && trend(a.Offered(), b.Offered(), true, tolerance) != TrendSame
 	if x, y := a.Offered(), b.Offered(); apart {
-		achieved.Noise = fmt.Sprintf("%s/s and %s/s were offered", Number(x), Number(y))
+		achieved.Noise = fmt.Sprintf("offered rates differ: %s/s and %s/s", Number(x), Number(y))
 	}
 	intended99 := lower(QuantityIntendedP99, x.intended99.Seconds(), y.intended99.Seconds())
 	service99 := lower(QuantityServiceP99, x.service99.Seconds(), y.service99.Seconds())
 	if n := min(x.all.Answered, y.all.Answered); n < fewAnswers {
-		intended99.Noise = fmt.Sprintf("of %d answers only", n)
+		intended99.Noise = fmt.Sprintf("only %d responses", n)
 		service99.Noise = intended99.Noise
 	}
 	return StageChange{Name: b.Name, Step: b.Step, WarmUp: a.WarmUp || b.WarmUp, Apart: apart, Changes: []Change{
@@ -117,13 +117,13 @@ func differences(a, b *Report) []string {
 	}
 	say("scenario", a.Scenario.Name, b.Scenario.Name)
 	if a.Scenario.Name == b.Scenario.Name && !reflect.DeepEqual(a.Scenario, b.Scenario) {
-		all = append(all, "the scenarios have the same name and are not the same")
+		all = append(all, "the scenarios have the same name but different contents")
 	}
-	say("server's version", a.Server.Version, b.Server.Version)
-	say("server's store", a.Server.Store, b.Server.Store)
-	say("server's cores", a.Server.Cores, b.Server.Cores)
+	say("server version", a.Server.Version, b.Server.Version)
+	say("server store", a.Server.Store, b.Server.Store)
+	say("server cores", a.Server.Cores, b.Server.Cores)
 	x, y := &a.Generator, &b.Generator
-	say("generator's version", x.Version, y.Version)
+	say("generator version", x.Version, y.Version)
 	say("commit", x.Commit, y.Commit)
 	say("Go", x.Go, y.Go)
 	say("machine", [3]any{x.OS, x.CPU, x.Kernel}, [3]any{y.OS, y.CPU, y.Kernel})
@@ -132,7 +132,7 @@ func differences(a, b *Report) []string {
 	say("processes", x.Processes, y.Processes)
 	say("generator and server on one machine", x.Loopback, y.Loopback)
 	say("interrupted", a.Interrupted, b.Interrupted)
-	say("generator's headroom", a.Headroom().Verdict, b.Headroom().Verdict)
+	say("generator headroom", a.Headroom().Verdict, b.Headroom().Verdict)
 	return all
 }
 

@@ -54,7 +54,7 @@ func (r *Report) check() error {
 	f.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
 	if r.Server.Rest != nil {
 		// Clocks and counters are read one after the other: noise may be below 0.
-		f.refuse(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "cores at rest: %v", *r.Server.Rest)
+		f.refuse(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
 	}
 	if r.Knee != nil {
 		f.amount("knee", r.Knee.Rate, r.Knee.Broke)
@@ -73,7 +73,7 @@ func (r *Report) check() error {
 func (r *Report) checkScenario(f *flaws) {
 	for i := range r.Scenario.Streams {
 		s := &r.Scenario.Streams[i]
-		f.refuse(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d lacks its defaults", i+1)
+		f.refuse(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d has no result_bytes or digest_bytes", i+1)
 	}
 	if *f != nil {
 		return
@@ -88,7 +88,7 @@ func (r *Report) checkTimes(f *flaws) {
 	last := time.Duration(0)
 	for i := range r.Intervals {
 		s := &r.Intervals[i]
-		f.refuse(s.At <= last || s.At > longestMax, "interval %d: time does not go forward", i+1)
+		f.refuse(s.At <= last || s.At > longestMax, "interval %d: time is out of order or out of bounds", i+1)
 		last = s.At
 		f.amount("interval", s.Offered)
 		f.count("interval", s.Arrivals, s.Answered, s.Failed, s.Unstarted, s.Waiting)
@@ -97,7 +97,7 @@ func (r *Report) checkTimes(f *flaws) {
 	}
 	last = -1
 	for i := range r.Usage {
-		f.refuse(r.Usage[i].At <= last || r.Usage[i].At > longestMax, "usage %d: time does not go forward", i+1)
+		f.refuse(r.Usage[i].At <= last || r.Usage[i].At > longestMax, "usage %d: time is out of order or out of bounds", i+1)
 		last = r.Usage[i].At
 		r.Usage[i].check(f)
 	}
@@ -108,10 +108,10 @@ func (r *Report) checkTimes(f *flaws) {
 	for i := range r.Faults {
 		x := &r.Faults[i]
 		f.within("fault", x.Began, x.Ended)
-		f.refuse(x.Ended < x.Began, "fault %d ends before it begins", i+1)
+		f.refuse(x.Ended < x.Began, "fault %d ends before it starts", i+1)
 		if x.Recovered != nil {
 			// What was over before a fault's end has recovered by then.
-			f.refuse(*x.Recovered < -longestMax || *x.Recovered > longestMax, "fault %d recovers at no time", i+1)
+			f.refuse(*x.Recovered < -longestMax || *x.Recovered > longestMax, "fault %d: recovery time is out of bounds", i+1)
 		}
 	}
 	for i := range r.ViolationsFirst {
@@ -120,9 +120,9 @@ func (r *Report) checkTimes(f *flaws) {
 }
 
 func (s *Stage) check(f *flaws) {
-	f.refuse(len(s.Name) > wordMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: step %d", s.Name, s.Step)
+	f.refuse(len(s.Name) > wordMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: the name is too long or step %d is out of bounds", s.Name, s.Step)
 	f.within("stage", s.From)
-	f.refuse(!(s.Seconds >= 0 && s.Seconds <= longestMax.Seconds()), "stage %.64q lasts %v s", s.Name, s.Seconds)
+	f.refuse(!(s.Seconds >= 0 && s.Seconds <= longestMax.Seconds()), "stage %.64q: duration %v s is out of bounds", s.Name, s.Seconds)
 	f.refuse(len(s.Streams) > streamsMax, "stage %.64q has more than %d streams", s.Name, streamsMax)
 	for i := range s.Streams {
 		s.Streams[i].check(f)
@@ -160,26 +160,26 @@ func (f *flaws) amount(what string, all ...float64) {
 
 func (f *flaws) count(what string, all ...int64) {
 	for _, n := range all {
-		f.refuse(n < 0 || n > countMax, "%s: a count of %d", what, n)
+		f.refuse(n < 0 || n > countMax, "%s: count %d is out of bounds", what, n)
 	}
 }
 
 func (f *flaws) took(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.refuse(d < 0 || d > latencyMax, "%s: a latency of %v", what, d)
+		f.refuse(d < 0 || d > latencyMax, "%s: latency %v is out of bounds", what, d)
 	}
 }
 
 func (f *flaws) within(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.refuse(d < 0 || d > longestMax, "%s: a time of %v", what, d)
+		f.refuse(d < 0 || d > longestMax, "%s: time %v is out of bounds", what, d)
 	}
 }
 
 func (f *flaws) names(what string, counts map[string]int64) {
 	f.refuse(len(counts) > namesMax, "%s: more than %d names", what, namesMax)
 	for name, n := range counts {
-		f.refuse(len(name) > wordMax, "%s: a name of %d bytes", what, len(name))
+		f.refuse(len(name) > wordMax, "%s: a name of %d bytes is too long", what, len(name))
 		f.count(what, n)
 	}
 }

@@ -113,7 +113,7 @@ func Compare(a, b *Report, tolerance float64) *Comparison {
 		c.Knee = &knee
 	}
 	c.Thresholds = thresholdChanges(a, b)
-	c.Notes = []string{"One run of each is no distribution: repeat both by turns before a change is believed, above all in a 99th percentile."}
+	c.Notes = []string{"Results vary between runs, especially the 99th percentile. Repeat both runs alternately before you trust a change."}
 	return c
 }
 

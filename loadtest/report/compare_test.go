@@ -102,7 +102,7 @@ func TestCompareSaysWhatDiffers(t *testing.T) {
 	b.Knee.Rate = 2000
 	b.Stages[0].Streams[0].InTime = 1 // to warm up
 	c := report.Compare(a, b, report.ToleranceDefault)
-	for _, want := range []string{"commit: c0ffee and f00d", "machine", "server's store: embedded and postgresql", "same name and are not the same"} {
+	for _, want := range []string{"commit: c0ffee and f00d", "machine", "server store: embedded and postgresql", "same name but different contents"} {
 		if !strings.Contains(strings.Join(c.Differences, "\n"), want) {
 			t.Errorf("%q does not say %q", c.Differences, want)
 		}
@@ -110,7 +110,7 @@ func TestCompareSaysWhatDiffers(t *testing.T) {
 	if len(c.Differences) != 4 || !slices.Equal(c.OnlyA, []string{"steady"}) || !slices.Equal(c.OnlyB, []string{"other"}) {
 		t.Errorf("%q, only in A %q, only in B %q", c.Differences, c.OnlyA, c.OnlyB)
 	}
-	if last := c.Stages[len(c.Stages)-1]; !last.Apart || !strings.Contains(last.Changes[0].Noise, "6,000/s and 9,000/s were offered") {
+	if last := c.Stages[len(c.Stages)-1]; !last.Apart || !strings.Contains(last.Changes[0].Noise, "6,000/s and 9,000/s") {
 		t.Errorf("%+v", last)
 	}
 	if n := len(c.Thresholds); n != 4 || !*c.Thresholds[0].A || *c.Thresholds[0].B || c.Thresholds[2].B != nil || c.Thresholds[3].A != nil {
@@ -126,7 +126,7 @@ func TestFewAnswersAreNoise(t *testing.T) {
 	b := reporttest.Sample()
 	b.Stages[1].Streams[0].Answered = 1999
 	c := report.Compare(reporttest.Sample(), b, report.ToleranceDefault)
-	if x := of(t, c, "steady", report.QuantityIntendedP99); !strings.Contains(x.Noise, "1999 answers") {
+	if x := of(t, c, "steady", report.QuantityIntendedP99); !strings.Contains(x.Noise, "1999 responses") {
 		t.Errorf("%+v", x)
 	}
 	if x := of(t, c, "ramp 1", report.QuantityIntendedP99); x.Noise != "" {

@@ -75,11 +75,11 @@ func (r *Report) StageHeadroom(s *Stage) Headroom {
 	h.say(grade(used/mayUse, coresSuspect, coresBound), "the generator used %.2f of %.0f cores", used, mayUse)
 	if g.IdleRate > 0 {
 		part := s.Offered() / (g.IdleRate * mayUse)
-		h.say(grade(part, idleSuspect, idleBound), "%s of the arrivals that this generator can make at all", Share(part))
+		h.say(grade(part, idleSuspect, idleBound), "the offered rate was %s of the generator's maximum", Share(part))
 	}
 	both := used + (s.Costs.ServerCPU+s.Costs.DatabaseCPU)/s.Seconds
 	if g.Loopback && g.Cores > 0 && both/float64(g.Cores) > machineSuspect {
-		h.say(HeadroomSuspect, "generator and server share a machine, and used %.2f of its %d cores", both, g.Cores)
+		h.say(HeadroomSuspect, "the generator and the server share a machine and used %.2f of its %d cores", both, g.Cores)
 	}
 	for i := range s.Streams {
 		h.late(&s.Streams[i], r.linger(s.Streams[i].Name))
@@ -96,9 +96,9 @@ func (h *Headroom) late(s *Stream, meant time.Duration) {
 	part := float64(late) / float64(whole)
 	switch {
 	case late > lateSuspect && part > lateMost:
-		h.say(HeadroomBound, "arrivals of %s were taken up %s late (p99), most of the intended p99 of %s", s.Name, Took(late), Took(whole))
+		h.say(HeadroomBound, "arrivals of stream %s started %s late (p99), which is most of the intended p99 of %s", s.Name, Took(late), Took(whole))
 	case late > lateSuspect || part > lateShare:
-		h.say(HeadroomSuspect, "arrivals of %s were taken up %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(whole))
+		h.say(HeadroomSuspect, "arrivals of stream %s started %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(whole))
 	}
 }
 

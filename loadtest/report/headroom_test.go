@@ -34,14 +34,14 @@ func TestHeadroom(t *testing.T) {
 		}, report.HeadroomOK, ""},
 		{"half of what it can make", func(r *report.Report, _ *report.Stage, _ *report.Stream) { r.Generator.IdleRate = 900 }, report.HeadroomSuspect, "55.6 %"},
 		{"all it can make", func(r *report.Report, _ *report.Stage, _ *report.Stream) { r.Generator.IdleRate = 500 }, report.HeadroomBound, "100 %"},
-		{"the machine is full", func(_ *report.Report, s *report.Stage, _ *report.Stream) { s.Costs.ServerCPU = 70 }, report.HeadroomSuspect, "share a machine, and used 7.04 of its 8"},
+		{"the machine is full", func(_ *report.Report, s *report.Stage, _ *report.Stream) { s.Costs.ServerCPU = 70 }, report.HeadroomSuspect, "share a machine and used 7.04 of its 8"},
 		{"of two machines neither is", func(r *report.Report, s *report.Stage, _ *report.Stream) {
 			s.Costs.ServerCPU, r.Generator.Loopback = 70, false
 		}, report.HeadroomOK, ""},
 		{"two ticks late", func(_ *report.Report, _ *report.Stage, x *report.Stream) { x.Late = always(2 * ms) }, report.HeadroomOK, ""},
 		{"a tenth of the tail", func(_ *report.Report, _ *report.Stage, x *report.Stream) {
 			x.Late, x.Intended = always(3*ms), always(29*ms)
-		}, report.HeadroomSuspect, "orders were taken up 3.00 ms late"},
+		}, report.HeadroomSuspect, "orders started 3.00 ms late"},
 		{"less than that", func(_ *report.Report, _ *report.Stage, x *report.Stream) {
 			x.Late, x.Intended = always(3*ms), always(31*ms)
 		}, report.HeadroomOK, ""},

@@ -14,9 +14,9 @@ const bytesMax = 256 << 20
 // Why a report is not read.
 var (
 	// ErrNoReport: it is something else, or was changed since. Make it again.
-	ErrNoReport = errors.New("this is no report of a load test")
+	ErrNoReport = errors.New("not a valid load test report")
 	// ErrVersion: another version of this program wrote it. Read it with that one.
-	ErrVersion = errors.New("this program reads reports of another version")
+	ErrVersion = errors.New("unsupported report version; use the Warifu release that wrote it")
 )
 
 // Write writes the report as JSON, for Read.
@@ -40,7 +40,7 @@ func read(from io.Reader, most int64) (*Report, error) {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
 	if int64(len(text)) > most {
-		return nil, fmt.Errorf("read the report: it is longer than %d bytes: %w", most, ErrNoReport)
+		return nil, fmt.Errorf("read the report: the file is larger than %d bytes: %w", most, ErrNoReport)
 	}
 	var of struct {
 		Version *int `json:"version"`
@@ -49,7 +49,7 @@ func read(from io.Reader, most int64) (*Report, error) {
 		return nil, fmt.Errorf("read the report: %w: %w", ErrNoReport, err)
 	}
 	if of.Version == nil {
-		return nil, fmt.Errorf("read the report: it names no version: %w", ErrNoReport)
+		return nil, fmt.Errorf("read the report: the version field is missing: %w", ErrNoReport)
 	}
 	if *of.Version != Version {
 		return nil, fmt.Errorf("read the report: it has version %d, not %d: %w", *of.Version, Version, ErrVersion)

@@ -23,7 +23,7 @@ const (
 
 // ErrParts says that reports are not the parts of one run. Give those of all its
 // processes.
-var ErrParts = errors.New("these are not the parts of one run")
+var ErrParts = errors.New("the reports do not form one complete run")
 
 // Merge makes one report of those of all processes of a run, in any order. It leaves
 // them as they are, and thresholds to be judged.
@@ -64,7 +64,7 @@ func Merge(parts []*Report) (*Report, error) {
 // checkParts wants each process of one run once, in order.
 func checkParts(parts []*Report) error {
 	if len(parts) < 2 || len(parts) > ProcessesMax {
-		return fmt.Errorf("there are %d reports; a run of several processes has 2-%d", len(parts), ProcessesMax)
+		return fmt.Errorf("got %d reports, expected 2-%d", len(parts), ProcessesMax)
 	}
 	first := parts[0]
 	scenario, err := json.Marshal(&first.Scenario)
@@ -73,19 +73,19 @@ func checkParts(parts []*Report) error {
 	}
 	for i, p := range parts {
 		if p.Processes == 0 {
-			return fmt.Errorf("report %s is whole: it is of one process, or merged", p.RunID)
+			return fmt.Errorf("report %s is from a single-process run or is already merged", p.RunID)
 		}
 		if err := sameRun(first, p); err != nil {
 			return err
 		}
 		if text, err := json.Marshal(&p.Scenario); err != nil || !bytes.Equal(text, scenario) {
-			return errors.New("they are of different scenarios")
+			return errors.New("they have different scenarios")
 		}
 		if i > 0 && p.Process == parts[i-1].Process {
-			return fmt.Errorf("there are two of process %d", p.Process)
+			return fmt.Errorf("two reports are from process %d", p.Process)
 		}
 		if p.Process != i || p.Processes != len(parts) {
-			return fmt.Errorf("there are %d reports, and one says that it is of process %d of %d (the first is 0)", len(parts), p.Process, p.Processes)
+			return fmt.Errorf("got %d reports, but one is from process %d of %d (counted from 0)", len(parts), p.Process, p.Processes)
 		}
 	}
 	return nil
@@ -96,15 +96,17 @@ func sameRun(a, b *Report) error {
 	case a.Version != b.Version:
 		return fmt.Errorf("they have versions %d and %d", a.Version, b.Version)
 	case a.Generator.Version != b.Generator.Version || a.Generator.Commit != b.Generator.Commit:
-		return fmt.Errorf("they were made by %s (%s) and %s (%s)", a.Generator.Version, a.Generator.Commit, b.Generator.Version, b.Generator.Commit)
+		return fmt.Errorf("they were written by different builds, %s (%s) and %s (%s)",
+			a.Generator.Version, a.Generator.Commit, b.Generator.Version, b.Generator.Commit)
 	case a.RunID != b.RunID:
-		return fmt.Errorf("they are of runs %q and %q", a.RunID, b.RunID)
+		return fmt.Errorf("they have run IDs %q and %q", a.RunID, b.RunID)
 	case a.Seed != b.Seed:
 		return fmt.Errorf("their seeds are %d and %d", a.Seed, b.Seed)
 	case a.Knee != nil || b.Knee != nil || a.ramps():
-		return errors.New("a ramp ends where its own process bends: there is no common one")
+		return errors.New("a ramp cannot be merged, because each process finds a different knee")
 	case b.Began.Sub(a.Began).Abs() > apartMax:
-		return fmt.Errorf("process %d began %v apart from process %d, by their clocks", b.Process, b.Began.Sub(a.Began).Abs(), a.Process)
+		return fmt.Errorf("process %d started %v apart from process %d (maximum %v); check the machines' clocks",
+			b.Process, b.Began.Sub(a.Began).Abs(), a.Process, apartMax)
 	}
 	return nil
 }

@@ -165,11 +165,11 @@ func TestMergeRefuses(t *testing.T) {
 		spoil func(all []*report.Report) []*report.Report
 		want  string
 	}{
-		"one":              {func(all []*report.Report) []*report.Report { return all[:1] }, "there are 1 reports"},
+		"one":              {func(all []*report.Report) []*report.Report { return all[:1] }, "got 1 reports"},
 		"one is missing":   {func(all []*report.Report) []*report.Report { return all[:2] }, "process 0 of 3"},
 		"too many":         {func([]*report.Report) []*report.Report { return parts(33) }, "2-32"},
-		"twice":            {func(all []*report.Report) []*report.Report { all[2].Process = 1; return all }, "two of process 1"},
-		"whole":            {func(all []*report.Report) []*report.Report { all[0].Processes = 0; return all }, "is whole"},
+		"twice":            {func(all []*report.Report) []*report.Report { all[2].Process = 1; return all }, "two reports are from process 1"},
+		"whole":            {func(all []*report.Report) []*report.Report { all[0].Processes = 0; return all }, "already merged"},
 		"another run":      {func(all []*report.Report) []*report.Report { all[1].RunID = "00000000"; return all }, `"abcdefgh" and "00000000"`},
 		"another seed":     {func(all []*report.Report) []*report.Report { all[1].Seed = 8; return all }, "seeds are 7 and 8"},
 		"another scenario": {func(all []*report.Report) []*report.Report { all[1].Scenario.Stages[1].Rate++; return all }, "different scenarios"},
@@ -185,7 +185,7 @@ func TestMergeRefuses(t *testing.T) {
 		"apart": {func(all []*report.Report) []*report.Report {
 			all[2].Began = all[2].Began.Add(time.Second)
 			return all
-		}, "process 2 began 1.02s apart"},
+		}, "process 2 started 1.02s apart"},
 	} {
 		if m, err := report.Merge(tt.spoil(parts(3))); m != nil || !errors.Is(err, report.ErrParts) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", name, err)

@@ -76,13 +76,13 @@ func (s *Stage) Offered() float64 {
 func (s *Stage) Missed(k *scenario.Knee) string {
 	all := s.All()
 	if all.Arrivals == 0 {
-		return "nothing arrived"
+		return "there were no arrivals"
 	}
 	if share := float64(all.InTime) / float64(all.Arrivals); share < k.Achieved {
-		return fmt.Sprintf("%.1f %% of arrivals were answered in time, and %.1f %% had to be", 100*share, 100*k.Achieved)
+		return fmt.Sprintf("%.1f %% of arrivals were answered in time (minimum %.1f %%)", 100*share, 100*k.Achieved)
 	}
 	if p99 := all.Intended.Quantile(0.99); p99 > k.P99 {
-		return fmt.Sprintf("the 99th percentile of intended latency was %v, and %v is the most", p99.Round(time.Millisecond), k.P99)
+		return fmt.Sprintf("the 99th percentile of intended latency was %v (maximum %v)", p99.Round(time.Millisecond), k.P99)
 	}
 	return ""
 }

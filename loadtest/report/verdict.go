@@ -14,7 +14,7 @@ func (r *Report) Passed() bool {
 	return !r.Interrupted && r.Violations == 0 && len(r.missed()) == 0
 }
 
-// Verdict is what the run comes to, in a sentence: promises, thresholds, generator.
+// Verdict summarizes the run's guarantees, thresholds and generator headroom.
 func (r *Report) Verdict() string {
 	var parts []string
 	if r.Interrupted {
@@ -22,17 +22,17 @@ func (r *Report) Verdict() string {
 	}
 	switch n := r.Violations; n {
 	case 0:
-		parts = append(parts, "every promise was kept")
+		parts = append(parts, "no guarantee was violated")
 	case 1:
-		parts = append(parts, "a promise was broken")
+		parts = append(parts, "a guarantee was violated")
 	default:
-		parts = append(parts, fmt.Sprintf("promises were broken %s times", Number(float64(n))))
+		parts = append(parts, fmt.Sprintf("guarantees were violated %s times", Number(float64(n))))
 	}
 	switch missed, all := len(r.missed()), len(r.Thresholds); {
 	case all == 0:
 		parts = append(parts, "no thresholds were set")
 	case missed == 0:
-		parts = append(parts, fmt.Sprintf("all thresholds held (%d)", all))
+		parts = append(parts, fmt.Sprintf("all thresholds were met (%d)", all))
 	default:
 		parts = append(parts, fmt.Sprintf("%d of %d thresholds were missed", missed, all))
 	}
@@ -40,12 +40,14 @@ func (r *Report) Verdict() string {
 	case HeadroomOK:
 		parts = append(parts, "the generator kept up")
 	case HeadroomSuspect:
-		parts = append(parts, "the generator may be a part of some figures")
+		parts = append(parts, "the generator may have affected some results")
 	case HeadroomBound:
-		parts = append(parts, "the generator was the limit of some figures")
+		parts = append(parts, "the generator limited some results")
 	}
-	text := strings.Join(parts, ", ") + "."
-	return strings.ToUpper(text[:1]) + text[1:]
+	for i, part := range parts {
+		parts[i] = strings.ToUpper(part[:1]) + part[1:] + "."
+	}
+	return strings.Join(parts, " ")
 }
 
 func (r *Report) missed() []Threshold {
@@ -65,11 +67,11 @@ func (r *Report) Bend() string {
 	case k == nil:
 		return ""
 	case k.Rate == 0:
-		return fmt.Sprintf("No rate was kept up. At %s/s offered: %s.", Number(k.Broke), k.Why)
+		return fmt.Sprintf("The server did not keep up at any rate. At %s/s offered, %s.", Number(k.Broke), k.Why)
 	case k.Broke == 0:
-		return fmt.Sprintf("The knee was not reached: %s claims/s was the most that was tried, and it was kept up.", Number(k.Rate))
+		return fmt.Sprintf("The knee was not reached. The server kept up with %s claims/s, the highest rate tried.", Number(k.Rate))
 	}
-	return fmt.Sprintf("The knee is at %s claims/s. At %s/s offered: %s.", Number(k.Rate), Number(k.Broke), k.Why)
+	return fmt.Sprintf("The knee is at %s claims/s. At %s/s offered, %s.", Number(k.Rate), Number(k.Broke), k.Why)
 }
 
 // Price is CPU time for an answered claim, in microseconds; ok is false where it is

@@ -18,14 +18,14 @@ func TestVerdict(t *testing.T) {
 		passed bool
 		want   string
 	}{
-		{"all is well", func(*report.Report) {}, true, "Every promise was kept, all thresholds held (3), the generator kept up."},
-		{"nothing was demanded", func(r *report.Report) { r.Thresholds = nil }, true, "no thresholds were set"},
+		{"all is well", func(*report.Report) {}, true, "No guarantee was violated. All thresholds were met (3). The generator kept up."},
+		{"nothing was demanded", func(r *report.Report) { r.Thresholds = nil }, true, "No thresholds were set"},
 		{"a threshold was missed", func(r *report.Report) { r.Thresholds[1].Held = false }, false, "1 of 3 thresholds were missed"},
-		{"a promise was broken", func(r *report.Report) { r.Violations = 1 }, false, "A promise was broken"},
-		{"many were", func(r *report.Report) { r.Violations = 12345 }, false, "Promises were broken 12,345 times"},
-		{"it was interrupted", func(r *report.Report) { r.Interrupted = true }, false, "The run was interrupted, every promise was kept"},
-		{"the generator was the limit", func(r *report.Report) { r.Generator.IdleRate = 500 }, true, "the generator was the limit of some figures."},
-		{"the generator is suspect", func(r *report.Report) { r.Stages[2].Costs.GeneratorCPU = 25 }, true, "the generator may be a part of some figures."},
+		{"a promise was broken", func(r *report.Report) { r.Violations = 1 }, false, "A guarantee was violated"},
+		{"many were", func(r *report.Report) { r.Violations = 12345 }, false, "Guarantees were violated 12,345 times"},
+		{"it was interrupted", func(r *report.Report) { r.Interrupted = true }, false, "The run was interrupted. No guarantee was violated."},
+		{"the generator was the limit", func(r *report.Report) { r.Generator.IdleRate = 500 }, true, "The generator limited some results."},
+		{"the generator is suspect", func(r *report.Report) { r.Stages[2].Costs.GeneratorCPU = 25 }, true, "The generator may have affected some results."},
 	} {
 		r := reporttest.Sample()
 		c.change(r)
@@ -42,9 +42,9 @@ func TestBend(t *testing.T) {
 		want string
 	}{
 		{nil, ""},
-		{&report.Knee{Rate: 3000, Broke: 6000, Why: "too slow"}, "The knee is at 3,000 claims/s. At 6,000/s offered: too slow."},
-		{&report.Knee{Rate: 3000}, "The knee was not reached: 3,000 claims/s"},
-		{&report.Knee{Broke: 1000, Why: "too slow"}, "No rate was kept up. At 1,000/s offered: too slow."},
+		{&report.Knee{Rate: 3000, Broke: 6000, Why: "too slow"}, "The knee is at 3,000 claims/s. At 6,000/s offered, too slow."},
+		{&report.Knee{Rate: 3000}, "The knee was not reached. The server kept up with 3,000 claims/s"},
+		{&report.Knee{Broke: 1000, Why: "too slow"}, "The server did not keep up at any rate. At 1,000/s offered, too slow."},
 	} {
 		if got := (&report.Report{Knee: c.knee}).Bend(); !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: %q", c.knee, got)

@@ -47,7 +47,7 @@ func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 	}
 	sum := all.All()
 	if sum.Arrivals == 0 {
-		return 0, "nothing arrived"
+		return 0, "there were no arrivals"
 	}
 	if dark {
 		all.Costs.ServerCPU = 0
@@ -86,12 +86,12 @@ func metric(m scenario.Metric, stage *report.Stage, sum *report.Stream) (v float
 		return perAnswer(stage.Costs.GeneratorCPU, sum)
 	case scenario.MetricViolations, scenario.MetricRecovery: // of the whole run
 	}
-	return math.NaN(), "there is no such figure"
+	return math.NaN(), "unknown metric"
 }
 
 func perAnswer(cpu float64, sum *report.Stream) (v float64, why string) {
 	if cpu == 0 || sum.Answered == 0 {
-		return 0, "the CPU time is not known"
+		return 0, "CPU time was not measured"
 	}
 	return cpu * 1e6 / float64(sum.Answered), ""
 }

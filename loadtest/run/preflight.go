@@ -17,10 +17,10 @@ const Label = "loadtest"
 // Why a consumer is not used.
 var (
 	// ErrNotForLoadTests: it does not carry the label.
-	ErrNotForLoadTests = errors.New("not for load tests")
+	ErrNotForLoadTests = errors.New("the consumer is not marked for load tests")
 	// ErrForgets: events would rightly be granted again, and nobody could tell that
 	// from a broken promise.
-	ErrForgets = errors.New("declare a longer retention, or make the scenario shorter")
+	ErrForgets = errors.New("increase the retention or shorten the scenario")
 )
 
 // preflight asks before any load whether the server can be reached, the keys are
@@ -45,7 +45,7 @@ func (r *Run) preflight(ctx context.Context) error {
 			}
 		}
 		if again := r.repeats(s); a.err == nil && a.policy.Retention < again {
-			faults = append(faults, fmt.Errorf("stream %q: consumer %q remembers events for %v, and the scenario repeats them for up to %v: %w",
+			faults = append(faults, fmt.Errorf("stream %q: consumer %q retains events for %v, but the scenario repeats them for up to %v: %w",
 				s.Name, s.Consumer, a.policy.Retention, again, ErrForgets))
 		}
 	}
@@ -69,9 +69,9 @@ func (r *Run) policy(ctx context.Context, tenant, consumer string) (warifu.Polic
 	p, err := r.config.Targets[tenant].Policy(ctx, consumer)
 	switch {
 	case err != nil:
-		return p, fmt.Errorf("ask for consumer %q: %w", consumer, err)
+		return p, fmt.Errorf("get the policy of consumer %q: %w", consumer, err)
 	case !r.config.Force && !slices.Contains(p.Labels, Label):
-		return p, fmt.Errorf("consumer %q does not carry the label %q: its events would be real ones' neighbours, and remembered as long: %w",
+		return p, fmt.Errorf("consumer %q does not have the label %q, so test events could mix with real ones: %w",
 			consumer, Label, ErrNotForLoadTests)
 	}
 	return p, nil

@@ -80,11 +80,11 @@ func keptUp(s *report.Interval, k *scenario.Knee) bool {
 // recovery is the slowest of all faults, in seconds.
 func recovery(r *report.Report) (v float64, why string) {
 	if len(r.Faults) == 0 {
-		return 0, "no fault was made"
+		return 0, "no fault was injected"
 	}
 	for i := range r.Faults {
 		if r.Faults[i].Recovered == nil {
-			return 0, "claims did not keep up again after " + string(r.Faults[i].Kind)
+			return 0, "did not recover after " + string(r.Faults[i].Kind)
 		}
 		v = max(v, r.Faults[i].Recovered.Seconds())
 	}

@@ -87,7 +87,7 @@ type Progress struct {
 
 // ErrLate says that the others have begun without this process. End them, and name a
 // later time to start.
-var ErrLate = errors.New("it would begin later than the others")
+var ErrLate = errors.New("this process would start later than the others")
 
 // Bounds of a run.
 const (
@@ -125,21 +125,21 @@ type place struct {
 // New checks the configuration and asks nobody.
 func New(c Config) (*Run, error) {
 	if c.Scenario == nil || c.Clock == nil || c.URL == "" || len(c.RunID) != 8 || c.Processes < 1 || c.Process < 0 || c.Process >= c.Processes {
-		return nil, errors.New("load test: the configuration lacks a scenario, a clock, a server, a run ID of 8 characters, or a place among its processes")
+		return nil, errors.New("load test: the configuration needs a scenario, a clock, a server, an 8-character run ID and a valid process index")
 	}
 	for i := range c.Scenario.Streams {
 		if name := c.Scenario.Streams[i].Tenant; c.Targets[name] == nil {
-			return nil, fmt.Errorf("load test: there is no key for tenant %q of stream %q", name, c.Scenario.Streams[i].Name)
+			return nil, fmt.Errorf("load test: no API key for tenant %q of stream %q", name, c.Scenario.Streams[i].Name)
 		}
 	}
 	if c.Processes > 1 && drawn(c.Scenario) {
-		return nil, errors.New("load test: events that are drawn are each process's own, so several would have several of the hottest: take fresh keys, or one process")
+		return nil, errors.New("load test: uniform and zipf keys cannot be shared between processes; use fresh keys or one process")
 	}
 	if c.Processes > 1 && adaptive(c.Scenario) {
-		return nil, errors.New("load test: a ramp finds its own end, and several processes would each find another: give rates, or run one process")
+		return nil, errors.New("load test: a ramp cannot be split between processes; use fixed rates or one process")
 	}
 	if len(c.Scenario.Faults) > 0 && c.Troubles == nil {
-		return nil, errors.New("load test: the scenario has faults, and nobody to make them: they need servers of the load test's own")
+		return nil, errors.New("load test: a scenario with faults needs a lab section")
 	}
 	if c.Observe == nil {
 		c.Observe = func(Progress) {}
@@ -210,14 +210,14 @@ func (r *Run) awaitStart(ctx context.Context) error {
 	}
 	at, err := c.StartAt(ctx)
 	if err != nil {
-		return fmt.Errorf("load test: ask for the time to start: %w", err)
+		return fmt.Errorf("load test: get the start time: %w", err)
 	}
 	left := at.Sub(c.Clock())
 	if left < 0 {
-		return fmt.Errorf("load test: the time to start was %v ago, before all was ready: name a later one: %w", -left, ErrLate)
+		return fmt.Errorf("load test: the start time passed %v before setup finished; choose a later --start-at: %w", -left, ErrLate)
 	}
 	if err := backoff.Sleep(ctx, left); err != nil {
-		return fmt.Errorf("load test: wait for the time to start: %w", err)
+		return fmt.Errorf("load test: wait for the start time: %w", err)
 	}
 	r.report.Began = c.Clock()
 	return nil

@@ -92,19 +92,19 @@ func TestNew(t *testing.T) {
 			spoil func(c *run.Config)
 			want  string
 		}{
-			"no scenario": {func(c *run.Config) { c.Scenario = nil }, "lacks a scenario"},
-			"no clock":    {func(c *run.Config) { c.Clock = nil }, "lacks"},
-			"run ID":      {func(c *run.Config) { c.RunID = "1" }, "run ID of 8"},
-			"no place":    {func(c *run.Config) { c.Process = 1 }, "a place among its processes"},
+			"no scenario": {func(c *run.Config) { c.Scenario = nil }, "needs a scenario"},
+			"no clock":    {func(c *run.Config) { c.Clock = nil }, "a clock"},
+			"run ID":      {func(c *run.Config) { c.RunID = "1" }, "8-character run ID"},
+			"no place":    {func(c *run.Config) { c.Process = 1 }, "process index"},
 			"tenant": {func(c *run.Config) {
 				c.Scenario = read(t, strings.Replace(steady, "name: s,", "name: s, tenant: acme,", 1))
-			}, `no key for tenant "acme" of stream "s"`},
+			}, `no API key for tenant "acme" of stream "s"`},
 			"ramp of two": {func(c *run.Config) {
 				c.Processes, c.Scenario = 2, read(t, strings.Replace(steady, "rate: 40", "ramp: {from: 1, to: 2, steps: 2}", 1))
-			}, "several processes would each find another"},
+			}, "a ramp cannot be split"},
 			"faults": {func(c *run.Config) {
 				c.Scenario = read(t, steady+"lab: {}\nfaults: [{kind: kill_replica, at: 1s, for: 1s}]\n")
-			}, "nobody to make them"},
+			}, "needs a lab section"},
 		} {
 			c := *good
 			tt.spoil(&c)
@@ -128,11 +128,11 @@ func TestPreflight(t *testing.T) {
 		want   string
 	}{
 		"good":                {server: &fake.Server{Labels: labelled}, text: steady},
-		"no label":            {server: &fake.Server{}, text: steady, is: run.ErrNotForLoadTests, want: `consumer "loadtest" does not carry the label`},
+		"no label":            {server: &fake.Server{}, text: steady, is: run.ErrNotForLoadTests, want: `consumer "loadtest" does not have the label`},
 		"another label":       {server: &fake.Server{Labels: []string{"blue"}}, text: steady, is: run.ErrNotForLoadTests},
 		"forced":              {server: &fake.Server{}, text: steady, force: true},
-		"bad key":             {server: &fake.Server{Key: "another"}, text: steady, want: "wrong or revoked"},
-		"forgets drawn":       {server: &fake.Server{Labels: labelled, Retention: 20 * time.Second}, text: drawn, is: run.ErrForgets, want: "remembers events for 20s"},
+		"bad key":             {server: &fake.Server{Key: "another"}, text: steady, want: "the API key is missing"},
+		"forgets drawn":       {server: &fake.Server{Labels: labelled, Retention: 20 * time.Second}, text: drawn, is: run.ErrForgets, want: "retains events for 20s"},
 		"forgets duplicates":  {server: &fake.Server{Labels: labelled, Retention: time.Hour}, text: late, is: run.ErrForgets},
 		"forgets what is new": {server: &fake.Server{Labels: labelled, Retention: 20 * time.Second}, text: steady},
 	} {
@@ -164,7 +164,7 @@ func TestUnreachable(t *testing.T) {
 	rep, err := carryOut(t, t.Context(), &run.Config{
 		Scenario: read(t, steady), Targets: map[string]*drive.Target{"": target}, URL: "x", RunID: "00000000", Processes: 1, Clock: time.Now,
 	})
-	if err == nil || rep != nil || !strings.Contains(err.Error(), `stream "s": ask for consumer "loadtest"`) {
+	if err == nil || rep != nil || !strings.Contains(err.Error(), `stream "s": get the policy of consumer "loadtest"`) {
 		t.Errorf("%v", err)
 	}
 }
@@ -256,7 +256,7 @@ func TestNoKnee(t *testing.T) {
 	with(t, &fake.Server{Labels: labelled, Gap: 100 * time.Millisecond}, text, func(b *bubble) {
 		t, c := b.T, b.config
 		rep, err := carryOut(t, t.Context(), c)
-		if err == nil || !strings.Contains(err.Error(), `stage "k": no rate was kept up`) || rep == nil || rep.Knee == nil || rep.Knee.Rate != 0 {
+		if err == nil || !strings.Contains(err.Error(), `stage "k": of_knee 1 needs a knee`) || rep == nil || rep.Knee == nil || rep.Knee.Rate != 0 {
 			t.Errorf("%v, %+v", err, rep)
 		}
 	})

@@ -47,7 +47,7 @@ func (r *Run) stage(ctx context.Context, st *scenario.Stage) error {
 		return r.ramp(ctx, st)
 	case st.OfKnee != 0:
 		if r.report.Knee == nil || r.report.Knee.Rate == 0 {
-			return fmt.Errorf("stage %q: no rate was kept up, so there is no knee to take %v of", st.Name, st.OfKnee)
+			return fmt.Errorf("stage %q: of_knee %v needs a knee, but the server did not keep up at any rate", st.Name, st.OfKnee)
 		}
 		return r.step(ctx, st, 0, st.OfKnee*r.report.Knee.Rate)
 	}

@@ -1,15 +1,15 @@
 name: calibrate
 description: >
-  What `warifu plan capacity` plans from: it finds the knee of batched claims and their
-  completions, then measures at a quarter, half and three quarters of it, at it, and at
-  twice as much, where intended latency shows what service latency hides.
+  Produces the report that `warifu plan capacity` needs. It finds the knee (the highest
+  sustainable rate) for batched claims and completions, then measures at 25%, 50%, 75%,
+  100% and 200% of it. The last stage shows the queueing delay that service latency omits.
 streams:
   - name: batches
     call: batch
     batch_max: 200
     senders: 4
     duplicates: {share: 0.1, lag: 2s}
-    # What twice the knee leaves behind waits here, and is counted beyond that.
+    # Large enough for the backlog at twice the knee. Further arrivals count as unstarted.
     backlog_max: 2000000
 stages:
   - {name: warm-up, for: 4s, rate: 1000, warm_up: true}

@@ -1,7 +1,7 @@
 name: failure-herd
 description: >-
-  The only server is gone for ten seconds. Its clients fail closed; what they could not
-  handle is delivered again as soon as it is back, at several times the usual rate.
+  The only server is down for ten seconds, and its clients fail closed. When it returns,
+  redeliveries raise the load to five times the usual rate.
 lab: {store: embedded}
 streams:
   - name: orders
@@ -18,7 +18,7 @@ faults:
 thresholds:
   - "violations == 0"
   - "recovery < 10s"
-  - "outage/orders: unstarted == 0%" # nothing piles up in clients that fail closed
-  - "herd/orders: errors < 40%"      # until they notice that the server is back
+  - "outage/orders: unstarted == 0%" # clients that fail closed build no backlog
+  - "herd/orders: errors < 40%"      # clients fail until they detect that the server is back
   - "after/orders: errors < 1%"
   - "after/orders: intended_p99 < 1s"

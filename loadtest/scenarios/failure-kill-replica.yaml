@@ -1,5 +1,5 @@
 name: failure-kill-replica
-description: One of two servers on a PostgreSQL is killed at load and started again five seconds later; the other goes on.
+description: One of two servers on PostgreSQL is killed under load and restarts five seconds later. The other keeps serving.
 lab: {store: postgresql, replicas: 2}
 streams:
   - name: orders

@@ -1,5 +1,5 @@
 name: failure-kill-server
-description: The only server, with its own store, is killed at load and started again two seconds later.
+description: A single server with the embedded store is killed under load and restarts two seconds later.
 lab: {store: embedded}
 streams:
   - name: orders

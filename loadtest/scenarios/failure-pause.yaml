@@ -1,8 +1,8 @@
 name: failure-pause
 description: >-
-  One of two servers on a PostgreSQL stops for six seconds, three times as long as
-  leases, and then goes on with what it was at: the other has granted that anew
-  meanwhile.
+  One of two servers on PostgreSQL is paused for six seconds, which is three lease
+  periods. It then resumes its in-flight requests, although the other server may have
+  granted the same events again.
 lab: {store: postgresql, replicas: 2}
 streams:
   - name: orders

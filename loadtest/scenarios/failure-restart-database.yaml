@@ -1,5 +1,5 @@
 name: failure-restart-database
-description: The PostgreSQL behind two servers ends as in a crash and is started again two seconds later.
+description: The PostgreSQL database behind two servers crashes and restarts two seconds later.
 lab: {store: postgresql, replicas: 2}
 streams:
   - name: orders

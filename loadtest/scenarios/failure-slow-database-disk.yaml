@@ -1,5 +1,5 @@
 name: failure-slow-database-disk
-description: Every sync of PostgreSQL's log takes 50 ms longer for ten seconds.
+description: For ten seconds, every flush of PostgreSQL's write-ahead log takes 50 ms longer.
 lab: {store: postgresql, replicas: 2}
 streams:
   - name: orders

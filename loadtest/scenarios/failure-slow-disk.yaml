@@ -16,6 +16,6 @@ thresholds:
   - "violations == 0"
   - "errors == 0%"
   - "recovery < 5s"
-  - "slow/orders: intended_p50 >= 50ms" # it is slower: an answer waits for one sync or two
-  - "slow/orders: achieved >= 95%"      # and keeps up: syncs are shared
+  - "slow/orders: intended_p50 >= 50ms" # each response waits for one or two syncs
+  - "slow/orders: achieved >= 95%"      # throughput holds because claims share syncs
   - "after/orders: intended_p50 < 100ms"

@@ -1,9 +1,9 @@
 name: hot-key
 description: >
-  Keys that everybody asks for. First one event that is completed at once, so that all
-  but one are answered DUPLICATE. Then one that takes its handler the whole stage, so
-  that all but one are answered IN_PROGRESS. Then ten thousand events of which few get
-  most of the traffic (Zipf).
+  Many clients claim the same events. In the first stage, one event is completed at once,
+  so later claims get DUPLICATE. In the second, one handler runs for the whole stage, so
+  other claims get IN_PROGRESS. In the third, traffic follows a Zipf distribution over
+  10,000 events.
 streams:
   - {name: one, keys: uniform, space: 1, stages: [one]}
   - name: one-busy

@@ -1,8 +1,8 @@
 name: large-results
 description: >
-  Results of 64 KiB, half of all deliveries replays of them, and some of 256 KiB, the
-  most that a consumer stores by default. Bytes bind here, not calls: see the server's
-  network and disk in the report.
+  Most results are 64 KiB, and a tenth are 256 KiB, the default limit. Half of all
+  deliveries replay a stored result. The bottleneck is data volume, so check the
+  server's network and disk figures in the report.
 streams:
   - name: documents
     result_bytes: 65536

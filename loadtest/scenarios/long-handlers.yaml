@@ -1,7 +1,7 @@
 name: long-handlers
 description: >
-  Handlers of five seconds under leases of three: only heartbeats keep them. Three of
-  ten deliveries are redeliveries that come while the handler works.
+  Handlers run for five seconds under three-second leases, so they depend on lease
+  renewal. Redeliveries are 30% of the traffic, and many arrive while the handler runs.
 streams:
   - name: reports
     call: do

@@ -1,8 +1,8 @@
 name: mixed-consumers
 description: >
-  Three kinds of consumers at the same time: leases that are granted again, leases that
-  are held when they lapse, and retention that slides; through the SDK, under Do, in
-  batches, and one call for each claim.
+  Three consumers run at the same time, one with the default policy, one that holds a
+  claim when its lease expires, and one with sliding retention. The streams use SDK
+  calls, Do, batch requests and single requests.
 streams:
   - {name: orders, share: 5, duplicates: {share: 0.2, lag: 2s}}
   - name: payments
@@ -26,7 +26,7 @@ stages:
   - {name: mixed, for: 30s, rate: 900}
 thresholds:
   - "violations == 0"
-  - "errors < 3%" # the server may refuse what a small machine cannot do in time
+  - "errors < 3%" # on a small machine, the server may shed load
   - "mixed/orders: intended_p99 < 1s"
   - "mixed/payments: intended_p99 < 1s"
   - "mixed/clicks: achieved >= 95%"

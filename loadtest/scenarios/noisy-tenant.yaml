@@ -1,9 +1,8 @@
 name: noisy-tenant
 description: >
-  A quiet tenant at an even 100 claims a second, and in the second stage a neighbour
-  with thirty times as many, in batches. The quiet one must not notice. It needs two
-  tenants, each with a consumer "loadtest" that carries the label loadtest, and their
-  keys: --key quiet=FILE --key noisy=FILE.
+  A quiet tenant sends 100 claims per second. In the last stage, a noisy tenant adds
+  3,000 per second in batches, which must not slow the quiet tenant. Create both tenants
+  with `warifu loadtest prepare`, then pass --key quiet=FILE --key noisy=FILE.
 streams:
   - name: quiet
     tenant: quiet

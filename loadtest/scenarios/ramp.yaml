@@ -1,7 +1,7 @@
 name: ramp
 description: >
-  Claims through the Go SDK, a half more with each step, until the server keeps up no
-  longer. The report names the knee and what was missed there.
+  Sends claims through the Go SDK and raises the rate by about 45% per step until the
+  server falls behind. The report shows the knee (the highest sustainable rate).
 streams:
   - name: orders
     duplicates: {share: 0.1, lag: 2s}

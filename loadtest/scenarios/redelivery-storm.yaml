@@ -1,8 +1,8 @@
 name: redelivery-storm
 description: >
-  Nine of ten deliveries are redeliveries of the last five seconds, as when a broker
-  lost its acknowledgements. Each event still has one winner, and every replay is
-  compared byte by byte.
+  90% of deliveries repeat an event from the last five seconds, as if a broker had lost
+  its acknowledgements. Each event must still have one winner, and every replay is
+  compared with the stored result byte for byte.
 streams:
   - name: orders
     duplicates: {share: 0.9, lag: 5s}

@@ -1,8 +1,8 @@
 name: soak
 description: >
-  Eight hours at one rate, to see what minutes do not show: memory that grows,
-  compactions, tables that slow down. The report has the server's memory, disk and
-  records over time. Give it a disk: some 30 million events are remembered at its end.
+  Runs for eight hours at a constant rate to reveal memory growth, compaction costs and
+  gradual slowdowns. The report charts the server's memory, disk and record count. The
+  server needs disk space for about 30 million records.
 streams:
   - name: orders
     duplicates: {share: 0.2, lag: 1m}

@@ -1,7 +1,7 @@
 name: spike
 description: >
-  Ten times the usual rate for ten seconds, as when a queue that was blocked is let
-  go. Before and after, latency has to be the usual one.
+  The rate rises tenfold for ten seconds, as if a blocked queue had been released.
+  Latency must be normal before and after the spike.
 streams:
   - name: orders
     duplicates: {share: 0.1, lag: 2s}

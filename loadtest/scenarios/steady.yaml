@@ -1,5 +1,5 @@
 name: steady
-description: One rate for half a minute, a fifth of it redeliveries.
+description: Sends 2,000 claims per second for 30 seconds. A fifth of them are redeliveries.
 streams:
   - name: orders
     duplicates: {share: 0.2, lag: 2s}

@@ -41,7 +41,7 @@ const (
 
 // ErrNoMetrics says that something answers there, and not with the metrics of a
 // Warifu server.
-var ErrNoMetrics = errors.New("these are not the metrics of a Warifu server")
+var ErrNoMetrics = errors.New("the response does not contain Warifu metrics")
 
 // Get reads the metrics at url.
 func Get(ctx context.Context, client *http.Client, url string) (*Sample, error) {
@@ -57,7 +57,7 @@ func Get(ctx context.Context, client *http.Client, url string) (*Sample, error) 
 	}
 	defer res.Body.Close() //nolint:errcheck // it is only read
 	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("read metrics: %s answers %s: %w", url, res.Status, ErrNoMetrics)
+		return nil, fmt.Errorf("read metrics: %s returned %s: %w", url, res.Status, ErrNoMetrics)
 	}
 	text, err := io.ReadAll(io.LimitReader(res.Body, bytesMax+1))
 	if err != nil {

@@ -38,10 +38,10 @@ func TestLoadtestProcesses(t *testing.T) {
 	server := f.dev()
 	file := f.write("noisy.yaml", shortened(t))
 	prepared := f.warifu("loadtest", "prepare", file, "--keys", f.path("keys"), "--url", server.url, "--api-key-file", f.path(operatorKeyFile))
-	prepared.Want(t, exit.OK, "made: tenant, consumer loadtest, key", "")
+	prepared.Want(t, exit.OK, "created: tenant, consumer loadtest, key", "")
 	line := regexp.MustCompile(`(?m)^warifu loadtest run .*$`).FindString(prepared.Stdout)
 	got := f.sh("./" + line + " --processes 2")
-	got.Want(t, exit.OK, "report: report.html, report.json", "process 0 of 2: what follows is its part")
+	got.Want(t, exit.OK, "report: report.html, report.json", "process 0 of 2: progress shows only")
 	r, err := loadcmd.ReadWholeReport(f.path("report.json"))
 	if err != nil {
 		t.Fatal(err)

@@ -22,10 +22,10 @@ var page = template.Must(template.New("page").Parse(source))
 func Write(w io.Writer, r *report.Report) error {
 	buffered := bufio.NewWriter(w)
 	if err := page.Execute(buffered, pageOf(r)); err != nil {
-		return fmt.Errorf("draw the report: %w", err)
+		return fmt.Errorf("render the HTML report: %w", err)
 	}
 	if err := buffered.Flush(); err != nil {
-		return fmt.Errorf("draw the report: %w", err)
+		return fmt.Errorf("render the HTML report: %w", err)
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ var sections = []string{
 func TestPageHasItsParts(t *testing.T) {
 	t.Parallel()
 	page := drawn(t, reporttest.Sample())
-	last := strings.Index(page, "Passed. Every promise was kept, all thresholds held (3), the generator kept up.")
+	last := strings.Index(page, "Passed. No guarantee was violated. All thresholds were met (3). The generator kept up.")
 	if last < 0 {
 		t.Fatal("the verdict is not there")
 	}
@@ -58,18 +58,18 @@ func TestPageHasItsParts(t *testing.T) {
 	for id, says := range map[string][]string{
 		"stages":     {"ramp 2", "6,000", "4,200", "<td>no</td>", "not counted", "10.0 ms"},
 		"curve":      {"knee 3,000/s", "The knee is at 3,000 claims/s", "service p99", `class="s2 hollow"`},
-		"time":       {"band-warm", "band-fault", "intended p99", "30 s", "Waiting in the generator"},
+		"time":       {"band-warm", "band-fault", "intended p99", "30 s", "Generator backlog"},
 		"decisions":  {"GRANTED", "DUPLICATE", `class="area s1"`, "80 %"},
-		"errors":     {"None: every arrival"},
-		"promises":   {"All were kept"},
-		"thresholds": {"steady: intended_p99 &lt; 500ms", "250 ms", "held"},
+		"errors":     {"No errors."},
+		"promises":   {"No violations"},
+		"thresholds": {"steady: intended_p99 &lt; 500ms", "250 ms", ">pass<"},
 		"faults":     {"kill_replica", "2s"},
 		"costs":      {"25 µs", "20 µs", "300 B", "80 %"},
 		"resources":  {"Cores in use", "Disk", "MiB"},
 		"headroom":   {"0.04 of 4", "ok"},
-		"model":      {"µs a claim", "bytes a record", "Extrapolated"},
+		"model":      {"µs per claim", "bytes per record", "Extrapolated"},
 		"setting":    {"share a machine", "c0ffee", "linger 20ms", "20 % within 2s"},
-		"caveats":    {"One run is no distribution", "Not measured: which resource binds", "Not measured: growth"},
+		"caveats":    {"Results vary between runs", "Not measured: which resource", "Not measured: long-term growth"},
 		"again":      {"warifu loadtest run scenario.yaml --seed 7", "name: sample"},
 	} {
 		text := part(t, page, id)
@@ -93,8 +93,8 @@ func TestPageSaysWhatWentWrong(t *testing.T) {
 	page := drawn(t, r)
 	for id, says := range map[string][]string{
 		"promises": {"event-7", "two grants", "1:00", "first 1 of 2"}, "thresholds": {"MISSED"}, "faults": {"never"},
-		"errors": {"unavailable", "0.20 %", "never started"}, "headroom": {"generator-bound", "3.30 of 4"}, "stages": {`class="doubtful"`},
-		"caveats": {"Arrivals that failed or were never started are in intended latency"},
+		"errors": {"unavailable", "0.20 %", "<td class=\"text\">unstarted"}, "headroom": {"generator-bound", "3.30 of 4"}, "stages": {`class="doubtful"`},
+		"caveats": {"Failed and unstarted arrivals count toward intended latency"},
 	} {
 		for _, want := range says {
 			if !strings.Contains(part(t, page, id), want) {
@@ -102,7 +102,7 @@ func TestPageSaysWhatWentWrong(t *testing.T) {
 			}
 		}
 	}
-	if !strings.Contains(page, "Not passed. Promises were broken 2 times, 1 of 3 thresholds were missed, the generator was the limit") {
+	if !strings.Contains(page, "Failed. Guarantees were violated 2 times. 1 of 3 thresholds were missed. The generator limited") {
 		t.Error("the verdict does not say so")
 	}
 }
@@ -142,8 +142,8 @@ func TestChartsAreSoundAndHaveTheirFigures(t *testing.T) {
 	t.Parallel()
 	page := drawn(t, reporttest.Sample())
 	pictures := picture.FindAllString(page, -1)
-	if len(pictures) != 9 || strings.Count(page, "<summary>Figures</summary>") != len(pictures) {
-		t.Errorf("%d charts, %d tables behind them; want 9", len(pictures), strings.Count(page, "<summary>Figures</summary>"))
+	if len(pictures) != 9 || strings.Count(page, "<summary>Data</summary>") != len(pictures) {
+		t.Errorf("%d charts, %d tables behind them; want 9", len(pictures), strings.Count(page, "<summary>Data</summary>"))
 	}
 	for _, svg := range pictures {
 		dec := xml.NewDecoder(strings.NewReader(svg))
@@ -198,8 +198,8 @@ func TestEmptyReports(t *testing.T) {
 	t.Parallel()
 	page := drawn(t, &report.Report{})
 	for id, want := range map[string]string{
-		"curve": "Not drawn: one rate is no curve", "time": "shorter than a second", "decisions": "Nothing was decided", "thresholds": "has none",
-		"faults": "None were made", "resources": "Not measured", "model": "Not fitted", "costs": "Nothing was answered",
+		"curve": "at least two measured stages", "time": "shorter than one second", "decisions": "no decisions", "thresholds": "no thresholds",
+		"faults": "No faults were injected", "resources": "Not measured", "model": "could not be fitted", "costs": "No claim was answered",
 	} {
 		if !strings.Contains(part(t, page, id), want) {
 			t.Errorf("section %q does not say %q", id, want)

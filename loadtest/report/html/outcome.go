@@ -24,20 +24,20 @@ func decisions(r *report.Report) section {
 	}
 	names := report.Names(total)
 	if len(names) == 0 {
-		s.Missing = "Nothing was decided."
+		s.Missing = "The server returned no decisions."
 		return s
 	}
 	whole := 0.0
 	for _, n := range total {
 		whole += float64(n)
 	}
-	t := &table{Caption: "Of the whole run", Head: []string{"decision", "answers", "share"}, Words: 1}
+	t := &table{Caption: "Whole run", Head: []string{"decision", "responses", "percentage"}, Words: 1}
 	for _, name := range names {
 		t.add("", name, number(float64(total[name])), report.Share(float64(total[name])/whole))
 	}
 	s.Tables = []*table{t}
 	if all, _ := spells(r.Intervals); len(all) > 0 {
-		s.Charts = []*chart{timed(r, "stacked", "Decisions over time", "Answers a second, one decision on top of the other.", "a second", number, stack(all, names)...).draw()}
+		s.Charts = []*chart{timed(r, "stacked", "Decisions over time", "Responses per second, stacked by decision.", "per second", number, stack(all, names)...).draw()}
 	}
 	return s
 }
@@ -79,8 +79,8 @@ func others(of map[string]float64, shown []string) float64 {
 }
 
 func failures(r *report.Report) section {
-	s := section{ID: "errors", Title: "Errors", Lead: "Claims without an answer by the code of their error, and arrivals that found no room in the generator or whose turn never came."}
-	t := &table{Caption: "By stage", Head: []string{"stage", "code", "count", "share of arrivals"}, Words: 2}
+	s := section{ID: "errors", Title: "Errors", Lead: "Failed calls by error code. An arrival is unstarted if the generator's backlog was full or it was never sent."}
+	t := &table{Caption: "By stage", Head: []string{"stage", "code", "count", "percentage of arrivals"}, Words: 2}
 	lost := false
 	for i := range r.Stages {
 		stage := &r.Stages[i]
@@ -90,27 +90,27 @@ func failures(r *report.Report) section {
 			t.add("bad", stage.Title(), code, number(float64(all.Errors[code])), report.Share(float64(all.Errors[code])/arrivals))
 		}
 		if all.Unstarted > 0 {
-			t.add("doubtful", stage.Title(), "never started", number(float64(all.Unstarted)), report.Share(float64(all.Unstarted)/arrivals))
+			t.add("doubtful", stage.Title(), "unstarted", number(float64(all.Unstarted)), report.Share(float64(all.Unstarted)/arrivals))
 		}
 		lost = lost || all.Failed > 0 || all.Unstarted > 0
 	}
 	if len(t.Rows) == 0 {
-		s.Lead, s.Missing = "", "None: every arrival was sent and answered, and every completion accepted."
+		s.Lead, s.Missing = "", "No errors. Every claim was sent and answered, and every completion was accepted."
 		return s
 	}
 	s.Tables = []*table{t}
 	if all, _ := spells(r.Intervals); lost && len(all) > 0 {
-		s.Charts = []*chart{timed(r, "failures", "Errors over time", "Claims that failed, and arrivals that were never started.", "a second", number,
+		s.Charts = []*chart{timed(r, "failures", "Errors over time", "Claims that failed and arrivals that were never sent.", "per second", number,
 			ofSpells(all, "failed", 2, func(s *spell) float64 { return s.failed }),
-			ofSpells(all, "never started", 5, func(s *spell) float64 { return s.unstarted })).draw()}
+			ofSpells(all, "unstarted", 5, func(s *spell) float64 { return s.unstarted })).draw()}
 	}
 	return s
 }
 
 func resources(r *report.Report) section {
-	s := section{ID: "resources", Title: "Resources of the server"}
+	s := section{ID: "resources", Title: "Server resources"}
 	if len(r.Usage) < 2 {
-		s.Missing = "Not measured: the server's metrics were not read. Give --metrics to the load test."
+		s.Missing = "Not measured: the server's metrics were not read. Run the load test with --metrics."
 		return s
 	}
 	s.Lead = "From " + orUnknown(r.Server.Metrics) + "."
@@ -119,7 +119,7 @@ func resources(r *report.Report) section {
 	}
 	use, each := looks(r.Usage)
 	if each > 1 {
-		s.Lead += fmt.Sprintf(" Every %d. look is shown.", each)
+		s.Lead += fmt.Sprintf(" The charts show one in %d samples.", each)
 	}
 	x := make([]float64, len(use))
 	for i := range use {
@@ -133,13 +133,13 @@ func resources(r *report.Report) section {
 		return l
 	}
 	s.Charts = []*chart{
-		timed(r, "cores", "Cores in use", "CPU time of the server's process between two looks. Gaps: it was started again.", "cores", number,
+		timed(r, "cores", "Cores in use", "CPU use of the server process between samples. A gap means that the server restarted.", "cores", number,
 			series{name: "server", colour: 1, x: x, y: cores(use)}).draw(),
-		ofBytes(r, "memory", "Memory", "Resident, filter included.",
-			of("memory", 1, func(u *report.Usage) float64 { return u.Memory }), of("of it filter", 4, func(u *report.Usage) float64 { return u.FilterBytes })),
-		ofBytes(r, "disk", "Disk", "What the store takes; compaction makes it a sawtooth.",
+		ofBytes(r, "memory", "Memory", "Resident memory, including the Bloom filter.",
+			of("memory", 1, func(u *report.Usage) float64 { return u.Memory }), of("Bloom filter", 4, func(u *report.Usage) float64 { return u.FilterBytes })),
+		ofBytes(r, "disk", "Disk", "Disk space used by the store. It drops after each compaction.",
 			of("disk", 3, func(u *report.Usage) float64 { return u.Disk })),
-		timed(r, "records", "Records", "Events that are remembered.", "records", number,
+		timed(r, "records", "Records", "Number of stored records.", "records", number,
 			of("records", 5, func(u *report.Usage) float64 { return u.Records })).draw(),
 	}
 	return s
@@ -174,7 +174,7 @@ func cores(all []report.Usage) []float64 {
 
 func orUnknown(text string) string {
 	if text == "" {
-		return "not known"
+		return "unknown"
 	}
 	return text
 }

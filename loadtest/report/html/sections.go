@@ -17,7 +17,7 @@ func pageOf(r *report.Report) *document {
 	}
 	for i := range r.Thresholds {
 		if t := &r.Thresholds[i]; !t.Held {
-			d.Why = append(d.Why, fmt.Sprintf("missed: %s (found: %s)", t.Text, t.Found()))
+			d.Why = append(d.Why, fmt.Sprintf("missed: %s (measured: %s)", t.Text, t.Found()))
 		}
 	}
 	if text := r.Bend(); text != "" {
@@ -48,26 +48,27 @@ func tiles(r *report.Report) []tile {
 	of := "in " + best.Title()
 	price, note := "–", "not measured"
 	if micros, ok := best.Price(best.Costs.ServerCPU); ok {
-		price, note = number(micros)+" µs", of+", of the server"
+		price, note = number(micros)+" µs", of
 	}
 	failed := float64(all.Failed) / float64(max(all.Arrivals, 1))
 	return []tile{
 		{"Achieved", number(best.Achieved()) + "/s", of},
 		{"Intended p50", at(all.Intended.Quantile(0.5)), of},
 		{"Intended p99", at(all.Intended.Quantile(0.99)), of},
-		{"CPU of a claim", price, note},
+		{"Server CPU per claim", price, note},
 		{"Errors", report.Share(failed), of},
-		{"Broken promises", number(float64(r.Violations)), "in the whole run"},
+		{"Guarantee violations", number(float64(r.Violations)), "in the whole run"},
 	}
 }
 
 func promises(r *report.Report) section {
-	s := section{ID: "promises", Title: "Promises", Lead: "While load was made, answers were held against each other: one winner for each event, replays that are what was stored, no decision that history does not allow."}
+	s := section{ID: "promises", Title: "Guarantees", Lead: "The generator checked the responses during the run. Each event must have one winner, " +
+		"each replay must match the stored result, and each decision must be consistent with the event's history."}
 	if r.Violations == 0 {
-		s.Missing = "All were kept."
+		s.Missing = "No violations were found."
 		return s
 	}
-	t := &table{Caption: fmt.Sprintf("The first %d of %s that were broken", len(r.ViolationsFirst), number(float64(r.Violations))), Words: 5, Head: []string{"time", "stream", "event", "rule", "what happened"}}
+	t := &table{Caption: fmt.Sprintf("The first %d of %s violations", len(r.ViolationsFirst), number(float64(r.Violations))), Words: 5, Head: []string{"time", "stream", "event", "rule", "what happened"}}
 	for _, v := range r.ViolationsFirst {
 		t.add("bad", clockText(v.At.Seconds()), v.Stream, v.EventID, v.Rule, v.What)
 	}
@@ -78,15 +79,15 @@ func promises(r *report.Report) section {
 func thresholds(r *report.Report) section {
 	s := section{ID: "thresholds", Title: "Thresholds"}
 	if len(r.Thresholds) == 0 {
-		s.Missing = "The scenario has none: nothing was demanded of the figures."
+		s.Missing = "The scenario sets no thresholds."
 		return s
 	}
-	t := &table{Caption: "What had to hold", Words: 1, Head: []string{"threshold", "found", "held"}}
+	t := &table{Caption: "Thresholds of the scenario", Words: 1, Head: []string{"threshold", "measured", "result"}}
 	for i := range r.Thresholds {
 		x := &r.Thresholds[i]
 		kind, held := "bad", "MISSED"
 		if x.Held {
-			kind, held = "good", "held"
+			kind, held = "good", "pass"
 		}
 		t.add(kind, x.Text, x.Found(), held)
 	}
@@ -97,10 +98,10 @@ func thresholds(r *report.Report) section {
 func faults(r *report.Report) section {
 	s := section{ID: "faults", Title: "Faults and recovery"}
 	if len(r.Faults) == 0 {
-		s.Missing = "None were made in this run. The scenarios failure-*.yaml kill, pause and slow down servers of the load test's own."
+		s.Missing = "No faults were injected. The failure-*.yaml scenarios start dedicated servers and then kill, pause or slow them."
 		return s
 	}
-	t := &table{Caption: "Troubles that were made", Words: 2, Head: []string{"fault", "server", "began", "lasted", "claims kept up again after"}}
+	t := &table{Caption: "Injected faults", Words: 2, Head: []string{"fault", "server", "start", "duration", "recovered after"}}
 	for i := range r.Faults {
 		f := &r.Faults[i]
 		kind, recovered, what := "bad", "never", string(f.Kind)
@@ -118,19 +119,19 @@ func faults(r *report.Report) section {
 
 func headroom(r *report.Report) section {
 	h := r.Headroom()
-	s := section{ID: "headroom", Title: "Headroom of the generator", Notes: h.Reasons}
+	s := section{ID: "headroom", Title: "Generator headroom", Notes: h.Reasons}
 	switch h.Verdict {
 	case report.HeadroomOK:
-		s.Lead = "The generator had room to spare in every stage that counts: figures are the server's."
+		s.Lead = "The generator had spare capacity in every measured stage, so the results describe the server."
 	case report.HeadroomSuspect:
-		s.Lead = "Some figures may be the generator's in part."
+		s.Lead = "The generator was close to its limits and may have affected some results."
 	case report.HeadroomBound:
-		s.Lead = "The generator was in its own way: give it a machine of its own, more cores, or processes beside it, and measure again."
+		s.Lead = "The generator was the bottleneck. Give it a dedicated machine, more cores or more processes, and run the test again."
 	}
 	if r.Generator.IdleRate > 0 {
-		s.Lead += fmt.Sprintf(" With nobody asked, one core of it makes %s arrivals a second.", number(r.Generator.IdleRate))
+		s.Lead += fmt.Sprintf(" Without a server, it can generate %s arrivals per second on one core.", number(r.Generator.IdleRate))
 	}
-	t := &table{Caption: "By stage", Words: 1, Head: []string{"stage", "cores used", "taken up late, p50", "p99", "verdict"}}
+	t := &table{Caption: "By stage", Words: 1, Head: []string{"stage", "cores used", "start delay p50", "p99", "verdict"}}
 	for i := range r.Stages {
 		stage := &r.Stages[i]
 		if stage.WarmUp || stage.Seconds <= 0 {
@@ -146,7 +147,8 @@ func headroom(r *report.Report) section {
 }
 
 func again(r *report.Report) section {
-	s := section{ID: "again", Title: "To do it again", Lead: "With the scenario below in a file, and the API key's file in WARIFU_API_KEY_FILE. The seed draws the same arrivals; times differ."}
+	s := section{ID: "again", Title: "Reproduce this run", Lead: "Save the scenario below as scenario.yaml, set WARIFU_API_KEY_FILE to your API key file, " +
+		"and run this command. The same seed generates the same arrivals, but latencies will differ."}
 	file := "scenario.yaml"
 	command := []string{"warifu", "loadtest", "run", file, "--seed", fmt.Sprint(r.Seed)}
 	if !r.Server.Lab {

@@ -20,17 +20,17 @@ func setting(r *report.Report) section {
 	fact := func(name, value string) { facts.add("", name, orUnknown(value)) }
 	fact("server", strings.TrimSpace(v.URL+" "+v.Version))
 	fact("store", v.Store)
-	fact("server's cores", cores0(v.Cores))
+	fact("server cores", cores0(v.Cores))
 	if v.Rest != nil {
-		fact("server at rest", fmt.Sprintf("%.3f cores", *v.Rest))
+		fact("idle server CPU", fmt.Sprintf("%.3f cores", *v.Rest))
 	} else {
-		fact("server at rest", "not measured")
+		fact("idle server CPU", "not measured")
 	}
 	fact("generator", strings.TrimSpace(g.Version+" "+g.Commit))
-	fact("Go, system", strings.TrimSpace(g.Go+" "+g.OS))
+	fact("Go version and platform", strings.TrimSpace(g.Go+" "+g.OS))
 	fact("kernel", g.Kernel)
 	fact("processor", g.CPU)
-	fact("generator's cores", fmt.Sprintf("%d, GOMAXPROCS %d, %d process(es)", g.Cores, g.GOMAXPROCS, g.Processes))
+	fact("generator cores", fmt.Sprintf("%d, GOMAXPROCS %d, %d process(es)", g.Cores, g.GOMAXPROCS, g.Processes))
 	if g.Memory > 0 {
 		fact("memory", report.Bytes(float64(g.Memory)))
 	}
@@ -39,8 +39,8 @@ func setting(r *report.Report) section {
 	} else {
 		fact("colocation", "the server is at another address")
 	}
-	load := "Open loop: claims are sent when they are due, whatever has been answered."
-	return section{ID: "setting", Title: "What was run", Lead: load, Tables: []*table{facts, streamsOf(&r.Scenario), stagesOf(&r.Scenario)}}
+	load := "The load is open-loop: the generator sends claims on schedule, without waiting for earlier responses."
+	return section{ID: "setting", Title: "Test setup", Lead: load, Tables: []*table{facts, streamsOf(&r.Scenario), stagesOf(&r.Scenario)}}
 }
 
 func cores0(n int) string {
@@ -51,7 +51,7 @@ func cores0(n int) string {
 }
 
 func streamsOf(s *scenario.Scenario) *table {
-	t := &table{Caption: "Streams", Words: 10, Head: []string{"stream", "tenant", "consumer", "call", "work", "rate", "events", "duplicates", "sizes", "bounds"}}
+	t := &table{Caption: "Streams", Words: 10, Head: []string{"stream", "tenant", "consumer", "call", "work", "rate", "events", "duplicates", "sizes", "limits"}}
 	for i := range s.Streams {
 		x := &s.Streams[i]
 		rate, events, again, bound := fmt.Sprintf("share %v, %s", x.Share, x.Arrivals), string(x.Keys), "–", fmt.Sprintf("%d in flight", x.InFlightMax)
@@ -87,10 +87,10 @@ func sizes(x *scenario.Stream) string {
 }
 
 func stagesOf(s *scenario.Scenario) *table {
-	t := &table{Caption: "Stages", Words: 3, Head: []string{"stage", "for", "rate"}}
+	t := &table{Caption: "Stages", Words: 3, Head: []string{"stage", "duration", "rate"}}
 	for i := range s.Stages {
 		x := &s.Stages[i]
-		rate := "the streams' own"
+		rate := "set per stream"
 		switch {
 		case x.Ramp != nil:
 			rate = fmt.Sprintf("%s to %s/s in %d steps, %d more around the knee", number(x.Ramp.From), number(x.Ramp.To), x.Ramp.Steps, x.Ramp.Refines())
@@ -100,55 +100,55 @@ func stagesOf(s *scenario.Scenario) *table {
 			rate = number(x.Rate) + "/s"
 		}
 		if x.WarmUp {
-			rate += ", to warm up: it does not count"
+			rate += " (warm-up, not counted)"
 		}
 		t.add("", x.Name, x.For.String(), rate)
 	}
 	k := &s.Knee
-	t.Caption = fmt.Sprintf("Stages; keeping up is %s answered in time and an intended p99 of at most %v", report.Share(k.Achieved), k.P99)
+	t.Caption = fmt.Sprintf("Stages (keeping up means at least %s answered in time and an intended p99 of at most %v)", report.Share(k.Achieved), k.P99)
 	return t
 }
 
 // fitted is what the model makes of the run.
 func fitted(r *report.Report) section {
-	s := section{ID: "model", Title: "Model", Lead: "For 'warifu plan capacity', which shows all arithmetic."}
+	s := section{ID: "model", Title: "Capacity model", Lead: "'warifu plan capacity' uses this model and shows the full calculation."}
 	m, err := measured.Of(r)
 	if err != nil {
-		s.Lead, s.Missing = "", "Not fitted: "+err.Error()+"."
+		s.Lead, s.Missing = "", "The model could not be fitted: "+err.Error()+"."
 		return s
 	}
 	if c, err := model.FitCost(m.Points, m.Rest, ""); err == nil {
 		s.Notes = append(s.Notes, costText(&c))
 	} else {
-		s.Notes = append(s.Notes, "CPU does not fit: "+err.Error())
+		s.Notes = append(s.Notes, "The CPU model could not be fitted: "+err.Error())
 	}
 	if m.Cores > 0 {
 		p, err := capacity.Knee(m, m.Cores)
 		if err == nil {
-			s.Notes = append(s.Notes, fmt.Sprintf("Extrapolated: the server's %s cores are full at %s claims/s (%s to %s), %.1f times the highest window that was measured. It knows no limit but CPU.",
+			s.Notes = append(s.Notes, fmt.Sprintf("Extrapolated: the server's %s cores saturate at %s claims/s (%s to %s), which is %.1f times the highest measured rate. The model considers only CPU.",
 				number(m.Cores), number(p.Rate), number(p.Low), number(p.High), p.Extrapolated))
 			s.Notes = append(s.Notes, p.Notes...)
 		}
 	}
 	if g := m.Growth; g != nil {
-		basis := "through the sawtooth of compaction"
+		basis := "fitted across compactions"
 		if g.Settled {
-			basis = "settled"
+			basis = "measured after compaction"
 		}
-		s.Notes = append(s.Notes, fmt.Sprintf("Disk: %s and %.0f bytes a record (%s, up to %s records).", report.Bytes(max(0, g.Line.Intercept)), g.Line.Slope, basis, number(g.KeysMost)))
+		s.Notes = append(s.Notes, fmt.Sprintf("Disk: %s plus %.0f bytes per record (%s, up to %s records).", report.Bytes(max(0, g.Line.Intercept)), g.Line.Slope, basis, number(g.KeysMost)))
 	} else {
-		s.Notes = append(s.Notes, "Disk: it did not grow with the records while this ran, or neither is known.")
+		s.Notes = append(s.Notes, "Disk: usage was not measured, or did not grow with the number of records.")
 	}
 	return s
 }
 
 func costText(c *model.Cost) string {
-	text := fmt.Sprintf("CPU of the server: %.3f cores at rest + %.1f µs a claim", c.Idle, c.Claim*1e6)
+	text := fmt.Sprintf("Server CPU: %.3f cores when idle + %.1f µs per claim", c.Idle, c.Claim*1e6)
 	if c.Batch > 0 {
 		text += fmt.Sprintf(" + %.1f µs for each of the %s", c.Batch*1e6, c.By)
 	}
 	if !c.Determined {
-		return text + ". As many points as unknowns: there are no residuals."
+		return text + ". There are too few data points to estimate the error."
 	}
 	return text + fmt.Sprintf("; residuals of ± %.3f cores over %d windows.", c.Spread, len(c.Residuals))
 }
@@ -158,7 +158,7 @@ const soakLeast = time.Hour
 
 // caveats says what to make of the figures, and what nobody measured.
 func caveats(r *report.Report) section {
-	s := section{ID: "caveats", Title: "Caveats, and what was not measured"}
+	s := section{ID: "caveats", Title: "Caveats"}
 	say := func(when bool, text string) {
 		if when {
 			s.Notes = append(s.Notes, text)
@@ -171,13 +171,13 @@ func caveats(r *report.Report) section {
 		lost += of.Failed + of.Unstarted
 		warm = warm || r.Stages[i].WarmUp
 	}
-	say(r.Interrupted, "The run was interrupted: its last stage is shorter than the scenario's.")
-	say(true, "One run is no distribution. Repeat it at least three times before a figure is quoted, above all a 99th percentile on cores that others use too.")
-	say(r.Generator.Loopback, "Generator and server share the machine: both slow each other down, and the network between them is none.")
-	say(!warm, "There was no warm-up: first connections, an empty cache and a cold CPU are in the figures.")
-	say(lost > 0, "Arrivals that failed or were never started are in intended latency with the time they had waited; they are not in service latency.")
-	say(r.Server.Store == "postgresql", "PostgreSQL is not CockroachDB: nothing of this was measured there.")
-	say(network(r), "Bytes in and out are those of the whole network namespace, as Linux counts them: others' traffic is in them, and over loopback each is both directions together.")
+	say(r.Interrupted, "The run was interrupted, so its last stage is shorter than the scenario specifies.")
+	say(true, "Results vary between runs, especially the 99th percentile on shared cores. Run the test at least three times before you quote a figure.")
+	say(r.Generator.Loopback, "The generator and the server shared a machine. They competed for CPU, and there was no network latency between them.")
+	say(!warm, "There was no warm-up stage, so the results include connection setup and cold caches.")
+	say(lost > 0, "Failed and unstarted arrivals count toward intended latency with the time that they waited. They do not count toward service latency.")
+	say(r.Server.Store == "postgresql", "These results are for PostgreSQL and do not apply to CockroachDB.")
+	say(network(r), "Bytes in and out cover the whole Linux network namespace, including other traffic. Over loopback, each figure includes both directions.")
 	for _, gap := range gaps(r) {
 		s.Notes = append(s.Notes, "Not measured: "+gap)
 	}
@@ -197,13 +197,13 @@ func gaps(r *report.Report) []string {
 			all = append(all, text)
 		}
 	}
-	say(r.Knee == nil, "where throughput bends: there was no ramp.")
-	say(len(r.Usage) == 0, "what the server used: its metrics were not read.")
-	say(len(r.Settled) == 0, "what the store takes once its compactions are done: no stage had settle.")
-	say(len(r.Faults) == 0, "failures: no fault was made.")
-	say(r.Ended.Sub(r.Began) < soakLeast, "growth, compaction and sweeps over hours: this is no soak.")
-	say(true, "which resource binds: take a profile of the server at the knee. Allocations of an operation: `go run ./loadtest/bench`.")
-	say(true, "scaling with cores or servers: every run has one number of them. Compare runs.")
-	say(true, "limits of tenants, keys and batches, and prices.")
+	say(r.Knee == nil, "the knee (the highest sustainable rate), because the scenario has no ramp.")
+	say(len(r.Usage) == 0, "server resources, because the server's metrics were not read.")
+	say(len(r.Settled) == 0, "disk usage after compaction, because no stage sets settle.")
+	say(len(r.Faults) == 0, "failure recovery, because no fault was injected.")
+	say(r.Ended.Sub(r.Began) < soakLeast, "long-term growth, compaction and sweeps, because the run was shorter than an hour.")
+	say(true, "which resource is the bottleneck. Profile the server at the knee. For allocations per operation, run `make bench`.")
+	say(true, "scaling with the number of cores or servers. Compare runs with different setups.")
+	say(true, "prices, and limits on tenants, keys and batches.")
 	return all
 }

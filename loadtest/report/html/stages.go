@@ -10,9 +10,10 @@ import (
 )
 
 func stages(r *report.Report) section {
-	s := section{ID: "stages", Title: "Stages", Lead: "Achieved counts answers that came before a stage ended. Intended latency counts from when a claim was due, the wait in the generator included."}
+	s := section{ID: "stages", Title: "Stages", Lead: "The achieved rate counts responses that arrived before the stage ended. " +
+		"Intended latency starts when a claim was scheduled, so it includes waiting in the generator. Service latency starts when it was sent."}
 	t := &table{Caption: "All streams together", Words: 1, Head: []string{
-		"stage", "offered/s", "achieved/s", "intended p50", "p90", "p99", "p99.9", "service p50", "p99", "failed", "not started", "most in flight", "kept up", "generator",
+		"stage", "offered/s", "achieved/s", "intended p50", "p90", "p99", "p99.9", "service p50", "p99", "failed", "unstarted", "peak in flight", "kept up", "generator",
 	}}
 	for i := range r.Stages {
 		stage := &r.Stages[i]
@@ -61,7 +62,7 @@ func curve(r *report.Report) section {
 	s := section{ID: "curve", Title: "Latency by throughput", Lead: r.Bend()}
 	steps := counted(r)
 	if len(steps) < 2 {
-		s.Missing = "Not drawn: one rate is no curve. A scenario with a ramp (loadtest/scenarios/ramp.yaml) measures several and finds the knee."
+		s.Missing = "This chart needs at least two measured stages. A scenario with a ramp, such as loadtest/scenarios/ramp.yaml, measures several rates."
 		return s
 	}
 	sums := make([]report.Stream, len(steps))
@@ -81,8 +82,9 @@ func curve(r *report.Report) section {
 	service := of("service p99", 6, func(s *report.Stream) time.Duration { return s.Service.Quantile(0.99) })
 	service.dashed = true
 	p := &plot{
-		id: "knee", title: "Latency by throughput", logY: true, format: inSeconds, xLabel: "achieved, answers a second", yLabel: "latency",
-		about: "One dot for each stage or step, in the order of what was offered; hollow ones did not keep up. Service latency leaves out how long claims waited for their turn: past the knee it flatters. Logarithmic.",
+		id: "knee", title: "Latency by throughput", logY: true, format: inSeconds, xLabel: "achieved responses per second", yLabel: "latency",
+		about: "Each dot is a stage or ramp step, in order of offered rate. A hollow dot means that the server did not keep up. " +
+			"Service latency excludes waiting in the generator, so it understates delays beyond the knee. The latency axis is logarithmic.",
 		series: []series{
 			of("intended p99", 2, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.99) }),
 			of("intended p50", 1, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.5) }), service,
@@ -114,9 +116,9 @@ func counted(r *report.Report) []*report.Stage {
 
 // costs is what an operation took of everything.
 func costs(r *report.Report) section {
-	s := section{ID: "costs", Title: "Cost of a claim", Lead: "By answered claim, its completion and the work left behind within the stage included. – is not measured."}
+	s := section{ID: "costs", Title: "Cost per claim", Lead: "Costs are per answered claim. They include its completion and background work during the stage. A dash means not measured."}
 	t := &table{Caption: "By stage", Words: 1, Head: []string{
-		"stage", "server CPU", "database CPU", "generator CPU", "store trips", "claims a trip", "trip time", "RPCs", "claims an RPC", "bytes in", "bytes out", "written", "reads spared by the filter",
+		"stage", "server CPU", "database CPU", "generator CPU", "store calls", "claims per store call", "store call time", "RPCs", "claims per RPC", "bytes in", "bytes out", "written", "reads avoided by the filter",
 	}}
 	for i := range r.Stages {
 		stage := &r.Stages[i]
@@ -142,7 +144,7 @@ func costs(r *report.Report) section {
 			each(c.NetworkIn, report.Bytes), each(c.NetworkOut, report.Bytes), each(c.Written, report.Bytes), over(c.Skipped, c.Skipped+c.Read, report.Share))
 	}
 	if len(t.Rows) == 0 {
-		s.Lead, s.Missing = "", "Nothing was answered in a stage that counts."
+		s.Lead, s.Missing = "", "No claim was answered outside the warm-up."
 		return s
 	}
 	s.Tables = []*table{t}

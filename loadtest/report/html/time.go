@@ -89,7 +89,7 @@ func bands(r *report.Report) []span {
 
 // timed is a plot over the time of a run.
 func timed(r *report.Report, id, title, about, unit string, format func(float64) string, all ...series) *plot {
-	p := &plot{id: id, title: title, about: about, xLabel: "time since the run began", yLabel: unit, timed: true, format: format, series: all, bands: bands(r)}
+	p := &plot{id: id, title: title, about: about, xLabel: "elapsed time", yLabel: unit, timed: true, format: format, series: all, bands: bands(r)}
 	if len(r.Faults) > 0 {
 		p.about += " Faults are shaded red."
 	}
@@ -125,29 +125,29 @@ func tableOf(caption, first string, of func(float64) string, p *plot) *table {
 func inSeconds(v float64) string { return report.Took(time.Duration(v * float64(time.Second))) }
 
 func overTime(r *report.Report) section {
-	s := section{ID: "time", Title: "Over time", Lead: "Seconds of the run. Stages are shaded by turns, warming up in its own colour."}
+	s := section{ID: "time", Title: "Over time", Lead: "Alternating bands mark the stages. Warm-up stages have a different colour."}
 	all, each := spells(r.Intervals)
 	if len(all) == 0 {
-		s.Missing = "The run was shorter than a second: there is no course of it."
+		s.Missing = "The run was shorter than one second, so there is no time series."
 		return s
 	}
 	if each > 1 {
-		s.Lead += fmt.Sprintf(" Each point is %d seconds: rates are their average, latencies and what waits their highest.", each)
+		s.Lead += fmt.Sprintf(" Each point is %d seconds and shows the average rate, the highest latency and the largest backlog.", each)
 	}
 	service := ofSpells(all, "service p99", 6, func(s *spell) float64 { return s.ser9.Seconds() })
 	service.dashed = true
 	half := ofSpells(all, "service p50", 4, func(s *spell) float64 { return s.service50.Seconds() })
 	half.dashed = true
-	latency := timed(r, "latency", "Latency", "Intended latency counts from when a claim was due, service latency from when it was sent. Logarithmic.", "latency", inSeconds,
+	latency := timed(r, "latency", "Latency", "Intended latency starts when a claim was scheduled, and service latency when it was sent. The axis is logarithmic.", "latency", inSeconds,
 		ofSpells(all, "intended p99", 2, func(s *spell) float64 { return s.p99.Seconds() }),
 		ofSpells(all, "intended p50", 1, func(s *spell) float64 { return s.p50.Seconds() }), service, half)
 	latency.logY = true
-	offered := ofSpells(all, "asked for", 6, func(s *spell) float64 { return s.offered })
+	offered := ofSpells(all, "offered", 6, func(s *spell) float64 { return s.offered })
 	offered.dashed = true
-	rates := timed(r, "rates", "Offered and achieved", "Arrivals are what came due, answers what the server decided.", "a second", number,
+	rates := timed(r, "rates", "Offered and achieved", "Arrivals are claims that were scheduled. Responses are claims that the server decided.", "per second", number,
 		offered, ofSpells(all, "arrivals", 1, func(s *spell) float64 { return s.arrivals }),
-		ofSpells(all, "answers", 3, func(s *spell) float64 { return s.answered }))
-	waiting := timed(r, "waiting", "Waiting in the generator", "Arrivals that were due and had no room yet: what closed loops never show.", "arrivals", number,
+		ofSpells(all, "responses", 3, func(s *spell) float64 { return s.answered }))
+	waiting := timed(r, "waiting", "Generator backlog", "Arrivals that were due but had to wait for the stream's in-flight limit.", "arrivals", number,
 		ofSpells(all, "waiting", 5, func(s *spell) float64 { return s.waiting }))
 	s.Charts = []*chart{latency.draw(), rates.draw(), waiting.draw()}
 	return s

@@ -43,9 +43,9 @@ func TestLoadtestPrepare(t *testing.T) {
 	f.mu.consumers["noisy/loadtest"] = proto.CloneOf(kept)
 
 	first := f.do("loadtest", "prepare", file, "--keys", keys)
-	first.Want(t, exit.OK, "made: tenant, consumer loadtest, key key1", "")
+	first.Want(t, exit.OK, "created: tenant, consumer loadtest, key key1", "")
 	for _, want := range []string{
-		"made: consumer other, key key2", "nothing was made for them",
+		"created: consumer other, key key2", "skipped streams without a tenant",
 		"warifu loadtest run " + file + " --url " + f.url + " --key 'quiet=" + keys + "/quiet.key' --key 'noisy=" + keys + "/noisy.key'",
 	} {
 		if !strings.Contains(first.Stdout, want) {
@@ -79,8 +79,8 @@ func TestLoadtestPrepare(t *testing.T) {
 	}
 
 	again := f.do("loadtest", "prepare", file, "--keys", keys)
-	again.Want(t, exit.OK, "all was there", "")
-	if got := f.methods(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.Stdout, "made:") {
+	again.Want(t, exit.OK, "already prepared", "")
+	if got := f.methods(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.Stdout, "created:") {
 		t.Errorf("the second time: %s\n%s", got, again.Stdout)
 	}
 }
@@ -98,17 +98,17 @@ func TestLoadtestPrepareRefuses(t *testing.T) {
 		"not for load tests": {set: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_ACTIVE}
 			f.mu.consumers["noisy/other"] = &warifuv1.Consumer{Name: "other", Labels: []string{"blue"}}
-		}, code: exit.Precondition, says: "consumer other of tenant noisy does not carry the label"},
+		}, code: exit.Precondition, says: "consumer other of tenant noisy exists without the label"},
 		"suspended": {set: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_SUSPENDED}
 		}, code: exit.Precondition, says: "SUSPENDED"},
 		"denied": {set: func(f *fakeAPI) {
 			f.fail("GetTenant", refusal(warifuv1.Reason_REASON_PERMISSION_DENIED))
-		}, code: exit.Denied, says: "ask for tenant quiet"},
+		}, code: exit.Denied, says: "get tenant quiet"},
 		"a lab":           {text: withLab, code: exit.Usage, says: "nothing to prepare"},
 		"another machine": {args: []string{"--url=http://example.com"}, code: exit.Usage, says: "--allow-host example.com"},
 		"no place":        {args: []string{"--keys=" + os.DevNull + "/none"}, code: exit.Usage, says: "--keys: "},
-		"no folder":       {args: []string{"--keys="}, code: exit.Usage, says: "--keys is missing"},
+		"no folder":       {args: []string{"--keys="}, code: exit.Usage, says: "--keys is required"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -26,18 +26,18 @@ func TestLoadtestRefuses(t *testing.T) {
 		code int
 		says string
 	}{
-		"another scheme":      {[]string{"--url=ftp://127.0.0.1:1"}, exit.Usage, "--url: it is http://"},
-		"no scheme":           {[]string{"--url=127.0.0.1:1"}, exit.Usage, "--url: it is http://"},
-		"a password":          {[]string{"--url=http://me:s3cret@127.0.0.1:1"}, exit.Usage, "without a user"},
-		"another machine":     {[]string{"--url=http://example.com"}, exit.Usage, "Give --allow-host example.com"},
-		"metrics' password":   {[]string{"--metrics=http://me:s3cret@127.0.0.1:1/metrics"}, exit.Usage, "--metrics: it is http://"},
-		"metrics' scheme":     {[]string{"--metrics=127.0.0.1:1"}, exit.Usage, "--metrics: it is http://"},
+		"another scheme":      {[]string{"--url=ftp://127.0.0.1:1"}, exit.Usage, "http://HOST:PORT"},
+		"no scheme":           {[]string{"--url=127.0.0.1:1"}, exit.Usage, "http://HOST:PORT"},
+		"a password":          {[]string{"--url=http://me:s3cret@127.0.0.1:1"}, exit.Usage, "http://HOST:PORT"},
+		"another machine":     {[]string{"--url=http://example.com"}, exit.Usage, "pass --allow-host example.com"},
+		"metrics' password":   {[]string{"--metrics=http://me:s3cret@127.0.0.1:1/metrics"}, exit.Usage, "--metrics: must be http://"},
+		"metrics' scheme":     {[]string{"--metrics=127.0.0.1:1"}, exit.Usage, "--metrics: must be http://"},
 		"impatience":          {[]string{"--timeout=-1s"}, exit.Usage, "timeout"},
-		"nobody's key":        {[]string{"--key=acme=" + file}, exit.Usage, `no traffic of tenant "acme"`},
-		"a key of no name":    {[]string{"--key==" + file}, exit.Usage, "no traffic of tenant"},
+		"nobody's key":        {[]string{"--key=acme=" + file}, exit.Usage, `no stream for tenant "acme"`},
+		"a key of no name":    {[]string{"--key==" + file}, exit.Usage, "no stream for tenant"},
 		"no name":             {[]string{"--out="}, exit.Usage, "--out"},
 		"a folder":            {[]string{"--out=" + dir + "/"}, exit.Usage, "--out"},
-		"another's folder":    {[]string{"--out=" + filepath.Join(dir, "taken")}, exit.Usage, "is a folder"},
+		"another's folder":    {[]string{"--out=" + filepath.Join(dir, "taken")}, exit.Usage, "is a directory"},
 		"nowhere":             {[]string{"--out=" + filepath.Join(dir, "no", "report")}, exit.Usage, "no such file"},
 		"nobody is there":     {[]string{"--timeout=100ms"}, exit.Unavailable, "http://127.0.0.1:1: "},
 		"processes, and none": {[]string{"--timeout=100ms", "--processes=2"}, exit.Unavailable, "http://127.0.0.1:1: "},
@@ -76,7 +76,7 @@ func TestLoadtestLabRefuses(t *testing.T) {
 	}
 	file := write("lab.yaml", withLab)
 	for _, flag := range []string{"--url=http://127.0.0.1:1", "--api-key-file=x", "--metrics=http://127.0.0.1:1", "--context=x", "--key=a=b"} {
-		warifu("run", file, flag).Want(t, exit.Usage, "", "servers of its own")
+		warifu("run", file, flag).Want(t, exit.Usage, "", "starts its own servers")
 	}
 	tenant := write("tenant.yaml", strings.Replace(withLab, "name: orders", "name: orders, tenant: acme", 1))
 	warifu("run", tenant).Want(t, exit.Usage, "", "only one")
@@ -97,14 +97,14 @@ func TestLoadtestShares(t *testing.T) {
 	}{
 		"none":        {plain, []string{"--processes=0"}, "1-32"},
 		"too many":    {plain, []string{"--processes=33"}, "1-32"},
-		"no place":    {plain, append([]string{"--process=2"}, byHand...), "counted from 0"},
+		"no place":    {plain, append([]string{"--process=2"}, byHand...), "less than --of (2)"},
 		"no seed":     {plain, []string{"--of=2", "--run-id=abcdefgh", "--start-at=2020-01-01T00:00:00Z"}, "the same --start-at, --run-id and --seed"},
 		"no start":    {plain, []string{"--of=2", "--run-id=abcdefgh", "--seed=1"}, "the same --start-at, --run-id and --seed"},
-		"run ID":      {plain, []string{"--run-id=ABC"}, "8 of [0-9a-z]"},
-		"both ways":   {plain, append([]string{"--processes=2"}, byHand...), "started by hand"},
-		"a lab":       {lab, []string{"--processes=2"}, "one process makes its load"},
-		"no instant":  {plain, []string{"--start-at=noon"}, "--start-at \"noon\": it is an instant"},
-		"unreachable": {plain, []string{"--processes=2", "--url=http://127.0.0.1:1", "--timeout=100ms"}, "ask for consumer"},
+		"run ID":      {plain, []string{"--run-id=ABC"}, "must be 8 characters"},
+		"both ways":   {plain, append([]string{"--processes=2"}, byHand...), "cannot be combined"},
+		"a lab":       {lab, []string{"--processes=2"}, "must run in one process"},
+		"no instant":  {plain, []string{"--start-at=noon"}, "--start-at \"noon\": must be a timestamp"},
+		"unreachable": {plain, []string{"--processes=2", "--url=http://127.0.0.1:1", "--timeout=100ms"}, "get the policy of consumer"},
 	} {
 		var stdout, stderr bytes.Buffer
 		code := Run(t.Context(), system.System{

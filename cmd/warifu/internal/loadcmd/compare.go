@@ -25,21 +25,21 @@ type compareFlags struct {
 func newLoadtestCompare(sys *system.System) *cobra.Command {
 	var f compareFlags
 	cmd := &cobra.Command{
-		Use: "compare A.json B.json", Short: "What changed from one load test to another", Args: cobra.ExactArgs(2),
-		Long: `Holds two reports of 'warifu loadtest run' against each other, stage by stage.
-What differs between the runs themselves is named first: figures of another
-machine or scenario say nothing about a build.
+		Use: "compare A.json B.json", Short: "Compare two load test reports", Args: cobra.ExactArgs(2),
+		Long: `Compares two reports from 'warifu loadtest run', stage by stage. Differences in
+the setup, such as the machine or the scenario, are listed first because they can
+explain a change that the build did not cause.
 
-With --fail-above it is exit code 1 when a stage of B achieves less than that of
-A, takes longer (intended p50) or costs the server more CPU for a claim, by more
-than that share, or when the knee is that much lower. Steps that were offered
-other rates are not held against each other.`,
+With --fail-above, the exit code is 1 if B is worse than A by more than that
+percentage. The check covers each stage's achieved rate, intended p50 latency and
+server CPU per claim, and the knee (the highest rate that the server sustained).
+It skips warm-up stages and stages whose offered rates differ.`,
 		Example: `  warifu loadtest compare before.json after.json
   warifu loadtest compare main.json branch.json --fail-above 20%`,
 	}
 	f.out.Bind(cmd)
-	cmd.Flags().StringVar(&f.tolerance, "tolerance", "10%", "the change that is taken for the same")
-	cmd.Flags().StringVar(&f.failAbove, "fail-above", "", "the change for the worse that is exit code 1; default: none")
+	cmd.Flags().StringVar(&f.tolerance, "tolerance", "10%", `largest change that is reported as "same"`)
+	cmd.Flags().StringVar(&f.failAbove, "fail-above", "", "exit with code 1 on a regression larger than this, such as 20% (default: no limit)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error { return f.run(sys, args[0], args[1]) }
 	return cmd
 }
@@ -84,7 +84,7 @@ func percent(flag, text string) (float64, error) {
 		v /= 100
 	}
 	if err != nil || !(v >= 0 && v <= 10) {
-		return 0, exit.Usagef("%s %q: it is a share, like 20%% or 0.2", flag, text)
+		return 0, exit.Usagef("%s %q: must be a percentage or a fraction from 0 to 1000%%, such as 20%% or 0.2", flag, text)
 	}
 	return v, nil
 }
@@ -122,7 +122,7 @@ func tableOfComparison(w io.Writer, c *loadreport.Comparison) {
 	}
 	thresholdRows(w, c)
 	output.Row(w, "")
-	output.Row(w, fmt.Sprintf("broken promises: %d and %d", c.Violations[0], c.Violations[1]))
+	output.Row(w, fmt.Sprintf("guarantee violations: %d in A, %d in B", c.Violations[0], c.Violations[1]))
 	for side, names := range [][]string{c.OnlyA, c.OnlyB} {
 		if len(names) > 0 {
 			output.Row(w, fmt.Sprintf("only in %c: %s", 'A'+side, output.Plain(strings.Join(names, ", "))))

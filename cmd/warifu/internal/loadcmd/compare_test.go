@@ -66,14 +66,14 @@ func TestLoadtestCompare(t *testing.T) {
 		code int
 		says []string
 	}{
-		{"the same", []string{a, a, "--fail-above", "1%"}, 0, []string{"steady", "intended_p99", "+0 %", "same", "broken promises: 0 and 0", "One run of each"}},
+		{"the same", []string{a, a, "--fail-above", "1%"}, 0, []string{"steady", "intended_p99", "+0 %", "same", "violations: 0 in A, 0 in B", "Results vary between runs"}},
 		{"dearer", []string{a, dear}, 0, []string{"server_cpu_us", "25 µs", "37.5 µs", "+50 %", "worse", "commit:", `\x1b`, "only in A: ramp 1", "only in B: other 1"}},
 		{"dearer than is allowed", []string{a, dear, "--fail-above", "20%"}, 1, []string{"worse by more than 20%", "steady: server_cpu_us 25 µs → 37.5 µs (+50 %)"}},
 		{"as dear as is allowed", []string{a, dear, "--fail-above", "0.6"}, 0, []string{"+50 %"}},
 		{"within the tolerance", []string{a, dear, "--tolerance", "60%"}, 0, []string{"+50 %   same"}},
 		{"cheaper", []string{dear, a, "--fail-above", "20%"}, 0, []string{"better"}},
 		{"no such file", []string{a, a + "x"}, 2, []string{"no such file"}},
-		{"no report", []string{a, text}, 2, []string{"text.json", "no report of a load test"}},
+		{"no report", []string{a, text}, 2, []string{"text.json", "not a valid load test report"}},
 		{"of a later version", []string{later, a}, 2, []string{"later.json", "version 99, not 1"}},
 		{"no share", []string{a, a, "--fail-above", "lots"}, 2, []string{"--fail-above", "20% or 0.2"}},
 		{"no number", []string{a, a, "--tolerance", "NaN"}, 2, []string{"--tolerance"}},

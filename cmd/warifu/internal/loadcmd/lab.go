@@ -27,12 +27,12 @@ func (f *loadFlags) withLab(ctx context.Context, sys *system.System, s *scenario
 	}
 	for _, name := range []string{"context", "url", "api-key-file", "ca-file", "client-cert-file", "client-key-file", "key", "metrics", "allow-host"} {
 		if f.client.Cmd.Flags().Changed(name) {
-			return exit.Usagef("the scenario has servers of its own (lab): --%s is about another", name)
+			return exit.Usagef("--%s cannot be used with a scenario that starts its own servers (lab)", name)
 		}
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("locate the warifu executable: %w", err)
 	}
 	l, err := lab.New(lab.Config{Scenario: s, Program: self, Env: outsideEnv(sys.Environ), Clock: sys.Now})
 	if err != nil {
@@ -68,9 +68,12 @@ func (f *loadFlags) through() func(http.RoundTripper) http.RoundTripper {
 // newLoadtestServer is what labs start: 'warifu dev' with a disk that can be slowed.
 func newLoadtestServer(sys *system.System) *cobra.Command {
 	var delays string
-	cmd := &cobra.Command{Use: "server", Short: "A server of a load test's own", Hidden: true, Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "server", Short: "Run a server for a lab scenario (used internally by 'warifu loadtest run')", Hidden: true, Args: cobra.NoArgs,
+		Example: `  warifu loadtest server --sync-delay-file sync-delay`,
+	}
 	config.BindFlags(cmd, config.DevDefault)
-	cmd.Flags().StringVar(&delays, "sync-delay-file", "", "a file that says how much longer each sync of the embedded store takes; empty: none")
+	cmd.Flags().StringVar(&delays, "sync-delay-file", "", "file that holds a delay to add to each sync of the embedded store")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		c, err := config.Load(sys, cmd.Flags(), config.DevDefault)
 		if err != nil {

@@ -80,20 +80,20 @@ func (l *live) picture(lines []string) string {
 func (l *live) lines(p *loadrun.Progress, took float64, cores string) []string {
 	i := &p.Interval
 	rate := func(n int64) string { return loadreport.Number(float64(n) / took) }
-	server := "server: not known"
+	server := "server: no metrics"
 	if p.Usage != nil {
 		server = fmt.Sprintf("server %s cores, %s, %s records", cores, loadreport.Bytes(p.Usage.Memory), loadreport.Number(p.Usage.Records))
 	}
 	decided := loadreport.Counts(i.Decisions)
 	if decided == "" {
-		decided = "nothing decided"
+		decided = "no decisions"
 	}
 	return []string{
 		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(l.done(p)), p.Left.Round(time.Second)),
 		fmt.Sprintf("offered %s/s  arrived %s/s  answered %s/s  waiting %s", loadreport.Number(i.Offered), rate(i.Arrivals), rate(i.Answered), loadreport.Number(float64(i.Waiting))),
 		fmt.Sprintf("intended p50 %s  p99 %s    service p50 %s  p99 %s", loadreport.Took(i.IntendedP50), loadreport.Took(i.IntendedP99), loadreport.Took(i.ServiceP50), loadreport.Took(i.ServiceP99)),
 		output.Plain(decided),
-		l.alarm(i.Failed, "failed") + "  " + l.alarm(i.Unstarted, "not started") + "  " + l.alarm(p.Violations, "broken promises"),
+		l.alarm(i.Failed, "failed") + "  " + l.alarm(i.Unstarted, "unstarted") + "  " + l.alarm(p.Violations, "violations"),
 		server,
 	}
 }

@@ -33,7 +33,9 @@ import (
 // Command returns `warifu loadtest`.
 func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "loadtest", Short: "Make load, and say what a server does with it", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "loadtest", Short: "Run load tests and compare their reports", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Example: `  warifu loadtest run loadtest/scenarios/steady.yaml --out after
+  warifu loadtest compare before.json after.json --fail-above 20%`,
 	}
 	cmd.AddCommand(newLoadtestPrepare(sys), newLoadtestRun(sys), newLoadtestMerge(sys), newLoadtestCompare(sys), newLoadtestServer(sys))
 	return cmd
@@ -56,35 +58,39 @@ type loadFlags struct {
 func newLoadtestRun(sys *system.System) *cobra.Command {
 	var f loadFlags
 	cmd := &cobra.Command{
-		Use: "run SCENARIO", Short: "Carry out a scenario", Args: cobra.ExactArgs(1),
-		Long: `Carries out a scenario (YAML; loadtest/README.md explains it, loadtest/scenarios
-has some) and writes a report: <out>.html for people, <out>.json for 'warifu
-loadtest compare' and 'warifu plan capacity'.
+		Use: "run SCENARIO", Short: "Run a load test scenario and write a report", Args: cobra.ExactArgs(1),
+		Long: `Runs the YAML scenario in the file SCENARIO. It writes <out>.html to read in a
+browser, and <out>.json for 'warifu loadtest compare' and 'warifu plan capacity'.
+loadtest/README.md describes the format, and loadtest/scenarios has examples.
 
-Claims are sent when they are due, whatever has been answered. Answers are held
-against each other meanwhile: one winner for each event, replays that are what
-was stored. A broken promise or a missed threshold is exit code 1.
+The generator sends claims on schedule, without waiting for earlier responses.
+It checks the responses against Warifu's guarantees, such as one winner per event
+and replays that match the stored result. The exit code is 1 if a guarantee is
+violated, a threshold is missed or the run is interrupted.
 
-Consumers must carry the label "loadtest", and the server must be on this
-machine, unless flags say otherwise.
+To protect production data, consumers must have the label "loadtest" unless you
+pass --force. The server must be on this machine unless you pass --allow-host.
 
-A scenario with a lab has servers of its own: they are started here, in a
-temporary folder, and are gone afterwards. Its faults happen to them.
+A scenario with a lab section starts dedicated servers in a temporary directory,
+injects its faults into them, and removes them afterwards.
 
-Where one process cannot make the load, --processes starts several on this
-machine, each with its part of the rates, and merges their reports. On several
-machines start them by hand with the same --start-at, --run-id, --seed and --of,
-each with another --process, and give the reports to 'warifu loadtest merge'.`,
+If one process cannot generate the load, --processes splits it across several
+and merges their reports. To use several machines, start one process on each with
+the same --start-at, --run-id, --seed and --of, and a different --process. Then
+combine the reports with 'warifu loadtest merge'.`,
+		Example: `  warifu loadtest run loadtest/scenarios/steady.yaml --api-key-file warifu-data/dev.key
+  warifu loadtest run loadtest/scenarios/spike.yaml --processes 4 --out spike
+  warifu loadtest run loadtest/scenarios/failure-kill-server.yaml`,
 	}
 	f.client.Bind(sys, cmd)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.keys, "key", nil, "TENANT=FILE: the API key of a tenant that the scenario names; again for each")
-	flags.StringVar(&f.metrics, "metrics", "", "where the server's metrics are; default: /metrics of the server, if it has them there")
-	flags.StringVar(&f.out, "out", "report", "the report's files, without .html and .json")
-	flags.Uint64Var(&f.seed, "seed", 0, "of all that is drawn; 0: another each time, and the report tells")
-	flags.BoolVar(&f.force, "force", false, "use consumers that are not labelled for load tests")
-	flags.BoolVarP(&f.quiet, "quiet", "q", false, "show nothing while it runs")
-	flags.StringVar(&f.allowHost, "allow-host", "", "a host that is not this machine and may be loaded")
+	flags.StringArrayVar(&f.keys, "key", nil, "API key file of a tenant in the scenario, as TENANT=FILE (repeatable)")
+	flags.StringVar(&f.metrics, "metrics", "", "URL of the server's metrics (default: /metrics on the server, if available)")
+	flags.StringVar(&f.out, "out", "report", "path of the report files, without .html or .json")
+	flags.Uint64Var(&f.seed, "seed", 0, "random seed for arrivals and events (0 = choose one and record it in the report)")
+	flags.BoolVar(&f.force, "force", false, `allow consumers that do not have the label "loadtest"`)
+	flags.BoolVarP(&f.quiet, "quiet", "q", false, "do not show progress")
+	flags.StringVar(&f.allowHost, "allow-host", "", "remote host that the load test may target")
 	f.share.bind(flags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), sys, args[0]) }
 	return cmd
@@ -138,7 +144,7 @@ func (f *loadFlags) failed(err error) error {
 	case errors.Is(err, loadrun.ErrLate):
 		return exit.With(exit.Usage, err)
 	case errors.Is(err, loadrun.ErrNotForLoadTests):
-		return exit.With(exit.Denied, fmt.Errorf("%w; declare it with `warifu consumers put … --label %s`, or give --force", err, loadrun.Label))
+		return exit.With(exit.Denied, fmt.Errorf("%w; add the label with `warifu consumers put … --label %s`, or pass --force", err, loadrun.Label))
 	case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
 		return exit.With(exit.Denied, err)
 	case client.IsAny(err, warifu.ErrUnavailable, warifu.ErrOverloaded):
@@ -173,7 +179,7 @@ func (f *loadFlags) mayLoad(server string) error {
 	if ip := net.ParseIP(host); host == "localhost" || ip.IsLoopback() || host == f.allowHost {
 		return nil
 	}
-	return exit.Usagef("%s is not this machine: a load test takes what a server has. Give --allow-host %s if it may be loaded", host, host)
+	return exit.Usagef("%s is not this machine, and a load test can overload it; pass --allow-host %s to confirm", host, host)
 }
 
 func (f *loadFlags) config(ctx context.Context, sys *system.System, s *scenario.Scenario) (*loadrun.Config, func(), error) {
@@ -223,10 +229,10 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 	for _, given := range f.keys {
 		name, file, ok := strings.Cut(given, "=")
 		if !ok {
-			return nil, nil, exit.Usagef("--key %q: it is TENANT=FILE", given)
+			return nil, nil, exit.Usagef("--key %q: must be TENANT=FILE", given)
 		}
 		if name == "" || !slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == name }) {
-			return nil, nil, exit.Usagef("--key %q: the scenario has no traffic of tenant %q", given, name)
+			return nil, nil, exit.Usagef("--key %q: the scenario has no stream for tenant %q", given, name)
 		}
 		files[name] = file
 	}
@@ -262,7 +268,7 @@ func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error
 		return f.client.Key()
 	}
 	if files[tenant] == "" {
-		return "", exit.Usagef("the scenario has traffic of tenant %q: give its key with --key %s=FILE", tenant, tenant)
+		return "", exit.Usagef("the scenario has a stream for tenant %q; pass its API key with --key %s=FILE", tenant, tenant)
 	}
 	return client.ReadKey(files[tenant])
 }
@@ -272,7 +278,8 @@ func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error
 func (f *loadFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.Sample, error), string, error) {
 	at := f.metrics
 	if u, err := url.Parse(at); at != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil) {
-		return nil, "", exit.Usagef("--metrics: it is http://HOST:PORT/PATH or https://HOST:PORT/PATH, without a user: the report names it")
+		return nil, "", exit.Usagef("--metrics: must be http://HOST:PORT/PATH or https://HOST:PORT/PATH, without credentials, " +
+			"because the URL appears in the report")
 	}
 	if at == "" {
 		at = strings.TrimSuffix(f.client.Server(), "/") + "/metrics"

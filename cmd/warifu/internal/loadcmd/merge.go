@@ -14,16 +14,17 @@ import (
 func newLoadtestMerge(sys *system.System) *cobra.Command {
 	var f loadFlags
 	cmd := &cobra.Command{
-		Use: "merge A.json B.json …", Short: "Make one report of those of several processes", Args: cobra.RangeArgs(2, loadreport.ProcessesMax),
-		Long: `Merges the reports of all processes of one run ('warifu loadtest run --of'), and
-judges the whole by the scenario's thresholds. What is known of the server is what
-process 0 has read. A broken promise or a missed threshold is exit code 1.
+		Use: "merge A.json B.json …", Short: "Merge the reports of a multi-process load test", Args: cobra.RangeArgs(2, loadreport.ProcessesMax),
+		Long: `Merges the reports of all processes of one run ('warifu loadtest run --of') and
+checks the result against the scenario's thresholds. Server metrics come from
+process 0. The exit code is 1 if a guarantee was violated, a threshold was missed
+or the run was interrupted.
 
-Refused are reports of other scenarios, runs, seeds or versions, two of the same
-process, fewer than there were processes, and ramps.`,
+Pass exactly one report per process. The reports must have the same scenario, run
+ID, seed and Warifu version. Scenarios with a ramp cannot be merged.`,
 		Example: `  warifu loadtest merge a.json b.json --out merged`,
 	}
-	cmd.Flags().StringVar(&f.out, "out", "report", "the report's files, without .html and .json")
+	cmd.Flags().StringVar(&f.out, "out", "report", "path of the report files, without .html or .json")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		m, err := mergeFiles(args)
 		if err != nil {

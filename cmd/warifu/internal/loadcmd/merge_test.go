@@ -29,9 +29,9 @@ func TestLoadtestMerge(t *testing.T) {
 		code int
 		says string
 	}{
-		"both":      {[]string{a, b}, exit.OK, "All thresholds held (3)"},
-		"the same":  {[]string{a, a}, exit.Usage, "two of process 0; nothing was written"},
-		"whole":     {[]string{a, whole}, exit.Usage, "is whole"},
+		"both":      {[]string{a, b}, exit.OK, "All thresholds were met (3)"},
+		"the same":  {[]string{a, a}, exit.Usage, "two reports are from process 0; nothing was written"},
+		"whole":     {[]string{a, whole}, exit.Usage, "already merged"},
 		"no report": {[]string{a, b + "x"}, exit.Usage, "no such file"},
 	} {
 		out := filepath.Join(dir, name)

@@ -38,35 +38,35 @@ type prepareFlags struct {
 func newLoadtestPrepare(sys *system.System) *cobra.Command {
 	f := prepareFlags{sys: sys}
 	cmd := &cobra.Command{
-		Use: "prepare SCENARIO", Short: "Make the tenants, consumers and keys that a scenario names", Args: cobra.ExactArgs(1),
-		Long: `Makes what a scenario's named tenants lack, with a key of the platform: the
-tenants, their consumers with the label "loadtest", and for each tenant an API key
-that may only claim, in a file of the folder --keys. It prints the command that
-carries the scenario out.
+		Use: "prepare SCENARIO", Short: "Create the tenants, consumers and API keys that a scenario needs", Args: cobra.ExactArgs(1),
+		Long: `Creates the tenants that the scenario names and their consumers, with the label
+"loadtest". For each tenant, it writes an API key with only the claim scope to the
+--keys directory. It then prints the command that runs the scenario. This command
+needs a platform admin key.
 
-What is there stays as it is. A consumer without the label is somebody's: nothing
-is made then. Streams without a tenant are made with the key of 'warifu loadtest
-run', and nothing is made for them.`,
+Existing tenants, consumers and key files are not changed. If one of the consumers
+exists without the label, the command fails and creates nothing. Streams without a
+tenant are skipped, because they use the API key of 'warifu loadtest run'.`,
 		Example: `  warifu loadtest prepare noisy-tenant.yaml --keys keys --api-key-file warifu-data/dev-platform.key`,
 	}
 	f.client.Bind(sys, cmd)
-	cmd.Flags().StringVar(&f.dir, "keys", "", "folder for the files of API keys (required)")
-	cmd.Flags().StringVar(&f.reason, "reason", "load test", "why, for the audit log: 1-1024 bytes")
-	cmd.Flags().StringVar(&f.allowHost, "allow-host", "", "a host that is not this machine and may be loaded")
+	cmd.Flags().StringVar(&f.dir, "keys", "", "directory for the API key files (required)")
+	cmd.Flags().StringVar(&f.reason, "reason", "load test", "reason to record in the audit log (1-1024 bytes)")
+	cmd.Flags().StringVar(&f.allowHost, "allow-host", "", "remote host that the load test may target")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), args[0]) }
 	return cmd
 }
 
 func (f *prepareFlags) run(ctx context.Context, file string) error {
 	if f.dir == "" {
-		return exit.Usagef("--keys is missing: the folder for the files of API keys")
+		return exit.Usagef("--keys is required: name a directory for the API key files")
 	}
 	s, err := readScenario(file)
 	if err != nil {
 		return err
 	}
 	if s.Lab != nil {
-		return exit.Usagef("the scenario has servers of its own (lab): there is nothing to prepare")
+		return exit.Usagef("the scenario starts its own servers (lab), so there is nothing to prepare")
 	}
 	if err := (&loadFlags{allowHost: f.allowHost}).mayLoad(f.client.Server()); err != nil {
 		return err
@@ -129,9 +129,9 @@ func (f *prepareFlags) look(ctx context.Context, all []wantedTenant) error {
 			t.absent, t.missing = true, t.consumers
 			continue
 		case err != nil:
-			return fmt.Errorf("ask for tenant %s: %w", output.Plain(t.name), err)
+			return fmt.Errorf("get tenant %s: %w", output.Plain(t.name), err)
 		case found.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_ACTIVE:
-			faults = append(faults, fmt.Errorf("tenant %s is %s: it takes no claims", output.Plain(t.name), output.Enum(found.GetTenant().GetState(), "TENANT_STATE_")))
+			faults = append(faults, fmt.Errorf("tenant %s is %s and does not accept claims", output.Plain(t.name), output.Enum(found.GetTenant().GetState(), "TENANT_STATE_")))
 			continue
 		}
 		for _, name := range t.consumers {
@@ -140,15 +140,15 @@ func (f *prepareFlags) look(ctx context.Context, all []wantedTenant) error {
 			case exit.CodeOf(err) == exit.NotFound:
 				t.missing = append(t.missing, name)
 			case err != nil:
-				return fmt.Errorf("ask for consumer %s of tenant %s: %w", output.Plain(name), output.Plain(t.name), err)
+				return fmt.Errorf("get consumer %s of tenant %s: %w", output.Plain(name), output.Plain(t.name), err)
 			case !slices.Contains(got.GetConsumer().GetLabels(), loadrun.Label):
-				faults = append(faults, fmt.Errorf("consumer %s of tenant %s does not carry the label %q: it is not for load tests, and stays as it is; name another in the scenario",
+				faults = append(faults, fmt.Errorf("consumer %s of tenant %s exists without the label %q; use another consumer in the scenario",
 					output.Plain(name), output.Plain(t.name), loadrun.Label))
 			}
 		}
 	}
 	if err := errors.Join(faults...); err != nil {
-		return exit.With(exit.Precondition, fmt.Errorf("nothing was made: %w", err))
+		return exit.With(exit.Precondition, fmt.Errorf("nothing was created: %w", err))
 	}
 	return system.PrepareKeyDir(f.dir)
 }
@@ -158,7 +158,7 @@ func (f *prepareFlags) makeMissing(ctx context.Context, t *wantedTenant) error {
 	if t.absent {
 		_, err := client.Call(ctx, &f.client, f.tenants.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
 		if err != nil {
-			return fmt.Errorf("make it: %w", err)
+			return fmt.Errorf("create the tenant: %w", err)
 		}
 		t.made = append(t.made, "tenant")
 	}
@@ -185,10 +185,10 @@ func (f *prepareFlags) makeKey(ctx context.Context, t *wantedTenant) error {
 		Tenant: t.name, Scopes: []string{"claim"}, Note: "load tests", Environment: "load", Change: f.change(),
 	})
 	if err != nil {
-		return fmt.Errorf("make an API key: %w", err)
+		return fmt.Errorf("create an API key: %w", err)
 	}
 	if err := system.WriteSecretFile(path, made.GetSecret()); err != nil {
-		return fmt.Errorf("key %s was made and is lost, revoke it: %w", output.Plain(made.GetKey().GetId()), err)
+		return fmt.Errorf("key %s was created but could not be saved, so revoke it: %w", output.Plain(made.GetKey().GetId()), err)
 	}
 	t.made = append(t.made, "key "+made.GetKey().GetId())
 	return nil
@@ -204,15 +204,15 @@ func (f *prepareFlags) change() *warifuv1.Change {
 func (f *prepareFlags) tell(s *scenario.Scenario, file string, all []wantedTenant) error {
 	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {
-		made := "all was there"
+		made := "already prepared"
 		if len(all[i].made) > 0 {
-			made = "made: " + strings.Join(all[i].made, ", ")
+			made = "created: " + strings.Join(all[i].made, ", ")
 		}
 		output.Row(tw, output.Plain(all[i].name), output.Plain(made))
 	}
 	own := slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == "" })
 	if own {
-		output.Row(tw, "streams without a tenant use the key of 'warifu loadtest run'; nothing was made for them")
+		output.Row(tw, "skipped streams without a tenant: they use the API key of 'warifu loadtest run'")
 	}
 	line := "warifu loadtest run " + output.ShellWord(file) + " --url " + output.ShellWord(f.client.Server())
 	if f.allowHost != "" {

@@ -48,7 +48,7 @@ func (f *loadFlags) runProcesses(ctx context.Context, sys *system.System, s *sce
 	}
 	dir, err := os.MkdirTemp("", "warifu-loadtest-")
 	if err != nil {
-		return fmt.Errorf("make a folder for the parts of the report: %w", err)
+		return fmt.Errorf("create a directory for the per-process reports: %w", err)
 	}
 	err = f.makeParts(ctx, sys, file, dir, common)
 	var m *loadreport.Report
@@ -121,7 +121,7 @@ func partFiles(dir string, n int) []string {
 func (f *loadFlags) makeParts(ctx context.Context, sys *system.System, file, dir string, common []string) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("locate the warifu executable: %w", err)
 	}
 	ctx, endAll := context.WithCancelCause(ctx)
 	defer endAll(nil)

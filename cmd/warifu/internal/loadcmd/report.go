@@ -24,9 +24,10 @@ import (
 // ownCPU is the CPU time of this process.
 func ownCPU() (float64, error) { return loadprocess.CPUSeconds(os.Getpid()) }
 
-// errNotPassed: a promise was broken, a threshold was missed, or the run was
-// interrupted. The summary has said which.
-var errNotPassed = errors.New("the load test was not passed")
+// errNotPassed means that a guarantee was violated, a threshold was missed or the run
+// was interrupted. With --processes, the parent looks for this text in a child's
+// stderr, so no other error may contain it.
+var errNotPassed = errors.New("the load test did not pass")
 
 // publish writes a report down and says what it comes to. Its files are there
 // whatever it says.
@@ -52,11 +53,11 @@ func (f *loadFlags) publish(sys *system.System, r *loadreport.Report) error {
 // it would be lost at their end.
 func mayWriteReport(name string) error {
 	if base := filepath.Base(name); name == "" || base == "." || base == ".." || os.IsPathSeparator(name[len(name)-1]) {
-		return exit.Usagef("--out %q: it is the report's files, without .html and .json", name)
+		return exit.Usagef("--out %q: must be a file path without .html or .json, such as results/run1", name)
 	}
 	for _, file := range []string{name + ".json", name + ".html"} {
 		if info, err := os.Stat(file); err == nil && info.IsDir() {
-			return exit.Usagef("--out %q: %s is a folder", name, output.Plain(file))
+			return exit.Usagef("--out %q: %s is a directory", name, output.Plain(file))
 		}
 	}
 	probe, err := newReportFile(name)
@@ -112,9 +113,9 @@ func summary(w io.Writer, r *loadreport.Report) {
 	}
 	for i := range r.Faults {
 		fault := &r.Faults[i]
-		recovered := "claims did not keep up again"
+		recovered := "did not recover"
 		if fault.Recovered != nil {
-			recovered = "claims kept up again " + fault.Recovered.Round(moment).String() + " after its end"
+			recovered = "recovered " + fault.Recovered.Round(moment).String() + " after the fault ended"
 		}
 		output.Row(w, fmt.Sprintf("fault %s at %v: %s", output.Plain(string(fault.Kind)), fault.Began.Round(moment), recovered))
 	}
@@ -123,7 +124,7 @@ func summary(w io.Writer, r *loadreport.Report) {
 		output.Row(w, "headroom: "+output.Plain(why))
 	}
 	if more := len(reasons) - reasonsShown; more > 0 {
-		output.Row(w, fmt.Sprintf("headroom: and %d more, in the report", more))
+		output.Row(w, fmt.Sprintf("headroom: %d more in the HTML report", more))
 	}
 	judgement(w, r)
 }
@@ -173,7 +174,7 @@ const violationsShown = 10
 func judgement(w io.Writer, r *loadreport.Report) {
 	if len(r.Thresholds) > 0 {
 		output.Row(w, "")
-		output.Row(w, "THRESHOLD", "FOUND", "")
+		output.Row(w, "THRESHOLD", "MEASURED", "")
 	}
 	for i := range r.Thresholds {
 		t := &r.Thresholds[i]
@@ -185,7 +186,7 @@ func judgement(w io.Writer, r *loadreport.Report) {
 	}
 	if len(r.ViolationsFirst) > 0 {
 		output.Row(w, "")
-		output.Row(w, "BROKEN PROMISE", "EVENT", "WHAT")
+		output.Row(w, "VIOLATED GUARANTEE", "EVENT", "DETAILS")
 	}
 	for _, v := range r.ViolationsFirst[:min(len(r.ViolationsFirst), violationsShown)] {
 		output.Row(w, output.Plain(v.Rule), output.Plain(v.EventID), output.Plain(v.What))
@@ -215,7 +216,7 @@ func (f *loadFlags) generator(v system.Build) loadreport.Generator {
 func ReadWholeReport(file string) (*loadreport.Report, error) {
 	r, err := readReport(file)
 	if err == nil && r.Processes > 1 {
-		return nil, exit.Usagef("%s: it is one part of a load that %d processes made: `warifu loadtest merge` puts them together", file, r.Processes)
+		return nil, exit.Usagef("%s covers only one of %d processes; combine the reports with `warifu loadtest merge` first", file, r.Processes)
 	}
 	return r, err
 }

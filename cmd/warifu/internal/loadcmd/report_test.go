@@ -26,7 +26,7 @@ func TestLoadtestPublishes(t *testing.T) {
 	}{
 		{"passed", func(*loadreport.Report) {}, nil, []string{
 			"INTENDED P50", "warm-up (warm-up)", "ramp 2", "4,200", "25 µs", "20 µs", "decisions: GRANTED 88,000, DUPLICATE 22,000", "The knee is at 3,000 claims/s",
-			"fault kill_replica at 8s: claims kept up again 2s after its end", "steady: intended_p99 < 500ms", "pass", "All thresholds", "report: ",
+			"fault kill_replica at 8s: recovered 2s after the fault ended", "steady: intended_p99 < 500ms", "pass", "All thresholds", "report: ",
 		}},
 		{"a threshold was missed", func(r *loadreport.Report) { r.Thresholds[1].Held = false }, errNotPassed, []string{"MISSED", "1 of 3 thresholds were missed"}},
 		{"it was interrupted", func(r *loadreport.Report) { r.Interrupted = true }, errNotPassed, []string{"The run was interrupted"}},
@@ -35,12 +35,12 @@ func TestLoadtestPublishes(t *testing.T) {
 			for range 12 {
 				r.ViolationsFirst = append(r.ViolationsFirst, loadreport.Violation{Rule: "one winner", EventID: "bad\x1b[2J", What: "two grants"})
 			}
-		}, errNotPassed, []string{"BROKEN PROMISE", "one winner", "two grants", "and 2 more", `\x1b`}},
+		}, errNotPassed, []string{"VIOLATED GUARANTEE", "one winner", "two grants", "and 2 more", `\x1b`}},
 		{"errors, and a busy generator", func(r *loadreport.Report) {
 			r.Stages[1].Streams[0].Errors = map[string]int64{"unavailable": 7}
 			r.Stages[1].Costs.GeneratorCPU = 33
 			r.Faults[0].Recovered = nil
-		}, nil, []string{"errors: unavailable 7", "generator-bound", "headroom: steady: the generator used 3.30 of 4 cores", "claims did not keep up again"}},
+		}, nil, []string{"errors: unavailable 7", "generator-bound", "headroom: steady: the generator used 3.30 of 4 cores", "did not recover"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -97,7 +97,7 @@ func TestLoadtestIsLiveInPlace(t *testing.T) {
 	first := out.String()
 	for _, want := range []string{
 		"steady           [###############...............] 5s left", "offered 2,000/s  arrived 2,000/s  answered 1,990/s", "intended p50 1 ms  p99 10 ms    service p50 500 µs  p99 5 ms",
-		"GRANTED 1,590, DUPLICATE 400", "0 failed  0 not started  0 broken promises", "server - cores, 95.4 MiB, 16,000 records",
+		"GRANTED 1,590, DUPLICATE 400", "0 failed  0 unstarted  0 violations", "server - cores, 95.4 MiB, 16,000 records",
 	} {
 		if !strings.Contains(first, want) {
 			t.Errorf("it does not show %q:\n%s", want, first)
@@ -111,7 +111,7 @@ func TestLoadtestIsLiveInPlace(t *testing.T) {
 	p.Violations = 3
 	l.observe(p)
 	second := out.String()
-	if !strings.HasPrefix(second, wrapOff+"\x1b[6A"+lineClear) || !strings.HasSuffix(second, wrapOn) || !strings.Contains(second, "server 0.05 cores") || !strings.Contains(second, "3 broken promises") {
+	if !strings.HasPrefix(second, wrapOff+"\x1b[6A"+lineClear) || !strings.HasSuffix(second, wrapOn) || !strings.Contains(second, "server 0.05 cores") || !strings.Contains(second, "3 violations") {
 		t.Errorf("the second picture is not in the place of the first: %q", second)
 	}
 	if strings.Contains(second, red) {
@@ -121,7 +121,7 @@ func TestLoadtestIsLiveInPlace(t *testing.T) {
 	l.colour = true
 	p.Interval.At += time.Second
 	l.observe(p)
-	if !strings.Contains(out.String(), red+"3 broken promises"+plainText) || strings.Contains(out.String(), red+"0") {
+	if !strings.Contains(out.String(), red+"3 violations"+plainText) || strings.Contains(out.String(), red+"0") {
 		t.Errorf("alarms: %q", out.String())
 	}
 }

@@ -30,12 +30,12 @@ type shareFlags struct {
 }
 
 func (f *shareFlags) bind(flags *pflag.FlagSet) {
-	flags.IntVar(&f.processes, "processes", 1, fmt.Sprintf("how many processes make the load together, on this machine: 1-%d", loadreport.ProcessesMax))
-	flags.IntVar(&f.process, "process", 0, "by hand: which of --of processes this is, from 0; 0 reads the server's metrics")
-	flags.IntVar(&f.of, "of", 1, "by hand: how many processes make the load together, here and elsewhere")
-	flags.StringVar(&f.startAt, "start-at", "", "by hand: when all of them begin, such as 2027-01-31T12:00:00Z: some 10 s ahead")
-	flags.StringVar(&f.runID, "run-id", "", "by hand: 8 of [0-9a-z] that no other run has, the same for all of them")
-	flags.Float64Var(&f.idleRate, "idle-rate", 0, "arrivals a second that one process can make with nobody asked; 0: it is measured")
+	flags.IntVar(&f.processes, "processes", 1, fmt.Sprintf("number of generator processes to start on this machine (1-%d)", loadreport.ProcessesMax))
+	flags.IntVar(&f.process, "process", 0, "index of this process in a distributed run, from 0; process 0 reads the server's metrics")
+	flags.IntVar(&f.of, "of", 1, "total number of processes in a distributed run")
+	flags.StringVar(&f.startAt, "start-at", "", "start time of a distributed run, at least 10 s ahead, such as 2027-01-31T12:00:00Z")
+	flags.StringVar(&f.runID, "run-id", "", "unique ID shared by all processes of a distributed run (8 characters of 0-9 and a-z)")
+	flags.Float64Var(&f.idleRate, "idle-rate", 0, "arrivals per second that one process can generate without a server (0 = measure it)")
 	// The only error is a flag that does not exist, and it was made above.
 	_ = flags.MarkHidden("idle-rate")
 }
@@ -46,17 +46,17 @@ func (f *shareFlags) validate(seed uint64, s *scenario.Scenario) error {
 	const most = loadreport.ProcessesMax
 	switch {
 	case f.processes < 1 || f.processes > most || f.of < 1 || f.of > most:
-		return exit.Usagef("--processes %d, --of %d: a load is made by 1-%d processes", f.processes, f.of, most)
+		return exit.Usagef("--processes %d, --of %d: the number of processes must be 1-%d", f.processes, f.of, most)
 	case f.process < 0 || f.process >= f.of:
-		return exit.Usagef("--process %d: processes are counted from 0, and there are --of %d", f.process, f.of)
+		return exit.Usagef("--process %d: must be at least 0 and less than --of (%d)", f.process, f.of)
 	case f.runID != "" && !runIDForm.MatchString(f.runID):
-		return exit.Usagef("--run-id %q: it is 8 of [0-9a-z]", f.runID)
+		return exit.Usagef("--run-id %q: must be 8 characters of 0-9 and a-z", f.runID)
 	case f.processes > 1 && (f.of > 1 || f.startAt != "" || f.runID != ""):
-		return exit.Usagef("--processes starts all of them and agrees on the rest: --of, --start-at and --run-id are for those that are started by hand")
+		return exit.Usagef("--processes cannot be combined with --of, --start-at or --run-id, which are for processes that you start yourself")
 	case f.of > 1 && (f.startAt == "" || f.runID == "" || seed == 0):
-		return exit.Usagef("--of %d: all of them need the same --start-at, --run-id and --seed", f.of)
+		return exit.Usagef("--of %d: every process needs the same --start-at, --run-id and --seed", f.of)
 	case s.Lab != nil && (f.processes > 1 || f.of > 1):
-		return exit.Usagef("the scenario has servers of its own (lab): one process makes its load")
+		return exit.Usagef("a scenario that starts its own servers (lab) must run in one process")
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func askStart(sys *system.System) (time.Time, error) {
 func parseStart(text string) (time.Time, error) {
 	at, err := time.Parse(time.RFC3339, text) // fractions of a second too
 	if err != nil {
-		return at, fmt.Errorf("--start-at %q: it is an instant such as 2027-01-31T12:00:00Z", text)
+		return at, fmt.Errorf("--start-at %q: must be a timestamp such as 2027-01-31T12:00:00Z", text)
 	}
 	return at, nil
 }
@@ -107,6 +107,6 @@ func parseStart(text string) (time.Time, error) {
 // announce says that what is shown is not all.
 func (f *shareFlags) announce(sys *system.System) {
 	if f.of > 1 {
-		output.Row(sys.Stderr, fmt.Sprintf("process 0 of %d: what follows is its part of the load", f.of))
+		output.Row(sys.Stderr, fmt.Sprintf("process 0 of %d: progress shows only this process's part of the load", f.of))
 	}
 }
