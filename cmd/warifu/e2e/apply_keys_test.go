@@ -61,13 +61,13 @@ func TestApplyKeys(t *testing.T) {
 	if len(s.made) != 2 || !s.claims(first.File, "orders") || s.claims(first.File, "mails") {
 		t.Fatalf("not the keys or the rights of the file: %+v", s.made)
 	}
-	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "key intern is not made")
+	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "key intern is skipped")
 	s.warifu("keys", "rotate", first.KeyID, "--tenant", "shop", "--reason", "r").Want(t, exit.OK, "", "")
 	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "")
 	s.apply("tenants: [{name: shop}]", "--prune").Want(t, exit.OK, "no change", "") // no list is not an empty list
-	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "3000", 1), "--prune", "--dry-run").Want(t, exit.OK, "would make 1 change", "+ key shop/lead")
-	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "2998", 1), "--prune", "--dry-run").Want(t, exit.OK, "would make 2 changes", "- key shop/lead")
-	s.apply(strings.Replace(clitest.KeyedTenant, "read, claim, read", "claim", 1), "--dry-run").Want(t, exit.OK, "would make 1 change", "scopes: - -> claim")
+	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "3000", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/lead")
+	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "2998", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 2 changes", "- key shop/lead")
+	s.apply(strings.Replace(clitest.KeyedTenant, "read, claim, read", "claim", 1), "--dry-run").Want(t, exit.OK, "would apply 1 change", "scopes: - -> claim")
 }
 
 // TestApplyPrunesKeys: other rights are another key, the old one goes when that is asked
@@ -77,17 +77,17 @@ func TestApplyPrunesKeys(t *testing.T) {
 	s := newKeyedShop(t)
 	old, other := s.made["workers"], strings.Replace(clitest.KeyedTenant, "orders", "mails", 1)
 	s.makes(other)
-	s.apply(other).Want(t, exit.OK, "no change", old.KeyID+") is not declared so, and works on")
+	s.apply(other).Want(t, exit.OK, "no change", old.KeyID+") does not match the file and is still active")
 	if got := s.apply(other, "--prune"); got.Code == exit.OK || !s.claims(old.File, "orders") {
 		t.Fatalf("revoked without a yes: %+v", got)
 	}
-	s.apply(other, "--prune", "--yes").Want(t, exit.OK, "made 1 change", "- key shop/workers")
+	s.apply(other, "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "- key shop/workers")
 	if s.claims(old.File, "orders") || !s.claims(s.made["workers"].File, "mails") {
 		t.Error("the old key works, or the new one does not")
 	}
 	s.apply("keys: []", "--prune", "--yes").Want(t, exit.Usage, "", "tenant") // not those of the platform
-	s.apply("keys: []", "--prune", "--yes", "--api-key-file", s.made["lead"].File).Want(t, exit.OK, "made 1 change", "this command runs with it")
+	s.apply("keys: []", "--prune", "--yes", "--api-key-file", s.made["lead"].File).Want(t, exit.OK, "applied 1 change", "this command uses it")
 	s.sh("cat "+s.made["lead"].File+" | ./warifu apply -f declared.yaml --prune --yes --reason why --api-key-file /dev/stdin").
-		Want(t, exit.OK, "no change", "this command runs with it")
-	s.apply(other, "--dry-run").Want(t, exit.OK, "would make 1 change", "+ key shop/workers")
+		Want(t, exit.OK, "no change", "this command uses it")
+	s.apply(other, "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/workers")
 }

@@ -37,15 +37,15 @@ func TestBackupAndRestore(t *testing.T) {
 	f.warifu("backup", kept, "--data", data).Want(t, exit.Precondition, "", "in use by another process")
 	p.kill()
 
-	f.warifu("backup", kept, "--data", data).Want(t, exit.OK, "bytes", "")
-	f.warifu("backup", kept, "--data", data).Want(t, exit.Conflict, "", "there already")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.OK, "size", "")
+	f.warifu("backup", kept, "--data", data).Want(t, exit.Conflict, "", "already exists")
 	p = f.dev()
 	once("lost", "second").Want(t, exit.OK, "second", "")
 	p.kill()
 
 	from := []string{"restore", "from", kept, "--data", data, "--reason", "the disk failed"}
 	f.warifu(from...).Want(t, exit.Failed, "", "not empty")
-	f.warifu("restore", "from", f.path("nowhere"), "--data", f.path("new"), "--reason", "r").Want(t, exit.Precondition, "", "not a whole backup")
+	f.warifu("restore", "from", f.path("nowhere"), "--data", f.path("new"), "--reason", "r").Want(t, exit.Precondition, "", "invalid backup")
 	f.warifu("restore", "from", kept, "--data", data).Want(t, exit.Usage, "", "--reason")
 	f.warifu("restore", "from", kept, "--reason", "r").Want(t, exit.Usage, "", "--data")
 	lose(t, f, data)
@@ -153,7 +153,7 @@ func TestOnlineBackup(t *testing.T) {
 		}
 		return n
 	}
-	f.warifu("dev", "--listen", "127.0.0.1:0", "--data", f.path("other"), "--backup-dir", backups).Want(t, exit.Precondition, "", "used by another server")
+	f.warifu("dev", "--listen", "127.0.0.1:0", "--data", f.path("other"), "--backup-dir", backups).Want(t, exit.Precondition, "", "in use by another server")
 	once("before", "first").Want(t, exit.OK, "first", "")
 	working, stop := context.WithCancel(t.Context())
 	var worker sync.WaitGroup
@@ -206,5 +206,5 @@ func TestOnlineBackup(t *testing.T) {
 	if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
 		t.Error("it is there still")
 	}
-	f.warifu("backups", "verify", kept).Want(t, exit.Precondition, "", "not a whole backup")
+	f.warifu("backups", "verify", kept).Want(t, exit.Precondition, "", "invalid backup")
 }

@@ -43,7 +43,7 @@ func TestBootstrapEmbedded(t *testing.T) {
 	}
 	server := f.dev("--data", f.path("data"))
 	got := f.warifu("keys", "bootstrap", "--data", f.path("data"), "--force")
-	got.Want(t, exit.Precondition, "", "stop it, run this again")
+	got.Want(t, exit.Precondition, "", "stop the server")
 	server.kill()
 	store := f.openEmbedded("data")
 	defer store.Close() //nolint:errcheck // it was only read
@@ -85,12 +85,12 @@ func TestBootstrapRefuses(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	for says, args := range map[string][]string{
-		"read or resolve":   {"--scope", "claim"},
-		"1-16":              {"--env", "Live"},
-		"--reason":          {"--reason", ""},
-		"table, json, yaml": {"-o", "xml"},
-		"pebble:DIR":        {"--store", "tape"},
-		"give one of them":  {"--store", "pebble:a", "--data", "b"},
+		"read or resolve":     {"--scope", "claim"},
+		"1-16":                {"--env", "Live"},
+		"--reason":            {"--reason", ""},
+		"table, json or yaml": {"-o", "xml"},
+		"pebble:DIR":          {"--store", "tape"},
+		"set only one":        {"--store", "pebble:a", "--data", "b"},
 	} {
 		f.warifu(append([]string{"keys", "bootstrap"}, args...)...).Want(t, exit.Usage, "", says)
 	}

@@ -41,12 +41,12 @@ func TestServersRefuseEarly(t *testing.T) {
 		{"a bad sealing key", []string{"--seal-key-files", "a=" + a + ",b=" + bad}, "bad.key"},
 		{"a public path with a slash", []string{"--public-path", "/a/"}, "public_path"},
 		{"sign-on without an issuer", []string{"--oidc-client-id", "x"}, "oidc_issuer"},
-		{"sign-on without a console", []string{"--console=false", "--oidc-issuer", "https://i"}, "console, which is off"},
+		{"sign-on without a console", []string{"--console=false", "--oidc-issuer", "https://i"}, "requires console"},
 		{"sign-on without a secret", []string{"--console", "--oidc-issuer", "https://i"}, "oidc_client_secret_file"},
 		{"sign-on of nobody", []string{"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text}, "oidc_group_keys"},
 		{"sign-on from nowhere", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "owners=",
-		}, "is not group=key ID"},
+		}, "is not group=KEY_ID"},
 		{"sign-on without an address", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "a=key",
 		}, "public URL"},

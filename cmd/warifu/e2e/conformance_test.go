@@ -17,13 +17,13 @@ func TestConformanceOnDatabase(t *testing.T) {
 	f := newFolder(t)
 	f.patience *= 3 // it opens a store more than a hundred times
 	url := clitest.Database(t)
-	f.warifu("conformance", "--store", url).Want(t, exit.Schema, "", "make them with --migrate")
+	f.warifu("conformance", "--store", url).Want(t, exit.Schema, "", "pass --migrate")
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
 		t.Fatalf("%d tables were made without --migrate", n)
 	}
 	f.write("store.url", throughPgBouncer(t, clitest.Postgres(t), url)) // package sqlstore runs the suites directly
 	got := f.spawnBuilt("conformance", "--store-file", f.path("store.url"), "--migrate")
-	got.Want(t, 0, "run against postgres://warifu:xxxxx@", "")
+	got.Want(t, 0, "ran against postgres://warifu:xxxxx@", "")
 	got.Want(t, 0, ", postgres 15.", "")
 	got.Want(t, 0, "PASS sql/all ", "")
 	got.WantNoPassword(t)
@@ -100,7 +100,7 @@ func TestConformanceInterrupted(t *testing.T) {
 			t.Errorf("it left %d rows in %s", n, table)
 		}
 	}
-	if !strings.Contains(p.stdout.String(), "run against ") {
+	if !strings.Contains(p.stdout.String(), "ran against ") {
 		t.Errorf("it does not say what it ran against: %s", p.stdout)
 	}
 }

@@ -117,7 +117,7 @@ func TestDevRefusesADamagedKey(t *testing.T) {
 	f := newFolder(t)
 	f.dev().kill()
 	f.write("warifu-data/dev.key", "wf_dev_oops\n")
-	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "holds no API key; delete it")
+	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "no valid API key; delete")
 }
 
 func TestSecondProcessRefuses(t *testing.T) {

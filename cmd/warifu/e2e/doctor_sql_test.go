@@ -66,8 +66,8 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 	found := f.doctor(0, "--store", url)
 	for check, detail := range map[string]string{
 		"connect": "127.0.0.1:", "dialect": "postgres", "version": "15 or newer", "isolation": "read committed",
-		"encoding": "UTF8", "writable": "yes", "schema": "this program knows ", "database clock": "it is the one that counts",
-		"database round trip": "s; a claim takes one or two", "connections": "up to 19 of ", "plans": " statements, none reads more than it is asked for",
+		"encoding": "UTF8", "writable": "yes", "schema": "(latest known: ", "database clock": "use the database's clock",
+		"database round trip": "s; a claim needs one or two", "connections": "needs up to 19;", "plans": " statements checked; none scans",
 	} {
 		if got := found[check]; got.Status != statusOK || !strings.Contains(got.Detail, strings.Replace(detail, "15 or", "15.0 or", 1)) {
 			t.Errorf("%s: %+v, want ok with %q", check, got, detail)
@@ -81,7 +81,7 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 		t.Errorf("by its configuration: %+v", got)
 	}
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
-	wantFinding(t, f.doctor(0, "--store", url), "schema", statusOK, "newer is fine")
+	wantFinding(t, f.doctor(0, "--store", url), "schema", statusOK, "a newer schema is supported")
 }
 
 func TestDoctorOfBadDatabases(t *testing.T) {
@@ -99,13 +99,13 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 		{name: "isolation is pinned", spoil: "ALTER DATABASE DB SET default_transaction_isolation = 'serializable'"},
 		{name: "a timeout of the role's", spoil: "ALTER DATABASE DB SET statement_timeout = '1ms'"},
 		{name: "read-only", spoil: "ALTER DATABASE DB SET default_transaction_read_only = on", check: "writable", detail: "transactions are read-only"},
-		{name: "without its key", spoil: "ALTER TABLE claims DROP CONSTRAINT claims_pkey", check: "plan of get", detail: "reads all of claims"},
-		{name: "without its index", spoil: "DROP INDEX claims_expiry_idx", check: "plan of sweep_scan", detail: "reads all of claims"},
-		{name: "another index in the way", grown: true, spoil: "DROP INDEX claims_expiry_idx; CREATE INDEX claims_wrong ON claims (expires_at)", check: "plan of sweep_scan", detail: "reads much of claims_wrong"},
+		{name: "without its key", spoil: "ALTER TABLE claims DROP CONSTRAINT claims_pkey", check: "plan of get", detail: "scans all of claims"},
+		{name: "without its index", spoil: "DROP INDEX claims_expiry_idx", check: "plan of sweep_scan", detail: "scans all of claims"},
+		{name: "another index in the way", grown: true, spoil: "DROP INDEX claims_expiry_idx; CREATE INDEX claims_wrong ON claims (expires_at)", check: "plan of sweep_scan", detail: "scans a wide range of claims_wrong"},
 		{name: "table gone", spoil: "DROP TABLE claim_results", check: "plan of bodies", detail: "claim_results"},
 		{name: "history changed", spoil: "UPDATE warifu_schema_steps SET sha256 = sha256('')", check: "schema", detail: "has changed since"},
 		{name: "few connections", spoil: "ALTER DATABASE DB CONNECTION LIMIT 17", check: "connections", detail: "lower store_conns"},
-		{name: "other scheme", check: "dialect", scheme: "cockroach", detail: "write postgres://"},
+		{name: "other scheme", check: "dialect", scheme: "cockroach", detail: "use postgres://"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -161,7 +161,7 @@ func TestDoctorOfAnotherEncoding(t *testing.T) {
 	clitest.ExecSQL(t, server.URL(), "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'")
 	url := strings.Replace(clitest.WithPassword(t, server.URL()), "/warifu?", "/latin?", 1)
 	f.warifu("migrate", "up", "--store", url).Want(t, 0, "", "")
-	wantFinding(t, f.doctor(exit.Failed, "--store", url), "encoding", statusFail, "LATIN1: create the database anew WITH ENCODING 'UTF8'")
+	wantFinding(t, f.doctor(exit.Failed, "--store", url), "encoding", statusFail, "LATIN1: recreate the database WITH ENCODING 'UTF8'")
 	f.configure()
 	f.warifu(f.serveArgs("--store", url)...).Want(t, exit.Failed, "", "encoding is not UTF8")
 }
@@ -170,8 +170,8 @@ func TestDoctorWithoutADatabase(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	wantFinding(t, f.doctor(exit.Failed, "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x"), "connect", statusFail, "u:xxxxx@127.0.0.1:1")
-	f.warifu("doctor", "--store", "tape").Want(t, exit.Usage, "", "store: it is pebble:DIR, cockroach://")
-	f.warifu("doctor", "--store", "pebble:a", "--data", "b").Want(t, exit.Usage, "", "give one of them")
+	f.warifu("doctor", "--store", "tape").Want(t, exit.Usage, "", "store: must be pebble:DIR")
+	f.warifu("doctor", "--store", "pebble:a", "--data", "b").Want(t, exit.Usage, "", "set only one")
 }
 
 // TestDoctorOfServerAndStore: with the store in a variable it looks at both.
@@ -208,13 +208,13 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", check, got, detail)
 		}
 	}
-	if got := found["plan of get"]; got.Status != statusFail || !strings.Contains(got.Detail, "not one of CockroachDB's plans") {
+	if got := found["plan of get"]; got.Status != statusFail || !strings.Contains(got.Detail, "not a CockroachDB query plan") {
 		t.Errorf("plan of get: %+v: a text that is no plan was taken for a good one", got)
 	}
 	if got, ok := found["connections"]; ok {
 		t.Errorf("CockroachDB says nothing of connections: %+v", got)
 	}
-	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "write cockroach://")
+	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "use cockroach://")
 	old := clitest.CockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
 	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
 		t.Errorf("version: %+v", got)

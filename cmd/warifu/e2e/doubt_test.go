@@ -96,13 +96,13 @@ func TestWebhookSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	for says, args := range map[string][]string{
-		"webhook_secret_file: is missing": {"--webhook-url", "https://example.com/x"},
-		"webhook_url: is missing":         {"--webhook-allow-hosts", "example.com"},
-		"not https":                       {"--webhook-url", "http://example.com/x", "--webhook-secret-file", good},
-		"others can read":                 {"--webhook-url", "https://example.com/x", "--webhook-secret-file", open},
-		"no such file":                    {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.path("none")},
-		"whsec_":                          {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.write("wrong", "canary")},
-		"no name of a host":               {"--webhook-url", "https://example.com/x", "--webhook-secret-file", good, "--webhook-allow-hosts", "*.example.com"},
+		"webhook_secret_file: is required": {"--webhook-url", "https://example.com/x"},
+		"webhook_url: is required":         {"--webhook-allow-hosts", "example.com"},
+		"must use https":                   {"--webhook-url", "http://example.com/x", "--webhook-secret-file", good},
+		"other users can read":             {"--webhook-url", "https://example.com/x", "--webhook-secret-file", open},
+		"no such file":                     {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.path("none")},
+		"whsec_":                           {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.write("wrong", "canary")},
+		"not a valid host name":            {"--webhook-url", "https://example.com/x", "--webhook-secret-file", good, "--webhook-allow-hosts", "*.example.com"},
 	} {
 		f.warifu(append([]string{"config", "print", "--effective"}, args...)...).Want(t, exit.Usage, "", says)
 	}

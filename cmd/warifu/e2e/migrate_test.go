@@ -23,7 +23,7 @@ func (f *folder) durableDatabase() string {
 
 func (f *folder) migrate(url string) string {
 	f.t.Helper()
-	f.warifu("migrate", "up", "--store", url).Want(f.t, 0, "nothing is missing", "")
+	f.warifu("migrate", "up", "--store", url).Want(f.t, 0, "no migrations are pending", "")
 	return url
 }
 
@@ -58,14 +58,14 @@ func TestMigrate(t *testing.T) {
 	if before.Version != 0 || before.Known < 1 || len(before.Pending) == 0 || before.Newer {
 		t.Fatalf("%+v", before)
 	}
-	f.warifu("migrate", "status").Want(t, exit.Schema, "missing  001.1 (001_claims.postgres.sql)", "")
+	f.warifu("migrate", "status").Want(t, exit.Schema, "pending       001.1 (001_claims.postgres.sql)", "")
 	first := f.warifu("migrate", "up")
-	first.Want(t, 0, "nothing is missing", "")
+	first.Want(t, 0, "no migrations are pending", "")
 	if n := strings.Count(first.Stdout, "applied "); n != len(before.Pending) {
 		t.Errorf("%d steps applied, %d were missing: %s", n, len(before.Pending), first.Stdout)
 	}
 	again := f.warifu("migrate", "up")
-	again.Want(t, 0, "nothing is missing", "")
+	again.Want(t, 0, "no migrations are pending", "")
 	if strings.Contains(again.Stdout, "applied") {
 		t.Errorf("applied twice: %s", again.Stdout)
 	}
@@ -73,12 +73,12 @@ func TestMigrate(t *testing.T) {
 	if after.Version != after.Known || len(after.Pending) != 0 || after.Holder != "" {
 		t.Errorf("%+v", after)
 	}
-	f.warifu("migrate", "print").Want(t, 0, "", "nothing is missing")
+	f.warifu("migrate", "print").Want(t, 0, "", "no migrations are pending")
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	if newer := f.schemaStatus(0); !newer.Newer {
 		t.Errorf("%+v", newer)
 	}
-	f.warifu("migrate", "up").Want(t, 0, "it is newer than this program", "")
+	f.warifu("migrate", "up").Want(t, 0, "newer than this version", "")
 	first.WantNoPassword(t)
 }
 
@@ -113,13 +113,13 @@ func TestMigrateFaults(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	f.warifu("migrate").Want(t, exit.Usage, "", "needs a command")
-	f.warifu("migrate", "up").Want(t, exit.Usage, "", "--store names a database")
-	f.warifu("migrate", "up", "--store", "mysql://u:"+clitest.EscapedPassword+"@h/x").Want(t, exit.Usage, "", "store: it is pebble:DIR, cockroach://")
+	f.warifu("migrate").Want(t, exit.Usage, "", "requires a subcommand")
+	f.warifu("migrate", "up").Want(t, exit.Usage, "", "has no schema to migrate")
+	f.warifu("migrate", "up", "--store", "mysql://u:"+clitest.EscapedPassword+"@h/x").Want(t, exit.Usage, "", "store: must be pebble:DIR")
 	wrong := f.warifu("migrate", "up", "--store", clitest.WithScheme("cockroach", clitest.Database(t)))
-	wrong.Want(t, exit.Failed, "", "the URL says cockroach, the server is postgres")
+	wrong.Want(t, exit.Failed, "", "cockroach, but the server is postgres")
 	wrong.WantNoPassword(t)
 	gone := f.warifu("migrate", "status", "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x")
-	gone.Want(t, exit.Failed, "", "look at postgres://u:xxxxx@127.0.0.1:1/x")
+	gone.Want(t, exit.Failed, "", "inspect postgres://u:xxxxx@127.0.0.1:1/x")
 	gone.WantNoPassword(t)
 }

@@ -31,7 +31,7 @@ func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
 		says       string
 	}{
 		"KeyIsRevoked":  {0, exit.OnceUnrecorded, unrecorded},
-		"SaysLaterThen": {75, exit.OnceLater, "giving the event back failed"},
+		"SaysLaterThen": {75, exit.OnceLater, "releasing the claim failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -63,7 +63,7 @@ func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
 			}
 		})
 		got.Want(t, exit.OnceUnrecorded, "effect", unrecorded)
-		got.Want(t, exit.OnceUnrecorded, "effect", "another result")
+		got.Want(t, exit.OnceUnrecorded, "effect", "different result")
 	})
 }
 

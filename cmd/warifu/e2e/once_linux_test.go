@@ -178,7 +178,7 @@ func TestOnceLosesItsLease(t *testing.T) {
 	if f.read("signal") != "TERM\n" {
 		t.Error("the step was not stopped by SIGTERM")
 	}
-	if said := p.stderr.String(); !strings.Contains(said, "the lease is lost") {
+	if said := p.stderr.String(); !strings.Contains(said, "lease lost") {
 		t.Errorf("it said %q", said)
 	}
 	if alive.beats() || p.stdout.String() != "up\n" {

@@ -85,7 +85,7 @@ func TestOnceStoresPartOfMuch(t *testing.T) {
 		t.Fatalf("first: code %d, %d bytes, stderr %q", first.Code, len(first.Stdout), first.Stderr)
 	}
 	again := f.once("e", nil, script)
-	again.Want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not kept")
+	again.Want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not stored")
 	if len(again.Stdout) != captureBytesMax {
 		t.Fatalf("replayed %d bytes, want %d", len(again.Stdout), captureBytesMax)
 	}
@@ -115,8 +115,8 @@ func TestOnceWithoutAnAnswer(t *testing.T) {
 		code   int
 		says   string
 	}{
-		{"kill -9 $$", 137, "the command was ended by a signal"},
-		{"sh -c 'kill -9 $$'; exit", 137, "exit code 137 that signal 9 (killed) ended what it ran"},
+		{"kill -9 $$", 137, "the command was terminated by a signal"},
+		{"sh -c 'kill -9 $$'; exit", 137, "code 137, which means that signal 9 (killed)"},
 		{"exit 129", 129, "signal 1 (hangup)"},
 		{"exit 192", 192, "signal 64"},
 	} {
@@ -206,8 +206,8 @@ func TestOnceRefuses(t *testing.T) {
 	t.Parallel()
 	f, _ := onceFolder(t)
 	f.once("e", []string{"--digest", "sha256/v1:00ff"}, "echo done").Want(t, 0, "done\n", "")
-	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").Want(t, exit.OnceRefused, "", "other content")
-	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").Want(t, exit.OnceRefused, "", "older than what is remembered")
+	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").Want(t, exit.OnceRefused, "", "different content")
+	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").Want(t, exit.OnceRefused, "", "too old to deduplicate")
 	f.wantRuns(1)
 }
 
@@ -227,7 +227,7 @@ func TestOnceOfAnotherKind(t *testing.T) {
 		if got := server.call("Claim", recorded); got.Decision != "DECISION_GRANTED" {
 			t.Fatalf("record: %+v", got)
 		}
-		f.once(event, nil, "echo never").Want(t, exit.OnceRefused, "", "completed by something else")
+		f.once(event, nil, "echo never").Want(t, exit.OnceRefused, "", "completed by a client other than")
 	}
 	f.wantRuns(0)
 }
@@ -242,8 +242,8 @@ func TestOnceItselfFails(t *testing.T) {
 		code int
 		says string
 	}{
-		{[]string{"--event-id", "e", "--", "true"}, exit.OnceBroken, "--consumer is missing"},
-		{[]string{"--consumer", "c", "--", "true"}, exit.OnceBroken, "--event-id is missing"},
+		{[]string{"--event-id", "e", "--", "true"}, exit.OnceBroken, "--consumer is required"},
+		{[]string{"--consumer", "c", "--", "true"}, exit.OnceBroken, "--event-id is required"},
 		{[]string{"--consumer", "c", "--event-id", "e"}, exit.OnceBroken, "no command"},
 		{[]string{"--consumers", "c", "--", "true"}, exit.OnceBroken, "unknown flag"},
 		{[]string{"--consumer", "c", "--event-id", "e", "--digest", "x", "--", "true"}, exit.OnceBroken, "SCHEME:HEX"},
@@ -259,7 +259,7 @@ func TestOnceItselfFails(t *testing.T) {
 		f.warifu(append([]string{"once"}, c.args...)...).Want(t, c.code, "", c.says)
 	}
 	// Nothing was claimed for any of them.
-	f.warifu("claims", "get", "c", "e").Want(t, exit.NotFound, "", "nothing is stored")
+	f.warifu("claims", "get", "c", "e").Want(t, exit.NotFound, "", "no claim found")
 }
 
 // TestOnceCannotStart: a file that cannot be executed after all has done

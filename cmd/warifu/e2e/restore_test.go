@@ -29,12 +29,12 @@ func TestRestoreCommands(t *testing.T) {
 	if got := claim(known, time.Time{}); got != "DECISION_GRANTED" {
 		t.Fatal(got)
 	}
-	restore("status").Want(t, exit.OK, "", "no restore was marked")
-	restore("accept", "--reason", "r", "--yes").Want(t, exit.OK, "", "no restore was marked")
+	restore("status").Want(t, exit.OK, "", "no restore has been marked")
+	restore("accept", "--reason", "r", "--yes").Want(t, exit.OK, "", "no restore has been marked")
 	restore("mark", "--at", "yesterday", "--reason", "r").Want(t, exit.Usage, "", "--at")
 	restore("mark", "--reason", "r").Want(t, exit.Declined, "", "REASON_RESTORED")
 	restore("mark", "--reason", "r", "--dry-run").Want(t, exit.OK, "OPEN", "nothing was changed")
-	restore("status").Want(t, exit.OK, "", "no restore was marked")
+	restore("status").Want(t, exit.OK, "", "no restore has been marked")
 	restore("mark", "--restored-to", "1h", "--reason", "the disk broke", "--yes").Want(t, exit.OK, "the disk broke", "TOO_OLD")
 	server.kill()
 	server = f.dev()

@@ -79,10 +79,10 @@ func TestRewrapEmbedded(t *testing.T) {
 	p := f.dev(f.kekFlag("old")...)
 	p.completeOne()
 	busy := f.rewrap(append(f.kekFlag("new", "old"), append(place, "--reason", "r")...)...)
-	busy.Want(t, exit.Precondition, "", "stop it, run this again")
+	busy.Want(t, exit.Precondition, "", "stop the server")
 	p.kill()
 	// A key that is missing: nothing is wrapped, and that is said.
-	f.rewrap(append(f.kekFlag("new"), append(place, "--reason", "r")...)...).Want(t, exit.Usage, "data keys                 0", `seal_key_files has to name "old", too`)
+	f.rewrap(append(f.kekFlag("new"), append(place, "--reason", "r")...)...).Want(t, exit.Usage, "data keys              0", `add key "old" to seal_key_files`)
 	f.wantRewrapped(place, 1)
 	f.wantRewrapped(place, 0)
 	f.dev(f.kekFlag("new")...).wantReplay(2)
@@ -148,7 +148,7 @@ func TestRewrapRefuses(t *testing.T) {
 		"1-1024 bytes":            {exit.Usage, append([]string{"--reason", strings.Repeat("x", 1025)}, keys...)},
 		"seal_key_files is empty": {exit.Usage, []string{"--reason", "r"}},
 		"two keys have the ID":    {exit.Usage, append([]string{"--reason", "r"}, f.kekFlag("new", "new")...)},
-		"table, json, yaml":       {exit.Usage, append([]string{"--reason", "r", "-o", "xml"}, keys...)},
+		"table, json or yaml":     {exit.Usage, append([]string{"--reason", "r", "-o", "xml"}, keys...)},
 		"there is no store in":    {exit.Precondition, append([]string{"--reason", "r"}, keys...)},
 	} {
 		f.rewrap(append(c.args, place...)...).Want(t, c.code, "", says)

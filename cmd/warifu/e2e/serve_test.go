@@ -154,7 +154,7 @@ func TestServeEndsLongPolls(t *testing.T) {
 	if got := <-waited; got.Decision != "DECISION_IN_PROGRESS" && got.Code != "unavailable" {
 		t.Errorf("the waiting call was answered %+v", got)
 	}
-	if strings.Contains(p.stderr.String(), "cut off") {
+	if strings.Contains(p.stderr.String(), "shutdown timed out") {
 		t.Errorf("calls were cut off: %s", p.stderr)
 	}
 }

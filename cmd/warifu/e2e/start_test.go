@@ -24,13 +24,13 @@ func TestStartRefusesBeforeItOpens(t *testing.T) {
 		says string
 	}{
 		{"no page token key", []string{"--page-token-key-file", "none.key"}, "page_token_key_file: "},
-		{"a short page token key", []string{"--page-token-key-file", short}, "page_token_key_file: " + short + " has 15 bytes; a key has 16 or more"},
+		{"a short page token key", []string{"--page-token-key-file", short}, "page_token_key_file: " + short + " has 15 bytes; the key needs at least 16"},
 		{"no hash key", []string{"--log-hash-key-file", "none.key"}, "log_hash_key_file: "},
 		{"a short hash key", []string{"--log-hash-key-file", short}, "log_hash_key_file: " + short + " has 15 bytes"},
 		{"open to the network", []string{"--listen", "0.0.0.0:0"}, "--insecure-listen"},
 		{"no certificate", []string{"--tls-cert-file", "none.pem", "--tls-key-file", "none.pem"}, "none.pem"},
 		{"no sealing key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
-		{"a short age", []string{"--directory-max-age", "9s"}, "directory_max_age: 9s is neither 0s nor at least 10s"},
+		{"a short age", []string{"--directory-max-age", "9s"}, "directory_max_age: must be 0 or at least 10s, not 9s"},
 	} {
 		for _, command := range commands {
 			got := f.warifu(append(command, c.args...)...)

@@ -25,14 +25,14 @@ func TestServeRefusesAnOldSchema(t *testing.T) {
 	key := f.configure()
 	url := clitest.Database(t)
 	got := f.spawn(f.serveArgs(few("--store", url)...)...)
-	got.Want(t, exit.Schema, "", "run `warifu migrate up`; here that is: ")
+	got.Want(t, exit.Schema, "", "for this store, run: ")
 	got.Want(t, exit.Schema, "", "warifu migrate up --store 'postgres://warifu:xxxxx@")
 	got.WantNoPassword(t)
 	f.warifu("dev", "--listen", "127.0.0.1:0", "--store", url).Want(t, exit.Schema, "", "migrate up --store")
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"); n != 0 {
 		t.Fatalf("a server made %d tables", n)
 	}
-	f.warifu("migrate", "up", "--store", url).Want(t, 0, "nothing is missing", "")
+	f.warifu("migrate", "up", "--store", url).Want(t, 0, "no migrations are pending", "")
 	p := f.serveAgain(key, few("--store", url)...)
 	if got := p.call("Claim", claimOf("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Errorf("%+v", got)
@@ -160,7 +160,7 @@ func TestServeOnTheWrongDatabase(t *testing.T) {
 	f := newFolder(t)
 	f.configure()
 	got := f.warifu(f.serveArgs("--store", clitest.WithScheme("cockroach", clitest.Database(t)))...)
-	got.Want(t, got.Code, "", "the URL says cockroach, the server is postgres")
+	got.Want(t, got.Code, "", "cockroach, but the server is postgres")
 	if got.Code == 0 {
 		t.Error("it served")
 	}

@@ -46,7 +46,7 @@ func TestSweepLife(t *testing.T) {
 		return len(left) == 0
 	})
 	sweep("status").Want(t, exit.OK, "SWEEP_STATE_", "")
-	sweep("resume", "--reason", "again").Want(t, exit.OK, "", "sweeps are not paused")
+	sweep("resume", "--reason", "again").Want(t, exit.OK, "", "the sweep is not paused")
 	f.warifu("sweep", "status", "--url", server.url, "--api-key-file", team).Want(t, exit.Denied, "", "")
 }
 
@@ -66,15 +66,15 @@ func TestApplyRetentionCommand(t *testing.T) {
 		server.call("Claim", claimOf("demo", attempt(n), n+1))
 	}
 	put("1h")
-	run("apply-retention", "demo", "--dry-run").Want(t, exit.OK, "kept less long  2", "nothing was changed")
-	run("apply-retention", "demo", "--reason", "r").Want(t, exit.Declined, "", "2 less long")
+	run("apply-retention", "demo", "--dry-run").Want(t, exit.OK, "expire sooner  2", "nothing was changed")
+	run("apply-retention", "demo", "--reason", "r").Want(t, exit.Declined, "", "2 sooner")
 	run("apply-retention", "demo", "--status").Want(t, exit.NotFound, "", "")
 	run("apply-retention", "demo", "--reason", "r", "--expected-version", "1", "--yes").Want(t, exit.Conflict, "", "")
 	run("apply-retention", "demo", "--reason", "r", "--yes").Want(t, exit.OK, "PENDING", "")
-	run("apply-retention", "demo", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "is at it already")
+	run("apply-retention", "demo", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "is already applying retention")
 	run("apply-retention", "demo", "--pause", "--reason", "r").Want(t, exit.OK, "PENDING, paused", "")
 	run("apply-retention", "demo", "--cancel", "--reason", "r", "-o", "yaml").Want(t, exit.OK, "JOB_STATE_CANCELLED", "")
-	run("apply-retention", "demo", "--resume", "--reason", "r").Want(t, exit.Precondition, "", "has ended")
+	run("apply-retention", "demo", "--resume", "--reason", "r").Want(t, exit.Precondition, "", "has already finished")
 	put("2d")
 	run("apply-retention", "demo", "--dry-run", "-o", "json").Want(t, exit.OK, `"longer": "2"`, "nothing was changed")
 }

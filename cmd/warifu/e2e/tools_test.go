@@ -95,7 +95,7 @@ func TestClientExitCodes(t *testing.T) {
 	f, server := onceFolder(t)
 	f.write("wrong.key", f.wrongKey())
 	f.warifu("claims", "list", "--api-key-file", f.path("wrong.key")).Want(t, exit.Denied, "", "")
-	f.warifu("claims", "get", "c", "never").Want(t, exit.NotFound, "", "nothing is stored")
+	f.warifu("claims", "get", "c", "never").Want(t, exit.NotFound, "", "no claim found")
 	server.kill()
 	f.warifu("claims", "list").Want(t, exit.Unavailable, "", server.url)
 }
@@ -130,7 +130,7 @@ func TestDoctor(t *testing.T) {
 	f.warifu("doctor", "--data", f.path("warifu-data")).Want(t, 0, "held: a server is running", "")
 	f.write("wrong.key", f.wrongKey())
 	f.warifu("doctor", "--api-key-file", f.path("wrong.key")).Want(t, exit.Failed, "fail  api key", "")
-	f.warifu("doctor", "--api-key-file", f.path(operatorKeyFile)).Want(t, 0, "accepted; it may not claim", "")
+	f.warifu("doctor", "--api-key-file", f.path(operatorKeyFile)).Want(t, 0, "accepted, but not permitted to claim", "")
 	server.kill()
 	f.warifu("doctor").Want(t, exit.Failed, "fail  server", "")
 	f.warifu("doctor", "--live").Want(t, exit.Unavailable, "", "")
