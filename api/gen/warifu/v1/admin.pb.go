@@ -4,12 +4,11 @@
 // 	protoc        (unknown)
 // source: warifu/v1/admin.proto
 
-// The administration of one tenant: what a team does with its own part of an
-// installation.
+// The tenant administration API manages one tenant's claims, consumers and API keys.
 //
-// A credential of a tenant acts for that tenant. One of the platform (scope
-// admin:platform) names the tenant that it acts for in `tenant`; for all others
-// a tenant that is not their own does not exist.
+// A tenant's API key acts for that tenant, and every other tenant is reported as not
+// found. A platform admin key belongs to no tenant, so it names the tenant to act for
+// in the `tenant` field.
 
 package warifuv1
 
@@ -30,14 +29,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Resolution is what an operator decides about a claim.
+// Resolution is an operator's decision about a claim.
 type Resolution int32
 
 const (
 	Resolution_RESOLUTION_UNSPECIFIED Resolution = 0
-	// The effect happened: duplicates are answered with the result given here.
+	// The side effect happened. Duplicates receive the completion given in the request.
 	Resolution_RESOLUTION_COMPLETE Resolution = 1
-	// It did not happen, or may happen again: the next claim is granted.
+	// The side effect did not happen or is safe to repeat. The next claim is granted.
 	Resolution_RESOLUTION_RETRY Resolution = 2
 )
 
@@ -82,7 +81,7 @@ func (Resolution) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
-// BulkAction is what ResolveClaims does to each claim.
+// BulkAction is the action that ResolveClaims applies to each matching claim.
 type BulkAction int32
 
 const (
@@ -187,18 +186,19 @@ func (FindingState) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
-// Change is what every change of an administrator says about itself.
+// Change holds the options that administrative writes have in common.
 type Change struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why, for the audit log: 1-1024 bytes.
+	// Required. The reason for the change, recorded in the audit log. 1-1024 bytes.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// A UUID, the same when the call is sent again: the change is made once. The
-	// server makes one when empty, and then a lost reply has to be looked up.
+	// A UUID that makes the call idempotent: a retry with the same ID and request applies
+	// the change only once. If empty, the server generates an ID, and after a lost response
+	// you must check whether the change was applied.
 	ChangeId string `protobuf:"bytes,2,opt,name=change_id,json=changeId,proto3" json:"change_id,omitempty"`
-	// Says what would happen and changes nothing.
+	// If true, the server reports what would happen and changes nothing.
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// The version that was looked at; 0 where there must be none yet. The call
-	// changes nothing when the version is another one.
+	// The version that you last read, or 0 if the object must not exist yet. If the current
+	// version differs, the call fails and changes nothing.
 	ExpectedVersion int64 `protobuf:"varint,4,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -262,18 +262,18 @@ func (x *Change) GetExpectedVersion() int64 {
 	return 0
 }
 
-// Consequence is what a change means for what is stored.
+// Consequence describes how a change affects stored records.
 type Consequence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Records that are kept, counted at counted_at.
+	// The number of retained records as of counted_at.
 	RetainedKeys int64 `protobuf:"varint,1,opt,name=retained_keys,json=retainedKeys,proto3" json:"retained_keys,omitempty"`
-	// Among them: attempts that work right now.
+	// How many of those records have an unexpired lease.
 	LiveLeases int64 `protobuf:"varint,2,opt,name=live_leases,json=liveLeases,proto3" json:"live_leases,omitempty"`
-	// Among them: claims that wait for an operator.
+	// How many of those records are in doubt.
 	InDoubt int64 `protobuf:"varint,3,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
-	// Absent when nothing was counted yet.
+	// When the records were counted. Absent before the first usage scan.
 	CountedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=counted_at,json=countedAt,proto3" json:"counted_at,omitempty"`
-	// Sentences for people.
+	// Human-readable explanations of the effects.
 	Notes         []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -346,23 +346,23 @@ func (x *Consequence) GetNotes() []string {
 
 type ListClaimsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only this consumer; all of the tenant's when empty.
+	// Filters by consumer. If empty, all of the tenant's consumers are included.
 	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// Only event IDs that begin so; needs consumer.
+	// Filters by event ID prefix. Requires consumer.
 	EventIdPrefix string `protobuf:"bytes,2,opt,name=event_id_prefix,json=eventIdPrefix,proto3" json:"event_id_prefix,omitempty"`
-	// Only these states; all when empty.
+	// Filters by state. If empty, all states are included.
 	States []State `protobuf:"varint,3,rep,packed,name=states,proto3,enum=warifu.v1.State" json:"states,omitempty"`
-	// 1-500; 50 when 0.
+	// 1-500. Defaults to 50.
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// From the reply before, for the same filter.
+	// The next_page_token of the previous response. The filter must be the same.
 	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// For credentials of the platform.
+	// The tenant to act for. Required with a platform admin key.
 	Tenant string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only claims that were first made at least so long ago.
+	// Includes only events that were first claimed at least this long ago.
 	AgeMin *durationpb.Duration `protobuf:"bytes,7,opt,name=age_min,json=ageMin,proto3" json:"age_min,omitempty"`
-	// Only completed claims with one of these outcomes; all claims when empty.
+	// If set, includes only completed claims with one of these outcomes.
 	Outcomes []Outcome `protobuf:"varint,8,rep,packed,name=outcomes,proto3,enum=warifu.v1.Outcome" json:"outcomes,omitempty"`
-	// Only claims with at least so many attempts; all when 0.
+	// Includes only claims with at least this many attempts.
 	AttemptsMin   uint32 `protobuf:"varint,9,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -463,7 +463,8 @@ func (x *ListClaimsRequest) GetAttemptsMin() uint32 {
 
 type ListClaimsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Fewer than page_size, or none, where what is looked for is rare: that is not the end.
+	// If matches are rare, a page can be short or empty without being the last one.
+	// Continue until next_page_token is empty.
 	Claims []*ClaimRecord `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -521,12 +522,13 @@ type ResolveClaimRequest struct {
 	Consumer   string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId    string                 `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	Resolution Resolution             `protobuf:"varint,4,opt,name=resolution,proto3,enum=warifu.v1.Resolution" json:"resolution,omitempty"`
-	// With COMPLETE.
+	// Set only with COMPLETE.
 	Completion *Completion `protobuf:"bytes,5,opt,name=completion,proto3" json:"completion,omitempty"`
-	// What was looked at; the call changes nothing when it has moved on.
+	// Set expected_fence and expected_state to the values that you last read. If either
+	// has changed since, the call fails and changes nothing.
 	ExpectedFence int64 `protobuf:"varint,6,opt,name=expected_fence,json=expectedFence,proto3" json:"expected_fence,omitempty"`
 	ExpectedState State `protobuf:"varint,7,opt,name=expected_state,json=expectedState,proto3,enum=warifu.v1.State" json:"expected_state,omitempty"`
-	// 1-1024 bytes, for the audit log.
+	// Required. The reason, recorded in the audit log. 1-1024 bytes.
 	Reason        string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -792,15 +794,15 @@ func (x *ForgetClaimResponse) GetRecord() *ClaimRecord {
 
 type AssignClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which tenant; only for credentials of the platform.
+	// The tenant to act for. Required with a platform admin key.
 	Tenant   string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// The claim as it was looked at: one that has moved on is not assigned.
+	// The fencing token that you last read. If the claim has changed since, the call fails.
 	ExpectedFence int64 `protobuf:"varint,4,opt,name=expected_fence,json=expectedFence,proto3" json:"expected_fence,omitempty"`
-	// 1-128 bytes, as people call them; "": nobody any more.
+	// The assignee's name, at most 128 bytes. An empty value removes the assignment.
 	Assignee string `protobuf:"bytes,5,opt,name=assignee,proto3" json:"assignee,omitempty"`
-	// 1-1024 bytes: why, for the audit log.
+	// Required. The reason, recorded in the audit log. 1-1024 bytes.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -916,7 +918,7 @@ func (*AssignClaimResponse) Descriptor() ([]byte, []int) {
 
 type ListAssignmentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which tenant; only for credentials of the platform.
+	// The tenant to act for. Required with a platform admin key.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -961,8 +963,8 @@ func (x *ListAssignmentsRequest) GetTenant() string {
 
 type ListAssignmentsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 1,000. Claims that were decided otherwise since may be among them:
-	// those have another fence or state.
+	// At most 1,000 assignments. The list can include claims that are no longer in doubt.
+	// Those claims now have a different fencing token or state.
 	Assignments   []*Assignment `protobuf:"bytes,1,rep,name=assignments,proto3" json:"assignments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1005,12 +1007,12 @@ func (x *ListAssignmentsResponse) GetAssignments() []*Assignment {
 	return nil
 }
 
-// Assignment says who looks after a claim in doubt.
+// Assignment records who is investigating an in-doubt claim.
 type Assignment struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// Of the grant that is in doubt: an assignment is for no later one.
+	// The fencing token of the in-doubt grant. The assignment does not apply to later grants.
 	Fence         int64                  `protobuf:"varint,3,opt,name=fence,proto3" json:"fence,omitempty"`
 	Assignee      string                 `protobuf:"bytes,4,opt,name=assignee,proto3" json:"assignee,omitempty"`
 	AssignedTime  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=assigned_time,json=assignedTime,proto3" json:"assigned_time,omitempty"`
@@ -1088,18 +1090,18 @@ type ResolveClaimsRequest struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer      string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventIdPrefix string                 `protobuf:"bytes,3,opt,name=event_id_prefix,json=eventIdPrefix,proto3" json:"event_id_prefix,omitempty"`
-	// Required: only claims in these states.
+	// Required. Only claims in these states are changed.
 	States []State              `protobuf:"varint,4,rep,packed,name=states,proto3,enum=warifu.v1.State" json:"states,omitempty"`
 	AgeMin *durationpb.Duration `protobuf:"bytes,5,opt,name=age_min,json=ageMin,proto3" json:"age_min,omitempty"`
 	Action BulkAction           `protobuf:"varint,6,opt,name=action,proto3,enum=warifu.v1.BulkAction" json:"action,omitempty"`
-	// With COMPLETE: the same for all of them.
+	// With COMPLETE, the completion to store for every matching claim.
 	Completion *Completion `protobuf:"bytes,7,opt,name=completion,proto3" json:"completion,omitempty"`
 	Reason     string      `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Counts what matches and changes nothing.
+	// If true, the server counts the matching claims and changes nothing.
 	DryRun bool `protobuf:"varint,9,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// From the reply before, for the same filter and action.
+	// The next_page_token of the previous response. The filter and action must be the same.
 	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// As in ListClaimsRequest.
+	// The outcomes and attempts_min filters work as in ListClaimsRequest.
 	Outcomes      []Outcome `protobuf:"varint,11,rep,packed,name=outcomes,proto3,enum=warifu.v1.Outcome" json:"outcomes,omitempty"`
 	AttemptsMin   uint32    `protobuf:"varint,12,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1222,12 +1224,13 @@ func (x *ResolveClaimsRequest) GetAttemptsMin() uint32 {
 
 type ResolveClaimsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Claims of this page that match.
+	// The number of matching claims on this page.
 	Matched uint32 `protobuf:"varint,1,opt,name=matched,proto3" json:"matched,omitempty"`
 	Changed uint32 `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Claims that changed between the look and the write: look again.
+	// The number of claims that were skipped because they changed during the call. List
+	// them again to see their current state.
 	MovedOn uint32 `protobuf:"varint,3,opt,name=moved_on,json=movedOn,proto3" json:"moved_on,omitempty"`
-	// Not empty: more may match; send the request again with it.
+	// If not empty, more claims may match. Repeat the request with this token.
 	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1300,7 +1303,7 @@ type Consumer struct {
 	Version   int64                  `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
-	// As GetPolicy gives it to clients.
+	// The policy version that GetPolicy returns to clients.
 	PolicyVersion string `protobuf:"bytes,7,opt,name=policy_version,json=policyVersion,proto3" json:"policy_version,omitempty"`
 	// Sorted. See PutConsumerRequest.
 	Labels        []string `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
@@ -1394,31 +1397,47 @@ func (x *Consumer) GetLabels() []string {
 	return nil
 }
 
-// ConsumerPolicy is what is declared. Zero values are defaults; GetPolicy shows
-// what they come to.
+// ConsumerPolicy is a consumer's declared policy. A zero value selects the default.
+// GetPolicy returns the effective values.
 type ConsumerPolicy struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	OnLeaseLoss   OnLeaseLoss            `protobuf:"varint,1,opt,name=on_lease_loss,json=onLeaseLoss,proto3,enum=warifu.v1.OnLeaseLoss" json:"on_lease_loss,omitempty"`       // REGRANT
-	OnUnavailable OnUnavailable          `protobuf:"varint,2,opt,name=on_unavailable,json=onUnavailable,proto3,enum=warifu.v1.OnUnavailable" json:"on_unavailable,omitempty"` // FAIL_CLOSED
-	// Accepts HOLD together with FAIL_OPEN, which contradict each other.
-	AcceptHoldFailOpen bool                 `protobuf:"varint,3,opt,name=accept_hold_fail_open,json=acceptHoldFailOpen,proto3" json:"accept_hold_fail_open,omitempty"`
-	RedeliveryWindow   *durationpb.Duration `protobuf:"bytes,4,opt,name=redelivery_window,json=redeliveryWindow,proto3" json:"redelivery_window,omitempty"` // 1 s-400 d, 24 h
-	Retention          *durationpb.Duration `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`                                       // at least the window, twice it
-	LeaseDefault       *durationpb.Duration `protobuf:"bytes,6,opt,name=lease_default,json=leaseDefault,proto3" json:"lease_default,omitempty"`             // 1 s-lease_max, 30 s
-	LeaseMax           *durationpb.Duration `protobuf:"bytes,7,opt,name=lease_max,json=leaseMax,proto3" json:"lease_max,omitempty"`                         // 1 s-24 h, 24 h
-	HoldMax            *durationpb.Duration `protobuf:"bytes,8,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`                            // at least lease_max, 24 h
-	AttemptsMax        uint32               `protobuf:"varint,9,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`               // 0: no cap
-	ResultBytesMax     uint32               `protobuf:"varint,10,opt,name=result_bytes_max,json=resultBytesMax,proto3" json:"result_bytes_max,omitempty"`   // 0-512 KiB, 256 KiB
-	DigestRequired     bool                 `protobuf:"varint,11,opt,name=digest_required,json=digestRequired,proto3" json:"digest_required,omitempty"`
-	// Digests that share no scheme agree. Otherwise they are a mismatch.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Defaults to REGRANT.
+	OnLeaseLoss OnLeaseLoss `protobuf:"varint,1,opt,name=on_lease_loss,json=onLeaseLoss,proto3,enum=warifu.v1.OnLeaseLoss" json:"on_lease_loss,omitempty"`
+	// Defaults to FAIL_CLOSED.
+	OnUnavailable OnUnavailable `protobuf:"varint,2,opt,name=on_unavailable,json=onUnavailable,proto3,enum=warifu.v1.OnUnavailable" json:"on_unavailable,omitempty"`
+	// Allows HOLD together with FAIL_OPEN. The combination is otherwise rejected, because
+	// HOLD prevents repeated runs and FAIL_OPEN permits them.
+	AcceptHoldFailOpen bool `protobuf:"varint,3,opt,name=accept_hold_fail_open,json=acceptHoldFailOpen,proto3" json:"accept_hold_fail_open,omitempty"`
+	// How long after the first delivery a duplicate can arrive: 1 s to 400 d. Defaults to 24 h.
+	RedeliveryWindow *durationpb.Duration `protobuf:"bytes,4,opt,name=redelivery_window,json=redeliveryWindow,proto3" json:"redelivery_window,omitempty"`
+	// How long records are retained. It must be at least redelivery_window, and defaults to
+	// twice that.
+	Retention *durationpb.Duration `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
+	// The lease for claims that specify none: 1 s to lease_max. Defaults to 30 s.
+	LeaseDefault *durationpb.Duration `protobuf:"bytes,6,opt,name=lease_default,json=leaseDefault,proto3" json:"lease_default,omitempty"`
+	// The longest lease that a client may request: 1 s to 24 h. Defaults to 24 h.
+	LeaseMax *durationpb.Duration `protobuf:"bytes,7,opt,name=lease_max,json=leaseMax,proto3" json:"lease_max,omitempty"`
+	// How long one attempt may hold an event, including renewals. It must be at least
+	// lease_max. Defaults to 24 h.
+	HoldMax *durationpb.Duration `protobuf:"bytes,8,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
+	// After this many attempts, an expired lease puts the event in doubt instead of allowing
+	// another grant. 0 means unlimited.
+	AttemptsMax uint32 `protobuf:"varint,9,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
+	// The maximum result size, up to 512 KiB. Defaults to 256 KiB.
+	ResultBytesMax uint32 `protobuf:"varint,10,opt,name=result_bytes_max,json=resultBytesMax,proto3" json:"result_bytes_max,omitempty"`
+	// If true, claims without a digest are rejected as invalid.
+	DigestRequired bool `protobuf:"varint,11,opt,name=digest_required,json=digestRequired,proto3" json:"digest_required,omitempty"`
+	// If true, two sets of digests with no scheme in common count as a match. If false,
+	// they count as a mismatch.
 	AcceptNoCommonScheme bool `protobuf:"varint,12,opt,name=accept_no_common_scheme,json=acceptNoCommonScheme,proto3" json:"accept_no_common_scheme,omitempty"`
-	// While duplicates of a completed event come, it is remembered for its
-	// retention from the last of them, to within a sixteenth of it. Otherwise it
-	// is forgotten one retention after its first claim, however often it comes.
-	Sliding  bool     `protobuf:"varint,13,opt,name=sliding,proto3" json:"sliding,omitempty"`
-	OnTooOld OnTooOld `protobuf:"varint,14,opt,name=on_too_old,json=onTooOld,proto3,enum=warifu.v1.OnTooOld" json:"on_too_old,omitempty"` // REFUSE
-	// Claims without event_time are invalid. Without one an event that was
-	// forgotten is new.
+	// If true, each duplicate of a completed event restarts its retention period. The
+	// expiry is accurate to one sixteenth of the retention. If false, the record expires
+	// one retention period after the first claim, however many duplicates arrive.
+	Sliding bool `protobuf:"varint,13,opt,name=sliding,proto3" json:"sliding,omitempty"`
+	// Defaults to REFUSE.
+	OnTooOld OnTooOld `protobuf:"varint,14,opt,name=on_too_old,json=onTooOld,proto3,enum=warifu.v1.OnTooOld" json:"on_too_old,omitempty"`
+	// If true, claims without event_time are rejected as invalid. Without an event_time, an
+	// event whose record has expired is treated as new.
 	EventTimeRequired bool `protobuf:"varint,15,opt,name=event_time_required,json=eventTimeRequired,proto3" json:"event_time_required,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1566,9 +1585,9 @@ type PutConsumerRequest struct {
 	Policy *ConsumerPolicy        `protobuf:"bytes,3,opt,name=policy,proto3" json:"policy,omitempty"`
 	Note   string                 `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	Change *Change                `protobuf:"bytes,5,opt,name=change,proto3" json:"change,omitempty"`
-	// What programs may know of the consumer: "loadtest" says that it may be
-	// loaded for a test. No decision depends on them. Up to 16, none twice, in any
-	// order, each 1-63 characters of [a-z0-9._-] that begin with one of [a-z0-9].
+	// Labels for tools to read. For example, "loadtest" allows load tests on this consumer.
+	// Labels never affect decisions. Up to 16 distinct labels, in any order. Each is 1-63
+	// characters of [a-z0-9._-] and starts with a letter or digit.
 	Labels        []string `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1918,7 +1937,7 @@ type DeleteConsumerRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// expected_version is required: look first.
+	// Requires expected_version, which GetConsumer returns.
 	Change        *Change `protobuf:"bytes,3,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2023,13 +2042,13 @@ func (x *DeleteConsumerResponse) GetConsequence() *Consequence {
 type Key struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// claim, read, resolve, admin:tenant, admin:platform.
+	// One or more of claim, read, resolve, admin:tenant and admin:platform.
 	Scopes []string `protobuf:"bytes,2,rep,name=scopes,proto3" json:"scopes,omitempty"`
-	// Only consumers whose names begin so.
+	// If set, the key can access only consumers whose names start with this prefix.
 	ConsumerPrefix string                 `protobuf:"bytes,3,opt,name=consumer_prefix,json=consumerPrefix,proto3" json:"consumer_prefix,omitempty"`
 	ExpiresAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	RevokedAt      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked_at,json=revokedAt,proto3" json:"revoked_at,omitempty"`
-	// To about a minute.
+	// Accurate to about a minute.
 	LastUsedAt    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_used_at,json=lastUsedAt,proto3" json:"last_used_at,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Note          string                 `protobuf:"bytes,8,opt,name=note,proto3" json:"note,omitempty"`
@@ -2133,15 +2152,16 @@ func (x *Key) GetVersion() int64 {
 
 type CreateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty with a credential of the platform: a key of the platform.
+	// The tenant that owns the new key. A platform admin key can leave this empty to create
+	// another key that belongs to no tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Required.
 	Scopes         []string               `protobuf:"bytes,2,rep,name=scopes,proto3" json:"scopes,omitempty"`
 	ConsumerPrefix string                 `protobuf:"bytes,3,opt,name=consumer_prefix,json=consumerPrefix,proto3" json:"consumer_prefix,omitempty"`
 	ExpiresAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	Note           string                 `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`
-	// A word in the key that tells people where it belongs: 1-16 of [a-z0-9],
-	// "live" when empty.
+	// A label embedded in the key that shows which environment it belongs to. 1-16
+	// characters of [a-z0-9]. Defaults to "live".
 	Environment   string  `protobuf:"bytes,6,opt,name=environment,proto3" json:"environment,omitempty"`
 	Change        *Change `protobuf:"bytes,7,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2230,7 +2250,8 @@ func (x *CreateKeyRequest) GetChange() *Change {
 type CreateKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The credential. It is shown once and stored nowhere.
+	// The API key to send as the bearer token. It is returned once, and the server stores
+	// only a hash.
 	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2284,7 +2305,7 @@ type RotateKeyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Id     string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// How long the old key works on: 0-90 d, 24 h when absent.
+	// How long the old key remains valid: 0 to 90 d. Defaults to 24 h.
 	Overlap       *durationpb.Duration `protobuf:"bytes,3,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	Environment   string               `protobuf:"bytes,4,opt,name=environment,proto3" json:"environment,omitempty"`
 	Change        *Change              `protobuf:"bytes,5,opt,name=change,proto3" json:"change,omitempty"`
@@ -2677,16 +2698,16 @@ func (x *GetUsageRequest) GetTenant() string {
 	return ""
 }
 
-// Usage is one count beside its quota.
+// Usage is the current use of one resource and its quota.
 type Usage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "requests", "items" (both per second), "live_leases", "keys", "bytes",
-	// "in_doubt".
+	// The resource: "requests" or "items" (both per second), "live_leases", "keys", "bytes"
+	// or "in_doubt".
 	What string `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
-	// Of the last count, and what this server has seen since; rates are those of
-	// the last minute, on this server.
+	// The value from the last usage scan, plus the changes that this server has seen since.
+	// Rates cover the last minute on this server.
 	Used int64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	// 0: without limit.
+	// The quota. 0 means unlimited.
 	Limit         int64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2745,7 +2766,7 @@ func (x *Usage) GetLimit() int64 {
 
 type ConsumerUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all that have no line of their own.
+	// Empty in the row that totals all consumers not listed separately.
 	Consumer      string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	RetainedKeys  int64  `protobuf:"varint,2,opt,name=retained_keys,json=retainedKeys,proto3" json:"retained_keys,omitempty"`
 	LiveLeases    int64  `protobuf:"varint,3,opt,name=live_leases,json=liveLeases,proto3" json:"live_leases,omitempty"`
@@ -2824,9 +2845,9 @@ type GetUsageResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Usage     []*Usage               `protobuf:"bytes,1,rep,name=usage,proto3" json:"usage,omitempty"`
 	Consumers []*ConsumerUsage       `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`
-	// Absent when nothing was counted yet.
+	// When the records were counted. Absent before the first usage scan.
 	CountedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=counted_at,json=countedAt,proto3" json:"counted_at,omitempty"`
-	// Of the tenant, for changes that have to name it.
+	// The tenant's version, for use as expected_version.
 	TenantVersion int64 `protobuf:"varint,4,opt,name=tenant_version,json=tenantVersion,proto3" json:"tenant_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2890,17 +2911,18 @@ func (x *GetUsageResponse) GetTenantVersion() int64 {
 	return 0
 }
 
-// AuditEntry says who did what.
+// AuditEntry records one change and who made it.
 type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// The ID of the key, or a part of the system.
+	// The ID of the API key, or the name of the server component, that made the change.
 	Actor     string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
 	Action    string `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`
 	Target    string `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
 	Reason    string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// JSON, where something was before and is after.
+	// The before and after fields hold the object as JSON. Each is empty if the object did
+	// not exist at that point.
 	Before        string `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
 	After         string `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
 	ChangeId      string `protobuf:"bytes,9,opt,name=change_id,json=changeId,proto3" json:"change_id,omitempty"`
@@ -3003,7 +3025,7 @@ func (x *AuditEntry) GetChangeId() string {
 
 type ListAuditRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty with a credential of the platform: everything.
+	// A platform admin key can leave this empty to list the whole audit log.
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	From          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Until         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
@@ -3130,7 +3152,7 @@ func (x *ListAuditResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Finding is something that people should look at.
+// Finding is a problem that the server detected and that needs an operator's attention.
 type Finding struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3139,7 +3161,7 @@ type Finding struct {
 	Consumer string                 `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string                 `protobuf:"bytes,5,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	Assignee string                 `protobuf:"bytes,6,opt,name=assignee,proto3" json:"assignee,omitempty"`
-	// JSON.
+	// A JSON document whose fields depend on the kind.
 	Details       string                 `protobuf:"bytes,7,opt,name=details,proto3" json:"details,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
@@ -3253,13 +3275,12 @@ type ListFindingsRequest struct {
 	Tenant   string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	States   []FindingState         `protobuf:"varint,2,rep,packed,name=states,proto3,enum=warifu.v1.FindingState" json:"states,omitempty"`
 	PageSize uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// A page may be short, or empty, and not be the last one: filters are bounded in
-	// what they look at.
+	// The next_page_token of the previous response. Each call scans a limited number of
+	// findings, so a page can be short or empty without being the last one.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Only this kind, or, where it ends with a dot, all kinds that begin so:
-	// "reconcile.".
+	// Filters by kind. A value that ends with a dot, such as "reconcile.", is a prefix.
 	Kind string `protobuf:"bytes,5,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Only this consumer.
+	// Filters by consumer.
 	Consumer      string `protobuf:"bytes,6,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3512,7 +3533,8 @@ func (x *UpdateFindingResponse) GetFinding() *Finding {
 type RotateDataKeyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Empty: the tenant's own key, for consumers that have none.
+	// If empty, the call rotates the tenant's data key, which encrypts the results of
+	// consumers that have no dedicated key.
 	Consumer      string  `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	Change        *Change `protobuf:"bytes,3,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3617,9 +3639,9 @@ func (x *RotateDataKeyResponse) GetDataKeyId() uint32 {
 type ShredResultsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Empty: all of the tenant's.
+	// If empty, the call shreds the results of all of the tenant's consumers.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// expected_version is required: of the consumer, or of the tenant.
+	// Requires expected_version: the consumer's version, or the tenant's if consumer is empty.
 	Change        *Change `protobuf:"bytes,3,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,13 +4,15 @@
 // 	protoc        (unknown)
 // source: warifu/v1/claim.proto
 
-// The data plane of Warifu: who may act on an event, once.
+// The claim API deduplicates events: it decides which delivery of an event a
+// consumer may process.
 //
-// Answers are data, errors are failures. A claim is answered with exactly one
-// Decision; an RPC error means that the question was not answered (not
-// authenticated, invalid, over quota, unavailable) and carries an ErrorInfo.
+// Every successful claim call returns exactly one Decision. A duplicate is a
+// decision, not an error. An RPC error means that the client received no decision,
+// for example because the request was unauthenticated, invalid or over quota, or
+// the store was unavailable. Every RPC error carries an ErrorInfo.
 //
-// The tenant is taken from the credential, never from a message.
+// The API key determines the tenant. Requests never name it.
 
 package warifuv1
 
@@ -31,25 +33,29 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Decision is the one answer to a claim.
+// Decision is the result of a claim.
 type Decision int32
 
 const (
 	Decision_DECISION_UNSPECIFIED Decision = 0
-	// This attempt may act, until its lease ends; pass the fence on.
+	// This attempt may process the event until its lease expires. Pass the fencing
+	// token to the resources that it writes to.
 	Decision_DECISION_GRANTED Decision = 1
-	// Completed and remembered: use the stored outcome and result.
+	// The event is already completed. Use the stored outcome and result.
 	Decision_DECISION_DUPLICATE Decision = 2
-	// Another attempt holds a live lease: come back after retry_after.
+	// Another attempt holds an unexpired lease. Claim again after retry_after.
 	Decision_DECISION_IN_PROGRESS Decision = 3
-	// The same event ID with other content: stop, somebody reuses an ID.
+	// The event ID is already stored with different content, so a producer is reusing
+	// IDs. Do not process the event.
 	Decision_DECISION_MISMATCH Decision = 4
-	// Nobody knows whether the effect happened: an operator resolves it.
+	// It is unknown whether an earlier attempt's side effect happened. An operator must
+	// resolve the claim.
 	Decision_DECISION_IN_DOUBT Decision = 5
-	// The event is older than what we remember: do not treat it as new. Not for
-	// consumers with ON_TOO_OLD_GRANT.
+	// The event is so old that its record may have expired. Do not treat it as new.
+	// Consumers with ON_TOO_OLD_GRANT never receive this decision.
 	Decision_DECISION_TOO_OLD Decision = 6
-	// The store cannot be asked and the consumer's policy is FAIL_OPEN.
+	// The store is unavailable and the consumer's policy is FAIL_OPEN. The worker may
+	// process the event, but without deduplication.
 	Decision_DECISION_UNPROTECTED Decision = 7
 )
 
@@ -104,15 +110,15 @@ func (Decision) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{0}
 }
 
-// Takeover says why a grant follows an earlier attempt's.
+// Takeover is the reason why an event was granted again after an earlier attempt.
 type Takeover int32
 
 const (
-	// The first grant of this key's life.
+	// This is the first grant since the record was created.
 	Takeover_TAKEOVER_UNSPECIFIED Takeover = 0
-	// The earlier attempt's lease lapsed (REGRANT).
+	// The earlier attempt's lease expired and the consumer's policy is REGRANT.
 	Takeover_TAKEOVER_LEASE_LAPSED Takeover = 1
-	// The earlier attempt was released, by its owner or by an operator.
+	// The earlier attempt was released by its worker or by an operator.
 	Takeover_TAKEOVER_RELEASED Takeover = 2
 )
 
@@ -157,15 +163,15 @@ func (Takeover) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{1}
 }
 
-// Outcome says how an event ended, for good.
+// Outcome is the final status of a completed event.
 type Outcome int32
 
 const (
 	Outcome_OUTCOME_UNSPECIFIED Outcome = 0
-	// The effect happened.
+	// The event was processed and its side effect happened.
 	Outcome_OUTCOME_SUCCEEDED Outcome = 1
-	// A final business refusal, replayed like a success. A refusal that may
-	// change later is a Release.
+	// The application rejected the event permanently. Duplicates replay the rejection
+	// as they would a success. For a temporary failure, call Release instead.
 	Outcome_OUTCOME_REJECTED Outcome = 2
 )
 
@@ -210,26 +216,26 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{2}
 }
 
-// ResultOmitted says why a completed event has no result body. The event is
-// done all the same and must not run again.
+// ResultOmitted is the reason why a completed event has no result body. The event is
+// still completed and must not be processed again.
 type ResultOmitted int32
 
 const (
 	ResultOmitted_RESULT_OMITTED_UNSPECIFIED ResultOmitted = 0
-	// The result was larger than the consumer's limit.
+	// The result exceeded the consumer's size limit.
 	ResultOmitted_RESULT_OMITTED_TOO_LARGE ResultOmitted = 1
-	// The result was destroyed on purpose.
+	// The result was deliberately destroyed. See ShredResults.
 	ResultOmitted_RESULT_OMITTED_SHREDDED ResultOmitted = 2
-	// The bodies of this batch reply exceed 1 MiB; ask for this event alone.
+	// The results in this batch response exceed 1 MiB in total. Request this event by
+	// itself to get its result.
 	ResultOmitted_RESULT_OMITTED_BATCH_BUDGET ResultOmitted = 3
-	// The store was short of space and kept the outcome only.
+	// The store was low on space and saved only the outcome.
 	ResultOmitted_RESULT_OMITTED_STORE_FULL ResultOmitted = 4
-	// The result is stored, and cannot be read now: its key cannot be had, or it
-	// is damaged. Ask again later. Or there was no key when the event was
-	// completed, and the outcome only was kept.
+	// The stored result cannot be read, because its encryption key is unavailable or
+	// the data is corrupt. A later retry may succeed. This value also appears if no
+	// encryption key was available at completion, so that only the outcome was saved.
 	ResultOmitted_RESULT_OMITTED_UNREADABLE ResultOmitted = 5
-	// The event was handled while the store could not be asked, and nobody knows
-	// what it left.
+	// The event was processed while the store was unavailable, and its result is unknown.
 	ResultOmitted_RESULT_OMITTED_UNPROTECTED ResultOmitted = 6
 )
 
@@ -282,22 +288,23 @@ func (ResultOmitted) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{3}
 }
 
-// State is the state of a record as decisions see it.
+// State is the current state of an event's record.
 type State int32
 
 const (
 	State_STATE_UNSPECIFIED State = 0
-	// Nothing is known of the key.
+	// No record exists for this consumer and event ID.
 	State_STATE_ABSENT State = 1
-	// Granted; live until its lease ends.
+	// An attempt was granted. It holds the event until its lease expires.
 	State_STATE_IN_PROGRESS State = 2
-	// Given back without an outcome.
+	// The attempt gave up its grant without an outcome.
 	State_STATE_RELEASED State = 3
-	// Nobody knows whether the effect happened.
+	// It is unknown whether the attempt's side effect happened.
 	State_STATE_IN_DOUBT State = 4
-	// Done; duplicates are answered with its result.
+	// The event is completed. Duplicates receive its stored result.
 	State_STATE_COMPLETED State = 5
-	// A tombstone: content and result are gone, the fence is kept.
+	// The record is a tombstone. Its digests and result are deleted, and its fencing
+	// token is retained.
 	State_STATE_FORGOTTEN State = 6
 )
 
@@ -350,16 +357,17 @@ func (State) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
 }
 
-// Status is the answer to complete, extend and release.
+// Status is the result of Complete, Extend or Release.
 type Status int32
 
 const (
 	Status_STATUS_UNSPECIFIED Status = 0
-	// The change holds (also when a resend finds it already made).
+	// The change is applied, either by this call or by an earlier try of it.
 	Status_STATUS_OK Status = 1
-	// Not the owner, or too late: nothing was changed. State says what is so.
+	// The attempt does not own the event, or the call came too late. Nothing changed.
+	// The state field reports the current state.
 	Status_STATUS_STALE Status = 2
-	// This attempt completed before with another result; the first one stays.
+	// This attempt already completed with a different result. The first result is kept.
 	Status_STATUS_RESULT_CONFLICT Status = 3
 )
 
@@ -406,14 +414,14 @@ func (Status) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{5}
 }
 
-// OnLeaseLoss says what a lapsed lease means for the next claim.
+// OnLeaseLoss sets what happens to an event when a lease expires before completion.
 type OnLeaseLoss int32
 
 const (
 	OnLeaseLoss_ON_LEASE_LOSS_UNSPECIFIED OnLeaseLoss = 0
-	// The next claim is granted (takeover).
+	// The next claim is granted and takes over the event.
 	OnLeaseLoss_ON_LEASE_LOSS_REGRANT OnLeaseLoss = 1
-	// The event is in doubt until somebody resolves it.
+	// The event stays in doubt until an operator resolves it.
 	OnLeaseLoss_ON_LEASE_LOSS_HOLD OnLeaseLoss = 2
 )
 
@@ -458,14 +466,15 @@ func (OnLeaseLoss) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{6}
 }
 
-// OnUnavailable says what a claim means while the store cannot be asked.
+// OnUnavailable sets how claims are handled while the store is unavailable.
 type OnUnavailable int32
 
 const (
 	OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED OnUnavailable = 0
-	// An error: the message is not handled now.
+	// The claim fails with an error, and the worker does not process the event yet.
 	OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED OnUnavailable = 1
-	// DECISION_UNPROTECTED: it may be handled, unprotected and journaled.
+	// The claim returns DECISION_UNPROTECTED and is journaled. The worker may process
+	// the event without deduplication.
 	OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN OnUnavailable = 2
 )
 
@@ -510,15 +519,15 @@ func (OnUnavailable) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{7}
 }
 
-// OnTooOld says what a claim means whose key is unknown and whose event_time is
-// so long ago that it may have been known and forgotten.
+// OnTooOld sets how a claim is handled when the event has no record and its event_time
+// is so old that an earlier record may have expired.
 type OnTooOld int32
 
 const (
 	OnTooOld_ON_TOO_OLD_UNSPECIFIED OnTooOld = 0
-	// DECISION_TOO_OLD: it is not treated as new.
+	// The claim returns DECISION_TOO_OLD.
 	OnTooOld_ON_TOO_OLD_REFUSE OnTooOld = 1
-	// It is granted as new: what was handled and forgotten may run again.
+	// The claim is granted as new. An event whose record has expired may run again.
 	OnTooOld_ON_TOO_OLD_GRANT OnTooOld = 2
 )
 
@@ -563,15 +572,15 @@ func (OnTooOld) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
 }
 
-// Evidence is what is known of a run that nobody had granted.
+// Evidence is what the client knows about a run that had no grant.
 type Evidence int32
 
 const (
 	Evidence_EVIDENCE_UNSPECIFIED Evidence = 0
-	// The effect finished.
+	// The run finished and its side effect happened.
 	Evidence_EVIDENCE_RAN Evidence = 1
-	// It may have been begun, and nobody knows what became of it. It is never taken
-	// for a completion.
+	// The run may have started, and its outcome is unknown. The server never treats this
+	// as a completion.
 	Evidence_EVIDENCE_MAY_HAVE_RUN Evidence = 2
 )
 
@@ -616,31 +625,31 @@ func (Evidence) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
 }
 
-// Settlement is what became of a run.
+// Settlement is the result of reconciling one run.
 type Settlement int32
 
 const (
 	Settlement_SETTLEMENT_UNSPECIFIED Settlement = 0
-	// The run was the record's own attempt, which is completed now.
+	// The run belongs to the attempt on record, which is now completed.
 	Settlement_SETTLEMENT_COMPLETED Settlement = 1
-	// The record knows the run already, or has forgotten it on purpose.
+	// The record already reflects the run, or an operator deliberately forgot it.
 	Settlement_SETTLEMENT_UNCHANGED Settlement = 2
-	// Nothing was known of the key: it is completed now, from now on and for one
-	// retention. The metadata "warifu.unprotected_at" says when it ran.
+	// The event had no record. It is now stored as completed for one retention period,
+	// starting now. The metadata entry "warifu.unprotected_at" holds the time of the run.
 	Settlement_SETTLEMENT_RECORDED Settlement = 3
-	// Another attempt completed the same content: the effect happened twice.
+	// Another attempt completed the same content, so the side effect happened twice.
 	Settlement_SETTLEMENT_RAN_TWICE Settlement = 4
-	// Another attempt completed other content under this event ID, or this attempt
-	// is known with other content. Nothing was changed.
+	// Another attempt completed different content under this event ID, or this attempt
+	// is on record with different content. Nothing changed.
 	Settlement_SETTLEMENT_CONFLICT Settlement = 5
-	// Another attempt has the key, and one of both may run, or have run, in vain.
-	// Nothing was changed.
+	// Another attempt holds the event, so it may have run twice or may still do so.
+	// Nothing changed.
 	Settlement_SETTLEMENT_MAY_RUN_TWICE Settlement = 6
-	// Nothing is known of the key, and the run is so long ago that something may
-	// have been. Nothing was changed.
+	// The event has no record, and the run is so old that one may have expired. Nothing
+	// changed.
 	Settlement_SETTLEMENT_CANNOT_TELL Settlement = 7
-	// MAY_HAVE_RUN, and nothing is known of the key. Nothing was changed: the event
-	// is granted when it comes again.
+	// The evidence is MAY_HAVE_RUN and the event has no record. Nothing changed, so the
+	// next delivery of the event is granted.
 	Settlement_SETTLEMENT_UNKNOWN_RUN Settlement = 8
 )
 
@@ -697,13 +706,13 @@ func (Settlement) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
 }
 
-// Digest is a fingerprint of the event's content. The server compares bytes
-// per scheme and never looks inside.
+// Digest is a fingerprint of an event's content. The server compares digests of the
+// same scheme byte for byte and does not interpret them.
 type Digest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Scheme with its version, 1-64 characters: "jcs-sha256/order.v2".
+	// The algorithm and its version, 1-64 characters. Example: "jcs-sha256/order.v2".
 	Scheme string `protobuf:"bytes,1,opt,name=scheme,proto3" json:"scheme,omitempty"`
-	// 1-64 bytes.
+	// The digest, 1-64 bytes.
 	Value         []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -753,21 +762,23 @@ func (x *Digest) GetValue() []byte {
 	return nil
 }
 
-// Completion is the outcome of an attempt and what duplicates replay.
+// Completion is the outcome and result of an attempt. Duplicates replay it.
 type Completion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
 	Outcome Outcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=warifu.v1.Outcome" json:"outcome,omitempty"`
-	// At most the consumer's result limit (256 KiB by default, 512 KiB at most).
+	// The result body. Its size is limited by the consumer's policy: 256 KiB by default
+	// and 512 KiB at most.
 	Result []byte `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
-	// At most 255 characters.
+	// The media type of the result, at most 255 characters.
 	ContentType string `protobuf:"bytes,3,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
-	// At most 16 entries, 4 KiB together.
+	// At most 16 entries and 4 KiB in total.
 	Metadata map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Set, with result empty, when the result is larger than the limit.
+	// If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE and
+	// leave result empty.
 	ResultOmitted ResultOmitted `protobuf:"varint,5,opt,name=result_omitted,json=resultOmitted,proto3,enum=warifu.v1.ResultOmitted" json:"result_omitted,omitempty"`
-	// SHA-256 of the plain result; only with result_omitted, so that a resend
-	// can be recognised. Computed by the server otherwise.
+	// The SHA-256 of the omitted result, which lets the server recognize a retry. Set it
+	// only with result_omitted. Otherwise the server computes it.
 	ResultSha256  []byte `protobuf:"bytes,6,opt,name=result_sha256,json=resultSha256,proto3" json:"result_sha256,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -845,7 +856,7 @@ func (x *Completion) GetResultSha256() []byte {
 	return nil
 }
 
-// StoredResult is what the completing attempt left.
+// StoredResult is the outcome and result of a completed event.
 type StoredResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       Outcome                `protobuf:"varint,1,opt,name=outcome,proto3,enum=warifu.v1.Outcome" json:"outcome,omitempty"`
@@ -932,32 +943,34 @@ func (x *StoredResult) GetCompletedAt() *timestamppb.Timestamp {
 
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1-128 characters of [A-Za-z0-9._/-].
+	// The consumer name, 1-128 characters of [A-Za-z0-9._/-]. Each consumer is
+	// deduplicated separately.
 	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// 1-512 bytes of UTF-8 without NUL; compared byte for byte.
+	// The event ID or idempotency key, 1-512 bytes of UTF-8 without NUL. IDs are compared
+	// byte for byte.
 	EventId string `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// A UUID made before the first send and reused on every resend. May be empty
-	// only for REGRANT consumers: the server then makes one and returns it, and
-	// a lost reply costs a lease.
+	// A UUID that identifies this attempt. Generate it before the first request and reuse
+	// it on every retry. It may be empty only for REGRANT consumers, in which case the
+	// server generates and returns one. If that response is lost, the event is blocked
+	// until the lease expires.
 	AttemptId string `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// At most 8, no scheme twice.
+	// Fingerprints of the event's content. At most 8, each with a different scheme.
 	Digests []*Digest `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty"`
-	// When the event was made; must be the same on every redelivery. At most the
-	// skew allowance (5 min, less with a short retention) in the future. Without
-	// it a claim is never TOO_OLD; consumers may require it.
+	// When the event was created. It must be the same on every redelivery. It may be in
+	// the future by at most the clock skew allowance, which is 5 min, or less with a
+	// short retention. A claim without it is never TOO_OLD. A policy can require it.
 	EventTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=event_time,json=eventTime,proto3,oneof" json:"event_time,omitempty"`
-	// 1 s-24 h and at most the consumer's maximum; the consumer's default when
-	// absent (30 s).
+	// How long the attempt holds the event: 1 s to 24 h, and at most the consumer's
+	// lease_max. Defaults to the consumer's lease_default (30 s unless configured).
 	Lease *durationpb.Duration `protobuf:"bytes,6,opt,name=lease,proto3,oneof" json:"lease,omitempty"`
-	// How long the server may wait for another attempt to end before it answers,
-	// at most 30 s. Not in batches.
+	// How long the server may wait for another attempt to finish before it responds. At
+	// most 30 s. Not allowed in batches.
 	Wait *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3,oneof" json:"wait,omitempty"`
-	// One-shot: claim and, if granted, complete, in one durable write.
+	// If set, a granted claim is also completed with this value, in one durable write.
 	Record *Completion `protobuf:"bytes,8,opt,name=record,proto3" json:"record,omitempty"`
-	// What the client wants while the store cannot be asked: FAIL_CLOSED is an error
-	// also where the consumer's policy is FAIL_OPEN, such as from a client that has no
-	// room to journal. Stricter than the policy, never looser: FAIL_OPEN here changes
-	// nothing.
+	// Set FAIL_CLOSED to receive an error while the store is unavailable, even if the
+	// consumer's policy is FAIL_OPEN. A client whose journal is full does this, for
+	// example. A request can only tighten the policy, so FAIL_OPEN has no effect here.
 	OnUnavailable OnUnavailable `protobuf:"varint,9,opt,name=on_unavailable,json=onUnavailable,proto3,enum=warifu.v1.OnUnavailable" json:"on_unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1056,23 +1069,24 @@ func (x *ClaimRequest) GetOnUnavailable() OnUnavailable {
 	return OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED
 }
 
-// Grant is the right to act.
+// Grant is an attempt's permission to process an event.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Strictly larger at every grant of a key. Pass it to your own resources.
+	// The fencing token, which increases with every grant of this event. Pass it to your
+	// own resources so that they can reject writes from an older attempt.
 	Fence int64 `protobuf:"varint,1,opt,name=fence,proto3" json:"fence,omitempty"`
-	// 1 for the first attempt of this key's life.
+	// The attempt number, starting at 1 when the record is created.
 	Attempt  uint32   `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Takeover Takeover `protobuf:"varint,3,opt,name=takeover,proto3,enum=warifu.v1.Takeover" json:"takeover,omitempty"`
-	// What is left of the lease at the moment of the decision.
+	// The time left on the lease when the decision was made.
 	LeaseRemaining *durationpb.Duration `protobuf:"bytes,4,opt,name=lease_remaining,json=leaseRemaining,proto3" json:"lease_remaining,omitempty"`
-	// The outcome given with the claim is stored.
+	// True if the completion in the request's record field was stored.
 	Recorded bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	// The attempt that holds the grant.
 	AttemptId string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// How long the call had been here, most of it waiting for another attempt to
-	// end, when the store was asked for this decision: the lease began no earlier
-	// than this long after the request was sent. Absent when it did not wait.
+	// How long the server held the request before it called the store for this decision,
+	// mostly waiting for another attempt. The lease started at least this long after the
+	// request was sent. Absent if the request did not wait.
 	Waited        *durationpb.Duration `protobuf:"bytes,7,opt,name=waited,proto3" json:"waited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1160,22 +1174,23 @@ func (x *Grant) GetWaited() *durationpb.Duration {
 type ClaimResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Decision Decision               `protobuf:"varint,1,opt,name=decision,proto3,enum=warifu.v1.Decision" json:"decision,omitempty"`
-	// The event that this answer is about: refuse a reply that names another.
+	// Consumer and event_id echo the request. Reject a response that names another event.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// Whether the sender may stop retrying: done now, or done before.
+	// True if the event is completed, by this call or an earlier one, so the sender may
+	// stop retrying.
 	Accepted *bool `protobuf:"varint,4,opt,name=accepted,proto3,oneof" json:"accepted,omitempty"`
-	// 1.
+	// Always 1.
 	ProtocolVersion uint32 `protobuf:"varint,5,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
-	// With GRANTED.
+	// Set with GRANTED.
 	Grant *Grant `protobuf:"bytes,6,opt,name=grant,proto3" json:"grant,omitempty"`
-	// With DUPLICATE.
+	// Set with DUPLICATE.
 	Result *StoredResult `protobuf:"bytes,7,opt,name=result,proto3" json:"result,omitempty"`
-	// With DUPLICATE: it was this attempt that completed.
+	// With DUPLICATE, true if this same attempt completed the event.
 	OwnAttempt bool `protobuf:"varint,8,opt,name=own_attempt,json=ownAttempt,proto3" json:"own_attempt,omitempty"`
-	// With IN_PROGRESS, IN_DOUBT: when asking again may help.
+	// With IN_PROGRESS and IN_DOUBT, how long to wait before claiming again.
 	RetryAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	// How long the key is remembered, as things stand. Absent when never.
+	// When the record is currently due to expire. Absent if it never expires.
 	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1325,7 +1340,7 @@ func (x *BatchClaimRequest) GetItems() []*ClaimRequest {
 	return nil
 }
 
-// BatchClaimResult is one item's answer.
+// BatchClaimResult is the decision or error for one item.
 type BatchClaimResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -1410,7 +1425,7 @@ func (*BatchClaimResult_Error) isBatchClaimResult_Result() {}
 
 type BatchClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request, one for each item.
+	// One result per item, in request order.
 	Results       []*BatchClaimResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1666,7 +1681,7 @@ func (x *BatchCompleteRequest) GetItems() []*CompleteRequest {
 	return nil
 }
 
-// BatchCompleteResult is one item's answer.
+// BatchCompleteResult is the response or error for one item.
 type BatchCompleteResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -1793,16 +1808,16 @@ func (x *BatchCompleteResponse) GetResults() []*BatchCompleteResult {
 	return nil
 }
 
-// ExtendItem names one attempt whose lease is to last longer.
+// ExtendItem identifies an attempt whose lease to renew.
 type ExtendItem struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Consumer  string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId   string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	AttemptId string                 `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	Fence     int64                  `protobuf:"varint,4,opt,name=fence,proto3" json:"fence,omitempty"`
-	// From now on; the consumer's default when absent. The lease never becomes
-	// shorter, and never longer than the maximum hold. A value above the
-	// consumer's maximum lease is clamped.
+	// The new lease duration, measured from now. Defaults to the consumer's lease_default
+	// and is clamped to its lease_max. A renewal never shortens a lease and never extends
+	// it beyond hold_max.
 	Lease         *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3,oneof" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1917,14 +1932,14 @@ func (x *ExtendRequest) GetItems() []*ExtendItem {
 	return nil
 }
 
-// ExtendAnswer is the answer for one attempt.
+// ExtendAnswer is the result of renewing one lease.
 type ExtendAnswer struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Status   Status                 `protobuf:"varint,1,opt,name=status,proto3,enum=warifu.v1.Status" json:"status,omitempty"`
 	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string                 `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	State    State                  `protobuf:"varint,4,opt,name=state,proto3,enum=warifu.v1.State" json:"state,omitempty"`
-	// With OK: what is left of the lease now.
+	// With OK, the time now left on the lease.
 	LeaseRemaining *durationpb.Duration `protobuf:"bytes,5,opt,name=lease_remaining,json=leaseRemaining,proto3" json:"lease_remaining,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1995,7 +2010,7 @@ func (x *ExtendAnswer) GetLeaseRemaining() *durationpb.Duration {
 	return nil
 }
 
-// ExtendResult is one item's answer.
+// ExtendResult is the response or error for one item.
 type ExtendResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -2081,7 +2096,7 @@ func (*ExtendResult_Error) isExtendResult_Result() {}
 type ExtendResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Results []*ExtendResult        `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// 1.
+	// Always 1.
 	ProtocolVersion uint32 `protobuf:"varint,2,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2275,22 +2290,22 @@ func (x *ReleaseResponse) GetState() State {
 	return State_STATE_UNSPECIFIED
 }
 
-// ReconcileItem is one run.
+// ReconcileItem describes one run that had no grant.
 type ReconcileItem struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// The attempt that ran, or may have. Required: what is settled once is known by
-	// it.
+	// Required. The attempt that ran or may have run. The server uses it to recognize a
+	// run that is already reconciled.
 	AttemptId string `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// As the claim had them.
+	// The digests that were sent with the claim.
 	Digests  []*Digest `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty"`
 	Evidence Evidence  `protobuf:"varint,5,opt,name=evidence,proto3,enum=warifu.v1.Evidence" json:"evidence,omitempty"`
-	// When it ran, or was allowed to. Required, and at most 5 min in the future.
+	// Required. When the run happened or was allowed to start, at most 5 min in the future.
 	RanAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=ran_at,json=ranAt,proto3" json:"ran_at,omitempty"`
-	// With RAN: what duplicates are answered with. When absent the run succeeded
-	// with a result that nobody knows, which is what
-	// RESULT_OMITTED_UNPROTECTED says with any outcome.
+	// With RAN, the completion that duplicates replay. If absent, the run is recorded as
+	// succeeded with an unknown result. To report an unknown result with any outcome, set
+	// result_omitted to RESULT_OMITTED_UNPROTECTED.
 	Completion    *Completion `protobuf:"bytes,7,opt,name=completion,proto3" json:"completion,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2419,17 +2434,17 @@ func (x *ReconcileRequest) GetItems() []*ReconcileItem {
 	return nil
 }
 
-// ReconcileAnswer is what became of one run.
+// ReconcileAnswer is the result of reconciling one run.
 type ReconcileAnswer struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Settlement Settlement             `protobuf:"varint,1,opt,name=settlement,proto3,enum=warifu.v1.Settlement" json:"settlement,omitempty"`
 	Consumer   string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId    string                 `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	AttemptId  string                 `protobuf:"bytes,4,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// The state of the record now.
+	// The state of the record after this call.
 	State State `protobuf:"varint,5,opt,name=state,proto3,enum=warifu.v1.State" json:"state,omitempty"`
-	// The finding that somebody is asked to look at; empty where there is none, or
-	// where there are so many open ones that one more would not help.
+	// The finding that an operator should review. Empty if the run needs none, or if the
+	// tenant has reached the limit of open findings.
 	FindingId     string `protobuf:"bytes,6,opt,name=finding_id,json=findingId,proto3" json:"finding_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2507,7 +2522,7 @@ func (x *ReconcileAnswer) GetFindingId() string {
 	return ""
 }
 
-// ReconcileResult is one item's answer.
+// ReconcileResult is the response or error for one item.
 type ReconcileResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -2592,9 +2607,9 @@ func (*ReconcileResult_Error) isReconcileResult_Result() {}
 
 type ReconcileResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request, one for each item.
+	// One result per item, in request order.
 	Results []*ReconcileResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// 1.
+	// Always 1.
 	ProtocolVersion uint32 `protobuf:"varint,2,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2696,7 +2711,7 @@ func (x *LookupRequest) GetEventId() string {
 	return ""
 }
 
-// ClaimRecord is what is stored of one key.
+// ClaimRecord is the stored record of one event for one consumer.
 type ClaimRecord struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Consumer  string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -2706,14 +2721,14 @@ type ClaimRecord struct {
 	Attempt   uint32                 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Fence     int64                  `protobuf:"varint,6,opt,name=fence,proto3" json:"fence,omitempty"`
 	Takeover  Takeover               `protobuf:"varint,7,opt,name=takeover,proto3,enum=warifu.v1.Takeover" json:"takeover,omitempty"`
-	// Schemes only; values are not shown.
+	// The schemes of the stored digests. Digest values are not returned.
 	DigestSchemes []string               `protobuf:"bytes,8,rep,name=digest_schemes,json=digestSchemes,proto3" json:"digest_schemes,omitempty"`
 	ClaimedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=claimed_at,json=claimedAt,proto3" json:"claimed_at,omitempty"`
 	GrantedAt     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=granted_at,json=grantedAt,proto3" json:"granted_at,omitempty"`
 	LeaseUntil    *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=lease_until,json=leaseUntil,proto3" json:"lease_until,omitempty"`
 	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	EventTime     *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=event_time,json=eventTime,proto3" json:"event_time,omitempty"`
-	// With COMPLETED.
+	// Set with COMPLETED.
 	Result        *StoredResult `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`
 	OnLeaseLoss   OnLeaseLoss   `protobuf:"varint,15,opt,name=on_lease_loss,json=onLeaseLoss,proto3,enum=warifu.v1.OnLeaseLoss" json:"on_lease_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2857,7 +2872,7 @@ func (x *ClaimRecord) GetOnLeaseLoss() OnLeaseLoss {
 
 type LookupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// STATE_ABSENT when nothing is known of the key.
+	// The state is STATE_ABSENT if the event has no record.
 	Record          *ClaimRecord `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
 	ProtocolVersion uint32       `protobuf:"varint,2,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -2952,7 +2967,8 @@ func (x *GetPolicyRequest) GetConsumer() string {
 	return ""
 }
 
-// Policy is how claims of one consumer are decided.
+// Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
+// ConsumerPolicy describes each setting.
 type Policy struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	OnLeaseLoss      OnLeaseLoss            `protobuf:"varint,1,opt,name=on_lease_loss,json=onLeaseLoss,proto3,enum=warifu.v1.OnLeaseLoss" json:"on_lease_loss,omitempty"`
@@ -2962,17 +2978,19 @@ type Policy struct {
 	LeaseDefault     *durationpb.Duration   `protobuf:"bytes,5,opt,name=lease_default,json=leaseDefault,proto3" json:"lease_default,omitempty"`
 	LeaseMax         *durationpb.Duration   `protobuf:"bytes,6,opt,name=lease_max,json=leaseMax,proto3" json:"lease_max,omitempty"`
 	HoldMax          *durationpb.Duration   `protobuf:"bytes,7,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
-	// 0: no cap.
+	// After this many attempts, an expired lease puts the event in doubt instead of allowing
+	// another grant. 0 means unlimited.
 	AttemptsMax    uint32 `protobuf:"varint,8,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
 	ResultBytesMax uint32 `protobuf:"varint,9,opt,name=result_bytes_max,json=resultBytesMax,proto3" json:"result_bytes_max,omitempty"`
 	DigestRequired bool   `protobuf:"varint,10,opt,name=digest_required,json=digestRequired,proto3" json:"digest_required,omitempty"`
-	// Digests that share no scheme agree; otherwise they are a mismatch.
+	// If true, two sets of digests with no scheme in common count as a match. If false,
+	// they count as a mismatch.
 	AcceptNoCommonScheme bool `protobuf:"varint,11,opt,name=accept_no_common_scheme,json=acceptNoCommonScheme,proto3" json:"accept_no_common_scheme,omitempty"`
-	// While duplicates of a completed event come, it is remembered for its
-	// retention from the last of them, to within a sixteenth of it.
+	// If true, each duplicate of a completed event restarts its retention period. The
+	// expiry is accurate to one sixteenth of the retention.
 	Sliding  bool     `protobuf:"varint,12,opt,name=sliding,proto3" json:"sliding,omitempty"`
 	OnTooOld OnTooOld `protobuf:"varint,13,opt,name=on_too_old,json=onTooOld,proto3,enum=warifu.v1.OnTooOld" json:"on_too_old,omitempty"`
-	// Claims without event_time are invalid.
+	// If true, claims without event_time are rejected as invalid.
 	EventTimeRequired bool `protobuf:"varint,14,opt,name=event_time_required,json=eventTimeRequired,proto3" json:"event_time_required,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -3110,16 +3128,15 @@ type GetPolicyResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	Policy   *Policy                `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
-	// Changes whenever the policy does.
+	// An opaque value that changes whenever the policy changes.
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	// Whether the consumer is declared; otherwise the tenant's default holds.
+	// True if the consumer is declared. Otherwise the tenant's default policy applies.
 	Declared        bool   `protobuf:"varint,4,opt,name=declared,proto3" json:"declared,omitempty"`
 	ProtocolVersion uint32 `protobuf:"varint,5,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
-	// How long the policy may be used before it is asked for again: changes reach
-	// clients within that time.
+	// How long a client may cache the policy. Policy changes reach clients within this time.
 	RefreshAfter *durationpb.Duration `protobuf:"bytes,6,opt,name=refresh_after,json=refreshAfter,proto3" json:"refresh_after,omitempty"`
-	// The labels that the consumer is declared with, sorted. They are not part of
-	// the policy, and version does not change with them.
+	// The consumer's labels, sorted. Labels are not part of the policy and do not affect
+	// version.
 	Labels        []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,56 +22,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Reason says precisely why a call failed; one registry for every error.
+// Reason identifies why a call failed. All services use the same set of reasons.
 type Reason int32
 
 const (
 	Reason_REASON_UNSPECIFIED Reason = 0
-	// A field breaks a limit or a rule; ErrorInfo names both.
+	// A field violates a limit or rule. ErrorInfo names the field and the rule.
 	Reason_REASON_INVALID_FIELD Reason = 1
-	// No key, a wrong one or a revoked one; which is not said.
+	// The API key is missing, invalid, expired or revoked. The error does not reveal which.
 	Reason_REASON_UNAUTHENTICATED Reason = 2
-	// The credential is not allowed to do this.
+	// The API key lacks a permission. The message names what is missing, such as a scope.
 	Reason_REASON_PERMISSION_DENIED Reason = 3
-	// The tenant accepts declared consumers only.
+	// The consumer is not declared, and the tenant accepts only declared consumers.
 	Reason_REASON_UNKNOWN_CONSUMER Reason = 4
-	// This attempt was released or forgotten: make a new attempt ID.
+	// This attempt was released or forgotten. Claim again with a new attempt ID.
 	Reason_REASON_ATTEMPT_ENDED Reason = 5
-	// The store cannot answer now; nothing is known to be applied.
+	// The store is unavailable. Retry later.
 	Reason_REASON_STORE_UNAVAILABLE Reason = 6
-	// The change may or may not be applied: resend with the same attempt ID.
+	// The change may or may not have been applied. Retry with the same attempt ID.
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 7
-	// The store's clock jumped: grants that depend on it wait for an operator.
+	// The store's clock jumped. Grants that depend on the clock are suspended until it is
+	// trusted again.
 	Reason_REASON_CLOCK_SUSPECT Reason = 8
-	// The store was restored from a backup and the gap is not accepted yet.
+	// The store was restored from a backup, and an operator has not yet accepted the data loss.
 	Reason_REASON_RESTORED Reason = 9
-	// The server is out of disk space for new claims.
+	// The store has no disk space for new claims.
 	Reason_REASON_STORE_FULL Reason = 10
-	// The server or the store is busy, or the key is locked or cannot be decided
-	// yet. The claim never fails open.
+	// The server or store is busy, or the event's record is locked or cannot be decided
+	// yet. A claim never fails open for this reason.
 	Reason_REASON_OVERLOADED Reason = 11
-	// The server is going away; another one will answer.
+	// The server is shutting down. Retry on another server.
 	Reason_REASON_SHUTTING_DOWN Reason = 12
-	// The caller's deadline ended before the work began.
+	// The request deadline passed before the work started.
 	Reason_REASON_DEADLINE_EXCEEDED Reason = 13
-	// A page token is not ours, or was made for another request.
+	// The page token is invalid or belongs to a different request.
 	Reason_REASON_INVALID_PAGE_TOKEN Reason = 14
-	// A bug on our side; the request ID leads to the log.
+	// An internal error occurred. Search the server log for the request ID.
 	Reason_REASON_INTERNAL Reason = 15
-	// The caller went away.
+	// The client canceled the request or disconnected.
 	Reason_REASON_CANCELED Reason = 16
-	// The tenant is suspended: no new claims.
+	// The tenant is suspended, so new claims are rejected.
 	Reason_REASON_TENANT_SUSPENDED Reason = 17
-	// A quota of the tenant is used up; ErrorInfo names it and its limit.
+	// The tenant exceeded a quota. ErrorInfo names the quota and its limit.
 	Reason_REASON_QUOTA_EXCEEDED Reason = 18
-	// No such tenant, consumer, key, claim or finding that this credential sees.
+	// The tenant, consumer, key, claim or finding does not exist or is not visible to this
+	// API key.
 	Reason_REASON_NOT_FOUND Reason = 19
-	// It exists already, or another has the name.
+	// The object already exists, or its name is taken.
 	Reason_REASON_ALREADY_EXISTS Reason = 20
-	// What was looked at has changed since; nothing was applied. Look again.
+	// The object changed after you read it, and nothing was applied. Read it again.
 	Reason_REASON_CONFLICT Reason = 21
-	// The installation, or what it keeps, does not allow this now; the text says
-	// what would.
+	// The server's configuration or stored state does not allow this call. The message
+	// explains what must change.
 	Reason_REASON_PRECONDITION Reason = 22
 )
 
@@ -156,20 +158,20 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_error_proto_rawDescGZIP(), []int{0}
 }
 
-// ErrorInfo is the detail that every error of this API carries.
+// ErrorInfo is the error detail attached to every API error.
 type ErrorInfo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason Reason                 `protobuf:"varint,1,opt,name=reason,proto3,enum=warifu.v1.Reason" json:"reason,omitempty"`
-	// With INVALID_FIELD: the field, as a path ("items[3].event_id"). With
-	// QUOTA_EXCEEDED: the quota.
+	// With INVALID_FIELD, the path of the field, such as "items[3].event_id". With
+	// QUOTA_EXCEEDED, the name of the quota.
 	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
-	// With INVALID_FIELD: the limit or rule ("1-512 bytes"). With QUOTA_EXCEEDED:
+	// With INVALID_FIELD, the limit or rule, such as "1-512 bytes". With QUOTA_EXCEEDED,
 	// the quota's limit.
 	Limit     string `protobuf:"bytes,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// When asking again may help; absent when it cannot.
+	// How long to wait before retrying. Absent if a retry will not help.
 	RetryAfter *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	// True when the call certainly changed nothing.
+	// True if the call is guaranteed to have changed nothing.
 	NotApplied    bool `protobuf:"varint,6,opt,name=not_applied,json=notApplied,proto3" json:"not_applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -247,10 +249,10 @@ func (x *ErrorInfo) GetNotApplied() bool {
 	return false
 }
 
-// ItemError is the failure of one item of a batch.
+// ItemError is the error for one item of a batch.
 type ItemError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The Connect code as a word: "invalid_argument".
+	// The name of the Connect error code, such as "invalid_argument".
 	Code          string     `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
 	Message       string     `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	Info          *ErrorInfo `protobuf:"bytes,3,opt,name=info,proto3" json:"info,omitempty"`

@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: warifu/v1/overview.proto
 
-// What happened lately, for people who look at it now. Who keeps figures for longer takes
-// the server's metrics.
+// The overview API reports recent activity. For longer history, collect the server's
+// Prometheus metrics.
 
 package warifuv1
 
@@ -28,7 +28,7 @@ const (
 
 type GetOverviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For credentials of the platform.
+	// The tenant to report on, when calling with a platform admin key.
 	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -71,14 +71,14 @@ func (x *GetOverviewRequest) GetTenant() string {
 	return ""
 }
 
-// DecisionCounts are claims that were answered alike.
+// DecisionCounts is a time series of the claims that received one decision.
 type DecisionCounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A decision in lower case, such as "granted"; "failed" for claims that had none, of
-	// calls that were let in: what credentials, quotas or overload refuse before is not
-	// counted here.
+	// The decision in lower case, such as "granted", or "failed" for admitted claims that
+	// received no decision. Calls rejected earlier by authentication, quotas or load
+	// shedding are not counted.
 	Decision string `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
-	// One for each step, oldest first.
+	// One count per step, oldest first.
 	Counts        []int64 `protobuf:"varint,2,rep,packed,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -128,10 +128,10 @@ func (x *DecisionCounts) GetCounts() []int64 {
 	return nil
 }
 
-// Figure is a number of a server, as it is now.
+// Figure is the current value of a server metric.
 type Figure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in the metrics, without their prefix: "sweep_lag_seconds".
+	// The metric name without its prefix, such as "sweep_lag_seconds".
 	Name          string  `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value         float64 `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -187,24 +187,25 @@ type GetOverviewResponse struct {
 	// When the last step ended.
 	Until *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
 	Step  *durationpb.Duration   `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
-	// Those that came at least once. Steps before the server's start are zero.
+	// One series for each decision that occurred. Steps before the server started are zero.
 	Decisions []*DecisionCounts `protobuf:"bytes,3,rep,name=decisions,proto3" json:"decisions,omitempty"`
-	// The tenant claims so seldom, among so many, that it is not counted apart.
+	// True if this tenant is not counted separately, because the server has many tenants
+	// and this one makes few claims.
 	Uncounted bool `protobuf:"varint,4,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
-	// Of the server, for credentials of the platform that name no tenant: how long
-	// calls of Claim and BatchClaim took that half and 99 % of them did not exceed, in
-	// seconds, one for each step; 0 where there was none. Claims with `wait` are left
-	// out, whether or not there was another attempt to wait for.
+	// The p50_seconds and p99_seconds fields hold the server's median and 99th percentile
+	// latency of Claim and BatchClaim for each step, or 0 for a step without calls. Claims
+	// that set `wait` are excluded, even if they did not have to wait. Set only for a
+	// platform admin key that names no tenant.
 	P50Seconds []float64 `protobuf:"fixed64,5,rep,packed,name=p50_seconds,json=p50Seconds,proto3" json:"p50_seconds,omitempty"`
 	P99Seconds []float64 `protobuf:"fixed64,6,rep,packed,name=p99_seconds,json=p99Seconds,proto3" json:"p99_seconds,omitempty"`
-	// Of the server, likewise.
+	// Server-wide metrics. Set only for a platform admin key that names no tenant.
 	Figures []*Figure `protobuf:"bytes,7,rep,name=figures,proto3" json:"figures,omitempty"`
-	// When the server began to count.
+	// When the server started counting.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// The tenant's records, or those of all tenants; absent where records are not counted.
+	// Record counts for the tenant, or for all tenants. Absent if records are not counted.
 	Standing *Standing `protobuf:"bytes,9,opt,name=standing,proto3" json:"standing,omitempty"`
-	// For credentials of the platform: the name of the server that answered, whose hour
-	// this is, as ListServers has it. Behind a balancer another one may answer next.
+	// The name of the responding server, as in ListServers. Behind a load balancer, the
+	// next call may reach a different server. Set only for platform admin keys.
 	Server        string `protobuf:"bytes,10,opt,name=server,proto3" json:"server,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -310,15 +311,16 @@ func (x *GetOverviewResponse) GetServer() string {
 	return ""
 }
 
-// Standing is what is stored: as it was counted last, and what the server saw since.
+// Standing holds record counts from the last usage scan, plus the changes that this server
+// has seen since.
 type Standing struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	RetainedKeys int64                  `protobuf:"varint,1,opt,name=retained_keys,json=retainedKeys,proto3" json:"retained_keys,omitempty"`
-	// Attempts that work right now.
+	// The number of records with an unexpired lease.
 	LiveLeases int64 `protobuf:"varint,2,opt,name=live_leases,json=liveLeases,proto3" json:"live_leases,omitempty"`
-	// Claims that wait for a decision.
+	// The number of claims in doubt.
 	InDoubt int64 `protobuf:"varint,3,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
-	// When the count began; the earliest of several tenants. Absent before the first.
+	// When the scan started, or the earliest start across tenants. Absent before the first scan.
 	CountedAt     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=counted_at,json=countedAt,proto3" json:"counted_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -384,13 +386,13 @@ func (x *Standing) GetCountedAt() *timestamppb.Timestamp {
 
 type ListRepeatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For credentials of the platform, which have to name one.
+	// The tenant to act for. Required with a platform admin key.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only this consumer; all of the tenant's when empty.
+	// Filters by consumer. If empty, all of the tenant's consumers are included.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// Only this event; needs consumer.
+	// Filters by event ID. Requires consumer.
 	EventId string `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// 1-100; 20 when 0.
+	// The maximum number of events to return, 1-100. Defaults to 20.
 	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -454,14 +456,14 @@ func (x *ListRepeatsRequest) GetLimit() uint32 {
 	return 0
 }
 
-// Repeat is an event that came again.
+// Repeat is an event that was claimed more than once.
 type Repeat struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventId  string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	// Claims by how they were answered; resends of an attempt are not counted.
+	// Claim counts by decision. Retries of the same attempt are not counted.
 	Counts []*DecisionCount `protobuf:"bytes,3,rep,name=counts,proto3" json:"counts,omitempty"`
-	// When it came again, first and last. It is counted anew after an hour without.
+	// When the first repeat arrived. Counting restarts after an hour without a repeat.
 	FirstTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
 	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -533,10 +535,10 @@ func (x *Repeat) GetLastTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// DecisionCount is how many claims were answered alike.
+// DecisionCount is the number of claims that received one decision.
 type DecisionCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A decision in lower case, such as "duplicate".
+	// The decision in lower case, such as "duplicate".
 	Decision      string `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
 	Count         int64  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -589,9 +591,9 @@ func (x *DecisionCount) GetCount() int64 {
 
 type ListRepeatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Most often first.
+	// Ordered by number of repeats, highest first.
 	Repeats []*Repeat `protobuf:"bytes,1,rep,name=repeats,proto3" json:"repeats,omitempty"`
-	// When the server began to count.
+	// When the server started counting.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -680,25 +682,26 @@ func (*ListServersRequest) Descriptor() ([]byte, []int) {
 // InstalledServer is one of the servers that share a store.
 type InstalledServer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the process; another one after each start.
+	// Identifies the process. It changes on every restart.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Its host's name, and the program's version.
-	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The host name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The Warifu version.
 	Version   string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// How long ago it was last heard of, by the store's clock. Servers say every 10 s that
-	// they are up.
+	// The time since the last heartbeat, by the store's clock. Servers send one every 10 s.
 	Heard *durationpb.Duration `protobuf:"bytes,5,opt,name=heard,proto3" json:"heard,omitempty"`
-	// It was not heard of for 30 s: it was killed, hangs, or cannot reach the store. After
-	// 15 minutes it is not named any more. One that ends in order is not named at once.
+	// True after 30 s without a heartbeat: the server was killed, is hung or cannot reach
+	// the store. It leaves the list after 15 minutes. A server that shuts down cleanly
+	// leaves the list immediately.
 	Silent bool `protobuf:"varint,6,opt,name=silent,proto3" json:"silent,omitempty"`
-	// It takes no more calls, and is about to end.
+	// True if the server is shutting down and accepts no new calls.
 	Draining bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
-	// In the last step of its overview: claims, and the time that 99 % of calls of Claim
-	// and BatchClaim did not exceed, in seconds; 0 where there was none.
+	// The claims_per_second and p99_seconds fields cover the server's latest overview step.
+	// The latency is that of Claim and BatchClaim, or 0 if there were no calls.
 	ClaimsPerSecond float64 `protobuf:"fixed64,8,opt,name=claims_per_second,json=claimsPerSecond,proto3" json:"claims_per_second,omitempty"`
 	P99Seconds      float64 `protobuf:"fixed64,9,opt,name=p99_seconds,json=p99Seconds,proto3" json:"p99_seconds,omitempty"`
-	// It is the server that answers.
+	// True for the server that handled this request.
 	Answers       bool `protobuf:"varint,10,opt,name=answers,proto3" json:"answers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -806,7 +809,7 @@ func (x *InstalledServer) GetAnswers() bool {
 
 type ListServersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name.
+	// Ordered by name.
 	Servers       []*InstalledServer `protobuf:"bytes,1,rep,name=servers,proto3" json:"servers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

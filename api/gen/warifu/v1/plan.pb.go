@@ -4,9 +4,9 @@
 // 	protoc        (unknown)
 // source: warifu/v1/plan.proto
 
-// Arithmetic about what to remember, for how long, and what that takes. Windows and
-// sizes depend on the request alone; what is recommended for a consumer, on what was
-// seen of it.
+// The planning API calculates redelivery windows, retention periods and capacity. Window
+// and size calculations depend only on the request. Retention recommendations also use
+// the redeliveries observed for a consumer.
 
 package warifuv1
 
@@ -27,18 +27,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// What to do about a window.
+// RetentionVerdict is the recommendation for a redelivery window.
 type RetentionVerdict int32
 
 const (
 	RetentionVerdict_RETENTION_VERDICT_UNSPECIFIED RetentionVerdict = 0
-	// Too little was seen to say: keep it.
+	// There is too little data for a recommendation. Keep the window.
 	RetentionVerdict_RETENTION_VERDICT_NOT_ENOUGH RetentionVerdict = 1
 	RetentionVerdict_RETENTION_VERDICT_KEEP       RetentionVerdict = 2
-	// It may be shorter: 1,000 redeliveries at least were seen, over a whole window.
+	// The window can be shorter. This requires at least 1,000 redeliveries, observed over at
+	// least one full window.
 	RetentionVerdict_RETENTION_VERDICT_SHORTEN RetentionVerdict = 3
-	// Redeliveries came after it, claims were TOO_OLD, or the upstream's settings
-	// come to more.
+	// The window should be longer. Redeliveries arrived after it, claims were TOO_OLD, or the
+	// upstream's settings require a longer one.
 	RetentionVerdict_RETENTION_VERDICT_LENGTHEN RetentionVerdict = 4
 )
 
@@ -87,7 +88,7 @@ func (RetentionVerdict) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_plan_proto_rawDescGZIP(), []int{0}
 }
 
-// auto.offset.reset.
+// KafkaOffsetReset is the Kafka consumer's auto.offset.reset setting.
 type KafkaOffsetReset int32
 
 const (
@@ -140,11 +141,12 @@ func (KafkaOffsetReset) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_plan_proto_rawDescGZIP(), []int{1}
 }
 
-// Where claims are stored.
+// PlanStore is the storage backend to plan for.
 type PlanStore int32
 
 const (
-	PlanStore_PLAN_STORE_UNSPECIFIED PlanStore = 0 // record_bytes is required
+	// PlanSize requires record_bytes with this value.
+	PlanStore_PLAN_STORE_UNSPECIFIED PlanStore = 0
 	PlanStore_PLAN_STORE_EMBEDDED    PlanStore = 1
 	PlanStore_PLAN_STORE_POSTGRESQL  PlanStore = 2
 	PlanStore_PLAN_STORE_COCKROACHDB PlanStore = 3
@@ -195,12 +197,12 @@ func (PlanStore) EnumDescriptor() ([]byte, []int) {
 
 type PlanRetentionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant that a credential of the platform acts for.
+	// The tenant to act for. Required with a platform admin key.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Consumers that are not declared are measured together: any of them will do.
+	// Undeclared consumers are measured as one group, so any undeclared name selects the group.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// What delivers the events, where that is known: no window below its own is
-	// recommended. Its retention is not looked at.
+	// Optional settings of the system that delivers the events. The recommended window is
+	// never shorter than this upstream's window. Its retention field is ignored.
 	Upstream      *PlanWindowRequest `protobuf:"bytes,3,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -260,19 +262,19 @@ func (x *PlanRetentionRequest) GetUpstream() *PlanWindowRequest {
 type PlanRetentionResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// Whether it is declared. Otherwise everything here is of all that are not.
+	// True if the consumer is declared. Otherwise the response covers all undeclared consumers.
 	Declared bool             `protobuf:"varint,2,opt,name=declared,proto3" json:"declared,omitempty"`
 	Verdict  RetentionVerdict `protobuf:"varint,3,opt,name=verdict,proto3,enum=warifu.v1.RetentionVerdict" json:"verdict,omitempty"`
 	Why      string           `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
-	// In force.
+	// The window and retention fields hold the values now in effect.
 	Window    *durationpb.Duration `protobuf:"bytes,5,opt,name=window,proto3" json:"window,omitempty"`
 	Retention *durationpb.Duration `protobuf:"bytes,6,opt,name=retention,proto3" json:"retention,omitempty"`
-	// Recommended; those in force where nothing is to change.
+	// The recommended values equal the current ones if no change is needed.
 	RecommendedWindow    *durationpb.Duration `protobuf:"bytes,7,opt,name=recommended_window,json=recommendedWindow,proto3" json:"recommended_window,omitempty"`
 	RecommendedRetention *durationpb.Duration `protobuf:"bytes,8,opt,name=recommended_retention,json=recommendedRetention,proto3" json:"recommended_retention,omitempty"`
-	// What the numbers do not show.
+	// Human-readable caveats.
 	Notes []string `protobuf:"bytes,9,rep,name=notes,proto3" json:"notes,omitempty"`
-	// What was seen under the policy in force; left out: nothing was.
+	// The redeliveries observed under the current policy. Absent if there were none.
 	Redeliveries  *Redeliveries `protobuf:"bytes,10,opt,name=redeliveries,proto3" json:"redeliveries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -378,29 +380,31 @@ func (x *PlanRetentionResponse) GetRedeliveries() *Redeliveries {
 	return nil
 }
 
-// Claims that were answered DUPLICATE to another attempt than the one that
-// completed the event, by the time since the first claim of its key; and claims
-// that were TOO_OLD.
+// Redeliveries summarizes how late duplicates arrive. A redelivery is a claim that received
+// DUPLICATE and came from an attempt other than the one that completed the event. Its age is
+// the time since the event's first claim. TOO_OLD claims are counted separately.
 type Redeliveries struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
-	// All servers are in it, up to a few minutes ago. Otherwise it is what the
-	// server that answers has seen since its start.
+	// True if the data covers all servers, with a delay of a few minutes. Otherwise it covers
+	// only the responding server since it started.
 	Shared bool   `protobuf:"varint,2,opt,name=shared,proto3" json:"shared,omitempty"`
 	Total  uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
-	// Ages that half, 99 % and 99.9 % do not exceed; exact to a factor of two.
-	P50         *durationpb.Duration `protobuf:"bytes,4,opt,name=p50,proto3" json:"p50,omitempty"`
-	P99         *durationpb.Duration `protobuf:"bytes,5,opt,name=p99,proto3" json:"p99,omitempty"`
-	P999        *durationpb.Duration `protobuf:"bytes,6,opt,name=p999,proto3" json:"p999,omitempty"`
-	Oldest      *durationpb.Duration `protobuf:"bytes,7,opt,name=oldest,proto3" json:"oldest,omitempty"`                               // exact
-	AfterWindow uint64               `protobuf:"varint,8,opt,name=after_window,json=afterWindow,proto3" json:"after_window,omitempty"` // exact
-	TooOld      uint64               `protobuf:"varint,9,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
-	// How far beyond the horizon the oldest of them was.
+	// The p50, p99 and p999 fields are age percentiles, accurate to a factor of two.
+	P50  *durationpb.Duration `protobuf:"bytes,4,opt,name=p50,proto3" json:"p50,omitempty"`
+	P99  *durationpb.Duration `protobuf:"bytes,5,opt,name=p99,proto3" json:"p99,omitempty"`
+	P999 *durationpb.Duration `protobuf:"bytes,6,opt,name=p999,proto3" json:"p999,omitempty"`
+	// The exact age of the oldest redelivery.
+	Oldest *durationpb.Duration `protobuf:"bytes,7,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	// The exact number of redeliveries that arrived after the window.
+	AfterWindow uint64 `protobuf:"varint,8,opt,name=after_window,json=afterWindow,proto3" json:"after_window,omitempty"`
+	TooOld      uint64 `protobuf:"varint,9,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
+	// The largest amount by which a TOO_OLD event exceeded the age limit.
 	TooOldBeyond *durationpb.Duration `protobuf:"bytes,10,opt,name=too_old_beyond,json=tooOldBeyond,proto3" json:"too_old_beyond,omitempty"`
-	// More that were TOO_OLD, for a retention that was shorter before or for a
-	// restore: no window is to blame.
+	// The number of additional TOO_OLD claims caused by a restore or an earlier, shorter
+	// retention. The current window did not cause them.
 	TooOldForThePast uint64 `protobuf:"varint,11,opt,name=too_old_for_the_past,json=tooOldForThePast,proto3" json:"too_old_for_the_past,omitempty"`
-	// Those that are not empty, youngest first.
+	// The non-empty buckets of the age histogram, youngest first.
 	Buckets       []*RedeliveryBucket `protobuf:"bytes,12,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -522,7 +526,7 @@ func (x *Redeliveries) GetBuckets() []*RedeliveryBucket {
 
 type RedeliveryBucket struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Not in it. Left out: without end.
+	// The exclusive upper bound of the bucket. Absent if the bucket has no bound.
 	UpTo          *durationpb.Duration `protobuf:"bytes,1,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
 	Count         uint64               `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -575,7 +579,7 @@ func (x *RedeliveryBucket) GetCount() uint64 {
 
 type PlanWindowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required: what delivers the events.
+	// Required. The system that delivers the events.
 	//
 	// Types that are valid to be assigned to Upstream:
 	//
@@ -586,11 +590,11 @@ type PlanWindowRequest struct {
 	//	*PlanWindowRequest_Webhook
 	//	*PlanWindowRequest_Duration
 	Upstream isPlanWindowRequest_Upstream `protobuf_oneof:"upstream"`
-	// A retention to check. Left out: twice the window is recommended. Shorter than
-	// the window is refused.
+	// A retention to validate. A value shorter than the window is rejected. If absent, the
+	// server recommends twice the window.
 	Retention *durationpb.Duration `protobuf:"bytes,16,opt,name=retention,proto3" json:"retention,omitempty"`
-	// How long after its first send a producer can send an event again, as an outbox
-	// relay does after an outage. It is added to the window. Left out: never.
+	// How long after the first send a producer can resend an event, as an outbox relay does
+	// after an outage. It is added to the window. If absent, producers never resend.
 	ProducerResend *durationpb.Duration `protobuf:"bytes,17,opt,name=producer_resend,json=producerResend,proto3" json:"producer_resend,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -726,7 +730,7 @@ type PlanWindowRequest_Webhook struct {
 }
 
 type PlanWindowRequest_Duration struct {
-	// A window that is known already, 1 s-400 d.
+	// A redelivery window that you already know: 1 s to 400 d.
 	Duration *durationpb.Duration `protobuf:"bytes,6,opt,name=duration,proto3,oneof"`
 }
 
@@ -742,26 +746,27 @@ func (*PlanWindowRequest_Webhook) isPlanWindowRequest_Upstream() {}
 
 func (*PlanWindowRequest_Duration) isPlanWindowRequest_Upstream() {}
 
-// An Amazon SQS queue.
+// SqsUpstream describes an Amazon SQS queue.
 type SqsUpstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The queue's, or the longest that consumers extend it to: 1 s-12 h, 30 s.
+	// The queue's visibility timeout, or the longest value that consumers extend it to:
+	// 1 s to 12 h. Defaults to 30 s.
 	VisibilityTimeout *durationpb.Duration `protobuf:"bytes,1,opt,name=visibility_timeout,json=visibilityTimeout,proto3" json:"visibility_timeout,omitempty"`
-	// maxReceiveCount of the redrive policy, at most 1000. 0: there is none.
+	// The redrive policy's maxReceiveCount, at most 1000. 0 means there is no redrive policy.
 	MaxReceives uint32 `protobuf:"varint,2,opt,name=max_receives,json=maxReceives,proto3" json:"max_receives,omitempty"`
-	// MessageRetentionPeriod of the queue, 1 min-14 d. Required.
+	// Required. The queue's MessageRetentionPeriod: 1 min to 14 d.
 	MessageRetention *durationpb.Duration `protobuf:"bytes,3,opt,name=message_retention,json=messageRetention,proto3" json:"message_retention,omitempty"`
 	Fifo             bool                 `protobuf:"varint,4,opt,name=fifo,proto3" json:"fifo,omitempty"`
-	// MessageRetentionPeriod of the dead-letter queue. Left out: nothing is ever
-	// moved back from it, nor consumed there.
+	// The dead-letter queue's MessageRetentionPeriod. Omit it if messages are never redriven
+	// or consumed from that queue.
 	DlqRetention *durationpb.Duration `protobuf:"bytes,5,opt,name=dlq_retention,json=dlqRetention,proto3" json:"dlq_retention,omitempty"`
-	// How often one message is moved back at most, up to 100. 0: once.
+	// The maximum number of times that one message is redriven, up to 100. Defaults to 1.
 	Redrives uint32 `protobuf:"varint,6,opt,name=redrives,proto3" json:"redrives,omitempty"`
-	// The longest that a message which may be received waits for a consumer.
-	// Without it max_receives bounds nothing.
+	// The longest time that a visible message waits for a consumer. Without this value,
+	// max_receives does not limit the window.
 	LongestWait *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"`
-	// The longest that a consumer hides a message for a later retry, at most 12 h.
-	// Left out: 15 min, the SDKs' longest delay.
+	// The longest time that a consumer hides a message before a retry, at most 12 h. Defaults
+	// to 15 min, the SDKs' maximum delay.
 	NackDelayMax  *durationpb.Duration `protobuf:"bytes,8,opt,name=nack_delay_max,json=nackDelayMax,proto3" json:"nack_delay_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -853,24 +858,28 @@ func (x *SqsUpstream) GetNackDelayMax() *durationpb.Duration {
 	return nil
 }
 
-// A RabbitMQ queue, and those that its dead letters pass.
+// RabbitmqUpstream describes a RabbitMQ queue and its dead-letter retry queues.
 type RabbitmqUpstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Classic queues have no delivery limit. Quorum queues otherwise.
+	// True for a classic queue, which has no delivery limit. False for a quorum queue.
 	Classic bool `protobuf:"varint,1,opt,name=classic,proto3" json:"classic,omitempty"`
-	// How often a message is redelivered. 0: 20, as in RabbitMQ since 4.0.
-	DeliveryLimit   uint32               `protobuf:"varint,2,opt,name=delivery_limit,json=deliveryLimit,proto3" json:"delivery_limit,omitempty"`
-	NoDeliveryLimit bool                 `protobuf:"varint,3,opt,name=no_delivery_limit,json=noDeliveryLimit,proto3" json:"no_delivery_limit,omitempty"`
-	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,4,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"` // 30 min; less than 1 min counts as 1 min
-	MessageTtl      *durationpb.Duration `protobuf:"bytes,5,opt,name=message_ttl,json=messageTtl,proto3" json:"message_ttl,omitempty"`                // x-message-ttl; left out: none
-	// x-expires; left out: none. It bounds nothing, and the answer says so.
+	// The maximum number of redeliveries. Defaults to 20, as in RabbitMQ 4.0 and later.
+	DeliveryLimit   uint32 `protobuf:"varint,2,opt,name=delivery_limit,json=deliveryLimit,proto3" json:"delivery_limit,omitempty"`
+	NoDeliveryLimit bool   `protobuf:"varint,3,opt,name=no_delivery_limit,json=noDeliveryLimit,proto3" json:"no_delivery_limit,omitempty"`
+	// Defaults to 30 min. A value below 1 min counts as 1 min.
+	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,4,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"`
+	// The queue's x-message-ttl, if it has one.
+	MessageTtl *durationpb.Duration `protobuf:"bytes,5,opt,name=message_ttl,json=messageTtl,proto3" json:"message_ttl,omitempty"`
+	// The queue's x-expires, if it has one. It does not limit the window, and the response
+	// notes this.
 	QueueTtl *durationpb.Duration `protobuf:"bytes,6,opt,name=queue_ttl,json=queueTtl,proto3" json:"queue_ttl,omitempty"`
-	// The longest that a message which may be delivered waits for a consumer.
-	// Without it the delivery limit bounds nothing.
+	// The longest time that a ready message waits for a consumer. Without this value, the
+	// delivery limit does not limit the window.
 	LongestWait *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"`
-	// TTLs of the queues that a dead letter passes until it is back, at most 100.
+	// The TTLs of the queues that a dead-lettered message passes through before it returns.
+	// At most 100 values.
 	DeadLetterTtls []*durationpb.Duration `protobuf:"bytes,8,rep,name=dead_letter_ttls,json=deadLetterTtls,proto3" json:"dead_letter_ttls,omitempty"`
-	// How often the consumer lets a message go round, at most 1000. Required with
+	// The number of dead-letter cycles that the consumer allows, at most 1000. Required with
 	// dead_letter_ttls.
 	Cycles        uint32 `protobuf:"varint,9,opt,name=cycles,proto3" json:"cycles,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -970,19 +979,23 @@ func (x *RabbitmqUpstream) GetCycles() uint32 {
 	return 0
 }
 
-// A Kafka topic, and a group that reads it.
+// KafkaUpstream describes a Kafka topic and a consumer group that reads it.
 type KafkaUpstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// retention.ms. Required, unless replay_horizon is given.
+	// The topic's retention.ms. Required unless replay_horizon is set.
 	TopicRetention *durationpb.Duration `protobuf:"bytes,1,opt,name=topic_retention,json=topicRetention,proto3" json:"topic_retention,omitempty"`
-	Segment        *durationpb.Duration `protobuf:"bytes,2,opt,name=segment,proto3" json:"segment,omitempty"` // segment.ms, 7 d
-	// cleanup.policy=compact, without delete. replay_horizon is required then.
-	Compacted   bool             `protobuf:"varint,3,opt,name=compacted,proto3" json:"compacted,omitempty"`
-	OffsetReset KafkaOffsetReset `protobuf:"varint,4,opt,name=offset_reset,json=offsetReset,proto3,enum=warifu.v1.KafkaOffsetReset" json:"offset_reset,omitempty"` // required
-	// How far the group's commits are ever behind. Left out: not known.
-	LagMax          *durationpb.Duration `protobuf:"bytes,5,opt,name=lag_max,json=lagMax,proto3" json:"lag_max,omitempty"`
-	MaxPollInterval *durationpb.Duration `protobuf:"bytes,6,opt,name=max_poll_interval,json=maxPollInterval,proto3" json:"max_poll_interval,omitempty"` // max.poll.interval.ms, 5 min
-	// A promise: no older record is ever delivered to the group. Left out: none.
+	// The topic's segment.ms. Defaults to 7 d.
+	Segment *durationpb.Duration `protobuf:"bytes,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	// True if cleanup.policy is compact without delete. Requires replay_horizon.
+	Compacted bool `protobuf:"varint,3,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	// Required.
+	OffsetReset KafkaOffsetReset `protobuf:"varint,4,opt,name=offset_reset,json=offsetReset,proto3,enum=warifu.v1.KafkaOffsetReset" json:"offset_reset,omitempty"`
+	// The maximum lag of the group's committed offsets. Omit it if unknown.
+	LagMax *durationpb.Duration `protobuf:"bytes,5,opt,name=lag_max,json=lagMax,proto3" json:"lag_max,omitempty"`
+	// The consumer's max.poll.interval.ms. Defaults to 5 min.
+	MaxPollInterval *durationpb.Duration `protobuf:"bytes,6,opt,name=max_poll_interval,json=maxPollInterval,proto3" json:"max_poll_interval,omitempty"`
+	// Your guarantee that the group never receives a record older than this. Omit it if you
+	// cannot guarantee that.
 	ReplayHorizon *durationpb.Duration `protobuf:"bytes,7,opt,name=replay_horizon,json=replayHorizon,proto3" json:"replay_horizon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1067,22 +1080,24 @@ func (x *KafkaUpstream) GetReplayHorizon() *durationpb.Duration {
 	return nil
 }
 
-// A NATS JetStream stream, and a consumer of it.
+// NatsUpstream describes a NATS JetStream stream and one of its consumers.
 type NatsUpstream struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	AckWait *durationpb.Duration   `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"` // 30 s; backoff overrides it
-	// Deliveries in all, at most 1,000,000. 0: without end.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Defaults to 30 s. If backoff is set, it overrides this value.
+	AckWait *durationpb.Duration `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
+	// The maximum number of deliveries, at most 1,000,000. 0 means unlimited.
 	MaxDeliver uint32 `protobuf:"varint,2,opt,name=max_deliver,json=maxDeliver,proto3" json:"max_deliver,omitempty"`
-	// How long each delivery waits for its acknowledgement, at most 100 values; the
-	// last one holds for all further deliveries.
+	// How long each delivery waits for its acknowledgement. At most 100 values. The last value
+	// applies to all further deliveries.
 	Backoff []*durationpb.Duration `protobuf:"bytes,3,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// The longest delay of the consumer's NAKs. Left out: 15 min, the SDKs' longest delay.
+	// The longest NAK delay that the consumer uses. Defaults to 15 min, the SDKs' maximum delay.
 	NakDelayMax *durationpb.Duration `protobuf:"bytes,4,opt,name=nak_delay_max,json=nakDelayMax,proto3" json:"nak_delay_max,omitempty"`
-	MaxAge      *durationpb.Duration `protobuf:"bytes,5,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"` // the stream's; left out: without end
-	// The longest that a message which is due waits until somebody pulls. Without it
-	// max_deliver bounds nothing.
+	// The stream's maximum message age. If absent, messages never expire.
+	MaxAge *durationpb.Duration `protobuf:"bytes,5,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	// The longest time that a deliverable message waits for a pull request. Without this value,
+	// max_deliver does not limit the window.
 	LongestWait *durationpb.Duration `protobuf:"bytes,6,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"`
-	// The consumer may be deleted and made anew from the beginning of the stream.
+	// True if the consumer may be deleted and recreated from the start of the stream.
 	Recreated     bool `protobuf:"varint,7,opt,name=recreated,proto3" json:"recreated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1167,18 +1182,23 @@ func (x *NatsUpstream) GetRecreated() bool {
 	return false
 }
 
-// Whoever posts events over HTTP: by a list of delays, or by a formula.
+// WebhookUpstream describes the retry schedule of a webhook sender. Specify either a list of
+// delays or an exponential backoff.
 type WebhookUpstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From one failure to the next attempt; at most 100.
-	Delays         []*durationpb.Duration `protobuf:"bytes,1,rep,name=delays,proto3" json:"delays,omitempty"`
-	Initial        *durationpb.Duration   `protobuf:"bytes,2,opt,name=initial,proto3" json:"initial,omitempty"`                                     // the first delay of the formula
-	Factor         float64                `protobuf:"fixed64,3,opt,name=factor,proto3" json:"factor,omitempty"`                                     // what each delay is multiplied with, 1-1000; 0: 2
-	DelayMax       *durationpb.Duration   `protobuf:"bytes,4,opt,name=delay_max,json=delayMax,proto3" json:"delay_max,omitempty"`                   // left out: no limit
-	Attempts       uint32                 `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`                                  // of the formula, the first one included; at most 1000
-	AttemptTimeout *durationpb.Duration   `protobuf:"bytes,6,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"` // at most 1 h, 30 s
-	// How long after an event somebody can have it sent again by hand. Left out:
-	// nobody can.
+	// The delay between each failure and the next attempt. At most 100 values.
+	Delays []*durationpb.Duration `protobuf:"bytes,1,rep,name=delays,proto3" json:"delays,omitempty"`
+	// The first delay of the exponential backoff.
+	Initial *durationpb.Duration `protobuf:"bytes,2,opt,name=initial,proto3" json:"initial,omitempty"`
+	// The backoff multiplier, 1-1000. Defaults to 2.
+	Factor float64 `protobuf:"fixed64,3,opt,name=factor,proto3" json:"factor,omitempty"`
+	// The maximum backoff delay. If absent, there is no maximum.
+	DelayMax *durationpb.Duration `protobuf:"bytes,4,opt,name=delay_max,json=delayMax,proto3" json:"delay_max,omitempty"`
+	// The total number of attempts with backoff, including the first. At most 1000.
+	Attempts uint32 `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The timeout of each attempt, at most 1 h. Defaults to 30 s.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,6,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// How long after an event a user can resend it manually. Omit it if that is not possible.
 	Resend        *durationpb.Duration `protobuf:"bytes,7,opt,name=resend,proto3" json:"resend,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1266,16 +1286,16 @@ func (x *WebhookUpstream) GetResend() *durationpb.Duration {
 type PlanWindowResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Upstream string                 `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	// The terms of the window, in the order of their events.
+	// The components of the window, in chronological order.
 	Terms []*PlanTerm `protobuf:"bytes,2,rep,name=terms,proto3" json:"terms,omitempty"`
 	// The sum of the counted terms.
 	Window *durationpb.Duration `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
-	// The retention that was checked, or is recommended.
+	// The requested retention, or the recommended one if the request had none.
 	Retention    *durationpb.Duration `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`
 	RetentionWhy string               `protobuf:"bytes,5,opt,name=retention_why,json=retentionWhy,proto3" json:"retention_why,omitempty"`
-	// How far ahead of the store's clock event times may be with that retention.
+	// How far an event_time may be ahead of the store's clock with this retention.
 	SkewAllowance *durationpb.Duration `protobuf:"bytes,6,opt,name=skew_allowance,json=skewAllowance,proto3" json:"skew_allowance,omitempty"`
-	// What the settings do not say, and the window depends on.
+	// Assumptions that affect the window and that the settings do not cover.
 	Warnings      []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1364,7 +1384,7 @@ type PlanTerm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value *durationpb.Duration   `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// Terms that are not counted are there for comparison.
+	// True if the term is part of the window. Other terms are shown for comparison.
 	Counted       bool   `protobuf:"varint,3,opt,name=counted,proto3" json:"counted,omitempty"`
 	Why           string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
 	Source        string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
@@ -1439,17 +1459,23 @@ func (x *PlanTerm) GetSource() string {
 
 type PlanSizeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Distinct events, at most 10^9. Required, unless only backlog is asked for.
-	EventsPerSecond float64              `protobuf:"fixed64,1,opt,name=events_per_second,json=eventsPerSecond,proto3" json:"events_per_second,omitempty"`
-	Retention       *durationpb.Duration `protobuf:"bytes,2,opt,name=retention,proto3" json:"retention,omitempty"`                     // required; at most 800 d
-	SweepGrace      *durationpb.Duration `protobuf:"bytes,3,opt,name=sweep_grace,json=sweepGrace,proto3" json:"sweep_grace,omitempty"` // 1 h
-	Store           PlanStore            `protobuf:"varint,4,opt,name=store,proto3,enum=warifu.v1.PlanStore" json:"store,omitempty"`
-	// What a record takes, results left out; 0: what was measured for the store.
-	RecordBytes    float64      `protobuf:"fixed64,5,opt,name=record_bytes,json=recordBytes,proto3" json:"record_bytes,omitempty"`
-	ResultBytes    float64      `protobuf:"fixed64,6,opt,name=result_bytes,json=resultBytes,proto3" json:"result_bytes,omitempty"`          // what results add on average
-	Replication    uint32       `protobuf:"varint,7,opt,name=replication,proto3" json:"replication,omitempty"`                              // copies, at most 15; 0: 1, and 3 for CockroachDB
-	Overhead       float64      `protobuf:"fixed64,8,opt,name=overhead,proto3" json:"overhead,omitempty"`                                   // 1-100; 0: 1.5
-	FalsePositives float64      `protobuf:"fixed64,9,opt,name=false_positives,json=falsePositives,proto3" json:"false_positives,omitempty"` // of the filter, at most 0.5; 0: 0.01
+	// The rate of distinct events, at most 10^9. Required unless you request only a backlog.
+	EventsPerSecond float64 `protobuf:"fixed64,1,opt,name=events_per_second,json=eventsPerSecond,proto3" json:"events_per_second,omitempty"`
+	// Required. At most 800 d.
+	Retention *durationpb.Duration `protobuf:"bytes,2,opt,name=retention,proto3" json:"retention,omitempty"`
+	// The minimum time between a record's expiry and its deletion. Defaults to 1 h.
+	SweepGrace *durationpb.Duration `protobuf:"bytes,3,opt,name=sweep_grace,json=sweepGrace,proto3" json:"sweep_grace,omitempty"`
+	Store      PlanStore            `protobuf:"varint,4,opt,name=store,proto3,enum=warifu.v1.PlanStore" json:"store,omitempty"`
+	// The size of a record without its result. Defaults to the measured size for the store.
+	RecordBytes float64 `protobuf:"fixed64,5,opt,name=record_bytes,json=recordBytes,proto3" json:"record_bytes,omitempty"`
+	// The average size that a result adds to a record.
+	ResultBytes float64 `protobuf:"fixed64,6,opt,name=result_bytes,json=resultBytes,proto3" json:"result_bytes,omitempty"`
+	// The number of copies, at most 15. Defaults to 3 for CockroachDB and 1 otherwise.
+	Replication uint32 `protobuf:"varint,7,opt,name=replication,proto3" json:"replication,omitempty"`
+	// The storage overhead factor, 1-100. Defaults to 1.5.
+	Overhead float64 `protobuf:"fixed64,8,opt,name=overhead,proto3" json:"overhead,omitempty"`
+	// The Bloom filter's false positive rate, at most 0.5. Defaults to 0.01.
+	FalsePositives float64      `protobuf:"fixed64,9,opt,name=false_positives,json=falsePositives,proto3" json:"false_positives,omitempty"`
 	Backlog        *PlanBacklog `protobuf:"bytes,10,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1555,13 +1581,14 @@ func (x *PlanSizeRequest) GetBacklog() *PlanBacklog {
 	return nil
 }
 
-// A queue that takes in more than it gives out for a while.
+// PlanBacklog describes a period in which a queue fills faster than it drains.
 type PlanBacklog struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	InPerSecond   float64                `protobuf:"fixed64,1,opt,name=in_per_second,json=inPerSecond,proto3" json:"in_per_second,omitempty"`
-	OutPerSecond  float64                `protobuf:"fixed64,2,opt,name=out_per_second,json=outPerSecond,proto3" json:"out_per_second,omitempty"`
-	Duration      *durationpb.Duration   `protobuf:"bytes,3,opt,name=duration,proto3" json:"duration,omitempty"`
-	MessageBytes  float64                `protobuf:"fixed64,4,opt,name=message_bytes,json=messageBytes,proto3" json:"message_bytes,omitempty"` // 0: bytes are not asked for
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	InPerSecond  float64                `protobuf:"fixed64,1,opt,name=in_per_second,json=inPerSecond,proto3" json:"in_per_second,omitempty"`
+	OutPerSecond float64                `protobuf:"fixed64,2,opt,name=out_per_second,json=outPerSecond,proto3" json:"out_per_second,omitempty"`
+	Duration     *durationpb.Duration   `protobuf:"bytes,3,opt,name=duration,proto3" json:"duration,omitempty"`
+	// The size of a message. If 0, the backlog's size in bytes is not calculated.
+	MessageBytes  float64 `protobuf:"fixed64,4,opt,name=message_bytes,json=messageBytes,proto3" json:"message_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1626,9 +1653,9 @@ func (x *PlanBacklog) GetMessageBytes() float64 {
 
 type PlanSizeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By name: keys, record_bytes, result_bytes, replication, overhead,
-	// stored_bytes, filter_bits, filter_bytes, filter_hashes, expired_per_second,
-	// sweep_per_second; with backlog waiting_messages and waiting_bytes.
+	// The figures are named keys, record_bytes, result_bytes, replication, overhead,
+	// stored_bytes, filter_bits, filter_bytes, filter_hashes, expired_per_second and
+	// sweep_per_second. A backlog adds waiting_messages and waiting_bytes.
 	Figures       []*PlanFigure `protobuf:"bytes,1,rep,name=figures,proto3" json:"figures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1672,12 +1699,13 @@ func (x *PlanSizeResponse) GetFigures() []*PlanFigure {
 }
 
 type PlanFigure struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Value         float64                `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
-	Unit          string                 `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"` // "", B, bit or 1/s
-	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
-	Source        string                 `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value float64                `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
+	// One of "B", "bit" and "1/s", or empty.
+	Unit          string `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
+	Why           string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
+	Source        string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1749,27 +1777,44 @@ func (x *PlanFigure) GetSource() string {
 
 type PlanCapacityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Claims at the busiest moment, duplicates included; completions come with them.
-	// 1-10^8. Required.
-	PeakPerSecond   float64              `protobuf:"fixed64,1,opt,name=peak_per_second,json=peakPerSecond,proto3" json:"peak_per_second,omitempty"`
-	PeakFactor      float64              `protobuf:"fixed64,2,opt,name=peak_factor,json=peakFactor,proto3" json:"peak_factor,omitempty"`                   // peak ÷ average, 1-1000; 0: 3
-	Duplicates      *float64             `protobuf:"fixed64,3,opt,name=duplicates,proto3,oneof" json:"duplicates,omitempty"`                               // share of claims, below 1; as measured where it is not given
-	Retention       *durationpb.Duration `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`                                         // required; at most 800 d
-	SweepGrace      *durationpb.Duration `protobuf:"bytes,5,opt,name=sweep_grace,json=sweepGrace,proto3" json:"sweep_grace,omitempty"`                     // 1 h
-	Store           PlanStore            `protobuf:"varint,6,opt,name=store,proto3,enum=warifu.v1.PlanStore" json:"store,omitempty"`                       // the measurement's when UNSPECIFIED
-	ResultBytes     *float64             `protobuf:"fixed64,7,opt,name=result_bytes,json=resultBytes,proto3,oneof" json:"result_bytes,omitempty"`          // that results add on average; as measured where it is not given
-	RecordBytes     float64              `protobuf:"fixed64,8,opt,name=record_bytes,json=recordBytes,proto3" json:"record_bytes,omitempty"`                // without the result; 0: as measured, or what is known of the store
-	Copies          uint32               `protobuf:"varint,9,opt,name=copies,proto3" json:"copies,omitempty"`                                              // at most 15; 0: 1, and 3 for CockroachDB
-	Overhead        float64              `protobuf:"fixed64,10,opt,name=overhead,proto3" json:"overhead,omitempty"`                                        // 1-100; 0: 1.5
-	FalsePositives  float64              `protobuf:"fixed64,11,opt,name=false_positives,json=falsePositives,proto3" json:"false_positives,omitempty"`      // of the filter, at most 0.5; 0: 0.01
-	VcpusPerReplica float64              `protobuf:"fixed64,12,opt,name=vcpus_per_replica,json=vcpusPerReplica,proto3" json:"vcpus_per_replica,omitempty"` // 0.5-512; 0: 4
-	Utilisation     float64              `protobuf:"fixed64,13,opt,name=utilisation,proto3" json:"utilisation,omitempty"`                                  // how busy cores may be at peak, 0.05-0.95; 0: 0.6
-	Spare           *uint32              `protobuf:"varint,14,opt,name=spare,proto3,oneof" json:"spare,omitempty"`                                         // servers that may be gone at peak; 1, and 0 where the store is embedded
-	TripTime        *durationpb.Duration `protobuf:"bytes,15,opt,name=trip_time,json=tripTime,proto3" json:"trip_time,omitempty"`                          // of a call of the database where it will run; 0: as measured
-	VcpusPerNode    uint32               `protobuf:"varint,16,opt,name=vcpus_per_node,json=vcpusPerNode,proto3" json:"vcpus_per_node,omitempty"`           // of the database; 0: 8
-	// What a load test measured: JSON as `warifu plan capacity --from report.json -o json`
-	// writes, at most 256 KiB. Empty: a measurement that comes with the program, of the
-	// embedded store on another machine than yours.
+	// Required. The peak rate of claims, including duplicates: 1 to 10^8. Do not count
+	// completions, which the plan adds.
+	PeakPerSecond float64 `protobuf:"fixed64,1,opt,name=peak_per_second,json=peakPerSecond,proto3" json:"peak_per_second,omitempty"`
+	// The ratio of peak to average load, 1-1000. Defaults to 3.
+	PeakFactor float64 `protobuf:"fixed64,2,opt,name=peak_factor,json=peakFactor,proto3" json:"peak_factor,omitempty"`
+	// The fraction of claims that are duplicates, below 1. Defaults to the measured value.
+	Duplicates *float64 `protobuf:"fixed64,3,opt,name=duplicates,proto3,oneof" json:"duplicates,omitempty"`
+	// Required. At most 800 d.
+	Retention *durationpb.Duration `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`
+	// The minimum time between a record's expiry and its deletion. Defaults to 1 h.
+	SweepGrace *durationpb.Duration `protobuf:"bytes,5,opt,name=sweep_grace,json=sweepGrace,proto3" json:"sweep_grace,omitempty"`
+	// Defaults to the store that was measured.
+	Store PlanStore `protobuf:"varint,6,opt,name=store,proto3,enum=warifu.v1.PlanStore" json:"store,omitempty"`
+	// The average size that a result adds to a record. Defaults to the measured value.
+	ResultBytes *float64 `protobuf:"fixed64,7,opt,name=result_bytes,json=resultBytes,proto3,oneof" json:"result_bytes,omitempty"`
+	// The size of a record without its result. Defaults to the measured value, or else to the
+	// known size for the store.
+	RecordBytes float64 `protobuf:"fixed64,8,opt,name=record_bytes,json=recordBytes,proto3" json:"record_bytes,omitempty"`
+	// The number of copies, at most 15. Defaults to 3 for CockroachDB and 1 otherwise.
+	Copies uint32 `protobuf:"varint,9,opt,name=copies,proto3" json:"copies,omitempty"`
+	// The storage overhead factor, 1-100. Defaults to 1.5.
+	Overhead float64 `protobuf:"fixed64,10,opt,name=overhead,proto3" json:"overhead,omitempty"`
+	// The Bloom filter's false positive rate, at most 0.5. Defaults to 0.01.
+	FalsePositives float64 `protobuf:"fixed64,11,opt,name=false_positives,json=falsePositives,proto3" json:"false_positives,omitempty"`
+	// The number of vCPUs per Warifu server, 0.5-512. Defaults to 4.
+	VcpusPerReplica float64 `protobuf:"fixed64,12,opt,name=vcpus_per_replica,json=vcpusPerReplica,proto3" json:"vcpus_per_replica,omitempty"`
+	// The target CPU utilization at peak, 0.05-0.95. Defaults to 0.6.
+	Utilisation float64 `protobuf:"fixed64,13,opt,name=utilisation,proto3" json:"utilisation,omitempty"`
+	// The number of servers that may be down at peak. Defaults to 0 for the embedded store
+	// and 1 otherwise.
+	Spare *uint32 `protobuf:"varint,14,opt,name=spare,proto3,oneof" json:"spare,omitempty"`
+	// The database round-trip time in the target environment. Defaults to the measured value.
+	TripTime *durationpb.Duration `protobuf:"bytes,15,opt,name=trip_time,json=tripTime,proto3" json:"trip_time,omitempty"`
+	// The number of vCPUs per database node. Defaults to 8.
+	VcpusPerNode uint32 `protobuf:"varint,16,opt,name=vcpus_per_node,json=vcpusPerNode,proto3" json:"vcpus_per_node,omitempty"`
+	// Load test results in the JSON format that `warifu plan capacity --from report.json -o json`
+	// writes, at most 256 KiB. If empty, the server uses a built-in measurement of the embedded
+	// store, which was taken on different hardware from yours.
 	Measurement   []byte `protobuf:"bytes,17,opt,name=measurement,proto3" json:"measurement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1926,16 +1971,17 @@ func (x *PlanCapacityRequest) GetMeasurement() []byte {
 
 type PlanCapacityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to buy, in words: servers, disk of the store, filter, sweep, IOPS, connections,
-	// database.
+	// A human-readable summary of the required servers, disk, filter, sweep, IOPS, connections
+	// and database.
 	Summary  []*PlanLine    `protobuf:"bytes,1,rep,name=summary,proto3" json:"summary,omitempty"`
 	Sections []*PlanSection `protobuf:"bytes,2,rep,name=sections,proto3" json:"sections,omitempty"`
-	// What would make the plan wrong.
+	// Conditions that would invalidate the plan.
 	Warnings []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// The load test that it rests on, in a line, and why its figures may be wrong.
-	Measured string   `protobuf:"bytes,4,opt,name=measured,proto3" json:"measured,omitempty"`
-	Doubts   []string `protobuf:"bytes,5,rep,name=doubts,proto3" json:"doubts,omitempty"`
-	// It is the one that comes with the program.
+	// A one-line description of the load test on which the plan is based.
+	Measured string `protobuf:"bytes,4,opt,name=measured,proto3" json:"measured,omitempty"`
+	// Reasons why the load test's figures may be inaccurate.
+	Doubts []string `protobuf:"bytes,5,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	// True if the plan uses the built-in measurement.
 	Reference     bool `protobuf:"varint,6,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2065,7 +2111,7 @@ func (x *PlanLine) GetAmount() string {
 	return ""
 }
 
-// PlanSection is figures that belong together.
+// PlanSection is a group of related figures.
 type PlanSection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2120,16 +2166,17 @@ func (x *PlanSection) GetFigures() []*CapacityFigure {
 
 type CapacityFigure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stable: programs may look for it.
+	// A stable identifier that programs can rely on.
 	Name  string  `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value float64 `protobuf:"fixed64,2,opt,name=value,proto3" json:"value,omitempty"`
 	Unit  string  `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
-	// Value and unit to three digits, for people.
+	// The value and unit, formatted for display with three significant digits.
 	Amount string `protobuf:"bytes,4,opt,name=amount,proto3" json:"amount,omitempty"`
-	// What it rests on: measured, given, published, rule or extrapolated.
+	// The origin of the figure: measured, given, published, rule or extrapolated.
 	Basis string `protobuf:"bytes,5,opt,name=basis,proto3" json:"basis,omitempty"`
-	// The arithmetic, and where the rule or the measurement is written down.
-	Why           string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
+	// The calculation.
+	Why string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
+	// Where the rule or measurement is documented.
 	Source        string `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

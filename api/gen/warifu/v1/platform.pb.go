@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: warifu/v1/platform.proto
 
-// The administration of an installation: who its tenants are.
+// The platform administration API manages an installation's tenants, backups and restores.
 
 package warifuv1
 
@@ -30,11 +30,11 @@ type TenantState int32
 const (
 	TenantState_TENANT_STATE_UNSPECIFIED TenantState = 0
 	TenantState_TENANT_STATE_ACTIVE      TenantState = 1
-	// New claims are refused.
+	// New claims are rejected.
 	TenantState_TENANT_STATE_SUSPENDED TenantState = 2
-	// Its keys are refused, and its records are being purged.
+	// The tenant's API keys are rejected, and its records are being purged.
 	TenantState_TENANT_STATE_DELETING TenantState = 3
-	// Nothing of it is left but this row and its audit log.
+	// Only this entry and the tenant's audit log remain.
 	TenantState_TENANT_STATE_DELETED TenantState = 4
 )
 
@@ -145,9 +145,10 @@ type RestoreState int32
 
 const (
 	RestoreState_RESTORE_STATE_UNSPECIFIED RestoreState = 0
-	// Claims without event_time on keys that are not stored, or unfinished in the backup, are refused.
+	// Claims without event_time are rejected if the event has no record or was unfinished in
+	// the backup.
 	RestoreState_RESTORE_STATE_OPEN RestoreState = 1
-	// They are granted.
+	// An operator accepted the data loss, so those claims are granted.
 	RestoreState_RESTORE_STATE_ACCEPTED RestoreState = 2
 )
 
@@ -196,11 +197,11 @@ type BackupState int32
 
 const (
 	BackupState_BACKUP_STATE_UNSPECIFIED BackupState = 0
-	// It is being made.
+	// The backup is in progress.
 	BackupState_BACKUP_STATE_RUNNING BackupState = 1
-	// It can be restored.
+	// The backup is complete and can be restored.
 	BackupState_BACKUP_STATE_WHOLE BackupState = 2
-	// It was begun and never ended, or its manifest is damaged: it cannot be restored.
+	// The backup never finished or its manifest is corrupt. It cannot be restored.
 	BackupState_BACKUP_STATE_BROKEN BackupState = 3
 )
 
@@ -247,7 +248,7 @@ func (BackupState) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_platform_proto_rawDescGZIP(), []int{3}
 }
 
-// Quotas bound what a tenant uses; 0 is the installation's default.
+// Quotas limits a tenant's usage. A value of 0 selects the installation's default.
 type Quotas struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	RequestsPerSecond int64                  `protobuf:"varint,1,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
@@ -335,10 +336,10 @@ func (x *Quotas) GetInDoubtMax() int64 {
 type Tenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// 1-128 characters of [A-Za-z0-9._/-], unique among tenants that live.
+	// 1-64 characters of [A-Za-z0-9._-]. Unique among tenants that are not deleted.
 	Name  string      `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	State TenantState `protobuf:"varint,3,opt,name=state,proto3,enum=warifu.v1.TenantState" json:"state,omitempty"`
-	// Claims of consumers that were not declared are refused.
+	// If true, claims for undeclared consumers are rejected.
 	StrictConsumers bool                   `protobuf:"varint,4,opt,name=strict_consumers,json=strictConsumers,proto3" json:"strict_consumers,omitempty"`
 	Quotas          *Quotas                `protobuf:"bytes,5,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	Note            string                 `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
@@ -757,7 +758,7 @@ func (x *ListTenantsResponse) GetNextPageToken() string {
 type UpdateTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Empty: it keeps its name.
+	// If empty, the tenant keeps its name.
 	NewName         string  `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
 	StrictConsumers bool    `protobuf:"varint,3,opt,name=strict_consumers,json=strictConsumers,proto3" json:"strict_consumers,omitempty"`
 	Quotas          *Quotas `protobuf:"bytes,4,opt,name=quotas,proto3" json:"quotas,omitempty"`
@@ -1094,10 +1095,10 @@ func (x *ResumeTenantResponse) GetTenant() *Tenant {
 type DeleteTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// expected_version is required: look first.
+	// Requires expected_version, which GetTenant returns.
 	Change *Change `protobuf:"bytes,2,opt,name=change,proto3" json:"change,omitempty"`
-	// The number of the tenant that was looked at: a tenant of the same name that
-	// was made since is another one.
+	// Required. The tenant ID that you last read. It prevents deleting a newer tenant that
+	// has the same name.
 	ExpectedId    int64 `protobuf:"varint,3,opt,name=expected_id,json=expectedId,proto3" json:"expected_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1426,23 +1427,23 @@ func (x *ListJobsResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Restore is what is known of the last restore from a backup.
+// Restore is the status of the most recent restore from a backup.
 type Restore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State RestoreState           `protobuf:"varint,1,opt,name=state,proto3,enum=warifu.v1.RestoreState" json:"state,omitempty"`
-	// Events that were made until then may have been known and lost.
+	// Records of events created up to this time may have been lost.
 	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	// What the backup was of, where somebody said so. Nothing depends on it.
+	// The point in time that the backup captured, if an operator supplied it. Informational only.
 	RestoredTo *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=restored_to,json=restoredTo,proto3" json:"restored_to,omitempty"`
-	// Who marked it, why, and when.
+	// Who marked the restore. The next two fields record why and when.
 	Actor    string                 `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason   string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	MarkedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=marked_at,json=markedAt,proto3" json:"marked_at,omitempty"`
-	// Who accepted it, why, and when.
+	// Who accepted the restore. The next two fields record why and when.
 	AcceptedBy   string                 `protobuf:"bytes,7,opt,name=accepted_by,json=acceptedBy,proto3" json:"accepted_by,omitempty"`
 	AcceptReason string                 `protobuf:"bytes,8,opt,name=accept_reason,json=acceptReason,proto3" json:"accept_reason,omitempty"`
 	AcceptedAt   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=accepted_at,json=acceptedAt,proto3" json:"accepted_at,omitempty"`
-	// Names this mark as it is now, for expected_version.
+	// The current version of the mark, for use as expected_version.
 	Version       int64 `protobuf:"varint,10,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1586,7 +1587,7 @@ func (*GetRestoreRequest) Descriptor() ([]byte, []int) {
 
 type GetRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent: no restore was ever marked.
+	// Absent if no restore has ever been marked.
 	Restore       *Restore `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1631,13 +1632,12 @@ func (x *GetRestoreResponse) GetRestore() *Restore {
 
 type MarkRestoredRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Until when what was made may have been known and lost: between the store's time
-	// and an hour after it, which is for event times of clocks that are ahead. The
-	// store's time when absent.
+	// Records of events created up to this time may have been lost. Defaults to the store's
+	// current time. It may be up to an hour later, to allow for producer clocks that run ahead.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// What the backup was of. It is kept, and nothing depends on it.
+	// The point in time that the backup captured. Informational only.
 	RestoredTo *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=restored_to,json=restoredTo,proto3" json:"restored_to,omitempty"`
-	// expected_version is 0 where no restore was ever marked.
+	// Set expected_version to the version from GetRestore, or 0 if no restore has ever been marked.
 	Change        *Change `protobuf:"bytes,3,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1748,7 +1748,7 @@ func (x *MarkRestoredResponse) GetConsequence() *Consequence {
 
 type AcceptRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// expected_version is required: look first.
+	// Requires expected_version, which GetRestore returns.
 	Change        *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1843,17 +1843,18 @@ func (x *AcceptRestoreResponse) GetConsequence() *Consequence {
 	return nil
 }
 
-// Backup is one in the server's folder. It lies on the server's disk until somebody
-// copies it elsewhere.
+// Backup is a backup in the server's backup directory. The server does not copy it to
+// another machine, so an operator must do that.
 type Backup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of its folder: when it was begun.
+	// The name of the backup's directory, which is its start time.
 	Name  string      `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	State BackupState `protobuf:"varint,2,opt,name=state,proto3,enum=warifu.v1.BackupState" json:"state,omitempty"`
-	// Of a whole one: whatever was acknowledged before, by the store's clock, is in it.
+	// A complete backup contains every write acknowledged before this time, by the store's clock.
 	Of    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=of,proto3" json:"of,omitempty"`
 	Files uint32                 `protobuf:"varint,4,opt,name=files,proto3" json:"files,omitempty"`
-	// What it takes with all its files; those that the store has too are stored once.
+	// The total size of the backup's files. Files shared with the live store use disk space
+	// only once.
 	Bytes         int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1926,7 +1927,7 @@ func (x *Backup) GetBytes() int64 {
 
 type StartBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// expected_version is not used.
+	// The expected_version field is ignored.
 	Change        *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1971,7 +1972,7 @@ func (x *StartBackupRequest) GetChange() *Change {
 
 type StartBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As it is begun, or would be.
+	// The backup that was started, or that a dry run would start.
 	Backup        *Backup `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2053,11 +2054,11 @@ func (*ListBackupsRequest) Descriptor() ([]byte, []int) {
 type ListBackupsResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Backups []*Backup              `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`
-	// How often one is made without being asked for; absent: never.
+	// The interval between automatic backups. Absent if they are disabled.
 	Every *durationpb.Duration `protobuf:"bytes,2,opt,name=every,proto3" json:"every,omitempty"`
-	// How many whole ones stay: making another one deletes the oldest.
+	// How many complete backups are retained. A new backup beyond this number deletes the oldest.
 	Keep uint32 `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
-	// What the last one met that failed, if none was made since.
+	// The error of the last failed backup. Empty if a backup has succeeded since.
 	LastError     string `protobuf:"bytes,4,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2124,7 +2125,7 @@ func (x *ListBackupsResponse) GetLastError() string {
 type DeleteBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// expected_version is not used.
+	// The expected_version field is ignored.
 	Change        *Change `protobuf:"bytes,2,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: warifu/v1/retention.proto
 
-// How stored records go: the sweeps of an installation, and what is stored of one
-// consumer following a policy that has changed.
+// The retention API controls the sweep that deletes expired records, and applies a
+// changed retention policy to a consumer's existing records.
 
 package warifuv1
 
@@ -30,13 +30,13 @@ type SweepState int32
 
 const (
 	SweepState_SWEEP_STATE_UNSPECIFIED SweepState = 0
-	// Nobody sweeps it: it is at its end, or waits for its turn.
+	// No server is sweeping the shard. It is finished or waiting for its next run.
 	SweepState_SWEEP_STATE_IDLE    SweepState = 1
 	SweepState_SWEEP_STATE_RUNNING SweepState = 2
 	SweepState_SWEEP_STATE_PAUSED  SweepState = 3
-	// The store's clock jumped: nothing is deleted by it.
+	// The store's clock jumped, so the sweep deletes nothing.
 	SweepState_SWEEP_STATE_CLOCK_SUSPECT SweepState = 4
-	// The last turn ended with an error.
+	// The last run failed.
 	SweepState_SWEEP_STATE_FAILING SweepState = 5
 )
 
@@ -139,29 +139,31 @@ func (RetentionJobAction) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_retention_proto_rawDescGZIP(), []int{1}
 }
 
-// SweepShard is how far one shard of the store is.
+// SweepShard is the sweep progress of one shard of the store.
 type SweepShard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	State SweepState             `protobuf:"varint,2,opt,name=state,proto3,enum=warifu.v1.SweepState" json:"state,omitempty"`
 	Error string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// The server that sweeps it.
+	// The server that is sweeping the shard.
 	Owner string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
-	// When the last run began, and when one last came to its end.
+	// When the latest run started.
 	BeganAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=began_at,json=beganAt,proto3" json:"began_at,omitempty"`
-	DoneAt  *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=done_at,json=doneAt,proto3" json:"done_at,omitempty"`
-	// Of all runs of all servers.
-	Looked  int64 `protobuf:"varint,7,opt,name=looked,proto3" json:"looked,omitempty"`
+	// When a run last finished.
+	DoneAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=done_at,json=doneAt,proto3" json:"done_at,omitempty"`
+	// The number of records scanned by all runs on all servers.
+	Looked int64 `protobuf:"varint,7,opt,name=looked,proto3" json:"looked,omitempty"`
+	// The number of records deleted by all runs on all servers.
 	Deleted int64 `protobuf:"varint,8,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// Of the last run.
+	// The number of records deleted by the latest run.
 	RunDeleted int64 `protobuf:"varint,9,opt,name=run_deleted,json=runDeleted,proto3" json:"run_deleted,omitempty"`
-	// For how long, at most, a key has been due and is there still.
+	// An upper bound on how long any remaining record has been due for deletion.
 	Lag *durationpb.Duration `protobuf:"bytes,10,opt,name=lag,proto3" json:"lag,omitempty"`
-	// About how many keys are due.
+	// The approximate number of records due for deletion.
 	Backlog int64 `protobuf:"varint,11,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// Keys per second that came due between the last two ends.
+	// The rate at which records became due between the last two finished runs.
 	ExpiringPerSecond float64 `protobuf:"fixed64,12,opt,name=expiring_per_second,json=expiringPerSecond,proto3" json:"expiring_per_second,omitempty"`
-	// The earliest expiry of the keys that are due in the run under way.
+	// The earliest expiry among the records that are due in the current run.
 	OldestDueAt   *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=oldest_due_at,json=oldestDueAt,proto3" json:"oldest_due_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -288,7 +290,7 @@ func (x *SweepShard) GetOldestDueAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// SweepPause is why nothing is deleted.
+// SweepPause records who paused the sweep, why and when.
 type SweepPause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Actor         string                 `protobuf:"bytes,1,opt,name=actor,proto3" json:"actor,omitempty"`
@@ -352,13 +354,13 @@ func (x *SweepPause) GetSince() *timestamppb.Timestamp {
 type Sweeps struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Now   *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=now,proto3" json:"now,omitempty"`
-	// How long expired records stay at least.
+	// The minimum time between a record's expiry and its deletion.
 	Grace *durationpb.Duration `protobuf:"bytes,2,opt,name=grace,proto3" json:"grace,omitempty"`
-	// Absent: they are not paused.
+	// Absent if the sweep is not paused.
 	Pause  *SweepPause   `protobuf:"bytes,3,opt,name=pause,proto3" json:"pause,omitempty"`
 	Shards []*SweepShard `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
-	// Names the pause, for expected_version: another one has another. 0: they are not
-	// paused.
+	// Identifies the current pause, for use as expected_version. Each pause has a different
+	// version. 0 if the sweep is not paused.
 	Version       int64 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -511,7 +513,7 @@ func (x *GetSweepResponse) GetSweeps() *Sweeps {
 
 type PauseSweepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// expected_version is 0, or that of the pause that is there already.
+	// Set expected_version to 0, or to the version of the current pause.
 	Change        *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -600,7 +602,7 @@ func (x *PauseSweepResponse) GetSweeps() *Sweeps {
 
 type ResumeSweepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// expected_version is required: look first.
+	// Requires expected_version, which GetSweep returns.
 	Change        *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -689,7 +691,7 @@ func (x *ResumeSweepResponse) GetSweeps() *Sweeps {
 
 type RunSweepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer comes no later, if more is left: 1 ms-30 s, 4 s when absent.
+	// The time limit for the call: 1 ms to 30 s. Defaults to 4 s.
 	TimeMax       *durationpb.Duration `protobuf:"bytes,1,opt,name=time_max,json=timeMax,proto3" json:"time_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -737,9 +739,9 @@ type RunSweepResponse struct {
 	Looked  int64                  `protobuf:"varint,1,opt,name=looked,proto3" json:"looked,omitempty"`
 	Deleted int64                  `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	Shards  uint32                 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
-	// Shards that another server sweeps.
+	// The number of shards that another server is sweeping.
 	Held uint32 `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`
-	// Nothing more is due in the shards that were swept. Otherwise the time was over.
+	// True if no records are still due in the swept shards. False if time_max elapsed first.
 	Complete      bool `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -812,7 +814,7 @@ func (x *RunSweepResponse) GetComplete() bool {
 
 type PreviewSweepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer comes no later, if more is left: 1 ms-30 s, 4 s when absent.
+	// The time limit for the call: 1 ms to 30 s. Defaults to 4 s.
 	TimeMax       *durationpb.Duration `protobuf:"bytes,1,opt,name=time_max,json=timeMax,proto3" json:"time_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -860,7 +862,7 @@ type PreviewSweepResponse struct {
 	Due         int64                  `protobuf:"varint,1,opt,name=due,proto3" json:"due,omitempty"`
 	Looked      int64                  `protobuf:"varint,2,opt,name=looked,proto3" json:"looked,omitempty"`
 	OldestDueAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=oldest_due_at,json=oldestDueAt,proto3" json:"oldest_due_at,omitempty"`
-	// Everything was looked at. Otherwise there are at least `due`.
+	// True if every record was scanned. Otherwise `due` is a lower bound.
 	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -928,7 +930,7 @@ type PreviewRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Tenant   string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// From the reply before.
+	// The next_page_token of the previous response.
 	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -985,10 +987,10 @@ func (x *PreviewRetentionRequest) GetPageToken() string {
 	return ""
 }
 
-// RetentionShift counts records whose expiry moves by up to so much.
+// RetentionShift is a histogram bucket that counts records by how far their expiry moves.
 type RetentionShift struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent: by more than all others.
+	// The upper bound of the bucket. Absent in the last bucket, which has no bound.
 	UpTo          *durationpb.Duration `protobuf:"bytes,1,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
 	Longer        int64                `protobuf:"varint,2,opt,name=longer,proto3" json:"longer,omitempty"`
 	Shorter       int64                `protobuf:"varint,3,opt,name=shorter,proto3" json:"shorter,omitempty"`
@@ -1047,16 +1049,17 @@ func (x *RetentionShift) GetShorter() int64 {
 	return 0
 }
 
-// RetentionEffect is what applying a policy does to records. No record is forgotten
-// at once: each is kept for one redelivery window from when it changes.
+// RetentionEffect describes how applying a policy changes records. No record expires
+// immediately. Each one is retained for at least one redelivery window after the change.
 type RetentionEffect struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Looked int64                  `protobuf:"varint,1,opt,name=looked,proto3" json:"looked,omitempty"`
-	// Follow the policy already, or are expired.
+	// The number of records that already match the policy or have expired.
 	Unchanged int64 `protobuf:"varint,2,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	Longer    int64 `protobuf:"varint,3,opt,name=longer,proto3" json:"longer,omitempty"`
 	Shorter   int64 `protobuf:"varint,4,opt,name=shorter,proto3" json:"shorter,omitempty"`
-	// Change in their window alone, or are in doubt, which never expires.
+	// The number of records that change but keep their expiry. Either only their window
+	// changes, or they are in doubt and never expire.
 	SameExpiry    int64             `protobuf:"varint,5,opt,name=same_expiry,json=sameExpiry,proto3" json:"same_expiry,omitempty"`
 	Shifts        []*RetentionShift `protobuf:"bytes,6,rep,name=shifts,proto3" json:"shifts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1137,11 +1140,11 @@ func (x *RetentionEffect) GetShifts() []*RetentionShift {
 
 type PreviewRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of this page.
+	// The effect on this page of records.
 	Effect           *RetentionEffect     `protobuf:"bytes,1,opt,name=effect,proto3" json:"effect,omitempty"`
 	RedeliveryWindow *durationpb.Duration `protobuf:"bytes,2,opt,name=redelivery_window,json=redeliveryWindow,proto3" json:"redelivery_window,omitempty"`
 	Retention        *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
-	// What ApplyRetention expects.
+	// The value to pass as expected_version to ApplyRetention.
 	Version       int64  `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1217,8 +1220,8 @@ type ApplyRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Tenant   string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// expected_version is required: the consumer's, which a preview names. dry_run
-	// previews the first page.
+	// Requires expected_version: the consumer's version, which PreviewRetention returns.
+	// With dry_run, the call previews the first page.
 	Change        *Change `protobuf:"bytes,3,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1279,7 +1282,7 @@ type ApplyRetentionResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Job         *RetentionJob          `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	Consequence *Consequence           `protobuf:"bytes,2,opt,name=consequence,proto3" json:"consequence,omitempty"`
-	// Of a dry run: of the first page.
+	// In a dry run, the effect on the first page of records.
 	Effect        *RetentionEffect `protobuf:"bytes,3,opt,name=effect,proto3" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1336,18 +1339,19 @@ func (x *ApplyRetentionResponse) GetEffect() *RetentionEffect {
 	return nil
 }
 
-// RetentionJob is how far a job is that has records follow their policy.
+// RetentionJob is the progress of a job that applies a retention policy to existing records.
 type RetentionJob struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	State    JobState               `protobuf:"varint,3,opt,name=state,proto3,enum=warifu.v1.JobState" json:"state,omitempty"`
-	// Nobody works at it until it is resumed.
+	// True if the job is paused. It makes no progress until it is resumed.
 	Paused           bool                 `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
 	RedeliveryWindow *durationpb.Duration `protobuf:"bytes,5,opt,name=redelivery_window,json=redeliveryWindow,proto3" json:"redelivery_window,omitempty"`
 	Retention        *durationpb.Duration `protobuf:"bytes,6,opt,name=retention,proto3" json:"retention,omitempty"`
-	// Records that were looked at, and those of them that were changed.
-	Looked        int64                  `protobuf:"varint,7,opt,name=looked,proto3" json:"looked,omitempty"`
+	// The number of records scanned.
+	Looked int64 `protobuf:"varint,7,opt,name=looked,proto3" json:"looked,omitempty"`
+	// The number of records changed.
 	Changed       int64                  `protobuf:"varint,8,opt,name=changed,proto3" json:"changed,omitempty"`
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
@@ -1572,8 +1576,8 @@ type UpdateRetentionJobRequest struct {
 	Tenant   string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	Action   RetentionJobAction     `protobuf:"varint,3,opt,name=action,proto3,enum=warifu.v1.RetentionJobAction" json:"action,omitempty"`
-	// A job that works has a new version every few seconds: expected_version 0 takes
-	// the newest job as it is.
+	// A running job's version changes every few seconds. Set expected_version to 0 to update
+	// the most recent job regardless of its version.
 	Change        *Change `protobuf:"bytes,4,opt,name=change,proto3" json:"change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

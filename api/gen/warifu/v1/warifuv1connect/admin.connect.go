@@ -2,12 +2,11 @@
 //
 // Source: warifu/v1/admin.proto
 
-// The administration of one tenant: what a team does with its own part of an
-// installation.
+// The tenant administration API manages one tenant's claims, consumers and API keys.
 //
-// A credential of a tenant acts for that tenant. One of the platform (scope
-// admin:platform) names the tenant that it acts for in `tenant`; for all others
-// a tenant that is not their own does not exist.
+// A tenant's API key acts for that tenant, and every other tenant is reported as not
+// found. A platform admin key belongs to no tenant, so it names the tenant to act for
+// in the `tenant` field.
 package warifuv1connect
 
 import (
@@ -146,22 +145,22 @@ var (
 
 // ClaimAdminServiceClient is a client for the warifu.v1.ClaimAdminService service.
 type ClaimAdminServiceClient interface {
-	// ListClaims pages through the tenant's records, ordered by consumer and
-	// event ID. It never shows result bodies. Scope: read.
+	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
+	// returns result bodies. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
-	// ResolveClaim completes a claim that is in doubt, or gives it back so that
-	// the next claim is granted. Scope: resolve.
+	// ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+	// granted. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
-	// ForgetClaim drops content and result of a claim and keeps its fence: the
-	// next claim is granted. Scope: resolve.
+	// ForgetClaim deletes the digests and result of a claim so that the next claim is
+	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
-	// ResolveClaims does one of these to the claims of a consumer that match a
-	// filter, one page at a time. Scope: resolve.
+	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
+	// filter. Each call handles one page. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
-	// AssignClaim says who looks after a claim in doubt. It changes nothing about
-	// the claim, and is forgotten after 30 days. Scope: resolve.
+	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
+	// not change, and the assignment expires after 30 days. Scope: resolve.
 	AssignClaim(context.Context, *v1.AssignClaimRequest) (*v1.AssignClaimResponse, error)
-	// ListAssignments says who looks after which claims. Scope: read.
+	// ListAssignments lists who is assigned to which claims. Scope: read.
 	ListAssignments(context.Context, *v1.ListAssignmentsRequest) (*v1.ListAssignmentsResponse, error)
 }
 
@@ -173,22 +172,22 @@ func NewClaimAdminServiceClient(client *connect.Client) ClaimAdminServiceClient 
 
 // ClaimAdminServiceHandler is an implementation of the warifu.v1.ClaimAdminService service.
 type ClaimAdminServiceHandler interface {
-	// ListClaims pages through the tenant's records, ordered by consumer and
-	// event ID. It never shows result bodies. Scope: read.
+	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
+	// returns result bodies. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
-	// ResolveClaim completes a claim that is in doubt, or gives it back so that
-	// the next claim is granted. Scope: resolve.
+	// ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+	// granted. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
-	// ForgetClaim drops content and result of a claim and keeps its fence: the
-	// next claim is granted. Scope: resolve.
+	// ForgetClaim deletes the digests and result of a claim so that the next claim is
+	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
-	// ResolveClaims does one of these to the claims of a consumer that match a
-	// filter, one page at a time. Scope: resolve.
+	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
+	// filter. Each call handles one page. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
-	// AssignClaim says who looks after a claim in doubt. It changes nothing about
-	// the claim, and is forgotten after 30 days. Scope: resolve.
+	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
+	// not change, and the assignment expires after 30 days. Scope: resolve.
 	AssignClaim(context.Context, *v1.AssignClaimRequest) (*v1.AssignClaimResponse, error)
-	// ListAssignments says who looks after which claims. Scope: read.
+	// ListAssignments lists who is assigned to which claims. Scope: read.
 	ListAssignments(context.Context, *v1.ListAssignmentsRequest) (*v1.ListAssignmentsResponse, error)
 }
 
@@ -473,38 +472,38 @@ var (
 
 // TenantAdminServiceClient is a client for the warifu.v1.TenantAdminService service.
 type TenantAdminServiceClient interface {
-	// PutConsumer declares a consumer or changes its policy. Policy, note and
-	// labels are replaced as a whole: what is left out is the default.
+	// PutConsumer declares a consumer or updates it. The request replaces the whole policy,
+	// note and labels, so omitted fields are reset to their defaults.
 	PutConsumer(context.Context, *v1.PutConsumerRequest) (*v1.PutConsumerResponse, error)
 	// GetConsumer returns a declared consumer.
 	GetConsumer(context.Context, *v1.GetConsumerRequest) (*v1.GetConsumerResponse, error)
-	// ListConsumers pages through declared consumers by name.
+	// ListConsumers lists declared consumers, ordered by name.
 	ListConsumers(context.Context, *v1.ListConsumersRequest) (*v1.ListConsumersResponse, error)
-	// DeleteConsumer takes a declaration back. Its records stay until they
-	// expire; claims are refused where the tenant is strict, and have the default
-	// policy where it is not.
+	// DeleteConsumer removes a consumer's declaration. Its records remain until they
+	// expire. New claims are rejected if the tenant has strict_consumers set, and use the
+	// default policy otherwise.
 	DeleteConsumer(context.Context, *v1.DeleteConsumerRequest) (*v1.DeleteConsumerResponse, error)
-	// CreateKey makes an API key. Its text is in this reply and nowhere else.
+	// CreateKey creates an API key. The secret is returned only in this response.
 	CreateKey(context.Context, *v1.CreateKeyRequest) (*v1.CreateKeyResponse, error)
-	// RotateKey makes a key with the same rights and lets the old one expire
-	// after an overlap.
+	// RotateKey replaces an API key with a new one that has the same permissions. The old
+	// key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
-	// RevokeKey ends a key on every replica within 5 s.
+	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
-	// ListKeys pages through keys by ID, revoked and expired ones included.
+	// ListKeys lists API keys, including revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)
-	// GetUsage says what the tenant uses of its quotas.
+	// GetUsage returns the tenant's usage and quotas.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// ListAudit pages through the audit log, newest first.
+	// ListAudit lists audit log entries, newest first.
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
-	// ListFindings pages through findings, newest first.
+	// ListFindings lists findings, newest first.
 	ListFindings(context.Context, *v1.ListFindingsRequest) (*v1.ListFindingsResponse, error)
 	// UpdateFinding assigns or resolves a finding.
 	UpdateFinding(context.Context, *v1.UpdateFindingRequest) (*v1.UpdateFindingResponse, error)
-	// RotateDataKey has new results sealed with a new key.
+	// RotateDataKey creates a new data key, which encrypts results stored from now on.
 	RotateDataKey(context.Context, *v1.RotateDataKeyRequest) (*v1.RotateDataKeyResponse, error)
-	// ShredResults destroys the keys of stored results: duplicates are answered
-	// with RESULT_OMITTED_SHREDDED from then on. It cannot be taken back.
+	// ShredResults destroys the data keys that encrypt stored results. Duplicates then
+	// receive RESULT_OMITTED_SHREDDED instead of a result. This cannot be undone.
 	ShredResults(context.Context, *v1.ShredResultsRequest) (*v1.ShredResultsResponse, error)
 }
 
@@ -516,38 +515,38 @@ func NewTenantAdminServiceClient(client *connect.Client) TenantAdminServiceClien
 
 // TenantAdminServiceHandler is an implementation of the warifu.v1.TenantAdminService service.
 type TenantAdminServiceHandler interface {
-	// PutConsumer declares a consumer or changes its policy. Policy, note and
-	// labels are replaced as a whole: what is left out is the default.
+	// PutConsumer declares a consumer or updates it. The request replaces the whole policy,
+	// note and labels, so omitted fields are reset to their defaults.
 	PutConsumer(context.Context, *v1.PutConsumerRequest) (*v1.PutConsumerResponse, error)
 	// GetConsumer returns a declared consumer.
 	GetConsumer(context.Context, *v1.GetConsumerRequest) (*v1.GetConsumerResponse, error)
-	// ListConsumers pages through declared consumers by name.
+	// ListConsumers lists declared consumers, ordered by name.
 	ListConsumers(context.Context, *v1.ListConsumersRequest) (*v1.ListConsumersResponse, error)
-	// DeleteConsumer takes a declaration back. Its records stay until they
-	// expire; claims are refused where the tenant is strict, and have the default
-	// policy where it is not.
+	// DeleteConsumer removes a consumer's declaration. Its records remain until they
+	// expire. New claims are rejected if the tenant has strict_consumers set, and use the
+	// default policy otherwise.
 	DeleteConsumer(context.Context, *v1.DeleteConsumerRequest) (*v1.DeleteConsumerResponse, error)
-	// CreateKey makes an API key. Its text is in this reply and nowhere else.
+	// CreateKey creates an API key. The secret is returned only in this response.
 	CreateKey(context.Context, *v1.CreateKeyRequest) (*v1.CreateKeyResponse, error)
-	// RotateKey makes a key with the same rights and lets the old one expire
-	// after an overlap.
+	// RotateKey replaces an API key with a new one that has the same permissions. The old
+	// key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
-	// RevokeKey ends a key on every replica within 5 s.
+	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
-	// ListKeys pages through keys by ID, revoked and expired ones included.
+	// ListKeys lists API keys, including revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)
-	// GetUsage says what the tenant uses of its quotas.
+	// GetUsage returns the tenant's usage and quotas.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
-	// ListAudit pages through the audit log, newest first.
+	// ListAudit lists audit log entries, newest first.
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
-	// ListFindings pages through findings, newest first.
+	// ListFindings lists findings, newest first.
 	ListFindings(context.Context, *v1.ListFindingsRequest) (*v1.ListFindingsResponse, error)
 	// UpdateFinding assigns or resolves a finding.
 	UpdateFinding(context.Context, *v1.UpdateFindingRequest) (*v1.UpdateFindingResponse, error)
-	// RotateDataKey has new results sealed with a new key.
+	// RotateDataKey creates a new data key, which encrypts results stored from now on.
 	RotateDataKey(context.Context, *v1.RotateDataKeyRequest) (*v1.RotateDataKeyResponse, error)
-	// ShredResults destroys the keys of stored results: duplicates are answered
-	// with RESULT_OMITTED_SHREDDED from then on. It cannot be taken back.
+	// ShredResults destroys the data keys that encrypt stored results. Duplicates then
+	// receive RESULT_OMITTED_SHREDDED instead of a result. This cannot be undone.
 	ShredResults(context.Context, *v1.ShredResultsRequest) (*v1.ShredResultsResponse, error)
 }
 

@@ -2,13 +2,15 @@
 //
 // Source: warifu/v1/claim.proto
 
-// The data plane of Warifu: who may act on an event, once.
+// The claim API deduplicates events: it decides which delivery of an event a
+// consumer may process.
 //
-// Answers are data, errors are failures. A claim is answered with exactly one
-// Decision; an RPC error means that the question was not answered (not
-// authenticated, invalid, over quota, unavailable) and carries an ErrorInfo.
+// Every successful claim call returns exactly one Decision. A duplicate is a
+// decision, not an error. An RPC error means that the client received no decision,
+// for example because the request was unauthenticated, invalid or over quota, or
+// the store was unavailable. Every RPC error carries an ErrorInfo.
 //
-// The tenant is taken from the credential, never from a message.
+// The API key determines the tenant. Requests never name it.
 package warifuv1connect
 
 import (
@@ -128,29 +130,29 @@ var (
 
 // ClaimServiceClient is a client for the warifu.v1.ClaimService service.
 type ClaimServiceClient interface {
-	// Claim asks whether one attempt may act on one event.
+	// Claim decides whether an attempt may process an event.
 	Claim(context.Context, *v1.ClaimRequest) (*v1.ClaimResponse, error)
-	// BatchClaim asks for up to 500 events at once (1 MiB at most). Items are
-	// answered one by one, in order, each with a decision or an error of its
-	// own; an event that appears twice is folded in order.
+	// BatchClaim claims up to 500 events in one request of at most 1 MiB. Each item
+	// gets its own decision or error, in request order. If an event appears twice,
+	// the later item sees the effect of the earlier one.
 	BatchClaim(context.Context, *v1.BatchClaimRequest) (*v1.BatchClaimResponse, error)
-	// Complete stores the outcome of a granted attempt. Acknowledged means
-	// durable: every later claim inside retention replays it.
+	// Complete stores the outcome of a granted attempt. The outcome is durable once the
+	// call returns STATUS_OK. Later claims within the retention period replay it.
 	Complete(context.Context, *v1.CompleteRequest) (*v1.CompleteResponse, error)
-	// BatchComplete completes up to 500 attempts at once (1 MiB at most).
+	// BatchComplete completes up to 500 attempts in one request of at most 1 MiB.
 	BatchComplete(context.Context, *v1.BatchCompleteRequest) (*v1.BatchCompleteResponse, error)
-	// Extend lengthens the live leases of up to 500 attempts.
+	// Extend renews the unexpired leases of up to 500 attempts.
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
-	// Release gives a grant back without an outcome: the next claim is granted.
+	// Release gives up a grant without storing an outcome. The next claim is granted.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Reconcile settles up to 500 runs (1 MiB at most) that were, or may have been,
-	// made without protection: those of a client's journal. Items are answered one
-	// by one, in order. A run that is sent again is settled as it was, without
-	// another finding.
+	// Reconcile reports runs that happened, or may have happened, without a grant.
+	// Clients journal these runs while they fail open. A request holds up to 500 runs
+	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
+	// run again gives the same settlement and creates no second finding.
 	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
-	// Lookup reads one record and changes nothing.
+	// Lookup returns the record of one event without changing it.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
-	// GetPolicy returns the failure and lease policy in force for a consumer.
+	// GetPolicy returns the policy in effect for a consumer.
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 }
 
@@ -162,29 +164,29 @@ func NewClaimServiceClient(client *connect.Client) ClaimServiceClient {
 
 // ClaimServiceHandler is an implementation of the warifu.v1.ClaimService service.
 type ClaimServiceHandler interface {
-	// Claim asks whether one attempt may act on one event.
+	// Claim decides whether an attempt may process an event.
 	Claim(context.Context, *v1.ClaimRequest) (*v1.ClaimResponse, error)
-	// BatchClaim asks for up to 500 events at once (1 MiB at most). Items are
-	// answered one by one, in order, each with a decision or an error of its
-	// own; an event that appears twice is folded in order.
+	// BatchClaim claims up to 500 events in one request of at most 1 MiB. Each item
+	// gets its own decision or error, in request order. If an event appears twice,
+	// the later item sees the effect of the earlier one.
 	BatchClaim(context.Context, *v1.BatchClaimRequest) (*v1.BatchClaimResponse, error)
-	// Complete stores the outcome of a granted attempt. Acknowledged means
-	// durable: every later claim inside retention replays it.
+	// Complete stores the outcome of a granted attempt. The outcome is durable once the
+	// call returns STATUS_OK. Later claims within the retention period replay it.
 	Complete(context.Context, *v1.CompleteRequest) (*v1.CompleteResponse, error)
-	// BatchComplete completes up to 500 attempts at once (1 MiB at most).
+	// BatchComplete completes up to 500 attempts in one request of at most 1 MiB.
 	BatchComplete(context.Context, *v1.BatchCompleteRequest) (*v1.BatchCompleteResponse, error)
-	// Extend lengthens the live leases of up to 500 attempts.
+	// Extend renews the unexpired leases of up to 500 attempts.
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
-	// Release gives a grant back without an outcome: the next claim is granted.
+	// Release gives up a grant without storing an outcome. The next claim is granted.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Reconcile settles up to 500 runs (1 MiB at most) that were, or may have been,
-	// made without protection: those of a client's journal. Items are answered one
-	// by one, in order. A run that is sent again is settled as it was, without
-	// another finding.
+	// Reconcile reports runs that happened, or may have happened, without a grant.
+	// Clients journal these runs while they fail open. A request holds up to 500 runs
+	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
+	// run again gives the same settlement and creates no second finding.
 	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
-	// Lookup reads one record and changes nothing.
+	// Lookup returns the record of one event without changing it.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
-	// GetPolicy returns the failure and lease policy in force for a consumer.
+	// GetPolicy returns the policy in effect for a consumer.
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 }
 

@@ -2,8 +2,8 @@
 //
 // Source: warifu/v1/overview.proto
 
-// What happened lately, for people who look at it now. Who keeps figures for longer takes
-// the server's metrics.
+// The overview API reports recent activity. For longer history, collect the server's
+// Prometheus metrics.
 package warifuv1connect
 
 import (
@@ -66,15 +66,16 @@ var (
 
 // OverviewServiceClient is a client for the warifu.v1.OverviewService service.
 type OverviewServiceClient interface {
-	// GetOverview counts the claims of a tenant, or, with a credential of the platform
-	// that names no tenant, of the whole server. It is of the server that answers, since
-	// its start: others have counts of their own. Scope: read.
+	// GetOverview returns claim counts for a tenant over the last hour. With a platform
+	// admin key and no tenant, it covers all tenants. Each server counts only the claims
+	// that it has handled since it started. Scope: read.
 	GetOverview(context.Context, *v1.GetOverviewRequest) (*v1.GetOverviewResponse, error)
-	// ListRepeats names the events that came again most in the last hour, and how those
-	// claims were answered. It is of the server that answers, and of a bounded number of
-	// events: those that come again seldom make room for others. Scope: read.
+	// ListRepeats lists the events that were redelivered most often in the last hour. It
+	// includes the decisions that those claims received. Each server tracks only its own
+	// claims for a limited number of events, and evicts rarely repeated events first.
+	// Scope: read.
 	ListRepeats(context.Context, *v1.ListRepeatsRequest) (*v1.ListRepeatsResponse, error)
-	// ListServers names the servers that share the store. Scope: admin:platform.
+	// ListServers lists the servers that share the store. Scope: admin:platform.
 	ListServers(context.Context, *v1.ListServersRequest) (*v1.ListServersResponse, error)
 }
 
@@ -86,15 +87,16 @@ func NewOverviewServiceClient(client *connect.Client) OverviewServiceClient {
 
 // OverviewServiceHandler is an implementation of the warifu.v1.OverviewService service.
 type OverviewServiceHandler interface {
-	// GetOverview counts the claims of a tenant, or, with a credential of the platform
-	// that names no tenant, of the whole server. It is of the server that answers, since
-	// its start: others have counts of their own. Scope: read.
+	// GetOverview returns claim counts for a tenant over the last hour. With a platform
+	// admin key and no tenant, it covers all tenants. Each server counts only the claims
+	// that it has handled since it started. Scope: read.
 	GetOverview(context.Context, *v1.GetOverviewRequest) (*v1.GetOverviewResponse, error)
-	// ListRepeats names the events that came again most in the last hour, and how those
-	// claims were answered. It is of the server that answers, and of a bounded number of
-	// events: those that come again seldom make room for others. Scope: read.
+	// ListRepeats lists the events that were redelivered most often in the last hour. It
+	// includes the decisions that those claims received. Each server tracks only its own
+	// claims for a limited number of events, and evicts rarely repeated events first.
+	// Scope: read.
 	ListRepeats(context.Context, *v1.ListRepeatsRequest) (*v1.ListRepeatsResponse, error)
-	// ListServers names the servers that share the store. Scope: admin:platform.
+	// ListServers lists the servers that share the store. Scope: admin:platform.
 	ListServers(context.Context, *v1.ListServersRequest) (*v1.ListServersResponse, error)
 }
 

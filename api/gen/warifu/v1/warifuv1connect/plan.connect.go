@@ -2,9 +2,9 @@
 //
 // Source: warifu/v1/plan.proto
 
-// Arithmetic about what to remember, for how long, and what that takes. Windows and
-// sizes depend on the request alone; what is recommended for a consumer, on what was
-// seen of it.
+// The planning API calculates redelivery windows, retention periods and capacity. Window
+// and size calculations depend only on the request. Retention recommendations also use
+// the redeliveries observed for a consumer.
 package warifuv1connect
 
 import (
@@ -74,18 +74,18 @@ var (
 
 // PlanServiceClient is a client for the warifu.v1.PlanService service.
 type PlanServiceClient interface {
-	// PlanWindow works out for how long an upstream can redeliver an event, term by
-	// term, and how long to remember it. Settings without which there is no bound
-	// are refused with INVALID_FIELD, which names the setting.
+	// PlanWindow calculates how long an upstream can redeliver an event and how long to retain
+	// its record. The response itemizes the calculation. If the settings allow unbounded
+	// redelivery, the call fails with INVALID_FIELD and names the setting.
 	PlanWindow(context.Context, *v1.PlanWindowRequest) (*v1.PlanWindowResponse, error)
-	// PlanSize works out how many keys are remembered and what they take.
+	// PlanSize calculates how many records are retained and how much storage they need.
 	PlanSize(context.Context, *v1.PlanSizeRequest) (*v1.PlanSizeResponse, error)
-	// PlanCapacity works out what to buy for a load, from what a load test measured: servers,
-	// memory, disk, IOPS, connections and the database. Every figure has its arithmetic and
-	// says what it rests on.
+	// PlanCapacity sizes an installation for a given load, based on load test results. It
+	// covers servers, memory, disk, IOPS, connections and the database. Every figure includes
+	// its calculation and its basis.
 	PlanCapacity(context.Context, *v1.PlanCapacityRequest) (*v1.PlanCapacityResponse, error)
-	// PlanRetention says how much of its window a consumer really uses, and whether
-	// it should be another.
+	// PlanRetention compares a consumer's redelivery window with its observed redeliveries.
+	// It recommends whether to change the window.
 	PlanRetention(context.Context, *v1.PlanRetentionRequest) (*v1.PlanRetentionResponse, error)
 }
 
@@ -97,18 +97,18 @@ func NewPlanServiceClient(client *connect.Client) PlanServiceClient {
 
 // PlanServiceHandler is an implementation of the warifu.v1.PlanService service.
 type PlanServiceHandler interface {
-	// PlanWindow works out for how long an upstream can redeliver an event, term by
-	// term, and how long to remember it. Settings without which there is no bound
-	// are refused with INVALID_FIELD, which names the setting.
+	// PlanWindow calculates how long an upstream can redeliver an event and how long to retain
+	// its record. The response itemizes the calculation. If the settings allow unbounded
+	// redelivery, the call fails with INVALID_FIELD and names the setting.
 	PlanWindow(context.Context, *v1.PlanWindowRequest) (*v1.PlanWindowResponse, error)
-	// PlanSize works out how many keys are remembered and what they take.
+	// PlanSize calculates how many records are retained and how much storage they need.
 	PlanSize(context.Context, *v1.PlanSizeRequest) (*v1.PlanSizeResponse, error)
-	// PlanCapacity works out what to buy for a load, from what a load test measured: servers,
-	// memory, disk, IOPS, connections and the database. Every figure has its arithmetic and
-	// says what it rests on.
+	// PlanCapacity sizes an installation for a given load, based on load test results. It
+	// covers servers, memory, disk, IOPS, connections and the database. Every figure includes
+	// its calculation and its basis.
 	PlanCapacity(context.Context, *v1.PlanCapacityRequest) (*v1.PlanCapacityResponse, error)
-	// PlanRetention says how much of its window a consumer really uses, and whether
-	// it should be another.
+	// PlanRetention compares a consumer's redelivery window with its observed redeliveries.
+	// It recommends whether to change the window.
 	PlanRetention(context.Context, *v1.PlanRetentionRequest) (*v1.PlanRetentionResponse, error)
 }
 

@@ -2,7 +2,7 @@
 //
 // Source: warifu/v1/platform.proto
 
-// The administration of an installation: who its tenants are.
+// The platform administration API manages an installation's tenants, backups and restores.
 package warifuv1connect
 
 import (
@@ -185,45 +185,50 @@ var (
 
 // PlatformAdminServiceClient is a client for the warifu.v1.PlatformAdminService service.
 type PlatformAdminServiceClient interface {
-	// CreateTenant makes a tenant. A name that was used before makes a new
-	// tenant all the same: nothing of the old one is seen again.
+	// CreateTenant creates a tenant. Reusing the name of a deleted tenant creates a new
+	// tenant that has none of the old data.
 	CreateTenant(context.Context, *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error)
+	// GetTenant returns a tenant by name.
 	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
-	// ListTenants pages through tenants by ID, those being deleted included.
+	// ListTenants lists tenants, including those being deleted, ordered by ID.
 	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
-	// UpdateTenant replaces a tenant's settings as a whole.
+	// UpdateTenant replaces all of a tenant's settings.
 	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
-	// SuspendTenant refuses new claims; what was granted may still be completed,
-	// extended and released.
+	// SuspendTenant makes the servers reject a tenant's new claims. Attempts that are
+	// already granted can still be completed, extended and released.
 	SuspendTenant(context.Context, *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error)
+	// ResumeTenant lets a suspended tenant make claims again.
 	ResumeTenant(context.Context, *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error)
-	// DeleteTenant ends a tenant and everything that is stored of it. Its keys
-	// stop at once; a job purges its records. It cannot be taken back.
+	// DeleteTenant deletes a tenant and its data. Every server rejects its API keys within
+	// 5 s, and a background job purges its records. This cannot be undone.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
-	// ListJobs pages through background jobs, newest first.
+	// ListJobs lists background jobs, newest first.
 	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
-	// GetRestore says what is known of the last restore from a backup.
+	// GetRestore returns the status of the most recent restore from a backup.
 	GetRestore(context.Context, *v1.GetRestoreRequest) (*v1.GetRestoreResponse, error)
-	// MarkRestored says that the store was restored from a backup, so that keys may
-	// have been known and lost. Until AcceptRestore, claims without event_time on keys
-	// that the store does not have, or that are released or lapsed as the backup had them,
-	// are answered `unavailable` (REASON_RESTORED). Those with one are TOO_OLD where the
-	// event was made until then, for good. Keys that are completed, held or in doubt are
-	// answered as ever. All servers know it within 5 s. Marking again moves the instant,
-	// and opens what was accepted.
+	// MarkRestored records that the store was restored from a backup and may have lost records.
+	//
+	// The mark affects events that have no record, and events whose record in the backup was
+	// released or had an expired lease. Until AcceptRestore, a claim on such an event without
+	// event_time fails with `unavailable` (REASON_RESTORED). A claim with an event_time up to
+	// the time of the mark is TOO_OLD, even after AcceptRestore. Events that are completed,
+	// held or in doubt are not affected.
+	//
+	// All servers apply the mark within 5 s. Marking again moves the time of the mark and
+	// reopens an accepted restore.
 	MarkRestored(context.Context, *v1.MarkRestoredRequest) (*v1.MarkRestoredResponse, error)
-	// AcceptRestore accepts that events which were handled and lost are handled again
-	// when they are claimed without event_time.
+	// AcceptRestore accepts the data loss of a restore. Events whose records were lost are
+	// then processed again if they are claimed without event_time.
 	AcceptRestore(context.Context, *v1.AcceptRestoreRequest) (*v1.AcceptRestoreResponse, error)
-	// StartBackup begins a backup of an embedded store that goes on meanwhile, in the
-	// folder that the server is configured with. It has everything that was acknowledged
-	// before the call. One is made at a time: another call is `failed_precondition`
-	// (REASON_PRECONDITION), as it is where there is no folder, where the store is a
-	// database, which has its own tools, and where the disk has not the room.
+	// StartBackup starts an online backup of the embedded store. The backup is written to the
+	// server's backup_dir and contains every write acknowledged before the call. The call fails
+	// with `failed_precondition` (REASON_PRECONDITION) if another backup is running, backup_dir
+	// is not set, the disk lacks space, or the store is a database. Back up a database with
+	// its own tools.
 	StartBackup(context.Context, *v1.StartBackupRequest) (*v1.StartBackupResponse, error)
-	// ListBackups names the backups in the server's folder, newest first.
+	// ListBackups lists the backups in the server's backup directory, newest first.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
-	// DeleteBackup deletes one that is not being made.
+	// DeleteBackup deletes a backup. A running backup cannot be deleted.
 	DeleteBackup(context.Context, *v1.DeleteBackupRequest) (*v1.DeleteBackupResponse, error)
 }
 
@@ -235,45 +240,50 @@ func NewPlatformAdminServiceClient(client *connect.Client) PlatformAdminServiceC
 
 // PlatformAdminServiceHandler is an implementation of the warifu.v1.PlatformAdminService service.
 type PlatformAdminServiceHandler interface {
-	// CreateTenant makes a tenant. A name that was used before makes a new
-	// tenant all the same: nothing of the old one is seen again.
+	// CreateTenant creates a tenant. Reusing the name of a deleted tenant creates a new
+	// tenant that has none of the old data.
 	CreateTenant(context.Context, *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error)
+	// GetTenant returns a tenant by name.
 	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
-	// ListTenants pages through tenants by ID, those being deleted included.
+	// ListTenants lists tenants, including those being deleted, ordered by ID.
 	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
-	// UpdateTenant replaces a tenant's settings as a whole.
+	// UpdateTenant replaces all of a tenant's settings.
 	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
-	// SuspendTenant refuses new claims; what was granted may still be completed,
-	// extended and released.
+	// SuspendTenant makes the servers reject a tenant's new claims. Attempts that are
+	// already granted can still be completed, extended and released.
 	SuspendTenant(context.Context, *v1.SuspendTenantRequest) (*v1.SuspendTenantResponse, error)
+	// ResumeTenant lets a suspended tenant make claims again.
 	ResumeTenant(context.Context, *v1.ResumeTenantRequest) (*v1.ResumeTenantResponse, error)
-	// DeleteTenant ends a tenant and everything that is stored of it. Its keys
-	// stop at once; a job purges its records. It cannot be taken back.
+	// DeleteTenant deletes a tenant and its data. Every server rejects its API keys within
+	// 5 s, and a background job purges its records. This cannot be undone.
 	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
-	// ListJobs pages through background jobs, newest first.
+	// ListJobs lists background jobs, newest first.
 	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
-	// GetRestore says what is known of the last restore from a backup.
+	// GetRestore returns the status of the most recent restore from a backup.
 	GetRestore(context.Context, *v1.GetRestoreRequest) (*v1.GetRestoreResponse, error)
-	// MarkRestored says that the store was restored from a backup, so that keys may
-	// have been known and lost. Until AcceptRestore, claims without event_time on keys
-	// that the store does not have, or that are released or lapsed as the backup had them,
-	// are answered `unavailable` (REASON_RESTORED). Those with one are TOO_OLD where the
-	// event was made until then, for good. Keys that are completed, held or in doubt are
-	// answered as ever. All servers know it within 5 s. Marking again moves the instant,
-	// and opens what was accepted.
+	// MarkRestored records that the store was restored from a backup and may have lost records.
+	//
+	// The mark affects events that have no record, and events whose record in the backup was
+	// released or had an expired lease. Until AcceptRestore, a claim on such an event without
+	// event_time fails with `unavailable` (REASON_RESTORED). A claim with an event_time up to
+	// the time of the mark is TOO_OLD, even after AcceptRestore. Events that are completed,
+	// held or in doubt are not affected.
+	//
+	// All servers apply the mark within 5 s. Marking again moves the time of the mark and
+	// reopens an accepted restore.
 	MarkRestored(context.Context, *v1.MarkRestoredRequest) (*v1.MarkRestoredResponse, error)
-	// AcceptRestore accepts that events which were handled and lost are handled again
-	// when they are claimed without event_time.
+	// AcceptRestore accepts the data loss of a restore. Events whose records were lost are
+	// then processed again if they are claimed without event_time.
 	AcceptRestore(context.Context, *v1.AcceptRestoreRequest) (*v1.AcceptRestoreResponse, error)
-	// StartBackup begins a backup of an embedded store that goes on meanwhile, in the
-	// folder that the server is configured with. It has everything that was acknowledged
-	// before the call. One is made at a time: another call is `failed_precondition`
-	// (REASON_PRECONDITION), as it is where there is no folder, where the store is a
-	// database, which has its own tools, and where the disk has not the room.
+	// StartBackup starts an online backup of the embedded store. The backup is written to the
+	// server's backup_dir and contains every write acknowledged before the call. The call fails
+	// with `failed_precondition` (REASON_PRECONDITION) if another backup is running, backup_dir
+	// is not set, the disk lacks space, or the store is a database. Back up a database with
+	// its own tools.
 	StartBackup(context.Context, *v1.StartBackupRequest) (*v1.StartBackupResponse, error)
-	// ListBackups names the backups in the server's folder, newest first.
+	// ListBackups lists the backups in the server's backup directory, newest first.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
-	// DeleteBackup deletes one that is not being made.
+	// DeleteBackup deletes a backup. A running backup cannot be deleted.
 	DeleteBackup(context.Context, *v1.DeleteBackupRequest) (*v1.DeleteBackupResponse, error)
 }
 

@@ -2,8 +2,8 @@
 //
 // Source: warifu/v1/retention.proto
 
-// How stored records go: the sweeps of an installation, and what is stored of one
-// consumer following a policy that has changed.
+// The retention API controls the sweep that deletes expired records, and applies a
+// changed retention policy to a consumer's existing records.
 package warifuv1connect
 
 import (
@@ -102,17 +102,17 @@ var (
 
 // RetentionAdminServiceClient is a client for the warifu.v1.RetentionAdminService service.
 type RetentionAdminServiceClient interface {
-	// GetSweep says how far all servers' sweeps are.
+	// GetSweep returns the progress of the sweep across all servers.
 	GetSweep(context.Context, *v1.GetSweepRequest) (*v1.GetSweepResponse, error)
-	// PauseSweep stops the sweeps of all servers, within seconds, over restarts, and
-	// until ResumeSweep. Where they are paused already nothing changes.
+	// PauseSweep pauses the sweep on all servers within seconds. The pause survives restarts
+	// and lasts until ResumeSweep. If the sweep is already paused, nothing changes.
 	PauseSweep(context.Context, *v1.PauseSweepRequest) (*v1.PauseSweepResponse, error)
-	// ResumeSweep lets them go on.
+	// ResumeSweep resumes a paused sweep.
 	ResumeSweep(context.Context, *v1.ResumeSweepRequest) (*v1.ResumeSweepResponse, error)
-	// RunSweep sweeps everything now, and answers when that is done or after a
-	// bounded time. A pass that goes on already is joined.
+	// RunSweep sweeps all shards now. It returns when the sweep finishes or time_max
+	// elapses. If a sweep is already running, the call joins it.
 	RunSweep(context.Context, *v1.RunSweepRequest) (*v1.RunSweepResponse, error)
-	// PreviewSweep counts what a sweep would delete now.
+	// PreviewSweep counts the records that a sweep would delete now.
 	PreviewSweep(context.Context, *v1.PreviewSweepRequest) (*v1.PreviewSweepResponse, error)
 }
 
@@ -124,17 +124,17 @@ func NewRetentionAdminServiceClient(client *connect.Client) RetentionAdminServic
 
 // RetentionAdminServiceHandler is an implementation of the warifu.v1.RetentionAdminService service.
 type RetentionAdminServiceHandler interface {
-	// GetSweep says how far all servers' sweeps are.
+	// GetSweep returns the progress of the sweep across all servers.
 	GetSweep(context.Context, *v1.GetSweepRequest) (*v1.GetSweepResponse, error)
-	// PauseSweep stops the sweeps of all servers, within seconds, over restarts, and
-	// until ResumeSweep. Where they are paused already nothing changes.
+	// PauseSweep pauses the sweep on all servers within seconds. The pause survives restarts
+	// and lasts until ResumeSweep. If the sweep is already paused, nothing changes.
 	PauseSweep(context.Context, *v1.PauseSweepRequest) (*v1.PauseSweepResponse, error)
-	// ResumeSweep lets them go on.
+	// ResumeSweep resumes a paused sweep.
 	ResumeSweep(context.Context, *v1.ResumeSweepRequest) (*v1.ResumeSweepResponse, error)
-	// RunSweep sweeps everything now, and answers when that is done or after a
-	// bounded time. A pass that goes on already is joined.
+	// RunSweep sweeps all shards now. It returns when the sweep finishes or time_max
+	// elapses. If a sweep is already running, the call joins it.
 	RunSweep(context.Context, *v1.RunSweepRequest) (*v1.RunSweepResponse, error)
-	// PreviewSweep counts what a sweep would delete now.
+	// PreviewSweep counts the records that a sweep would delete now.
 	PreviewSweep(context.Context, *v1.PreviewSweepRequest) (*v1.PreviewSweepResponse, error)
 }
 
@@ -317,16 +317,16 @@ var (
 
 // RetentionServiceClient is a client for the warifu.v1.RetentionService service.
 type RetentionServiceClient interface {
-	// PreviewRetention counts, one page of records at a time, what ApplyRetention
-	// would change. Sum the pages.
+	// PreviewRetention counts the records that ApplyRetention would change. Each call
+	// covers one page of records, so add up the pages for the total.
 	PreviewRetention(context.Context, *v1.PreviewRetentionRequest) (*v1.PreviewRetentionResponse, error)
-	// ApplyRetention starts the job that has a consumer's records follow its policy,
-	// one at a time for each consumer.
+	// ApplyRetention starts a job that applies a consumer's current retention to its
+	// records. A consumer can have only one such job at a time.
 	ApplyRetention(context.Context, *v1.ApplyRetentionRequest) (*v1.ApplyRetentionResponse, error)
-	// GetRetentionJob returns a consumer's newest job.
+	// GetRetentionJob returns a consumer's most recent retention job.
 	GetRetentionJob(context.Context, *v1.GetRetentionJobRequest) (*v1.GetRetentionJobResponse, error)
-	// UpdateRetentionJob pauses, resumes or cancels a job. What it has changed stays
-	// changed.
+	// UpdateRetentionJob pauses, resumes or cancels a retention job. Records that the job
+	// has already changed are not reverted.
 	UpdateRetentionJob(context.Context, *v1.UpdateRetentionJobRequest) (*v1.UpdateRetentionJobResponse, error)
 }
 
@@ -338,16 +338,16 @@ func NewRetentionServiceClient(client *connect.Client) RetentionServiceClient {
 
 // RetentionServiceHandler is an implementation of the warifu.v1.RetentionService service.
 type RetentionServiceHandler interface {
-	// PreviewRetention counts, one page of records at a time, what ApplyRetention
-	// would change. Sum the pages.
+	// PreviewRetention counts the records that ApplyRetention would change. Each call
+	// covers one page of records, so add up the pages for the total.
 	PreviewRetention(context.Context, *v1.PreviewRetentionRequest) (*v1.PreviewRetentionResponse, error)
-	// ApplyRetention starts the job that has a consumer's records follow its policy,
-	// one at a time for each consumer.
+	// ApplyRetention starts a job that applies a consumer's current retention to its
+	// records. A consumer can have only one such job at a time.
 	ApplyRetention(context.Context, *v1.ApplyRetentionRequest) (*v1.ApplyRetentionResponse, error)
-	// GetRetentionJob returns a consumer's newest job.
+	// GetRetentionJob returns a consumer's most recent retention job.
 	GetRetentionJob(context.Context, *v1.GetRetentionJobRequest) (*v1.GetRetentionJobResponse, error)
-	// UpdateRetentionJob pauses, resumes or cancels a job. What it has changed stays
-	// changed.
+	// UpdateRetentionJob pauses, resumes or cancels a retention job. Records that the job
+	// has already changed are not reverted.
 	UpdateRetentionJob(context.Context, *v1.UpdateRetentionJobRequest) (*v1.UpdateRetentionJobResponse, error)
 }
 

@@ -2,13 +2,15 @@
 // @generated from file warifu/v1/claim.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// The data plane of Warifu: who may act on an event, once.
+// The claim API deduplicates events: it decides which delivery of an event a
+// consumer may process.
 //
-// Answers are data, errors are failures. A claim is answered with exactly one
-// Decision; an RPC error means that the question was not answered (not
-// authenticated, invalid, over quota, unavailable) and carries an ErrorInfo.
+// Every successful claim call returns exactly one Decision. A duplicate is a
+// decision, not an error. An RPC error means that the client received no decision,
+// for example because the request was unauthenticated, invalid or over quota, or
+// the store was unavailable. Every RPC error carries an ErrorInfo.
 //
-// The tenant is taken from the credential, never from a message.
+// The API key determines the tenant. Requests never name it.
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -25,21 +27,21 @@ export const file_warifu_v1_claim: GenFile = /*@__PURE__*/
   fileDesc("ChV3YXJpZnUvdjEvY2xhaW0ucHJvdG8SCXdhcmlmdS52MSInCgZEaWdlc3QSDgoGc2NoZW1lGAEgASgJEg0KBXZhbHVlGAIgASgMIogCCgpDb21wbGV0aW9uEiMKB291dGNvbWUYASABKA4yEi53YXJpZnUudjEuT3V0Y29tZRIOCgZyZXN1bHQYAiABKAwSFAoMY29udGVudF90eXBlGAMgASgJEjUKCG1ldGFkYXRhGAQgAygLMiMud2FyaWZ1LnYxLkNvbXBsZXRpb24uTWV0YWRhdGFFbnRyeRIwCg5yZXN1bHRfb21pdHRlZBgFIAEoDjIYLndhcmlmdS52MS5SZXN1bHRPbWl0dGVkEhUKDXJlc3VsdF9zaGEyNTYYBiABKAwaLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIqcCCgxTdG9yZWRSZXN1bHQSIwoHb3V0Y29tZRgBIAEoDjISLndhcmlmdS52MS5PdXRjb21lEg4KBnJlc3VsdBgCIAEoDBIUCgxjb250ZW50X3R5cGUYAyABKAkSNwoIbWV0YWRhdGEYBCADKAsyJS53YXJpZnUudjEuU3RvcmVkUmVzdWx0Lk1ldGFkYXRhRW50cnkSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIwCgxjb21wbGV0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGi8KDU1ldGFkYXRhRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASL3AgoMQ2xhaW1SZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSIgoHZGlnZXN0cxgEIAMoCzIRLndhcmlmdS52MS5EaWdlc3QSMwoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBIAIgBARItCgVsZWFzZRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgBiAEBEiwKBHdhaXQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAogBARIlCgZyZWNvcmQYCCABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIwCg5vbl91bmF2YWlsYWJsZRgJIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlQg0KC19ldmVudF90aW1lQggKBl9sZWFzZUIHCgVfd2FpdCLTAQoFR3JhbnQSDQoFZmVuY2UYASABKAMSDwoHYXR0ZW1wdBgCIAEoDRIlCgh0YWtlb3ZlchgDIAEoDjITLndhcmlmdS52MS5UYWtlb3ZlchIyCg9sZWFzZV9yZW1haW5pbmcYBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIcmVjb3JkZWQYBSABKAgSEgoKYXR0ZW1wdF9pZBgGIAEoCRIpCgZ3YWl0ZWQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24i1wIKDUNsYWltUmVzcG9uc2USJQoIZGVjaXNpb24YASABKA4yEy53YXJpZnUudjEuRGVjaXNpb24SEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFQoIYWNjZXB0ZWQYBCABKAhIAIgBARIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEh8KBWdyYW50GAYgASgLMhAud2FyaWZ1LnYxLkdyYW50EicKBnJlc3VsdBgHIAEoCzIXLndhcmlmdS52MS5TdG9yZWRSZXN1bHQSEwoLb3duX2F0dGVtcHQYCCABKAgSLgoLcmV0cnlfYWZ0ZXIYCSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLgoKZXhwaXJlc19hdBgKIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBCCwoJX2FjY2VwdGVkIjsKEUJhdGNoQ2xhaW1SZXF1ZXN0EiYKBWl0ZW1zGAEgAygLMhcud2FyaWZ1LnYxLkNsYWltUmVxdWVzdCJuChBCYXRjaENsYWltUmVzdWx0EikKBWNsYWltGAEgASgLMhgud2FyaWZ1LnYxLkNsYWltUmVzcG9uc2VIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiQgoSQmF0Y2hDbGFpbVJlc3BvbnNlEiwKB3Jlc3VsdHMYASADKAsyGy53YXJpZnUudjEuQmF0Y2hDbGFpbVJlc3VsdCKDAQoPQ29tcGxldGVSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMSKQoKY29tcGxldGlvbhgFIAEoCzIVLndhcmlmdS52MS5Db21wbGV0aW9uIugBChBDb21wbGV0ZVJlc3BvbnNlEiEKBnN0YXR1cxgBIAEoDjIRLndhcmlmdS52MS5TdGF0dXMSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFQoIYWNjZXB0ZWQYBCABKAhIAIgBARIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEh8KBXN0YXRlGAYgASgOMhAud2FyaWZ1LnYxLlN0YXRlEi4KCmV4cGlyZXNfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wQgsKCV9hY2NlcHRlZCJBChRCYXRjaENvbXBsZXRlUmVxdWVzdBIpCgVpdGVtcxgBIAMoCzIaLndhcmlmdS52MS5Db21wbGV0ZVJlcXVlc3QidwoTQmF0Y2hDb21wbGV0ZVJlc3VsdBIvCghjb21wbGV0ZRgBIAEoCzIbLndhcmlmdS52MS5Db21wbGV0ZVJlc3BvbnNlSAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IkgKFUJhdGNoQ29tcGxldGVSZXNwb25zZRIvCgdyZXN1bHRzGAEgAygLMh4ud2FyaWZ1LnYxLkJhdGNoQ29tcGxldGVSZXN1bHQijAEKCkV4dGVuZEl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRINCgVmZW5jZRgEIAEoAxItCgVsZWFzZRgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgAiAEBQggKBl9sZWFzZSI1Cg1FeHRlbmRSZXF1ZXN0EiQKBWl0ZW1zGAEgAygLMhUud2FyaWZ1LnYxLkV4dGVuZEl0ZW0iqgEKDEV4dGVuZEFuc3dlchIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEh8KBXN0YXRlGAQgASgOMhAud2FyaWZ1LnYxLlN0YXRlEjIKD2xlYXNlX3JlbWFpbmluZxgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJqCgxFeHRlbmRSZXN1bHQSKQoGZXh0ZW5kGAEgASgLMhcud2FyaWZ1LnYxLkV4dGVuZEFuc3dlckgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJUCg5FeHRlbmRSZXNwb25zZRIoCgdyZXN1bHRzGAEgAygLMhcud2FyaWZ1LnYxLkV4dGVuZFJlc3VsdBIYChBwcm90b2NvbF92ZXJzaW9uGAIgASgNIlcKDlJlbGVhc2VSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMikwEKD1JlbGVhc2VSZXNwb25zZRIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhgKEHByb3RvY29sX3ZlcnNpb24YBCABKA0SHwoFc3RhdGUYBSABKA4yEC53YXJpZnUudjEuU3RhdGUi6QEKDVJlY29uY2lsZUl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRIiCgdkaWdlc3RzGAQgAygLMhEud2FyaWZ1LnYxLkRpZ2VzdBIlCghldmlkZW5jZRgFIAEoDjITLndhcmlmdS52MS5FdmlkZW5jZRIqCgZyYW5fYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEikKCmNvbXBsZXRpb24YByABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbiI7ChBSZWNvbmNpbGVSZXF1ZXN0EicKBWl0ZW1zGAEgAygLMhgud2FyaWZ1LnYxLlJlY29uY2lsZUl0ZW0iqQEKD1JlY29uY2lsZUFuc3dlchIpCgpzZXR0bGVtZW50GAEgASgOMhUud2FyaWZ1LnYxLlNldHRsZW1lbnQSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSEgoKYXR0ZW1wdF9pZBgEIAEoCRIfCgVzdGF0ZRgFIAEoDjIQLndhcmlmdS52MS5TdGF0ZRISCgpmaW5kaW5nX2lkGAYgASgJInMKD1JlY29uY2lsZVJlc3VsdBIvCglyZWNvbmNpbGUYASABKAsyGi53YXJpZnUudjEuUmVjb25jaWxlQW5zd2VySAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IloKEVJlY29uY2lsZVJlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi53YXJpZnUudjEuUmVjb25jaWxlUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iMwoNTG9va3VwUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCSKOBAoLQ2xhaW1SZWNvcmQSEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSHwoFc3RhdGUYAyABKA4yEC53YXJpZnUudjEuU3RhdGUSEgoKYXR0ZW1wdF9pZBgEIAEoCRIPCgdhdHRlbXB0GAUgASgNEg0KBWZlbmNlGAYgASgDEiUKCHRha2VvdmVyGAcgASgOMhMud2FyaWZ1LnYxLlRha2VvdmVyEhYKDmRpZ2VzdF9zY2hlbWVzGAggAygJEi4KCmNsYWltZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmdyYW50ZWRfYXQYCiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2xlYXNlX3VudGlsGAsgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpleHBpcmVzX2F0GAwgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpldmVudF90aW1lGA0gASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBInCgZyZXN1bHQYDiABKAsyFy53YXJpZnUudjEuU3RvcmVkUmVzdWx0Ei0KDW9uX2xlYXNlX2xvc3MYDyABKA4yFi53YXJpZnUudjEuT25MZWFzZUxvc3MiUgoOTG9va3VwUmVzcG9uc2USJgoGcmVjb3JkGAEgASgLMhYud2FyaWZ1LnYxLkNsYWltUmVjb3JkEhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iJAoQR2V0UG9saWN5UmVxdWVzdBIQCghjb25zdW1lchgBIAEoCSKbBAoGUG9saWN5Ei0KDW9uX2xlYXNlX2xvc3MYASABKA4yFi53YXJpZnUudjEuT25MZWFzZUxvc3MSMAoOb25fdW5hdmFpbGFibGUYAiABKA4yGC53YXJpZnUudjEuT25VbmF2YWlsYWJsZRI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNbGVhc2VfZGVmYXVsdBgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglsZWFzZV9tYXgYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoIaG9sZF9tYXgYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMYXR0ZW1wdHNfbWF4GAggASgNEhgKEHJlc3VsdF9ieXRlc19tYXgYCSABKA0SFwoPZGlnZXN0X3JlcXVpcmVkGAogASgIEh8KF2FjY2VwdF9ub19jb21tb25fc2NoZW1lGAsgASgIEg8KB3NsaWRpbmcYDCABKAgSJwoKb25fdG9vX29sZBgNIAEoDjITLndhcmlmdS52MS5PblRvb09sZBIbChNldmVudF90aW1lX3JlcXVpcmVkGA4gASgIIscBChFHZXRQb2xpY3lSZXNwb25zZRIQCghjb25zdW1lchgBIAEoCRIhCgZwb2xpY3kYAiABKAsyES53YXJpZnUudjEuUG9saWN5Eg8KB3ZlcnNpb24YAyABKAkSEAoIZGVjbGFyZWQYBCABKAgSGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIwCg1yZWZyZXNoX2FmdGVyGAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg4KBmxhYmVscxgHIAMoCSokCghEZWNpc2lvbhIYChRERUNJU0lPTl9VTlNQRUNJRklFRBAAKiQKCFRha2VvdmVyEhgKFFRBS0VPVkVSX1VOU1BFQ0lGSUVEEAAqIgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAAqLwoNUmVzdWx0T21pdHRlZBIeChpSRVNVTFRfT01JVFRFRF9VTlNQRUNJRklFRBAAKh4KBVN0YXRlEhUKEVNUQVRFX1VOU1BFQ0lGSUVEEAAqIAoGU3RhdHVzEhYKElNUQVRVU19VTlNQRUNJRklFRBAAKiwKC09uTGVhc2VMb3NzEh0KGU9OX0xFQVNFX0xPU1NfVU5TUEVDSUZJRUQQACovCg1PblVuYXZhaWxhYmxlEh4KGk9OX1VOQVZBSUxBQkxFX1VOU1BFQ0lGSUVEEAAqJgoIT25Ub29PbGQSGgoWT05fVE9PX09MRF9VTlNQRUNJRklFRBAAKiQKCEV2aWRlbmNlEhgKFEVWSURFTkNFX1VOU1BFQ0lGSUVEEAAqKAoKU2V0dGxlbWVudBIaChZTRVRUTEVNRU5UX1VOU1BFQ0lGSUVEEAAy/gQKDENsYWltU2VydmljZRI6CgVDbGFpbRIXLndhcmlmdS52MS5DbGFpbVJlcXVlc3QaGC53YXJpZnUudjEuQ2xhaW1SZXNwb25zZRJJCgpCYXRjaENsYWltEhwud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXF1ZXN0Gh0ud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXNwb25zZRJDCghDb21wbGV0ZRIaLndhcmlmdS52MS5Db21wbGV0ZVJlcXVlc3QaGy53YXJpZnUudjEuQ29tcGxldGVSZXNwb25zZRJSCg1CYXRjaENvbXBsZXRlEh8ud2FyaWZ1LnYxLkJhdGNoQ29tcGxldGVSZXF1ZXN0GiAud2FyaWZ1LnYxLkJhdGNoQ29tcGxldGVSZXNwb25zZRI9CgZFeHRlbmQSGC53YXJpZnUudjEuRXh0ZW5kUmVxdWVzdBoZLndhcmlmdS52MS5FeHRlbmRSZXNwb25zZRJACgdSZWxlYXNlEhkud2FyaWZ1LnYxLlJlbGVhc2VSZXF1ZXN0Ghoud2FyaWZ1LnYxLlJlbGVhc2VSZXNwb25zZRJGCglSZWNvbmNpbGUSGy53YXJpZnUudjEuUmVjb25jaWxlUmVxdWVzdBocLndhcmlmdS52MS5SZWNvbmNpbGVSZXNwb25zZRI9CgZMb29rdXASGC53YXJpZnUudjEuTG9va3VwUmVxdWVzdBoZLndhcmlmdS52MS5Mb29rdXBSZXNwb25zZRJGCglHZXRQb2xpY3kSGy53YXJpZnUudjEuR2V0UG9saWN5UmVxdWVzdBocLndhcmlmdS52MS5HZXRQb2xpY3lSZXNwb25zZWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
 
 /**
- * Digest is a fingerprint of the event's content. The server compares bytes
- * per scheme and never looks inside.
+ * Digest is a fingerprint of an event's content. The server compares digests of the
+ * same scheme byte for byte and does not interpret them.
  *
  * @generated from message warifu.v1.Digest
  */
 export type Digest = Message<"warifu.v1.Digest"> & {
   /**
-   * Scheme with its version, 1-64 characters: "jcs-sha256/order.v2".
+   * The algorithm and its version, 1-64 characters. Example: "jcs-sha256/order.v2".
    *
    * @generated from field: string scheme = 1;
    */
   scheme: string;
 
   /**
-   * 1-64 bytes.
+   * The digest, 1-64 bytes.
    *
    * @generated from field: bytes value = 2;
    */
@@ -54,7 +56,7 @@ export const DigestSchema: GenMessage<Digest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 0);
 
 /**
- * Completion is the outcome of an attempt and what duplicates replay.
+ * Completion is the outcome and result of an attempt. Duplicates replay it.
  *
  * @generated from message warifu.v1.Completion
  */
@@ -67,36 +69,38 @@ export type Completion = Message<"warifu.v1.Completion"> & {
   outcome: Outcome;
 
   /**
-   * At most the consumer's result limit (256 KiB by default, 512 KiB at most).
+   * The result body. Its size is limited by the consumer's policy: 256 KiB by default
+   * and 512 KiB at most.
    *
    * @generated from field: bytes result = 2;
    */
   result: Uint8Array;
 
   /**
-   * At most 255 characters.
+   * The media type of the result, at most 255 characters.
    *
    * @generated from field: string content_type = 3;
    */
   contentType: string;
 
   /**
-   * At most 16 entries, 4 KiB together.
+   * At most 16 entries and 4 KiB in total.
    *
    * @generated from field: map<string, string> metadata = 4;
    */
   metadata: { [key: string]: string };
 
   /**
-   * Set, with result empty, when the result is larger than the limit.
+   * If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE and
+   * leave result empty.
    *
    * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
    */
   resultOmitted: ResultOmitted;
 
   /**
-   * SHA-256 of the plain result; only with result_omitted, so that a resend
-   * can be recognised. Computed by the server otherwise.
+   * The SHA-256 of the omitted result, which lets the server recognize a retry. Set it
+   * only with result_omitted. Otherwise the server computes it.
    *
    * @generated from field: bytes result_sha256 = 6;
    */
@@ -111,7 +115,7 @@ export const CompletionSchema: GenMessage<Completion> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 1);
 
 /**
- * StoredResult is what the completing attempt left.
+ * StoredResult is the outcome and result of a completed event.
  *
  * @generated from message warifu.v1.StoredResult
  */
@@ -159,72 +163,74 @@ export const StoredResultSchema: GenMessage<StoredResult> = /*@__PURE__*/
  */
 export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
   /**
-   * 1-128 characters of [A-Za-z0-9._/-].
+   * The consumer name, 1-128 characters of [A-Za-z0-9._/-]. Each consumer is
+   * deduplicated separately.
    *
    * @generated from field: string consumer = 1;
    */
   consumer: string;
 
   /**
-   * 1-512 bytes of UTF-8 without NUL; compared byte for byte.
+   * The event ID or idempotency key, 1-512 bytes of UTF-8 without NUL. IDs are compared
+   * byte for byte.
    *
    * @generated from field: string event_id = 2;
    */
   eventId: string;
 
   /**
-   * A UUID made before the first send and reused on every resend. May be empty
-   * only for REGRANT consumers: the server then makes one and returns it, and
-   * a lost reply costs a lease.
+   * A UUID that identifies this attempt. Generate it before the first request and reuse
+   * it on every retry. It may be empty only for REGRANT consumers, in which case the
+   * server generates and returns one. If that response is lost, the event is blocked
+   * until the lease expires.
    *
    * @generated from field: string attempt_id = 3;
    */
   attemptId: string;
 
   /**
-   * At most 8, no scheme twice.
+   * Fingerprints of the event's content. At most 8, each with a different scheme.
    *
    * @generated from field: repeated warifu.v1.Digest digests = 4;
    */
   digests: Digest[];
 
   /**
-   * When the event was made; must be the same on every redelivery. At most the
-   * skew allowance (5 min, less with a short retention) in the future. Without
-   * it a claim is never TOO_OLD; consumers may require it.
+   * When the event was created. It must be the same on every redelivery. It may be in
+   * the future by at most the clock skew allowance, which is 5 min, or less with a
+   * short retention. A claim without it is never TOO_OLD. A policy can require it.
    *
    * @generated from field: optional google.protobuf.Timestamp event_time = 5;
    */
   eventTime?: Timestamp | undefined;
 
   /**
-   * 1 s-24 h and at most the consumer's maximum; the consumer's default when
-   * absent (30 s).
+   * How long the attempt holds the event: 1 s to 24 h, and at most the consumer's
+   * lease_max. Defaults to the consumer's lease_default (30 s unless configured).
    *
    * @generated from field: optional google.protobuf.Duration lease = 6;
    */
   lease?: Duration | undefined;
 
   /**
-   * How long the server may wait for another attempt to end before it answers,
-   * at most 30 s. Not in batches.
+   * How long the server may wait for another attempt to finish before it responds. At
+   * most 30 s. Not allowed in batches.
    *
    * @generated from field: optional google.protobuf.Duration wait = 7;
    */
   wait?: Duration | undefined;
 
   /**
-   * One-shot: claim and, if granted, complete, in one durable write.
+   * If set, a granted claim is also completed with this value, in one durable write.
    *
    * @generated from field: warifu.v1.Completion record = 8;
    */
   record?: Completion | undefined;
 
   /**
-   * What the client wants while the store cannot be asked: FAIL_CLOSED is an error
-   * also where the consumer's policy is FAIL_OPEN, such as from a client that has no
-   * room to journal. Stricter than the policy, never looser: FAIL_OPEN here changes
-   * nothing.
+   * Set FAIL_CLOSED to receive an error while the store is unavailable, even if the
+   * consumer's policy is FAIL_OPEN. A client whose journal is full does this, for
+   * example. A request can only tighten the policy, so FAIL_OPEN has no effect here.
    *
    * @generated from field: warifu.v1.OnUnavailable on_unavailable = 9;
    */
@@ -239,20 +245,21 @@ export const ClaimRequestSchema: GenMessage<ClaimRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 3);
 
 /**
- * Grant is the right to act.
+ * Grant is an attempt's permission to process an event.
  *
  * @generated from message warifu.v1.Grant
  */
 export type Grant = Message<"warifu.v1.Grant"> & {
   /**
-   * Strictly larger at every grant of a key. Pass it to your own resources.
+   * The fencing token, which increases with every grant of this event. Pass it to your
+   * own resources so that they can reject writes from an older attempt.
    *
    * @generated from field: int64 fence = 1;
    */
   fence: bigint;
 
   /**
-   * 1 for the first attempt of this key's life.
+   * The attempt number, starting at 1 when the record is created.
    *
    * @generated from field: uint32 attempt = 2;
    */
@@ -264,14 +271,14 @@ export type Grant = Message<"warifu.v1.Grant"> & {
   takeover: Takeover;
 
   /**
-   * What is left of the lease at the moment of the decision.
+   * The time left on the lease when the decision was made.
    *
    * @generated from field: google.protobuf.Duration lease_remaining = 4;
    */
   leaseRemaining?: Duration | undefined;
 
   /**
-   * The outcome given with the claim is stored.
+   * True if the completion in the request's record field was stored.
    *
    * @generated from field: bool recorded = 5;
    */
@@ -285,9 +292,9 @@ export type Grant = Message<"warifu.v1.Grant"> & {
   attemptId: string;
 
   /**
-   * How long the call had been here, most of it waiting for another attempt to
-   * end, when the store was asked for this decision: the lease began no earlier
-   * than this long after the request was sent. Absent when it did not wait.
+   * How long the server held the request before it called the store for this decision,
+   * mostly waiting for another attempt. The lease started at least this long after the
+   * request was sent. Absent if the request did not wait.
    *
    * @generated from field: google.protobuf.Duration waited = 7;
    */
@@ -311,7 +318,7 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
   decision: Decision;
 
   /**
-   * The event that this answer is about: refuse a reply that names another.
+   * Consumer and event_id echo the request. Reject a response that names another event.
    *
    * @generated from field: string consumer = 2;
    */
@@ -323,49 +330,50 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
   eventId: string;
 
   /**
-   * Whether the sender may stop retrying: done now, or done before.
+   * True if the event is completed, by this call or an earlier one, so the sender may
+   * stop retrying.
    *
    * @generated from field: optional bool accepted = 4;
    */
   accepted?: boolean | undefined;
 
   /**
-   * 1.
+   * Always 1.
    *
    * @generated from field: uint32 protocol_version = 5;
    */
   protocolVersion: number;
 
   /**
-   * With GRANTED.
+   * Set with GRANTED.
    *
    * @generated from field: warifu.v1.Grant grant = 6;
    */
   grant?: Grant | undefined;
 
   /**
-   * With DUPLICATE.
+   * Set with DUPLICATE.
    *
    * @generated from field: warifu.v1.StoredResult result = 7;
    */
   result?: StoredResult | undefined;
 
   /**
-   * With DUPLICATE: it was this attempt that completed.
+   * With DUPLICATE, true if this same attempt completed the event.
    *
    * @generated from field: bool own_attempt = 8;
    */
   ownAttempt: boolean;
 
   /**
-   * With IN_PROGRESS, IN_DOUBT: when asking again may help.
+   * With IN_PROGRESS and IN_DOUBT, how long to wait before claiming again.
    *
    * @generated from field: google.protobuf.Duration retry_after = 9;
    */
   retryAfter?: Duration | undefined;
 
   /**
-   * How long the key is remembered, as things stand. Absent when never.
+   * When the record is currently due to expire. Absent if it never expires.
    *
    * @generated from field: google.protobuf.Timestamp expires_at = 10;
    */
@@ -397,7 +405,7 @@ export const BatchClaimRequestSchema: GenMessage<BatchClaimRequest> = /*@__PURE_
   messageDesc(file_warifu_v1_claim, 6);
 
 /**
- * BatchClaimResult is one item's answer.
+ * BatchClaimResult is the decision or error for one item.
  *
  * @generated from message warifu.v1.BatchClaimResult
  */
@@ -432,7 +440,7 @@ export const BatchClaimResultSchema: GenMessage<BatchClaimResult> = /*@__PURE__*
  */
 export type BatchClaimResponse = Message<"warifu.v1.BatchClaimResponse"> & {
   /**
-   * In the order of the request, one for each item.
+   * One result per item, in request order.
    *
    * @generated from field: repeated warifu.v1.BatchClaimResult results = 1;
    */
@@ -550,7 +558,7 @@ export const BatchCompleteRequestSchema: GenMessage<BatchCompleteRequest> = /*@_
   messageDesc(file_warifu_v1_claim, 11);
 
 /**
- * BatchCompleteResult is one item's answer.
+ * BatchCompleteResult is the response or error for one item.
  *
  * @generated from message warifu.v1.BatchCompleteResult
  */
@@ -598,7 +606,7 @@ export const BatchCompleteResponseSchema: GenMessage<BatchCompleteResponse> = /*
   messageDesc(file_warifu_v1_claim, 13);
 
 /**
- * ExtendItem names one attempt whose lease is to last longer.
+ * ExtendItem identifies an attempt whose lease to renew.
  *
  * @generated from message warifu.v1.ExtendItem
  */
@@ -624,9 +632,9 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
   fence: bigint;
 
   /**
-   * From now on; the consumer's default when absent. The lease never becomes
-   * shorter, and never longer than the maximum hold. A value above the
-   * consumer's maximum lease is clamped.
+   * The new lease duration, measured from now. Defaults to the consumer's lease_default
+   * and is clamped to its lease_max. A renewal never shortens a lease and never extends
+   * it beyond hold_max.
    *
    * @generated from field: optional google.protobuf.Duration lease = 5;
    */
@@ -658,7 +666,7 @@ export const ExtendRequestSchema: GenMessage<ExtendRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 15);
 
 /**
- * ExtendAnswer is the answer for one attempt.
+ * ExtendAnswer is the result of renewing one lease.
  *
  * @generated from message warifu.v1.ExtendAnswer
  */
@@ -684,7 +692,7 @@ export type ExtendAnswer = Message<"warifu.v1.ExtendAnswer"> & {
   state: State;
 
   /**
-   * With OK: what is left of the lease now.
+   * With OK, the time now left on the lease.
    *
    * @generated from field: google.protobuf.Duration lease_remaining = 5;
    */
@@ -699,7 +707,7 @@ export const ExtendAnswerSchema: GenMessage<ExtendAnswer> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 16);
 
 /**
- * ExtendResult is one item's answer.
+ * ExtendResult is the response or error for one item.
  *
  * @generated from message warifu.v1.ExtendResult
  */
@@ -739,7 +747,7 @@ export type ExtendResponse = Message<"warifu.v1.ExtendResponse"> & {
   results: ExtendResult[];
 
   /**
-   * 1.
+   * Always 1.
    *
    * @generated from field: uint32 protocol_version = 2;
    */
@@ -823,7 +831,7 @@ export const ReleaseResponseSchema: GenMessage<ReleaseResponse> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 20);
 
 /**
- * ReconcileItem is one run.
+ * ReconcileItem describes one run that had no grant.
  *
  * @generated from message warifu.v1.ReconcileItem
  */
@@ -839,15 +847,15 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
   eventId: string;
 
   /**
-   * The attempt that ran, or may have. Required: what is settled once is known by
-   * it.
+   * Required. The attempt that ran or may have run. The server uses it to recognize a
+   * run that is already reconciled.
    *
    * @generated from field: string attempt_id = 3;
    */
   attemptId: string;
 
   /**
-   * As the claim had them.
+   * The digests that were sent with the claim.
    *
    * @generated from field: repeated warifu.v1.Digest digests = 4;
    */
@@ -859,16 +867,16 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
   evidence: Evidence;
 
   /**
-   * When it ran, or was allowed to. Required, and at most 5 min in the future.
+   * Required. When the run happened or was allowed to start, at most 5 min in the future.
    *
    * @generated from field: google.protobuf.Timestamp ran_at = 6;
    */
   ranAt?: Timestamp | undefined;
 
   /**
-   * With RAN: what duplicates are answered with. When absent the run succeeded
-   * with a result that nobody knows, which is what
-   * RESULT_OMITTED_UNPROTECTED says with any outcome.
+   * With RAN, the completion that duplicates replay. If absent, the run is recorded as
+   * succeeded with an unknown result. To report an unknown result with any outcome, set
+   * result_omitted to RESULT_OMITTED_UNPROTECTED.
    *
    * @generated from field: warifu.v1.Completion completion = 7;
    */
@@ -900,7 +908,7 @@ export const ReconcileRequestSchema: GenMessage<ReconcileRequest> = /*@__PURE__*
   messageDesc(file_warifu_v1_claim, 22);
 
 /**
- * ReconcileAnswer is what became of one run.
+ * ReconcileAnswer is the result of reconciling one run.
  *
  * @generated from message warifu.v1.ReconcileAnswer
  */
@@ -926,15 +934,15 @@ export type ReconcileAnswer = Message<"warifu.v1.ReconcileAnswer"> & {
   attemptId: string;
 
   /**
-   * The state of the record now.
+   * The state of the record after this call.
    *
    * @generated from field: warifu.v1.State state = 5;
    */
   state: State;
 
   /**
-   * The finding that somebody is asked to look at; empty where there is none, or
-   * where there are so many open ones that one more would not help.
+   * The finding that an operator should review. Empty if the run needs none, or if the
+   * tenant has reached the limit of open findings.
    *
    * @generated from field: string finding_id = 6;
    */
@@ -949,7 +957,7 @@ export const ReconcileAnswerSchema: GenMessage<ReconcileAnswer> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 23);
 
 /**
- * ReconcileResult is one item's answer.
+ * ReconcileResult is the response or error for one item.
  *
  * @generated from message warifu.v1.ReconcileResult
  */
@@ -984,14 +992,14 @@ export const ReconcileResultSchema: GenMessage<ReconcileResult> = /*@__PURE__*/
  */
 export type ReconcileResponse = Message<"warifu.v1.ReconcileResponse"> & {
   /**
-   * In the order of the request, one for each item.
+   * One result per item, in request order.
    *
    * @generated from field: repeated warifu.v1.ReconcileResult results = 1;
    */
   results: ReconcileResult[];
 
   /**
-   * 1.
+   * Always 1.
    *
    * @generated from field: uint32 protocol_version = 2;
    */
@@ -1028,7 +1036,7 @@ export const LookupRequestSchema: GenMessage<LookupRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 26);
 
 /**
- * ClaimRecord is what is stored of one key.
+ * ClaimRecord is the stored record of one event for one consumer.
  *
  * @generated from message warifu.v1.ClaimRecord
  */
@@ -1069,7 +1077,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
   takeover: Takeover;
 
   /**
-   * Schemes only; values are not shown.
+   * The schemes of the stored digests. Digest values are not returned.
    *
    * @generated from field: repeated string digest_schemes = 8;
    */
@@ -1101,7 +1109,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
   eventTime?: Timestamp | undefined;
 
   /**
-   * With COMPLETED.
+   * Set with COMPLETED.
    *
    * @generated from field: warifu.v1.StoredResult result = 14;
    */
@@ -1125,7 +1133,7 @@ export const ClaimRecordSchema: GenMessage<ClaimRecord> = /*@__PURE__*/
  */
 export type LookupResponse = Message<"warifu.v1.LookupResponse"> & {
   /**
-   * STATE_ABSENT when nothing is known of the key.
+   * The state is STATE_ABSENT if the event has no record.
    *
    * @generated from field: warifu.v1.ClaimRecord record = 1;
    */
@@ -1162,7 +1170,8 @@ export const GetPolicyRequestSchema: GenMessage<GetPolicyRequest> = /*@__PURE__*
   messageDesc(file_warifu_v1_claim, 29);
 
 /**
- * Policy is how claims of one consumer are decided.
+ * Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
+ * ConsumerPolicy describes each setting.
  *
  * @generated from message warifu.v1.Policy
  */
@@ -1203,7 +1212,8 @@ export type Policy = Message<"warifu.v1.Policy"> & {
   holdMax?: Duration | undefined;
 
   /**
-   * 0: no cap.
+   * After this many attempts, an expired lease puts the event in doubt instead of allowing
+   * another grant. 0 means unlimited.
    *
    * @generated from field: uint32 attempts_max = 8;
    */
@@ -1220,15 +1230,16 @@ export type Policy = Message<"warifu.v1.Policy"> & {
   digestRequired: boolean;
 
   /**
-   * Digests that share no scheme agree; otherwise they are a mismatch.
+   * If true, two sets of digests with no scheme in common count as a match. If false,
+   * they count as a mismatch.
    *
    * @generated from field: bool accept_no_common_scheme = 11;
    */
   acceptNoCommonScheme: boolean;
 
   /**
-   * While duplicates of a completed event come, it is remembered for its
-   * retention from the last of them, to within a sixteenth of it.
+   * If true, each duplicate of a completed event restarts its retention period. The
+   * expiry is accurate to one sixteenth of the retention.
    *
    * @generated from field: bool sliding = 12;
    */
@@ -1240,7 +1251,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
   onTooOld: OnTooOld;
 
   /**
-   * Claims without event_time are invalid.
+   * If true, claims without event_time are rejected as invalid.
    *
    * @generated from field: bool event_time_required = 14;
    */
@@ -1269,14 +1280,14 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
   policy?: Policy | undefined;
 
   /**
-   * Changes whenever the policy does.
+   * An opaque value that changes whenever the policy changes.
    *
    * @generated from field: string version = 3;
    */
   version: string;
 
   /**
-   * Whether the consumer is declared; otherwise the tenant's default holds.
+   * True if the consumer is declared. Otherwise the tenant's default policy applies.
    *
    * @generated from field: bool declared = 4;
    */
@@ -1288,16 +1299,15 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
   protocolVersion: number;
 
   /**
-   * How long the policy may be used before it is asked for again: changes reach
-   * clients within that time.
+   * How long a client may cache the policy. Policy changes reach clients within this time.
    *
    * @generated from field: google.protobuf.Duration refresh_after = 6;
    */
   refreshAfter?: Duration | undefined;
 
   /**
-   * The labels that the consumer is declared with, sorted. They are not part of
-   * the policy, and version does not change with them.
+   * The consumer's labels, sorted. Labels are not part of the policy and do not affect
+   * version.
    *
    * @generated from field: repeated string labels = 7;
    */
@@ -1312,7 +1322,7 @@ export const GetPolicyResponseSchema: GenMessage<GetPolicyResponse> = /*@__PURE_
   messageDesc(file_warifu_v1_claim, 31);
 
 /**
- * Decision is the one answer to a claim.
+ * Decision is the result of a claim.
  *
  * @generated from enum warifu.v1.Decision
  */
@@ -1323,50 +1333,54 @@ export enum Decision {
   UNSPECIFIED = 0,
 
   /**
-   * This attempt may act, until its lease ends; pass the fence on.
+   * This attempt may process the event until its lease expires. Pass the fencing
+   * token to the resources that it writes to.
    *
    * @generated from enum value: DECISION_GRANTED = 1;
    */
   GRANTED = 1,
 
   /**
-   * Completed and remembered: use the stored outcome and result.
+   * The event is already completed. Use the stored outcome and result.
    *
    * @generated from enum value: DECISION_DUPLICATE = 2;
    */
   DUPLICATE = 2,
 
   /**
-   * Another attempt holds a live lease: come back after retry_after.
+   * Another attempt holds an unexpired lease. Claim again after retry_after.
    *
    * @generated from enum value: DECISION_IN_PROGRESS = 3;
    */
   IN_PROGRESS = 3,
 
   /**
-   * The same event ID with other content: stop, somebody reuses an ID.
+   * The event ID is already stored with different content, so a producer is reusing
+   * IDs. Do not process the event.
    *
    * @generated from enum value: DECISION_MISMATCH = 4;
    */
   MISMATCH = 4,
 
   /**
-   * Nobody knows whether the effect happened: an operator resolves it.
+   * It is unknown whether an earlier attempt's side effect happened. An operator must
+   * resolve the claim.
    *
    * @generated from enum value: DECISION_IN_DOUBT = 5;
    */
   IN_DOUBT = 5,
 
   /**
-   * The event is older than what we remember: do not treat it as new. Not for
-   * consumers with ON_TOO_OLD_GRANT.
+   * The event is so old that its record may have expired. Do not treat it as new.
+   * Consumers with ON_TOO_OLD_GRANT never receive this decision.
    *
    * @generated from enum value: DECISION_TOO_OLD = 6;
    */
   TOO_OLD = 6,
 
   /**
-   * The store cannot be asked and the consumer's policy is FAIL_OPEN.
+   * The store is unavailable and the consumer's policy is FAIL_OPEN. The worker may
+   * process the event, but without deduplication.
    *
    * @generated from enum value: DECISION_UNPROTECTED = 7;
    */
@@ -1380,27 +1394,27 @@ export const DecisionSchema: GenEnum<Decision> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 0);
 
 /**
- * Takeover says why a grant follows an earlier attempt's.
+ * Takeover is the reason why an event was granted again after an earlier attempt.
  *
  * @generated from enum warifu.v1.Takeover
  */
 export enum Takeover {
   /**
-   * The first grant of this key's life.
+   * This is the first grant since the record was created.
    *
    * @generated from enum value: TAKEOVER_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * The earlier attempt's lease lapsed (REGRANT).
+   * The earlier attempt's lease expired and the consumer's policy is REGRANT.
    *
    * @generated from enum value: TAKEOVER_LEASE_LAPSED = 1;
    */
   LEASE_LAPSED = 1,
 
   /**
-   * The earlier attempt was released, by its owner or by an operator.
+   * The earlier attempt was released by its worker or by an operator.
    *
    * @generated from enum value: TAKEOVER_RELEASED = 2;
    */
@@ -1414,7 +1428,7 @@ export const TakeoverSchema: GenEnum<Takeover> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 1);
 
 /**
- * Outcome says how an event ended, for good.
+ * Outcome is the final status of a completed event.
  *
  * @generated from enum warifu.v1.Outcome
  */
@@ -1425,15 +1439,15 @@ export enum Outcome {
   UNSPECIFIED = 0,
 
   /**
-   * The effect happened.
+   * The event was processed and its side effect happened.
    *
    * @generated from enum value: OUTCOME_SUCCEEDED = 1;
    */
   SUCCEEDED = 1,
 
   /**
-   * A final business refusal, replayed like a success. A refusal that may
-   * change later is a Release.
+   * The application rejected the event permanently. Duplicates replay the rejection
+   * as they would a success. For a temporary failure, call Release instead.
    *
    * @generated from enum value: OUTCOME_REJECTED = 2;
    */
@@ -1447,8 +1461,8 @@ export const OutcomeSchema: GenEnum<Outcome> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 2);
 
 /**
- * ResultOmitted says why a completed event has no result body. The event is
- * done all the same and must not run again.
+ * ResultOmitted is the reason why a completed event has no result body. The event is
+ * still completed and must not be processed again.
  *
  * @generated from enum warifu.v1.ResultOmitted
  */
@@ -1459,45 +1473,45 @@ export enum ResultOmitted {
   UNSPECIFIED = 0,
 
   /**
-   * The result was larger than the consumer's limit.
+   * The result exceeded the consumer's size limit.
    *
    * @generated from enum value: RESULT_OMITTED_TOO_LARGE = 1;
    */
   TOO_LARGE = 1,
 
   /**
-   * The result was destroyed on purpose.
+   * The result was deliberately destroyed. See ShredResults.
    *
    * @generated from enum value: RESULT_OMITTED_SHREDDED = 2;
    */
   SHREDDED = 2,
 
   /**
-   * The bodies of this batch reply exceed 1 MiB; ask for this event alone.
+   * The results in this batch response exceed 1 MiB in total. Request this event by
+   * itself to get its result.
    *
    * @generated from enum value: RESULT_OMITTED_BATCH_BUDGET = 3;
    */
   BATCH_BUDGET = 3,
 
   /**
-   * The store was short of space and kept the outcome only.
+   * The store was low on space and saved only the outcome.
    *
    * @generated from enum value: RESULT_OMITTED_STORE_FULL = 4;
    */
   STORE_FULL = 4,
 
   /**
-   * The result is stored, and cannot be read now: its key cannot be had, or it
-   * is damaged. Ask again later. Or there was no key when the event was
-   * completed, and the outcome only was kept.
+   * The stored result cannot be read, because its encryption key is unavailable or
+   * the data is corrupt. A later retry may succeed. This value also appears if no
+   * encryption key was available at completion, so that only the outcome was saved.
    *
    * @generated from enum value: RESULT_OMITTED_UNREADABLE = 5;
    */
   UNREADABLE = 5,
 
   /**
-   * The event was handled while the store could not be asked, and nobody knows
-   * what it left.
+   * The event was processed while the store was unavailable, and its result is unknown.
    *
    * @generated from enum value: RESULT_OMITTED_UNPROTECTED = 6;
    */
@@ -1511,7 +1525,7 @@ export const ResultOmittedSchema: GenEnum<ResultOmitted> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 3);
 
 /**
- * State is the state of a record as decisions see it.
+ * State is the current state of an event's record.
  *
  * @generated from enum warifu.v1.State
  */
@@ -1522,42 +1536,43 @@ export enum State {
   UNSPECIFIED = 0,
 
   /**
-   * Nothing is known of the key.
+   * No record exists for this consumer and event ID.
    *
    * @generated from enum value: STATE_ABSENT = 1;
    */
   ABSENT = 1,
 
   /**
-   * Granted; live until its lease ends.
+   * An attempt was granted. It holds the event until its lease expires.
    *
    * @generated from enum value: STATE_IN_PROGRESS = 2;
    */
   IN_PROGRESS = 2,
 
   /**
-   * Given back without an outcome.
+   * The attempt gave up its grant without an outcome.
    *
    * @generated from enum value: STATE_RELEASED = 3;
    */
   RELEASED = 3,
 
   /**
-   * Nobody knows whether the effect happened.
+   * It is unknown whether the attempt's side effect happened.
    *
    * @generated from enum value: STATE_IN_DOUBT = 4;
    */
   IN_DOUBT = 4,
 
   /**
-   * Done; duplicates are answered with its result.
+   * The event is completed. Duplicates receive its stored result.
    *
    * @generated from enum value: STATE_COMPLETED = 5;
    */
   COMPLETED = 5,
 
   /**
-   * A tombstone: content and result are gone, the fence is kept.
+   * The record is a tombstone. Its digests and result are deleted, and its fencing
+   * token is retained.
    *
    * @generated from enum value: STATE_FORGOTTEN = 6;
    */
@@ -1571,7 +1586,7 @@ export const StateSchema: GenEnum<State> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 4);
 
 /**
- * Status is the answer to complete, extend and release.
+ * Status is the result of Complete, Extend or Release.
  *
  * @generated from enum warifu.v1.Status
  */
@@ -1582,21 +1597,22 @@ export enum Status {
   UNSPECIFIED = 0,
 
   /**
-   * The change holds (also when a resend finds it already made).
+   * The change is applied, either by this call or by an earlier try of it.
    *
    * @generated from enum value: STATUS_OK = 1;
    */
   OK = 1,
 
   /**
-   * Not the owner, or too late: nothing was changed. State says what is so.
+   * The attempt does not own the event, or the call came too late. Nothing changed.
+   * The state field reports the current state.
    *
    * @generated from enum value: STATUS_STALE = 2;
    */
   STALE = 2,
 
   /**
-   * This attempt completed before with another result; the first one stays.
+   * This attempt already completed with a different result. The first result is kept.
    *
    * @generated from enum value: STATUS_RESULT_CONFLICT = 3;
    */
@@ -1610,7 +1626,7 @@ export const StatusSchema: GenEnum<Status> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 5);
 
 /**
- * OnLeaseLoss says what a lapsed lease means for the next claim.
+ * OnLeaseLoss sets what happens to an event when a lease expires before completion.
  *
  * @generated from enum warifu.v1.OnLeaseLoss
  */
@@ -1621,14 +1637,14 @@ export enum OnLeaseLoss {
   UNSPECIFIED = 0,
 
   /**
-   * The next claim is granted (takeover).
+   * The next claim is granted and takes over the event.
    *
    * @generated from enum value: ON_LEASE_LOSS_REGRANT = 1;
    */
   REGRANT = 1,
 
   /**
-   * The event is in doubt until somebody resolves it.
+   * The event stays in doubt until an operator resolves it.
    *
    * @generated from enum value: ON_LEASE_LOSS_HOLD = 2;
    */
@@ -1642,7 +1658,7 @@ export const OnLeaseLossSchema: GenEnum<OnLeaseLoss> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 6);
 
 /**
- * OnUnavailable says what a claim means while the store cannot be asked.
+ * OnUnavailable sets how claims are handled while the store is unavailable.
  *
  * @generated from enum warifu.v1.OnUnavailable
  */
@@ -1653,14 +1669,15 @@ export enum OnUnavailable {
   UNSPECIFIED = 0,
 
   /**
-   * An error: the message is not handled now.
+   * The claim fails with an error, and the worker does not process the event yet.
    *
    * @generated from enum value: ON_UNAVAILABLE_FAIL_CLOSED = 1;
    */
   FAIL_CLOSED = 1,
 
   /**
-   * DECISION_UNPROTECTED: it may be handled, unprotected and journaled.
+   * The claim returns DECISION_UNPROTECTED and is journaled. The worker may process
+   * the event without deduplication.
    *
    * @generated from enum value: ON_UNAVAILABLE_FAIL_OPEN = 2;
    */
@@ -1674,8 +1691,8 @@ export const OnUnavailableSchema: GenEnum<OnUnavailable> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 7);
 
 /**
- * OnTooOld says what a claim means whose key is unknown and whose event_time is
- * so long ago that it may have been known and forgotten.
+ * OnTooOld sets how a claim is handled when the event has no record and its event_time
+ * is so old that an earlier record may have expired.
  *
  * @generated from enum warifu.v1.OnTooOld
  */
@@ -1686,14 +1703,14 @@ export enum OnTooOld {
   UNSPECIFIED = 0,
 
   /**
-   * DECISION_TOO_OLD: it is not treated as new.
+   * The claim returns DECISION_TOO_OLD.
    *
    * @generated from enum value: ON_TOO_OLD_REFUSE = 1;
    */
   REFUSE = 1,
 
   /**
-   * It is granted as new: what was handled and forgotten may run again.
+   * The claim is granted as new. An event whose record has expired may run again.
    *
    * @generated from enum value: ON_TOO_OLD_GRANT = 2;
    */
@@ -1707,7 +1724,7 @@ export const OnTooOldSchema: GenEnum<OnTooOld> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 8);
 
 /**
- * Evidence is what is known of a run that nobody had granted.
+ * Evidence is what the client knows about a run that had no grant.
  *
  * @generated from enum warifu.v1.Evidence
  */
@@ -1718,15 +1735,15 @@ export enum Evidence {
   UNSPECIFIED = 0,
 
   /**
-   * The effect finished.
+   * The run finished and its side effect happened.
    *
    * @generated from enum value: EVIDENCE_RAN = 1;
    */
   RAN = 1,
 
   /**
-   * It may have been begun, and nobody knows what became of it. It is never taken
-   * for a completion.
+   * The run may have started, and its outcome is unknown. The server never treats this
+   * as a completion.
    *
    * @generated from enum value: EVIDENCE_MAY_HAVE_RUN = 2;
    */
@@ -1740,7 +1757,7 @@ export const EvidenceSchema: GenEnum<Evidence> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 9);
 
 /**
- * Settlement is what became of a run.
+ * Settlement is the result of reconciling one run.
  *
  * @generated from enum warifu.v1.Settlement
  */
@@ -1751,61 +1768,61 @@ export enum Settlement {
   UNSPECIFIED = 0,
 
   /**
-   * The run was the record's own attempt, which is completed now.
+   * The run belongs to the attempt on record, which is now completed.
    *
    * @generated from enum value: SETTLEMENT_COMPLETED = 1;
    */
   COMPLETED = 1,
 
   /**
-   * The record knows the run already, or has forgotten it on purpose.
+   * The record already reflects the run, or an operator deliberately forgot it.
    *
    * @generated from enum value: SETTLEMENT_UNCHANGED = 2;
    */
   UNCHANGED = 2,
 
   /**
-   * Nothing was known of the key: it is completed now, from now on and for one
-   * retention. The metadata "warifu.unprotected_at" says when it ran.
+   * The event had no record. It is now stored as completed for one retention period,
+   * starting now. The metadata entry "warifu.unprotected_at" holds the time of the run.
    *
    * @generated from enum value: SETTLEMENT_RECORDED = 3;
    */
   RECORDED = 3,
 
   /**
-   * Another attempt completed the same content: the effect happened twice.
+   * Another attempt completed the same content, so the side effect happened twice.
    *
    * @generated from enum value: SETTLEMENT_RAN_TWICE = 4;
    */
   RAN_TWICE = 4,
 
   /**
-   * Another attempt completed other content under this event ID, or this attempt
-   * is known with other content. Nothing was changed.
+   * Another attempt completed different content under this event ID, or this attempt
+   * is on record with different content. Nothing changed.
    *
    * @generated from enum value: SETTLEMENT_CONFLICT = 5;
    */
   CONFLICT = 5,
 
   /**
-   * Another attempt has the key, and one of both may run, or have run, in vain.
-   * Nothing was changed.
+   * Another attempt holds the event, so it may have run twice or may still do so.
+   * Nothing changed.
    *
    * @generated from enum value: SETTLEMENT_MAY_RUN_TWICE = 6;
    */
   MAY_RUN_TWICE = 6,
 
   /**
-   * Nothing is known of the key, and the run is so long ago that something may
-   * have been. Nothing was changed.
+   * The event has no record, and the run is so old that one may have expired. Nothing
+   * changed.
    *
    * @generated from enum value: SETTLEMENT_CANNOT_TELL = 7;
    */
   CANNOT_TELL = 7,
 
   /**
-   * MAY_HAVE_RUN, and nothing is known of the key. Nothing was changed: the event
-   * is granted when it comes again.
+   * The evidence is MAY_HAVE_RUN and the event has no record. Nothing changed, so the
+   * next delivery of the event is granted.
    *
    * @generated from enum value: SETTLEMENT_UNKNOWN_RUN = 8;
    */
@@ -1819,16 +1836,17 @@ export const SettlementSchema: GenEnum<Settlement> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 10);
 
 /**
- * ClaimService grants, replays, refuses and fences claims.
+ * ClaimService deduplicates events. A worker claims an event, processes it if the
+ * claim is granted, and then completes or releases it.
  *
- * Every call may be resent with the same attempt_id: a resend that meets its
- * own earlier effect is answered as the first one was.
+ * It is safe to retry any call with the same attempt_id. If the first call took
+ * effect, the retry returns the same result.
  *
  * @generated from service warifu.v1.ClaimService
  */
 export const ClaimService: GenService<{
   /**
-   * Claim asks whether one attempt may act on one event.
+   * Claim decides whether an attempt may process an event.
    *
    * @generated from rpc warifu.v1.ClaimService.Claim
    */
@@ -1838,9 +1856,9 @@ export const ClaimService: GenService<{
     output: typeof ClaimResponseSchema;
   },
   /**
-   * BatchClaim asks for up to 500 events at once (1 MiB at most). Items are
-   * answered one by one, in order, each with a decision or an error of its
-   * own; an event that appears twice is folded in order.
+   * BatchClaim claims up to 500 events in one request of at most 1 MiB. Each item
+   * gets its own decision or error, in request order. If an event appears twice,
+   * the later item sees the effect of the earlier one.
    *
    * @generated from rpc warifu.v1.ClaimService.BatchClaim
    */
@@ -1850,8 +1868,8 @@ export const ClaimService: GenService<{
     output: typeof BatchClaimResponseSchema;
   },
   /**
-   * Complete stores the outcome of a granted attempt. Acknowledged means
-   * durable: every later claim inside retention replays it.
+   * Complete stores the outcome of a granted attempt. The outcome is durable once the
+   * call returns STATUS_OK. Later claims within the retention period replay it.
    *
    * @generated from rpc warifu.v1.ClaimService.Complete
    */
@@ -1861,7 +1879,7 @@ export const ClaimService: GenService<{
     output: typeof CompleteResponseSchema;
   },
   /**
-   * BatchComplete completes up to 500 attempts at once (1 MiB at most).
+   * BatchComplete completes up to 500 attempts in one request of at most 1 MiB.
    *
    * @generated from rpc warifu.v1.ClaimService.BatchComplete
    */
@@ -1871,7 +1889,7 @@ export const ClaimService: GenService<{
     output: typeof BatchCompleteResponseSchema;
   },
   /**
-   * Extend lengthens the live leases of up to 500 attempts.
+   * Extend renews the unexpired leases of up to 500 attempts.
    *
    * @generated from rpc warifu.v1.ClaimService.Extend
    */
@@ -1881,7 +1899,7 @@ export const ClaimService: GenService<{
     output: typeof ExtendResponseSchema;
   },
   /**
-   * Release gives a grant back without an outcome: the next claim is granted.
+   * Release gives up a grant without storing an outcome. The next claim is granted.
    *
    * @generated from rpc warifu.v1.ClaimService.Release
    */
@@ -1891,10 +1909,10 @@ export const ClaimService: GenService<{
     output: typeof ReleaseResponseSchema;
   },
   /**
-   * Reconcile settles up to 500 runs (1 MiB at most) that were, or may have been,
-   * made without protection: those of a client's journal. Items are answered one
-   * by one, in order. A run that is sent again is settled as it was, without
-   * another finding.
+   * Reconcile reports runs that happened, or may have happened, without a grant.
+   * Clients journal these runs while they fail open. A request holds up to 500 runs
+   * and at most 1 MiB. Each item gets its own result, in request order. Sending a
+   * run again gives the same settlement and creates no second finding.
    *
    * @generated from rpc warifu.v1.ClaimService.Reconcile
    */
@@ -1904,7 +1922,7 @@ export const ClaimService: GenService<{
     output: typeof ReconcileResponseSchema;
   },
   /**
-   * Lookup reads one record and changes nothing.
+   * Lookup returns the record of one event without changing it.
    *
    * @generated from rpc warifu.v1.ClaimService.Lookup
    */
@@ -1914,7 +1932,7 @@ export const ClaimService: GenService<{
     output: typeof LookupResponseSchema;
   },
   /**
-   * GetPolicy returns the failure and lease policy in force for a consumer.
+   * GetPolicy returns the policy in effect for a consumer.
    *
    * @generated from rpc warifu.v1.ClaimService.GetPolicy
    */

@@ -2,12 +2,11 @@
 // @generated from file warifu/v1/admin.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// The administration of one tenant: what a team does with its own part of an
-// installation.
+// The tenant administration API manages one tenant's claims, consumers and API keys.
 //
-// A credential of a tenant acts for that tenant. One of the platform (scope
-// admin:platform) names the tenant that it acts for in `tenant`; for all others
-// a tenant that is not their own does not exist.
+// A tenant's API key acts for that tenant, and every other tenant is reported as not
+// found. A platform admin key belongs to no tenant, so it names the tenant to act for
+// in the `tenant` field.
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -24,36 +23,37 @@ export const file_warifu_v1_admin: GenFile = /*@__PURE__*/
   fileDesc("ChV3YXJpZnUvdjEvYWRtaW4ucHJvdG8SCXdhcmlmdS52MSJWCgZDaGFuZ2USDgoGcmVhc29uGAEgASgJEhEKCWNoYW5nZV9pZBgCIAEoCRIPCgdkcnlfcnVuGAMgASgIEhgKEGV4cGVjdGVkX3ZlcnNpb24YBCABKAMiigEKC0NvbnNlcXVlbmNlEhUKDXJldGFpbmVkX2tleXMYASABKAMSEwoLbGl2ZV9sZWFzZXMYAiABKAMSEAoIaW5fZG91YnQYAyABKAMSLgoKY291bnRlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFbm90ZXMYBSADKAki/wEKEUxpc3RDbGFpbXNSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhcKD2V2ZW50X2lkX3ByZWZpeBgCIAEoCRIgCgZzdGF0ZXMYAyADKA4yEC53YXJpZnUudjEuU3RhdGUSEQoJcGFnZV9zaXplGAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkSDgoGdGVuYW50GAYgASgJEioKB2FnZV9taW4YByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJAoIb3V0Y29tZXMYCCADKA4yEi53YXJpZnUudjEuT3V0Y29tZRIUCgxhdHRlbXB0c19taW4YCSABKA0iVQoSTGlzdENsYWltc1Jlc3BvbnNlEiYKBmNsYWltcxgBIAMoCzIWLndhcmlmdS52MS5DbGFpbVJlY29yZBIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAki8QEKE1Jlc29sdmVDbGFpbVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEikKCnJlc29sdXRpb24YBCABKA4yFS53YXJpZnUudjEuUmVzb2x1dGlvbhIpCgpjb21wbGV0aW9uGAUgASgLMhUud2FyaWZ1LnYxLkNvbXBsZXRpb24SFgoOZXhwZWN0ZWRfZmVuY2UYBiABKAMSKAoOZXhwZWN0ZWRfc3RhdGUYByABKA4yEC53YXJpZnUudjEuU3RhdGUSDgoGcmVhc29uGAggASgJIj4KFFJlc29sdmVDbGFpbVJlc3BvbnNlEiYKBnJlY29yZBgBIAEoCzIWLndhcmlmdS52MS5DbGFpbVJlY29yZCKaAQoSRm9yZ2V0Q2xhaW1SZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIWCg5leHBlY3RlZF9mZW5jZRgEIAEoAxIoCg5leHBlY3RlZF9zdGF0ZRgFIAEoDjIQLndhcmlmdS52MS5TdGF0ZRIOCgZyZWFzb24YBiABKAkiPQoTRm9yZ2V0Q2xhaW1SZXNwb25zZRImCgZyZWNvcmQYASABKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQiggEKEkFzc2lnbkNsYWltUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFgoOZXhwZWN0ZWRfZmVuY2UYBCABKAMSEAoIYXNzaWduZWUYBSABKAkSDgoGcmVhc29uGAYgASgJIhUKE0Fzc2lnbkNsYWltUmVzcG9uc2UiKAoWTGlzdEFzc2lnbm1lbnRzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiRQoXTGlzdEFzc2lnbm1lbnRzUmVzcG9uc2USKgoLYXNzaWdubWVudHMYASADKAsyFS53YXJpZnUudjEuQXNzaWdubWVudCKEAQoKQXNzaWdubWVudBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRINCgVmZW5jZRgDIAEoAxIQCghhc3NpZ25lZRgEIAEoCRIxCg1hc3NpZ25lZF90aW1lGAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCLiAgoUUmVzb2x2ZUNsYWltc1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhcKD2V2ZW50X2lkX3ByZWZpeBgDIAEoCRIgCgZzdGF0ZXMYBCADKA4yEC53YXJpZnUudjEuU3RhdGUSKgoHYWdlX21pbhgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIlCgZhY3Rpb24YBiABKA4yFS53YXJpZnUudjEuQnVsa0FjdGlvbhIpCgpjb21wbGV0aW9uGAcgASgLMhUud2FyaWZ1LnYxLkNvbXBsZXRpb24SDgoGcmVhc29uGAggASgJEg8KB2RyeV9ydW4YCSABKAgSEgoKcGFnZV90b2tlbhgKIAEoCRIkCghvdXRjb21lcxgLIAMoDjISLndhcmlmdS52MS5PdXRjb21lEhQKDGF0dGVtcHRzX21pbhgMIAEoDSJkChVSZXNvbHZlQ2xhaW1zUmVzcG9uc2USDwoHbWF0Y2hlZBgBIAEoDRIPCgdjaGFuZ2VkGAIgASgNEhAKCG1vdmVkX29uGAMgASgNEhcKD25leHRfcGFnZV90b2tlbhgEIAEoCSLqAQoIQ29uc3VtZXISDAoEbmFtZRgBIAEoCRIpCgZwb2xpY3kYAiABKAsyGS53YXJpZnUudjEuQ29uc3VtZXJQb2xpY3kSDAoEbm90ZRgDIAEoCRIPCgd2ZXJzaW9uGAQgASgDEi4KCmNyZWF0ZWRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCnVwZGF0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhYKDnBvbGljeV92ZXJzaW9uGAcgASgJEg4KBmxhYmVscxgIIAMoCSLCBAoOQ29uc3VtZXJQb2xpY3kSLQoNb25fbGVhc2VfbG9zcxgBIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIwCg5vbl91bmF2YWlsYWJsZRgCIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEh0KFWFjY2VwdF9ob2xkX2ZhaWxfb3BlbhgDIAEoCBI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNbGVhc2VfZGVmYXVsdBgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglsZWFzZV9tYXgYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoIaG9sZF9tYXgYCCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMYXR0ZW1wdHNfbWF4GAkgASgNEhgKEHJlc3VsdF9ieXRlc19tYXgYCiABKA0SFwoPZGlnZXN0X3JlcXVpcmVkGAsgASgIEh8KF2FjY2VwdF9ub19jb21tb25fc2NoZW1lGAwgASgIEg8KB3NsaWRpbmcYDSABKAgSJwoKb25fdG9vX29sZBgOIAEoDjITLndhcmlmdS52MS5PblRvb09sZBIbChNldmVudF90aW1lX3JlcXVpcmVkGA8gASgIIp4BChJQdXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkSKQoGcG9saWN5GAMgASgLMhkud2FyaWZ1LnYxLkNvbnN1bWVyUG9saWN5EgwKBG5vdGUYBCABKAkSIQoGY2hhbmdlGAUgASgLMhEud2FyaWZ1LnYxLkNoYW5nZRIOCgZsYWJlbHMYBiADKAkiaQoTUHV0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lchIrCgtjb25zZXF1ZW5jZRgCIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZSIyChJHZXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkiPAoTR2V0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lciJdChRMaXN0Q29uc3VtZXJzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDgoGcHJlZml4GAIgASgJEhEKCXBhZ2Vfc2l6ZRgDIAEoDRISCgpwYWdlX3Rva2VuGAQgASgJIlgKFUxpc3RDb25zdW1lcnNSZXNwb25zZRImCgljb25zdW1lcnMYASADKAsyEy53YXJpZnUudjEuQ29uc3VtZXISFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIlgKFURlbGV0ZUNvbnN1bWVyUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDAoEbmFtZRgCIAEoCRIhCgZjaGFuZ2UYAyABKAsyES53YXJpZnUudjEuQ2hhbmdlIkUKFkRlbGV0ZUNvbnN1bWVyUmVzcG9uc2USKwoLY29uc2VxdWVuY2UYASABKAsyFi53YXJpZnUudjEuQ29uc2VxdWVuY2UimwIKA0tleRIKCgJpZBgBIAEoCRIOCgZzY29wZXMYAiADKAkSFwoPY29uc3VtZXJfcHJlZml4GAMgASgJEi4KCmV4cGlyZXNfYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCnJldm9rZWRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEjAKDGxhc3RfdXNlZF9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKY3JlYXRlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDAoEbm90ZRgIIAEoCRIPCgd2ZXJzaW9uGAkgASgDIsEBChBDcmVhdGVLZXlSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIOCgZzY29wZXMYAiADKAkSFwoPY29uc3VtZXJfcHJlZml4GAMgASgJEi4KCmV4cGlyZXNfYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgwKBG5vdGUYBSABKAkSEwoLZW52aXJvbm1lbnQYBiABKAkSIQoGY2hhbmdlGAcgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJAChFDcmVhdGVLZXlSZXNwb25zZRIbCgNrZXkYASABKAsyDi53YXJpZnUudjEuS2V5Eg4KBnNlY3JldBgCIAEoCSKSAQoQUm90YXRlS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSCgoCaWQYAiABKAkSKgoHb3ZlcmxhcBgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhITCgtlbnZpcm9ubWVudBgEIAEoCRIhCgZjaGFuZ2UYBSABKAsyES53YXJpZnUudjEuQ2hhbmdlIl0KEVJvdGF0ZUtleVJlc3BvbnNlEhsKA2tleRgBIAEoCzIOLndhcmlmdS52MS5LZXkSDgoGc2VjcmV0GAIgASgJEhsKA29sZBgDIAEoCzIOLndhcmlmdS52MS5LZXkiUQoQUmV2b2tlS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSCgoCaWQYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSIwChFSZXZva2VLZXlSZXNwb25zZRIbCgNrZXkYASABKAsyDi53YXJpZnUudjEuS2V5IkgKD0xpc3RLZXlzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEQoJcGFnZV9zaXplGAIgASgNEhIKCnBhZ2VfdG9rZW4YAyABKAkiSQoQTGlzdEtleXNSZXNwb25zZRIcCgRrZXlzGAEgAygLMg4ud2FyaWZ1LnYxLktleRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiIQoPR2V0VXNhZ2VSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSIyCgVVc2FnZRIMCgR3aGF0GAEgASgJEgwKBHVzZWQYAiABKAMSDQoFbGltaXQYAyABKAMidQoNQ29uc3VtZXJVc2FnZRIQCghjb25zdW1lchgBIAEoCRIVCg1yZXRhaW5lZF9rZXlzGAIgASgDEhMKC2xpdmVfbGVhc2VzGAMgASgDEhAKCGluX2RvdWJ0GAQgASgDEhQKDHN0b3JlZF9ieXRlcxgFIAEoAyKoAQoQR2V0VXNhZ2VSZXNwb25zZRIfCgV1c2FnZRgBIAMoCzIQLndhcmlmdS52MS5Vc2FnZRIrCgljb25zdW1lcnMYAiADKAsyGC53YXJpZnUudjEuQ29uc3VtZXJVc2FnZRIuCgpjb3VudGVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIWCg50ZW5hbnRfdmVyc2lvbhgEIAEoAyK5AQoKQXVkaXRFbnRyeRImCgJhdBgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFYWN0b3IYAiABKAkSDgoGYWN0aW9uGAMgASgJEg4KBnRhcmdldBgEIAEoCRIOCgZyZWFzb24YBSABKAkSEgoKcmVxdWVzdF9pZBgGIAEoCRIOCgZiZWZvcmUYByABKAkSDQoFYWZ0ZXIYCCABKAkSEQoJY2hhbmdlX2lkGAkgASgJIp4BChBMaXN0QXVkaXRSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIoCgRmcm9tGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIpCgV1bnRpbBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEQoJcGFnZV9zaXplGAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkiVAoRTGlzdEF1ZGl0UmVzcG9uc2USJgoHZW50cmllcxgBIAMoCzIVLndhcmlmdS52MS5BdWRpdEVudHJ5EhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSKDAgoHRmluZGluZxIKCgJpZBgBIAEoCRIMCgRraW5kGAIgASgJEiYKBXN0YXRlGAMgASgOMhcud2FyaWZ1LnYxLkZpbmRpbmdTdGF0ZRIQCghjb25zdW1lchgEIAEoCRIQCghldmVudF9pZBgFIAEoCRIQCghhc3NpZ25lZRgGIAEoCRIPCgdkZXRhaWxzGAcgASgJEi4KCmNyZWF0ZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCnVwZGF0ZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB3ZlcnNpb24YCiABKAMilQEKE0xpc3RGaW5kaW5nc1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEicKBnN0YXRlcxgCIAMoDjIXLndhcmlmdS52MS5GaW5kaW5nU3RhdGUSEQoJcGFnZV9zaXplGAMgASgNEhIKCnBhZ2VfdG9rZW4YBCABKAkSDAoEa2luZBgFIAEoCRIQCghjb25zdW1lchgGIAEoCSJVChRMaXN0RmluZGluZ3NSZXNwb25zZRIkCghmaW5kaW5ncxgBIAMoCzISLndhcmlmdS52MS5GaW5kaW5nEhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSKPAQoUVXBkYXRlRmluZGluZ1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEgoKAmlkGAIgASgJEiYKBXN0YXRlGAMgASgOMhcud2FyaWZ1LnYxLkZpbmRpbmdTdGF0ZRIQCghhc3NpZ25lZRgEIAEoCRIhCgZjaGFuZ2UYBSABKAsyES53YXJpZnUudjEuQ2hhbmdlIjwKFVVwZGF0ZUZpbmRpbmdSZXNwb25zZRIjCgdmaW5kaW5nGAEgASgLMhIud2FyaWZ1LnYxLkZpbmRpbmciWwoUUm90YXRlRGF0YUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEiEKBmNoYW5nZRgDIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiLAoVUm90YXRlRGF0YUtleVJlc3BvbnNlEhMKC2RhdGFfa2V5X2lkGAEgASgNIloKE1NocmVkUmVzdWx0c1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEiEKBmNoYW5nZRgDIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiQwoUU2hyZWRSZXN1bHRzUmVzcG9uc2USKwoLY29uc2VxdWVuY2UYASABKAsyFi53YXJpZnUudjEuQ29uc2VxdWVuY2UqVwoKUmVzb2x1dGlvbhIaChZSRVNPTFVUSU9OX1VOU1BFQ0lGSUVEEAASFwoTUkVTT0xVVElPTl9DT01QTEVURRABEhQKEFJFU09MVVRJT05fUkVUUlkQAipyCgpCdWxrQWN0aW9uEhsKF0JVTEtfQUNUSU9OX1VOU1BFQ0lGSUVEEAASFQoRQlVMS19BQ1RJT05fUkVUUlkQARIWChJCVUxLX0FDVElPTl9GT1JHRVQQAhIYChRCVUxLX0FDVElPTl9DT01QTEVURRADKn0KDEZpbmRpbmdTdGF0ZRIdChlGSU5ESU5HX1NUQVRFX1VOU1BFQ0lGSUVEEAASFgoSRklORElOR19TVEFURV9PUEVOEAESGgoWRklORElOR19TVEFURV9BU1NJR05FRBACEhoKFkZJTkRJTkdfU1RBVEVfUkVTT0xWRUQQAzKUBAoRQ2xhaW1BZG1pblNlcnZpY2USTgoKTGlzdENsYWltcxIcLndhcmlmdS52MS5MaXN0Q2xhaW1zUmVxdWVzdBodLndhcmlmdS52MS5MaXN0Q2xhaW1zUmVzcG9uc2UiA5ACARJUCgxSZXNvbHZlQ2xhaW0SHi53YXJpZnUudjEuUmVzb2x2ZUNsYWltUmVxdWVzdBofLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1SZXNwb25zZSIDkAICElEKC0ZvcmdldENsYWltEh0ud2FyaWZ1LnYxLkZvcmdldENsYWltUmVxdWVzdBoeLndhcmlmdS52MS5Gb3JnZXRDbGFpbVJlc3BvbnNlIgOQAgISVAoNUmVzb2x2ZUNsYWltcxIfLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1zUmVxdWVzdBogLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1zUmVzcG9uc2UiABJRCgtBc3NpZ25DbGFpbRIdLndhcmlmdS52MS5Bc3NpZ25DbGFpbVJlcXVlc3QaHi53YXJpZnUudjEuQXNzaWduQ2xhaW1SZXNwb25zZSIDkAICEl0KD0xpc3RBc3NpZ25tZW50cxIhLndhcmlmdS52MS5MaXN0QXNzaWdubWVudHNSZXF1ZXN0GiIud2FyaWZ1LnYxLkxpc3RBc3NpZ25tZW50c1Jlc3BvbnNlIgOQAgEyjAkKElRlbmFudEFkbWluU2VydmljZRJRCgtQdXRDb25zdW1lchIdLndhcmlmdS52MS5QdXRDb25zdW1lclJlcXVlc3QaHi53YXJpZnUudjEuUHV0Q29uc3VtZXJSZXNwb25zZSIDkAICElEKC0dldENvbnN1bWVyEh0ud2FyaWZ1LnYxLkdldENvbnN1bWVyUmVxdWVzdBoeLndhcmlmdS52MS5HZXRDb25zdW1lclJlc3BvbnNlIgOQAgESVwoNTGlzdENvbnN1bWVycxIfLndhcmlmdS52MS5MaXN0Q29uc3VtZXJzUmVxdWVzdBogLndhcmlmdS52MS5MaXN0Q29uc3VtZXJzUmVzcG9uc2UiA5ACARJaCg5EZWxldGVDb25zdW1lchIgLndhcmlmdS52MS5EZWxldGVDb25zdW1lclJlcXVlc3QaIS53YXJpZnUudjEuRGVsZXRlQ29uc3VtZXJSZXNwb25zZSIDkAICEkgKCUNyZWF0ZUtleRIbLndhcmlmdS52MS5DcmVhdGVLZXlSZXF1ZXN0Ghwud2FyaWZ1LnYxLkNyZWF0ZUtleVJlc3BvbnNlIgASSAoJUm90YXRlS2V5Ehsud2FyaWZ1LnYxLlJvdGF0ZUtleVJlcXVlc3QaHC53YXJpZnUudjEuUm90YXRlS2V5UmVzcG9uc2UiABJLCglSZXZva2VLZXkSGy53YXJpZnUudjEuUmV2b2tlS2V5UmVxdWVzdBocLndhcmlmdS52MS5SZXZva2VLZXlSZXNwb25zZSIDkAICEkgKCExpc3RLZXlzEhoud2FyaWZ1LnYxLkxpc3RLZXlzUmVxdWVzdBobLndhcmlmdS52MS5MaXN0S2V5c1Jlc3BvbnNlIgOQAgESSAoIR2V0VXNhZ2USGi53YXJpZnUudjEuR2V0VXNhZ2VSZXF1ZXN0Ghsud2FyaWZ1LnYxLkdldFVzYWdlUmVzcG9uc2UiA5ACARJLCglMaXN0QXVkaXQSGy53YXJpZnUudjEuTGlzdEF1ZGl0UmVxdWVzdBocLndhcmlmdS52MS5MaXN0QXVkaXRSZXNwb25zZSIDkAIBElQKDExpc3RGaW5kaW5ncxIeLndhcmlmdS52MS5MaXN0RmluZGluZ3NSZXF1ZXN0Gh8ud2FyaWZ1LnYxLkxpc3RGaW5kaW5nc1Jlc3BvbnNlIgOQAgESVwoNVXBkYXRlRmluZGluZxIfLndhcmlmdS52MS5VcGRhdGVGaW5kaW5nUmVxdWVzdBogLndhcmlmdS52MS5VcGRhdGVGaW5kaW5nUmVzcG9uc2UiA5ACAhJUCg1Sb3RhdGVEYXRhS2V5Eh8ud2FyaWZ1LnYxLlJvdGF0ZURhdGFLZXlSZXF1ZXN0GiAud2FyaWZ1LnYxLlJvdGF0ZURhdGFLZXlSZXNwb25zZSIAElQKDFNocmVkUmVzdWx0cxIeLndhcmlmdS52MS5TaHJlZFJlc3VsdHNSZXF1ZXN0Gh8ud2FyaWZ1LnYxLlNocmVkUmVzdWx0c1Jlc3BvbnNlIgOQAgJCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_claim]);
 
 /**
- * Change is what every change of an administrator says about itself.
+ * Change holds the options that administrative writes have in common.
  *
  * @generated from message warifu.v1.Change
  */
 export type Change = Message<"warifu.v1.Change"> & {
   /**
-   * Why, for the audit log: 1-1024 bytes.
+   * Required. The reason for the change, recorded in the audit log. 1-1024 bytes.
    *
    * @generated from field: string reason = 1;
    */
   reason: string;
 
   /**
-   * A UUID, the same when the call is sent again: the change is made once. The
-   * server makes one when empty, and then a lost reply has to be looked up.
+   * A UUID that makes the call idempotent: a retry with the same ID and request applies
+   * the change only once. If empty, the server generates an ID, and after a lost response
+   * you must check whether the change was applied.
    *
    * @generated from field: string change_id = 2;
    */
   changeId: string;
 
   /**
-   * Says what would happen and changes nothing.
+   * If true, the server reports what would happen and changes nothing.
    *
    * @generated from field: bool dry_run = 3;
    */
   dryRun: boolean;
 
   /**
-   * The version that was looked at; 0 where there must be none yet. The call
-   * changes nothing when the version is another one.
+   * The version that you last read, or 0 if the object must not exist yet. If the current
+   * version differs, the call fails and changes nothing.
    *
    * @generated from field: int64 expected_version = 4;
    */
@@ -68,41 +68,41 @@ export const ChangeSchema: GenMessage<Change> = /*@__PURE__*/
   messageDesc(file_warifu_v1_admin, 0);
 
 /**
- * Consequence is what a change means for what is stored.
+ * Consequence describes how a change affects stored records.
  *
  * @generated from message warifu.v1.Consequence
  */
 export type Consequence = Message<"warifu.v1.Consequence"> & {
   /**
-   * Records that are kept, counted at counted_at.
+   * The number of retained records as of counted_at.
    *
    * @generated from field: int64 retained_keys = 1;
    */
   retainedKeys: bigint;
 
   /**
-   * Among them: attempts that work right now.
+   * How many of those records have an unexpired lease.
    *
    * @generated from field: int64 live_leases = 2;
    */
   liveLeases: bigint;
 
   /**
-   * Among them: claims that wait for an operator.
+   * How many of those records are in doubt.
    *
    * @generated from field: int64 in_doubt = 3;
    */
   inDoubt: bigint;
 
   /**
-   * Absent when nothing was counted yet.
+   * When the records were counted. Absent before the first usage scan.
    *
    * @generated from field: google.protobuf.Timestamp counted_at = 4;
    */
   countedAt?: Timestamp | undefined;
 
   /**
-   * Sentences for people.
+   * Human-readable explanations of the effects.
    *
    * @generated from field: repeated string notes = 5;
    */
@@ -121,63 +121,63 @@ export const ConsequenceSchema: GenMessage<Consequence> = /*@__PURE__*/
  */
 export type ListClaimsRequest = Message<"warifu.v1.ListClaimsRequest"> & {
   /**
-   * Only this consumer; all of the tenant's when empty.
+   * Filters by consumer. If empty, all of the tenant's consumers are included.
    *
    * @generated from field: string consumer = 1;
    */
   consumer: string;
 
   /**
-   * Only event IDs that begin so; needs consumer.
+   * Filters by event ID prefix. Requires consumer.
    *
    * @generated from field: string event_id_prefix = 2;
    */
   eventIdPrefix: string;
 
   /**
-   * Only these states; all when empty.
+   * Filters by state. If empty, all states are included.
    *
    * @generated from field: repeated warifu.v1.State states = 3;
    */
   states: State[];
 
   /**
-   * 1-500; 50 when 0.
+   * 1-500. Defaults to 50.
    *
    * @generated from field: uint32 page_size = 4;
    */
   pageSize: number;
 
   /**
-   * From the reply before, for the same filter.
+   * The next_page_token of the previous response. The filter must be the same.
    *
    * @generated from field: string page_token = 5;
    */
   pageToken: string;
 
   /**
-   * For credentials of the platform.
+   * The tenant to act for. Required with a platform admin key.
    *
    * @generated from field: string tenant = 6;
    */
   tenant: string;
 
   /**
-   * Only claims that were first made at least so long ago.
+   * Includes only events that were first claimed at least this long ago.
    *
    * @generated from field: google.protobuf.Duration age_min = 7;
    */
   ageMin?: Duration | undefined;
 
   /**
-   * Only completed claims with one of these outcomes; all claims when empty.
+   * If set, includes only completed claims with one of these outcomes.
    *
    * @generated from field: repeated warifu.v1.Outcome outcomes = 8;
    */
   outcomes: Outcome[];
 
   /**
-   * Only claims with at least so many attempts; all when 0.
+   * Includes only claims with at least this many attempts.
    *
    * @generated from field: uint32 attempts_min = 9;
    */
@@ -196,7 +196,8 @@ export const ListClaimsRequestSchema: GenMessage<ListClaimsRequest> = /*@__PURE_
  */
 export type ListClaimsResponse = Message<"warifu.v1.ListClaimsResponse"> & {
   /**
-   * Fewer than page_size, or none, where what is looked for is rare: that is not the end.
+   * If matches are rare, a page can be short or empty without being the last one.
+   * Continue until next_page_token is empty.
    *
    * @generated from field: repeated warifu.v1.ClaimRecord claims = 1;
    */
@@ -242,14 +243,15 @@ export type ResolveClaimRequest = Message<"warifu.v1.ResolveClaimRequest"> & {
   resolution: Resolution;
 
   /**
-   * With COMPLETE.
+   * Set only with COMPLETE.
    *
    * @generated from field: warifu.v1.Completion completion = 5;
    */
   completion?: Completion | undefined;
 
   /**
-   * What was looked at; the call changes nothing when it has moved on.
+   * Set expected_fence and expected_state to the values that you last read. If either
+   * has changed since, the call fails and changes nothing.
    *
    * @generated from field: int64 expected_fence = 6;
    */
@@ -261,7 +263,7 @@ export type ResolveClaimRequest = Message<"warifu.v1.ResolveClaimRequest"> & {
   expectedState: State;
 
   /**
-   * 1-1024 bytes, for the audit log.
+   * Required. The reason, recorded in the audit log. 1-1024 bytes.
    *
    * @generated from field: string reason = 8;
    */
@@ -356,7 +358,7 @@ export const ForgetClaimResponseSchema: GenMessage<ForgetClaimResponse> = /*@__P
  */
 export type AssignClaimRequest = Message<"warifu.v1.AssignClaimRequest"> & {
   /**
-   * Which tenant; only for credentials of the platform.
+   * The tenant to act for. Required with a platform admin key.
    *
    * @generated from field: string tenant = 1;
    */
@@ -373,21 +375,21 @@ export type AssignClaimRequest = Message<"warifu.v1.AssignClaimRequest"> & {
   eventId: string;
 
   /**
-   * The claim as it was looked at: one that has moved on is not assigned.
+   * The fencing token that you last read. If the claim has changed since, the call fails.
    *
    * @generated from field: int64 expected_fence = 4;
    */
   expectedFence: bigint;
 
   /**
-   * 1-128 bytes, as people call them; "": nobody any more.
+   * The assignee's name, at most 128 bytes. An empty value removes the assignment.
    *
    * @generated from field: string assignee = 5;
    */
   assignee: string;
 
   /**
-   * 1-1024 bytes: why, for the audit log.
+   * Required. The reason, recorded in the audit log. 1-1024 bytes.
    *
    * @generated from field: string reason = 6;
    */
@@ -419,7 +421,7 @@ export const AssignClaimResponseSchema: GenMessage<AssignClaimResponse> = /*@__P
  */
 export type ListAssignmentsRequest = Message<"warifu.v1.ListAssignmentsRequest"> & {
   /**
-   * Which tenant; only for credentials of the platform.
+   * The tenant to act for. Required with a platform admin key.
    *
    * @generated from field: string tenant = 1;
    */
@@ -438,8 +440,8 @@ export const ListAssignmentsRequestSchema: GenMessage<ListAssignmentsRequest> = 
  */
 export type ListAssignmentsResponse = Message<"warifu.v1.ListAssignmentsResponse"> & {
   /**
-   * At most 1,000. Claims that were decided otherwise since may be among them:
-   * those have another fence or state.
+   * At most 1,000 assignments. The list can include claims that are no longer in doubt.
+   * Those claims now have a different fencing token or state.
    *
    * @generated from field: repeated warifu.v1.Assignment assignments = 1;
    */
@@ -454,7 +456,7 @@ export const ListAssignmentsResponseSchema: GenMessage<ListAssignmentsResponse> 
   messageDesc(file_warifu_v1_admin, 11);
 
 /**
- * Assignment says who looks after a claim in doubt.
+ * Assignment records who is investigating an in-doubt claim.
  *
  * @generated from message warifu.v1.Assignment
  */
@@ -470,7 +472,7 @@ export type Assignment = Message<"warifu.v1.Assignment"> & {
   eventId: string;
 
   /**
-   * Of the grant that is in doubt: an assignment is for no later one.
+   * The fencing token of the in-doubt grant. The assignment does not apply to later grants.
    *
    * @generated from field: int64 fence = 3;
    */
@@ -514,7 +516,7 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
   eventIdPrefix: string;
 
   /**
-   * Required: only claims in these states.
+   * Required. Only claims in these states are changed.
    *
    * @generated from field: repeated warifu.v1.State states = 4;
    */
@@ -531,7 +533,7 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
   action: BulkAction;
 
   /**
-   * With COMPLETE: the same for all of them.
+   * With COMPLETE, the completion to store for every matching claim.
    *
    * @generated from field: warifu.v1.Completion completion = 7;
    */
@@ -543,21 +545,21 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
   reason: string;
 
   /**
-   * Counts what matches and changes nothing.
+   * If true, the server counts the matching claims and changes nothing.
    *
    * @generated from field: bool dry_run = 9;
    */
   dryRun: boolean;
 
   /**
-   * From the reply before, for the same filter and action.
+   * The next_page_token of the previous response. The filter and action must be the same.
    *
    * @generated from field: string page_token = 10;
    */
   pageToken: string;
 
   /**
-   * As in ListClaimsRequest.
+   * The outcomes and attempts_min filters work as in ListClaimsRequest.
    *
    * @generated from field: repeated warifu.v1.Outcome outcomes = 11;
    */
@@ -581,7 +583,7 @@ export const ResolveClaimsRequestSchema: GenMessage<ResolveClaimsRequest> = /*@_
  */
 export type ResolveClaimsResponse = Message<"warifu.v1.ResolveClaimsResponse"> & {
   /**
-   * Claims of this page that match.
+   * The number of matching claims on this page.
    *
    * @generated from field: uint32 matched = 1;
    */
@@ -593,14 +595,15 @@ export type ResolveClaimsResponse = Message<"warifu.v1.ResolveClaimsResponse"> &
   changed: number;
 
   /**
-   * Claims that changed between the look and the write: look again.
+   * The number of claims that were skipped because they changed during the call. List
+   * them again to see their current state.
    *
    * @generated from field: uint32 moved_on = 3;
    */
   movedOn: number;
 
   /**
-   * Not empty: more may match; send the request again with it.
+   * If not empty, more claims may match. Repeat the request with this token.
    *
    * @generated from field: string next_page_token = 4;
    */
@@ -651,7 +654,7 @@ export type Consumer = Message<"warifu.v1.Consumer"> & {
   updatedAt?: Timestamp | undefined;
 
   /**
-   * As GetPolicy gives it to clients.
+   * The policy version that GetPolicy returns to clients.
    *
    * @generated from field: string policy_version = 7;
    */
@@ -673,113 +676,120 @@ export const ConsumerSchema: GenMessage<Consumer> = /*@__PURE__*/
   messageDesc(file_warifu_v1_admin, 15);
 
 /**
- * ConsumerPolicy is what is declared. Zero values are defaults; GetPolicy shows
- * what they come to.
+ * ConsumerPolicy is a consumer's declared policy. A zero value selects the default.
+ * GetPolicy returns the effective values.
  *
  * @generated from message warifu.v1.ConsumerPolicy
  */
 export type ConsumerPolicy = Message<"warifu.v1.ConsumerPolicy"> & {
   /**
-   * REGRANT
+   * Defaults to REGRANT.
    *
    * @generated from field: warifu.v1.OnLeaseLoss on_lease_loss = 1;
    */
   onLeaseLoss: OnLeaseLoss;
 
   /**
-   * FAIL_CLOSED
+   * Defaults to FAIL_CLOSED.
    *
    * @generated from field: warifu.v1.OnUnavailable on_unavailable = 2;
    */
   onUnavailable: OnUnavailable;
 
   /**
-   * Accepts HOLD together with FAIL_OPEN, which contradict each other.
+   * Allows HOLD together with FAIL_OPEN. The combination is otherwise rejected, because
+   * HOLD prevents repeated runs and FAIL_OPEN permits them.
    *
    * @generated from field: bool accept_hold_fail_open = 3;
    */
   acceptHoldFailOpen: boolean;
 
   /**
-   * 1 s-400 d, 24 h
+   * How long after the first delivery a duplicate can arrive: 1 s to 400 d. Defaults to 24 h.
    *
    * @generated from field: google.protobuf.Duration redelivery_window = 4;
    */
   redeliveryWindow?: Duration | undefined;
 
   /**
-   * at least the window, twice it
+   * How long records are retained. It must be at least redelivery_window, and defaults to
+   * twice that.
    *
    * @generated from field: google.protobuf.Duration retention = 5;
    */
   retention?: Duration | undefined;
 
   /**
-   * 1 s-lease_max, 30 s
+   * The lease for claims that specify none: 1 s to lease_max. Defaults to 30 s.
    *
    * @generated from field: google.protobuf.Duration lease_default = 6;
    */
   leaseDefault?: Duration | undefined;
 
   /**
-   * 1 s-24 h, 24 h
+   * The longest lease that a client may request: 1 s to 24 h. Defaults to 24 h.
    *
    * @generated from field: google.protobuf.Duration lease_max = 7;
    */
   leaseMax?: Duration | undefined;
 
   /**
-   * at least lease_max, 24 h
+   * How long one attempt may hold an event, including renewals. It must be at least
+   * lease_max. Defaults to 24 h.
    *
    * @generated from field: google.protobuf.Duration hold_max = 8;
    */
   holdMax?: Duration | undefined;
 
   /**
-   * 0: no cap
+   * After this many attempts, an expired lease puts the event in doubt instead of allowing
+   * another grant. 0 means unlimited.
    *
    * @generated from field: uint32 attempts_max = 9;
    */
   attemptsMax: number;
 
   /**
-   * 0-512 KiB, 256 KiB
+   * The maximum result size, up to 512 KiB. Defaults to 256 KiB.
    *
    * @generated from field: uint32 result_bytes_max = 10;
    */
   resultBytesMax: number;
 
   /**
+   * If true, claims without a digest are rejected as invalid.
+   *
    * @generated from field: bool digest_required = 11;
    */
   digestRequired: boolean;
 
   /**
-   * Digests that share no scheme agree. Otherwise they are a mismatch.
+   * If true, two sets of digests with no scheme in common count as a match. If false,
+   * they count as a mismatch.
    *
    * @generated from field: bool accept_no_common_scheme = 12;
    */
   acceptNoCommonScheme: boolean;
 
   /**
-   * While duplicates of a completed event come, it is remembered for its
-   * retention from the last of them, to within a sixteenth of it. Otherwise it
-   * is forgotten one retention after its first claim, however often it comes.
+   * If true, each duplicate of a completed event restarts its retention period. The
+   * expiry is accurate to one sixteenth of the retention. If false, the record expires
+   * one retention period after the first claim, however many duplicates arrive.
    *
    * @generated from field: bool sliding = 13;
    */
   sliding: boolean;
 
   /**
-   * REFUSE
+   * Defaults to REFUSE.
    *
    * @generated from field: warifu.v1.OnTooOld on_too_old = 14;
    */
   onTooOld: OnTooOld;
 
   /**
-   * Claims without event_time are invalid. Without one an event that was
-   * forgotten is new.
+   * If true, claims without event_time are rejected as invalid. Without an event_time, an
+   * event whose record has expired is treated as new.
    *
    * @generated from field: bool event_time_required = 15;
    */
@@ -823,9 +833,9 @@ export type PutConsumerRequest = Message<"warifu.v1.PutConsumerRequest"> & {
   change?: Change | undefined;
 
   /**
-   * What programs may know of the consumer: "loadtest" says that it may be
-   * loaded for a test. No decision depends on them. Up to 16, none twice, in any
-   * order, each 1-63 characters of [a-z0-9._-] that begin with one of [a-z0-9].
+   * Labels for tools to read. For example, "loadtest" allows load tests on this consumer.
+   * Labels never affect decisions. Up to 16 distinct labels, in any order. Each is 1-63
+   * characters of [a-z0-9._-] and starts with a letter or digit.
    *
    * @generated from field: repeated string labels = 6;
    */
@@ -969,7 +979,7 @@ export type DeleteConsumerRequest = Message<"warifu.v1.DeleteConsumerRequest"> &
   name: string;
 
   /**
-   * expected_version is required: look first.
+   * Requires expected_version, which GetConsumer returns.
    *
    * @generated from field: warifu.v1.Change change = 3;
    */
@@ -1012,14 +1022,14 @@ export type Key = Message<"warifu.v1.Key"> & {
   id: string;
 
   /**
-   * claim, read, resolve, admin:tenant, admin:platform.
+   * One or more of claim, read, resolve, admin:tenant and admin:platform.
    *
    * @generated from field: repeated string scopes = 2;
    */
   scopes: string[];
 
   /**
-   * Only consumers whose names begin so.
+   * If set, the key can access only consumers whose names start with this prefix.
    *
    * @generated from field: string consumer_prefix = 3;
    */
@@ -1036,7 +1046,7 @@ export type Key = Message<"warifu.v1.Key"> & {
   revokedAt?: Timestamp | undefined;
 
   /**
-   * To about a minute.
+   * Accurate to about a minute.
    *
    * @generated from field: google.protobuf.Timestamp last_used_at = 6;
    */
@@ -1070,7 +1080,8 @@ export const KeySchema: GenMessage<Key> = /*@__PURE__*/
  */
 export type CreateKeyRequest = Message<"warifu.v1.CreateKeyRequest"> & {
   /**
-   * Empty with a credential of the platform: a key of the platform.
+   * The tenant that owns the new key. A platform admin key can leave this empty to create
+   * another key that belongs to no tenant.
    *
    * @generated from field: string tenant = 1;
    */
@@ -1099,8 +1110,8 @@ export type CreateKeyRequest = Message<"warifu.v1.CreateKeyRequest"> & {
   note: string;
 
   /**
-   * A word in the key that tells people where it belongs: 1-16 of [a-z0-9],
-   * "live" when empty.
+   * A label embedded in the key that shows which environment it belongs to. 1-16
+   * characters of [a-z0-9]. Defaults to "live".
    *
    * @generated from field: string environment = 6;
    */
@@ -1129,7 +1140,8 @@ export type CreateKeyResponse = Message<"warifu.v1.CreateKeyResponse"> & {
   key?: Key | undefined;
 
   /**
-   * The credential. It is shown once and stored nowhere.
+   * The API key to send as the bearer token. It is returned once, and the server stores
+   * only a hash.
    *
    * @generated from field: string secret = 2;
    */
@@ -1158,7 +1170,7 @@ export type RotateKeyRequest = Message<"warifu.v1.RotateKeyRequest"> & {
   id: string;
 
   /**
-   * How long the old key works on: 0-90 d, 24 h when absent.
+   * How long the old key remains valid: 0 to 90 d. Defaults to 24 h.
    *
    * @generated from field: google.protobuf.Duration overlap = 3;
    */
@@ -1320,29 +1332,29 @@ export const GetUsageRequestSchema: GenMessage<GetUsageRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_admin, 34);
 
 /**
- * Usage is one count beside its quota.
+ * Usage is the current use of one resource and its quota.
  *
  * @generated from message warifu.v1.Usage
  */
 export type Usage = Message<"warifu.v1.Usage"> & {
   /**
-   * "requests", "items" (both per second), "live_leases", "keys", "bytes",
-   * "in_doubt".
+   * The resource: "requests" or "items" (both per second), "live_leases", "keys", "bytes"
+   * or "in_doubt".
    *
    * @generated from field: string what = 1;
    */
   what: string;
 
   /**
-   * Of the last count, and what this server has seen since; rates are those of
-   * the last minute, on this server.
+   * The value from the last usage scan, plus the changes that this server has seen since.
+   * Rates cover the last minute on this server.
    *
    * @generated from field: int64 used = 2;
    */
   used: bigint;
 
   /**
-   * 0: without limit.
+   * The quota. 0 means unlimited.
    *
    * @generated from field: int64 limit = 3;
    */
@@ -1361,7 +1373,7 @@ export const UsageSchema: GenMessage<Usage> = /*@__PURE__*/
  */
 export type ConsumerUsage = Message<"warifu.v1.ConsumerUsage"> & {
   /**
-   * Empty: all that have no line of their own.
+   * Empty in the row that totals all consumers not listed separately.
    *
    * @generated from field: string consumer = 1;
    */
@@ -1410,14 +1422,14 @@ export type GetUsageResponse = Message<"warifu.v1.GetUsageResponse"> & {
   consumers: ConsumerUsage[];
 
   /**
-   * Absent when nothing was counted yet.
+   * When the records were counted. Absent before the first usage scan.
    *
    * @generated from field: google.protobuf.Timestamp counted_at = 3;
    */
   countedAt?: Timestamp | undefined;
 
   /**
-   * Of the tenant, for changes that have to name it.
+   * The tenant's version, for use as expected_version.
    *
    * @generated from field: int64 tenant_version = 4;
    */
@@ -1432,7 +1444,7 @@ export const GetUsageResponseSchema: GenMessage<GetUsageResponse> = /*@__PURE__*
   messageDesc(file_warifu_v1_admin, 37);
 
 /**
- * AuditEntry says who did what.
+ * AuditEntry records one change and who made it.
  *
  * @generated from message warifu.v1.AuditEntry
  */
@@ -1443,7 +1455,7 @@ export type AuditEntry = Message<"warifu.v1.AuditEntry"> & {
   at?: Timestamp | undefined;
 
   /**
-   * The ID of the key, or a part of the system.
+   * The ID of the API key, or the name of the server component, that made the change.
    *
    * @generated from field: string actor = 2;
    */
@@ -1470,7 +1482,8 @@ export type AuditEntry = Message<"warifu.v1.AuditEntry"> & {
   requestId: string;
 
   /**
-   * JSON, where something was before and is after.
+   * The before and after fields hold the object as JSON. Each is empty if the object did
+   * not exist at that point.
    *
    * @generated from field: string before = 7;
    */
@@ -1499,7 +1512,7 @@ export const AuditEntrySchema: GenMessage<AuditEntry> = /*@__PURE__*/
  */
 export type ListAuditRequest = Message<"warifu.v1.ListAuditRequest"> & {
   /**
-   * Empty with a credential of the platform: everything.
+   * A platform admin key can leave this empty to list the whole audit log.
    *
    * @generated from field: string tenant = 1;
    */
@@ -1556,7 +1569,7 @@ export const ListAuditResponseSchema: GenMessage<ListAuditResponse> = /*@__PURE_
   messageDesc(file_warifu_v1_admin, 40);
 
 /**
- * Finding is something that people should look at.
+ * Finding is a problem that the server detected and that needs an operator's attention.
  *
  * @generated from message warifu.v1.Finding
  */
@@ -1592,7 +1605,7 @@ export type Finding = Message<"warifu.v1.Finding"> & {
   assignee: string;
 
   /**
-   * JSON.
+   * A JSON document whose fields depend on the kind.
    *
    * @generated from field: string details = 7;
    */
@@ -1641,23 +1654,22 @@ export type ListFindingsRequest = Message<"warifu.v1.ListFindingsRequest"> & {
   pageSize: number;
 
   /**
-   * A page may be short, or empty, and not be the last one: filters are bounded in
-   * what they look at.
+   * The next_page_token of the previous response. Each call scans a limited number of
+   * findings, so a page can be short or empty without being the last one.
    *
    * @generated from field: string page_token = 4;
    */
   pageToken: string;
 
   /**
-   * Only this kind, or, where it ends with a dot, all kinds that begin so:
-   * "reconcile.".
+   * Filters by kind. A value that ends with a dot, such as "reconcile.", is a prefix.
    *
    * @generated from field: string kind = 5;
    */
   kind: string;
 
   /**
-   * Only this consumer.
+   * Filters by consumer.
    *
    * @generated from field: string consumer = 6;
    */
@@ -1757,7 +1769,8 @@ export type RotateDataKeyRequest = Message<"warifu.v1.RotateDataKeyRequest"> & {
   tenant: string;
 
   /**
-   * Empty: the tenant's own key, for consumers that have none.
+   * If empty, the call rotates the tenant's data key, which encrypts the results of
+   * consumers that have no dedicated key.
    *
    * @generated from field: string consumer = 2;
    */
@@ -1803,14 +1816,14 @@ export type ShredResultsRequest = Message<"warifu.v1.ShredResultsRequest"> & {
   tenant: string;
 
   /**
-   * Empty: all of the tenant's.
+   * If empty, the call shreds the results of all of the tenant's consumers.
    *
    * @generated from field: string consumer = 2;
    */
   consumer: string;
 
   /**
-   * expected_version is required: of the consumer, or of the tenant.
+   * Requires expected_version: the consumer's version, or the tenant's if consumer is empty.
    *
    * @generated from field: warifu.v1.Change change = 3;
    */
@@ -1842,7 +1855,7 @@ export const ShredResultsResponseSchema: GenMessage<ShredResultsResponse> = /*@_
   messageDesc(file_warifu_v1_admin, 49);
 
 /**
- * Resolution is what an operator decides about a claim.
+ * Resolution is an operator's decision about a claim.
  *
  * @generated from enum warifu.v1.Resolution
  */
@@ -1853,14 +1866,14 @@ export enum Resolution {
   UNSPECIFIED = 0,
 
   /**
-   * The effect happened: duplicates are answered with the result given here.
+   * The side effect happened. Duplicates receive the completion given in the request.
    *
    * @generated from enum value: RESOLUTION_COMPLETE = 1;
    */
   COMPLETE = 1,
 
   /**
-   * It did not happen, or may happen again: the next claim is granted.
+   * The side effect did not happen or is safe to repeat. The next claim is granted.
    *
    * @generated from enum value: RESOLUTION_RETRY = 2;
    */
@@ -1874,7 +1887,7 @@ export const ResolutionSchema: GenEnum<Resolution> = /*@__PURE__*/
   enumDesc(file_warifu_v1_admin, 0);
 
 /**
- * BulkAction is what ResolveClaims does to each claim.
+ * BulkAction is the action that ResolveClaims applies to each matching claim.
  *
  * @generated from enum warifu.v1.BulkAction
  */
@@ -1938,15 +1951,15 @@ export const FindingStateSchema: GenEnum<FindingState> = /*@__PURE__*/
   enumDesc(file_warifu_v1_admin, 2);
 
 /**
- * ClaimAdminService is for operators and teams who look at stored claims and
- * decide what nobody else can.
+ * ClaimAdminService lets operators search stored claims and resolve claims that are
+ * in doubt.
  *
  * @generated from service warifu.v1.ClaimAdminService
  */
 export const ClaimAdminService: GenService<{
   /**
-   * ListClaims pages through the tenant's records, ordered by consumer and
-   * event ID. It never shows result bodies. Scope: read.
+   * ListClaims lists the tenant's records, ordered by consumer and event ID. It never
+   * returns result bodies. Scope: read.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ListClaims
    */
@@ -1956,8 +1969,8 @@ export const ClaimAdminService: GenService<{
     output: typeof ListClaimsResponseSchema;
   },
   /**
-   * ResolveClaim completes a claim that is in doubt, or gives it back so that
-   * the next claim is granted. Scope: resolve.
+   * ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+   * granted. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ResolveClaim
    */
@@ -1967,8 +1980,8 @@ export const ClaimAdminService: GenService<{
     output: typeof ResolveClaimResponseSchema;
   },
   /**
-   * ForgetClaim drops content and result of a claim and keeps its fence: the
-   * next claim is granted. Scope: resolve.
+   * ForgetClaim deletes the digests and result of a claim so that the next claim is
+   * granted. The fencing token is retained. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ForgetClaim
    */
@@ -1978,8 +1991,8 @@ export const ClaimAdminService: GenService<{
     output: typeof ForgetClaimResponseSchema;
   },
   /**
-   * ResolveClaims does one of these to the claims of a consumer that match a
-   * filter, one page at a time. Scope: resolve.
+   * ResolveClaims completes, releases or forgets the claims of a consumer that match a
+   * filter. Each call handles one page. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ResolveClaims
    */
@@ -1989,8 +2002,8 @@ export const ClaimAdminService: GenService<{
     output: typeof ResolveClaimsResponseSchema;
   },
   /**
-   * AssignClaim says who looks after a claim in doubt. It changes nothing about
-   * the claim, and is forgotten after 30 days. Scope: resolve.
+   * AssignClaim records who is investigating an in-doubt claim. The claim itself does
+   * not change, and the assignment expires after 30 days. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.AssignClaim
    */
@@ -2000,7 +2013,7 @@ export const ClaimAdminService: GenService<{
     output: typeof AssignClaimResponseSchema;
   },
   /**
-   * ListAssignments says who looks after which claims. Scope: read.
+   * ListAssignments lists who is assigned to which claims. Scope: read.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ListAssignments
    */
@@ -2013,15 +2026,15 @@ export const ClaimAdminService: GenService<{
   serviceDesc(file_warifu_v1_admin, 0);
 
 /**
- * TenantAdminService is for the owners of a tenant: consumers and their
- * policies, API keys, and what happened. Scope: admin:tenant.
+ * TenantAdminService manages a tenant's consumers, policies, API keys and encryption
+ * keys. It also returns usage, findings and the audit log. Scope: admin:tenant.
  *
  * @generated from service warifu.v1.TenantAdminService
  */
 export const TenantAdminService: GenService<{
   /**
-   * PutConsumer declares a consumer or changes its policy. Policy, note and
-   * labels are replaced as a whole: what is left out is the default.
+   * PutConsumer declares a consumer or updates it. The request replaces the whole policy,
+   * note and labels, so omitted fields are reset to their defaults.
    *
    * @generated from rpc warifu.v1.TenantAdminService.PutConsumer
    */
@@ -2041,7 +2054,7 @@ export const TenantAdminService: GenService<{
     output: typeof GetConsumerResponseSchema;
   },
   /**
-   * ListConsumers pages through declared consumers by name.
+   * ListConsumers lists declared consumers, ordered by name.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ListConsumers
    */
@@ -2051,9 +2064,9 @@ export const TenantAdminService: GenService<{
     output: typeof ListConsumersResponseSchema;
   },
   /**
-   * DeleteConsumer takes a declaration back. Its records stay until they
-   * expire; claims are refused where the tenant is strict, and have the default
-   * policy where it is not.
+   * DeleteConsumer removes a consumer's declaration. Its records remain until they
+   * expire. New claims are rejected if the tenant has strict_consumers set, and use the
+   * default policy otherwise.
    *
    * @generated from rpc warifu.v1.TenantAdminService.DeleteConsumer
    */
@@ -2063,7 +2076,7 @@ export const TenantAdminService: GenService<{
     output: typeof DeleteConsumerResponseSchema;
   },
   /**
-   * CreateKey makes an API key. Its text is in this reply and nowhere else.
+   * CreateKey creates an API key. The secret is returned only in this response.
    *
    * @generated from rpc warifu.v1.TenantAdminService.CreateKey
    */
@@ -2073,8 +2086,8 @@ export const TenantAdminService: GenService<{
     output: typeof CreateKeyResponseSchema;
   },
   /**
-   * RotateKey makes a key with the same rights and lets the old one expire
-   * after an overlap.
+   * RotateKey replaces an API key with a new one that has the same permissions. The old
+   * key expires after an overlap period.
    *
    * @generated from rpc warifu.v1.TenantAdminService.RotateKey
    */
@@ -2084,7 +2097,7 @@ export const TenantAdminService: GenService<{
     output: typeof RotateKeyResponseSchema;
   },
   /**
-   * RevokeKey ends a key on every replica within 5 s.
+   * RevokeKey revokes an API key. Every server rejects the key within 5 s.
    *
    * @generated from rpc warifu.v1.TenantAdminService.RevokeKey
    */
@@ -2094,7 +2107,7 @@ export const TenantAdminService: GenService<{
     output: typeof RevokeKeyResponseSchema;
   },
   /**
-   * ListKeys pages through keys by ID, revoked and expired ones included.
+   * ListKeys lists API keys, including revoked and expired ones, ordered by ID.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ListKeys
    */
@@ -2104,7 +2117,7 @@ export const TenantAdminService: GenService<{
     output: typeof ListKeysResponseSchema;
   },
   /**
-   * GetUsage says what the tenant uses of its quotas.
+   * GetUsage returns the tenant's usage and quotas.
    *
    * @generated from rpc warifu.v1.TenantAdminService.GetUsage
    */
@@ -2114,7 +2127,7 @@ export const TenantAdminService: GenService<{
     output: typeof GetUsageResponseSchema;
   },
   /**
-   * ListAudit pages through the audit log, newest first.
+   * ListAudit lists audit log entries, newest first.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ListAudit
    */
@@ -2124,7 +2137,7 @@ export const TenantAdminService: GenService<{
     output: typeof ListAuditResponseSchema;
   },
   /**
-   * ListFindings pages through findings, newest first.
+   * ListFindings lists findings, newest first.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ListFindings
    */
@@ -2144,7 +2157,7 @@ export const TenantAdminService: GenService<{
     output: typeof UpdateFindingResponseSchema;
   },
   /**
-   * RotateDataKey has new results sealed with a new key.
+   * RotateDataKey creates a new data key, which encrypts results stored from now on.
    *
    * @generated from rpc warifu.v1.TenantAdminService.RotateDataKey
    */
@@ -2154,8 +2167,8 @@ export const TenantAdminService: GenService<{
     output: typeof RotateDataKeyResponseSchema;
   },
   /**
-   * ShredResults destroys the keys of stored results: duplicates are answered
-   * with RESULT_OMITTED_SHREDDED from then on. It cannot be taken back.
+   * ShredResults destroys the data keys that encrypt stored results. Duplicates then
+   * receive RESULT_OMITTED_SHREDDED instead of a result. This cannot be undone.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ShredResults
    */

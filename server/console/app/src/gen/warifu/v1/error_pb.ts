@@ -15,7 +15,7 @@ export const file_warifu_v1_error: GenFile = /*@__PURE__*/
   fileDesc("ChV3YXJpZnUvdjEvZXJyb3IucHJvdG8SCXdhcmlmdS52MSKlAQoJRXJyb3JJbmZvEiEKBnJlYXNvbhgBIAEoDjIRLndhcmlmdS52MS5SZWFzb24SDQoFZmllbGQYAiABKAkSDQoFbGltaXQYAyABKAkSEgoKcmVxdWVzdF9pZBgEIAEoCRIuCgtyZXRyeV9hZnRlchgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhITCgtub3RfYXBwbGllZBgGIAEoCCJOCglJdGVtRXJyb3ISDAoEY29kZRgBIAEoCRIPCgdtZXNzYWdlGAIgASgJEiIKBGluZm8YAyABKAsyFC53YXJpZnUudjEuRXJyb3JJbmZvKtoECgZSZWFzb24SFgoSUkVBU09OX1VOU1BFQ0lGSUVEEAASGAoUUkVBU09OX0lOVkFMSURfRklFTEQQARIaChZSRUFTT05fVU5BVVRIRU5USUNBVEVEEAISHAoYUkVBU09OX1BFUk1JU1NJT05fREVOSUVEEAMSGwoXUkVBU09OX1VOS05PV05fQ09OU1VNRVIQBBIYChRSRUFTT05fQVRURU1QVF9FTkRFRBAFEhwKGFJFQVNPTl9TVE9SRV9VTkFWQUlMQUJMRRAGEhoKFlJFQVNPTl9PVVRDT01FX1VOS05PV04QBxIYChRSRUFTT05fQ0xPQ0tfU1VTUEVDVBAIEhMKD1JFQVNPTl9SRVNUT1JFRBAJEhUKEVJFQVNPTl9TVE9SRV9GVUxMEAoSFQoRUkVBU09OX09WRVJMT0FERUQQCxIYChRSRUFTT05fU0hVVFRJTkdfRE9XThAMEhwKGFJFQVNPTl9ERUFETElORV9FWENFRURFRBANEh0KGVJFQVNPTl9JTlZBTElEX1BBR0VfVE9LRU4QDhITCg9SRUFTT05fSU5URVJOQUwQDxITCg9SRUFTT05fQ0FOQ0VMRUQQEBIbChdSRUFTT05fVEVOQU5UX1NVU1BFTkRFRBAREhkKFVJFQVNPTl9RVU9UQV9FWENFRURFRBASEhQKEFJFQVNPTl9OT1RfRk9VTkQQExIZChVSRUFTT05fQUxSRUFEWV9FWElTVFMQFBITCg9SRUFTT05fQ09ORkxJQ1QQFRIXChNSRUFTT05fUFJFQ09ORElUSU9OEBZCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_duration]);
 
 /**
- * ErrorInfo is the detail that every error of this API carries.
+ * ErrorInfo is the error detail attached to every API error.
  *
  * @generated from message warifu.v1.ErrorInfo
  */
@@ -26,15 +26,15 @@ export type ErrorInfo = Message<"warifu.v1.ErrorInfo"> & {
   reason: Reason;
 
   /**
-   * With INVALID_FIELD: the field, as a path ("items[3].event_id"). With
-   * QUOTA_EXCEEDED: the quota.
+   * With INVALID_FIELD, the path of the field, such as "items[3].event_id". With
+   * QUOTA_EXCEEDED, the name of the quota.
    *
    * @generated from field: string field = 2;
    */
   field: string;
 
   /**
-   * With INVALID_FIELD: the limit or rule ("1-512 bytes"). With QUOTA_EXCEEDED:
+   * With INVALID_FIELD, the limit or rule, such as "1-512 bytes". With QUOTA_EXCEEDED,
    * the quota's limit.
    *
    * @generated from field: string limit = 3;
@@ -47,14 +47,14 @@ export type ErrorInfo = Message<"warifu.v1.ErrorInfo"> & {
   requestId: string;
 
   /**
-   * When asking again may help; absent when it cannot.
+   * How long to wait before retrying. Absent if a retry will not help.
    *
    * @generated from field: google.protobuf.Duration retry_after = 5;
    */
   retryAfter?: Duration | undefined;
 
   /**
-   * True when the call certainly changed nothing.
+   * True if the call is guaranteed to have changed nothing.
    *
    * @generated from field: bool not_applied = 6;
    */
@@ -69,13 +69,13 @@ export const ErrorInfoSchema: GenMessage<ErrorInfo> = /*@__PURE__*/
   messageDesc(file_warifu_v1_error, 0);
 
 /**
- * ItemError is the failure of one item of a batch.
+ * ItemError is the error for one item of a batch.
  *
  * @generated from message warifu.v1.ItemError
  */
 export type ItemError = Message<"warifu.v1.ItemError"> & {
   /**
-   * The Connect code as a word: "invalid_argument".
+   * The name of the Connect error code, such as "invalid_argument".
    *
    * @generated from field: string code = 1;
    */
@@ -100,7 +100,7 @@ export const ItemErrorSchema: GenMessage<ItemError> = /*@__PURE__*/
   messageDesc(file_warifu_v1_error, 1);
 
 /**
- * Reason says precisely why a call failed; one registry for every error.
+ * Reason identifies why a call failed. All services use the same set of reasons.
  *
  * @generated from enum warifu.v1.Reason
  */
@@ -111,156 +111,158 @@ export enum Reason {
   UNSPECIFIED = 0,
 
   /**
-   * A field breaks a limit or a rule; ErrorInfo names both.
+   * A field violates a limit or rule. ErrorInfo names the field and the rule.
    *
    * @generated from enum value: REASON_INVALID_FIELD = 1;
    */
   INVALID_FIELD = 1,
 
   /**
-   * No key, a wrong one or a revoked one; which is not said.
+   * The API key is missing, invalid, expired or revoked. The error does not reveal which.
    *
    * @generated from enum value: REASON_UNAUTHENTICATED = 2;
    */
   UNAUTHENTICATED = 2,
 
   /**
-   * The credential is not allowed to do this.
+   * The API key lacks a permission. The message names what is missing, such as a scope.
    *
    * @generated from enum value: REASON_PERMISSION_DENIED = 3;
    */
   PERMISSION_DENIED = 3,
 
   /**
-   * The tenant accepts declared consumers only.
+   * The consumer is not declared, and the tenant accepts only declared consumers.
    *
    * @generated from enum value: REASON_UNKNOWN_CONSUMER = 4;
    */
   UNKNOWN_CONSUMER = 4,
 
   /**
-   * This attempt was released or forgotten: make a new attempt ID.
+   * This attempt was released or forgotten. Claim again with a new attempt ID.
    *
    * @generated from enum value: REASON_ATTEMPT_ENDED = 5;
    */
   ATTEMPT_ENDED = 5,
 
   /**
-   * The store cannot answer now; nothing is known to be applied.
+   * The store is unavailable. Retry later.
    *
    * @generated from enum value: REASON_STORE_UNAVAILABLE = 6;
    */
   STORE_UNAVAILABLE = 6,
 
   /**
-   * The change may or may not be applied: resend with the same attempt ID.
+   * The change may or may not have been applied. Retry with the same attempt ID.
    *
    * @generated from enum value: REASON_OUTCOME_UNKNOWN = 7;
    */
   OUTCOME_UNKNOWN = 7,
 
   /**
-   * The store's clock jumped: grants that depend on it wait for an operator.
+   * The store's clock jumped. Grants that depend on the clock are suspended until it is
+   * trusted again.
    *
    * @generated from enum value: REASON_CLOCK_SUSPECT = 8;
    */
   CLOCK_SUSPECT = 8,
 
   /**
-   * The store was restored from a backup and the gap is not accepted yet.
+   * The store was restored from a backup, and an operator has not yet accepted the data loss.
    *
    * @generated from enum value: REASON_RESTORED = 9;
    */
   RESTORED = 9,
 
   /**
-   * The server is out of disk space for new claims.
+   * The store has no disk space for new claims.
    *
    * @generated from enum value: REASON_STORE_FULL = 10;
    */
   STORE_FULL = 10,
 
   /**
-   * The server or the store is busy, or the key is locked or cannot be decided
-   * yet. The claim never fails open.
+   * The server or store is busy, or the event's record is locked or cannot be decided
+   * yet. A claim never fails open for this reason.
    *
    * @generated from enum value: REASON_OVERLOADED = 11;
    */
   OVERLOADED = 11,
 
   /**
-   * The server is going away; another one will answer.
+   * The server is shutting down. Retry on another server.
    *
    * @generated from enum value: REASON_SHUTTING_DOWN = 12;
    */
   SHUTTING_DOWN = 12,
 
   /**
-   * The caller's deadline ended before the work began.
+   * The request deadline passed before the work started.
    *
    * @generated from enum value: REASON_DEADLINE_EXCEEDED = 13;
    */
   DEADLINE_EXCEEDED = 13,
 
   /**
-   * A page token is not ours, or was made for another request.
+   * The page token is invalid or belongs to a different request.
    *
    * @generated from enum value: REASON_INVALID_PAGE_TOKEN = 14;
    */
   INVALID_PAGE_TOKEN = 14,
 
   /**
-   * A bug on our side; the request ID leads to the log.
+   * An internal error occurred. Search the server log for the request ID.
    *
    * @generated from enum value: REASON_INTERNAL = 15;
    */
   INTERNAL = 15,
 
   /**
-   * The caller went away.
+   * The client canceled the request or disconnected.
    *
    * @generated from enum value: REASON_CANCELED = 16;
    */
   CANCELED = 16,
 
   /**
-   * The tenant is suspended: no new claims.
+   * The tenant is suspended, so new claims are rejected.
    *
    * @generated from enum value: REASON_TENANT_SUSPENDED = 17;
    */
   TENANT_SUSPENDED = 17,
 
   /**
-   * A quota of the tenant is used up; ErrorInfo names it and its limit.
+   * The tenant exceeded a quota. ErrorInfo names the quota and its limit.
    *
    * @generated from enum value: REASON_QUOTA_EXCEEDED = 18;
    */
   QUOTA_EXCEEDED = 18,
 
   /**
-   * No such tenant, consumer, key, claim or finding that this credential sees.
+   * The tenant, consumer, key, claim or finding does not exist or is not visible to this
+   * API key.
    *
    * @generated from enum value: REASON_NOT_FOUND = 19;
    */
   NOT_FOUND = 19,
 
   /**
-   * It exists already, or another has the name.
+   * The object already exists, or its name is taken.
    *
    * @generated from enum value: REASON_ALREADY_EXISTS = 20;
    */
   ALREADY_EXISTS = 20,
 
   /**
-   * What was looked at has changed since; nothing was applied. Look again.
+   * The object changed after you read it, and nothing was applied. Read it again.
    *
    * @generated from enum value: REASON_CONFLICT = 21;
    */
   CONFLICT = 21,
 
   /**
-   * The installation, or what it keeps, does not allow this now; the text says
-   * what would.
+   * The server's configuration or stored state does not allow this call. The message
+   * explains what must change.
    *
    * @generated from enum value: REASON_PRECONDITION = 22;
    */

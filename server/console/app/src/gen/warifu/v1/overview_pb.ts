@@ -2,8 +2,8 @@
 // @generated from file warifu/v1/overview.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// What happened lately, for people who look at it now. Who keeps figures for longer takes
-// the server's metrics.
+// The overview API reports recent activity. For longer history, collect the server's
+// Prometheus metrics.
 
 import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -22,7 +22,7 @@ export const file_warifu_v1_overview: GenFile = /*@__PURE__*/
  */
 export type GetOverviewRequest = Message<"warifu.v1.GetOverviewRequest"> & {
   /**
-   * For credentials of the platform.
+   * The tenant to report on, when calling with a platform admin key.
    *
    * @generated from field: string tenant = 1;
    */
@@ -37,22 +37,22 @@ export const GetOverviewRequestSchema: GenMessage<GetOverviewRequest> = /*@__PUR
   messageDesc(file_warifu_v1_overview, 0);
 
 /**
- * DecisionCounts are claims that were answered alike.
+ * DecisionCounts is a time series of the claims that received one decision.
  *
  * @generated from message warifu.v1.DecisionCounts
  */
 export type DecisionCounts = Message<"warifu.v1.DecisionCounts"> & {
   /**
-   * A decision in lower case, such as "granted"; "failed" for claims that had none, of
-   * calls that were let in: what credentials, quotas or overload refuse before is not
-   * counted here.
+   * The decision in lower case, such as "granted", or "failed" for admitted claims that
+   * received no decision. Calls rejected earlier by authentication, quotas or load
+   * shedding are not counted.
    *
    * @generated from field: string decision = 1;
    */
   decision: string;
 
   /**
-   * One for each step, oldest first.
+   * One count per step, oldest first.
    *
    * @generated from field: repeated int64 counts = 2;
    */
@@ -67,13 +67,13 @@ export const DecisionCountsSchema: GenMessage<DecisionCounts> = /*@__PURE__*/
   messageDesc(file_warifu_v1_overview, 1);
 
 /**
- * Figure is a number of a server, as it is now.
+ * Figure is the current value of a server metric.
  *
  * @generated from message warifu.v1.Figure
  */
 export type Figure = Message<"warifu.v1.Figure"> & {
   /**
-   * As in the metrics, without their prefix: "sweep_lag_seconds".
+   * The metric name without its prefix, such as "sweep_lag_seconds".
    *
    * @generated from field: string name = 1;
    */
@@ -109,24 +109,25 @@ export type GetOverviewResponse = Message<"warifu.v1.GetOverviewResponse"> & {
   step?: Duration | undefined;
 
   /**
-   * Those that came at least once. Steps before the server's start are zero.
+   * One series for each decision that occurred. Steps before the server started are zero.
    *
    * @generated from field: repeated warifu.v1.DecisionCounts decisions = 3;
    */
   decisions: DecisionCounts[];
 
   /**
-   * The tenant claims so seldom, among so many, that it is not counted apart.
+   * True if this tenant is not counted separately, because the server has many tenants
+   * and this one makes few claims.
    *
    * @generated from field: bool uncounted = 4;
    */
   uncounted: boolean;
 
   /**
-   * Of the server, for credentials of the platform that name no tenant: how long
-   * calls of Claim and BatchClaim took that half and 99 % of them did not exceed, in
-   * seconds, one for each step; 0 where there was none. Claims with `wait` are left
-   * out, whether or not there was another attempt to wait for.
+   * The p50_seconds and p99_seconds fields hold the server's median and 99th percentile
+   * latency of Claim and BatchClaim for each step, or 0 for a step without calls. Claims
+   * that set `wait` are excluded, even if they did not have to wait. Set only for a
+   * platform admin key that names no tenant.
    *
    * @generated from field: repeated double p50_seconds = 5;
    */
@@ -138,29 +139,29 @@ export type GetOverviewResponse = Message<"warifu.v1.GetOverviewResponse"> & {
   p99Seconds: number[];
 
   /**
-   * Of the server, likewise.
+   * Server-wide metrics. Set only for a platform admin key that names no tenant.
    *
    * @generated from field: repeated warifu.v1.Figure figures = 7;
    */
   figures: Figure[];
 
   /**
-   * When the server began to count.
+   * When the server started counting.
    *
    * @generated from field: google.protobuf.Timestamp start_time = 8;
    */
   startTime?: Timestamp | undefined;
 
   /**
-   * The tenant's records, or those of all tenants; absent where records are not counted.
+   * Record counts for the tenant, or for all tenants. Absent if records are not counted.
    *
    * @generated from field: warifu.v1.Standing standing = 9;
    */
   standing?: Standing | undefined;
 
   /**
-   * For credentials of the platform: the name of the server that answered, whose hour
-   * this is, as ListServers has it. Behind a balancer another one may answer next.
+   * The name of the responding server, as in ListServers. Behind a load balancer, the
+   * next call may reach a different server. Set only for platform admin keys.
    *
    * @generated from field: string server = 10;
    */
@@ -175,7 +176,8 @@ export const GetOverviewResponseSchema: GenMessage<GetOverviewResponse> = /*@__P
   messageDesc(file_warifu_v1_overview, 3);
 
 /**
- * Standing is what is stored: as it was counted last, and what the server saw since.
+ * Standing holds record counts from the last usage scan, plus the changes that this server
+ * has seen since.
  *
  * @generated from message warifu.v1.Standing
  */
@@ -186,21 +188,21 @@ export type Standing = Message<"warifu.v1.Standing"> & {
   retainedKeys: bigint;
 
   /**
-   * Attempts that work right now.
+   * The number of records with an unexpired lease.
    *
    * @generated from field: int64 live_leases = 2;
    */
   liveLeases: bigint;
 
   /**
-   * Claims that wait for a decision.
+   * The number of claims in doubt.
    *
    * @generated from field: int64 in_doubt = 3;
    */
   inDoubt: bigint;
 
   /**
-   * When the count began; the earliest of several tenants. Absent before the first.
+   * When the scan started, or the earliest start across tenants. Absent before the first scan.
    *
    * @generated from field: google.protobuf.Timestamp counted_at = 4;
    */
@@ -219,28 +221,28 @@ export const StandingSchema: GenMessage<Standing> = /*@__PURE__*/
  */
 export type ListRepeatsRequest = Message<"warifu.v1.ListRepeatsRequest"> & {
   /**
-   * For credentials of the platform, which have to name one.
+   * The tenant to act for. Required with a platform admin key.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Only this consumer; all of the tenant's when empty.
+   * Filters by consumer. If empty, all of the tenant's consumers are included.
    *
    * @generated from field: string consumer = 2;
    */
   consumer: string;
 
   /**
-   * Only this event; needs consumer.
+   * Filters by event ID. Requires consumer.
    *
    * @generated from field: string event_id = 3;
    */
   eventId: string;
 
   /**
-   * 1-100; 20 when 0.
+   * The maximum number of events to return, 1-100. Defaults to 20.
    *
    * @generated from field: uint32 limit = 4;
    */
@@ -255,7 +257,7 @@ export const ListRepeatsRequestSchema: GenMessage<ListRepeatsRequest> = /*@__PUR
   messageDesc(file_warifu_v1_overview, 5);
 
 /**
- * Repeat is an event that came again.
+ * Repeat is an event that was claimed more than once.
  *
  * @generated from message warifu.v1.Repeat
  */
@@ -271,14 +273,14 @@ export type Repeat = Message<"warifu.v1.Repeat"> & {
   eventId: string;
 
   /**
-   * Claims by how they were answered; resends of an attempt are not counted.
+   * Claim counts by decision. Retries of the same attempt are not counted.
    *
    * @generated from field: repeated warifu.v1.DecisionCount counts = 3;
    */
   counts: DecisionCount[];
 
   /**
-   * When it came again, first and last. It is counted anew after an hour without.
+   * When the first repeat arrived. Counting restarts after an hour without a repeat.
    *
    * @generated from field: google.protobuf.Timestamp first_time = 4;
    */
@@ -298,13 +300,13 @@ export const RepeatSchema: GenMessage<Repeat> = /*@__PURE__*/
   messageDesc(file_warifu_v1_overview, 6);
 
 /**
- * DecisionCount is how many claims were answered alike.
+ * DecisionCount is the number of claims that received one decision.
  *
  * @generated from message warifu.v1.DecisionCount
  */
 export type DecisionCount = Message<"warifu.v1.DecisionCount"> & {
   /**
-   * A decision in lower case, such as "duplicate".
+   * The decision in lower case, such as "duplicate".
    *
    * @generated from field: string decision = 1;
    */
@@ -328,14 +330,14 @@ export const DecisionCountSchema: GenMessage<DecisionCount> = /*@__PURE__*/
  */
 export type ListRepeatsResponse = Message<"warifu.v1.ListRepeatsResponse"> & {
   /**
-   * Most often first.
+   * Ordered by number of repeats, highest first.
    *
    * @generated from field: repeated warifu.v1.Repeat repeats = 1;
    */
   repeats: Repeat[];
 
   /**
-   * When the server began to count.
+   * When the server started counting.
    *
    * @generated from field: google.protobuf.Timestamp since = 2;
    */
@@ -369,20 +371,22 @@ export const ListServersRequestSchema: GenMessage<ListServersRequest> = /*@__PUR
  */
 export type InstalledServer = Message<"warifu.v1.InstalledServer"> & {
   /**
-   * Of the process; another one after each start.
+   * Identifies the process. It changes on every restart.
    *
    * @generated from field: string id = 1;
    */
   id: string;
 
   /**
-   * Its host's name, and the program's version.
+   * The host name.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
+   * The Warifu version.
+   *
    * @generated from field: string version = 3;
    */
   version: string;
@@ -393,31 +397,31 @@ export type InstalledServer = Message<"warifu.v1.InstalledServer"> & {
   startTime?: Timestamp | undefined;
 
   /**
-   * How long ago it was last heard of, by the store's clock. Servers say every 10 s that
-   * they are up.
+   * The time since the last heartbeat, by the store's clock. Servers send one every 10 s.
    *
    * @generated from field: google.protobuf.Duration heard = 5;
    */
   heard?: Duration | undefined;
 
   /**
-   * It was not heard of for 30 s: it was killed, hangs, or cannot reach the store. After
-   * 15 minutes it is not named any more. One that ends in order is not named at once.
+   * True after 30 s without a heartbeat: the server was killed, is hung or cannot reach
+   * the store. It leaves the list after 15 minutes. A server that shuts down cleanly
+   * leaves the list immediately.
    *
    * @generated from field: bool silent = 6;
    */
   silent: boolean;
 
   /**
-   * It takes no more calls, and is about to end.
+   * True if the server is shutting down and accepts no new calls.
    *
    * @generated from field: bool draining = 7;
    */
   draining: boolean;
 
   /**
-   * In the last step of its overview: claims, and the time that 99 % of calls of Claim
-   * and BatchClaim did not exceed, in seconds; 0 where there was none.
+   * The claims_per_second and p99_seconds fields cover the server's latest overview step.
+   * The latency is that of Claim and BatchClaim, or 0 if there were no calls.
    *
    * @generated from field: double claims_per_second = 8;
    */
@@ -429,7 +433,7 @@ export type InstalledServer = Message<"warifu.v1.InstalledServer"> & {
   p99Seconds: number;
 
   /**
-   * It is the server that answers.
+   * True for the server that handled this request.
    *
    * @generated from field: bool answers = 10;
    */
@@ -448,7 +452,7 @@ export const InstalledServerSchema: GenMessage<InstalledServer> = /*@__PURE__*/
  */
 export type ListServersResponse = Message<"warifu.v1.ListServersResponse"> & {
   /**
-   * By name.
+   * Ordered by name.
    *
    * @generated from field: repeated warifu.v1.InstalledServer servers = 1;
    */
@@ -463,15 +467,15 @@ export const ListServersResponseSchema: GenMessage<ListServersResponse> = /*@__P
   messageDesc(file_warifu_v1_overview, 11);
 
 /**
- * OverviewService shows the last hour, and which servers there are.
+ * OverviewService reports claim activity over the last hour and lists the running servers.
  *
  * @generated from service warifu.v1.OverviewService
  */
 export const OverviewService: GenService<{
   /**
-   * GetOverview counts the claims of a tenant, or, with a credential of the platform
-   * that names no tenant, of the whole server. It is of the server that answers, since
-   * its start: others have counts of their own. Scope: read.
+   * GetOverview returns claim counts for a tenant over the last hour. With a platform
+   * admin key and no tenant, it covers all tenants. Each server counts only the claims
+   * that it has handled since it started. Scope: read.
    *
    * @generated from rpc warifu.v1.OverviewService.GetOverview
    */
@@ -481,9 +485,10 @@ export const OverviewService: GenService<{
     output: typeof GetOverviewResponseSchema;
   },
   /**
-   * ListRepeats names the events that came again most in the last hour, and how those
-   * claims were answered. It is of the server that answers, and of a bounded number of
-   * events: those that come again seldom make room for others. Scope: read.
+   * ListRepeats lists the events that were redelivered most often in the last hour. It
+   * includes the decisions that those claims received. Each server tracks only its own
+   * claims for a limited number of events, and evicts rarely repeated events first.
+   * Scope: read.
    *
    * @generated from rpc warifu.v1.OverviewService.ListRepeats
    */
@@ -493,7 +498,7 @@ export const OverviewService: GenService<{
     output: typeof ListRepeatsResponseSchema;
   },
   /**
-   * ListServers names the servers that share the store. Scope: admin:platform.
+   * ListServers lists the servers that share the store. Scope: admin:platform.
    *
    * @generated from rpc warifu.v1.OverviewService.ListServers
    */

@@ -2,9 +2,9 @@
 // @generated from file warifu/v1/plan.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// Arithmetic about what to remember, for how long, and what that takes. Windows and
-// sizes depend on the request alone; what is recommended for a consumer, on what was
-// seen of it.
+// The planning API calculates redelivery windows, retention periods and capacity. Window
+// and size calculations depend only on the request. Retention recommendations also use
+// the redeliveries observed for a consumer.
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -23,22 +23,22 @@ export const file_warifu_v1_plan: GenFile = /*@__PURE__*/
  */
 export type PlanRetentionRequest = Message<"warifu.v1.PlanRetentionRequest"> & {
   /**
-   * The tenant that a credential of the platform acts for.
+   * The tenant to act for. Required with a platform admin key.
    *
    * @generated from field: string tenant = 1;
    */
   tenant: string;
 
   /**
-   * Consumers that are not declared are measured together: any of them will do.
+   * Undeclared consumers are measured as one group, so any undeclared name selects the group.
    *
    * @generated from field: string consumer = 2;
    */
   consumer: string;
 
   /**
-   * What delivers the events, where that is known: no window below its own is
-   * recommended. Its retention is not looked at.
+   * Optional settings of the system that delivers the events. The recommended window is
+   * never shorter than this upstream's window. Its retention field is ignored.
    *
    * @generated from field: warifu.v1.PlanWindowRequest upstream = 3;
    */
@@ -62,7 +62,7 @@ export type PlanRetentionResponse = Message<"warifu.v1.PlanRetentionResponse"> &
   consumer: string;
 
   /**
-   * Whether it is declared. Otherwise everything here is of all that are not.
+   * True if the consumer is declared. Otherwise the response covers all undeclared consumers.
    *
    * @generated from field: bool declared = 2;
    */
@@ -79,7 +79,7 @@ export type PlanRetentionResponse = Message<"warifu.v1.PlanRetentionResponse"> &
   why: string;
 
   /**
-   * In force.
+   * The window and retention fields hold the values now in effect.
    *
    * @generated from field: google.protobuf.Duration window = 5;
    */
@@ -91,7 +91,7 @@ export type PlanRetentionResponse = Message<"warifu.v1.PlanRetentionResponse"> &
   retention?: Duration | undefined;
 
   /**
-   * Recommended; those in force where nothing is to change.
+   * The recommended values equal the current ones if no change is needed.
    *
    * @generated from field: google.protobuf.Duration recommended_window = 7;
    */
@@ -103,14 +103,14 @@ export type PlanRetentionResponse = Message<"warifu.v1.PlanRetentionResponse"> &
   recommendedRetention?: Duration | undefined;
 
   /**
-   * What the numbers do not show.
+   * Human-readable caveats.
    *
    * @generated from field: repeated string notes = 9;
    */
   notes: string[];
 
   /**
-   * What was seen under the policy in force; left out: nothing was.
+   * The redeliveries observed under the current policy. Absent if there were none.
    *
    * @generated from field: warifu.v1.Redeliveries redeliveries = 10;
    */
@@ -125,9 +125,9 @@ export const PlanRetentionResponseSchema: GenMessage<PlanRetentionResponse> = /*
   messageDesc(file_warifu_v1_plan, 1);
 
 /**
- * Claims that were answered DUPLICATE to another attempt than the one that
- * completed the event, by the time since the first claim of its key; and claims
- * that were TOO_OLD.
+ * Redeliveries summarizes how late duplicates arrive. A redelivery is a claim that received
+ * DUPLICATE and came from an attempt other than the one that completed the event. Its age is
+ * the time since the event's first claim. TOO_OLD claims are counted separately.
  *
  * @generated from message warifu.v1.Redeliveries
  */
@@ -138,8 +138,8 @@ export type Redeliveries = Message<"warifu.v1.Redeliveries"> & {
   since?: Timestamp | undefined;
 
   /**
-   * All servers are in it, up to a few minutes ago. Otherwise it is what the
-   * server that answers has seen since its start.
+   * True if the data covers all servers, with a delay of a few minutes. Otherwise it covers
+   * only the responding server since it started.
    *
    * @generated from field: bool shared = 2;
    */
@@ -151,7 +151,7 @@ export type Redeliveries = Message<"warifu.v1.Redeliveries"> & {
   total: bigint;
 
   /**
-   * Ages that half, 99 % and 99.9 % do not exceed; exact to a factor of two.
+   * The p50, p99 and p999 fields are age percentiles, accurate to a factor of two.
    *
    * @generated from field: google.protobuf.Duration p50 = 4;
    */
@@ -168,14 +168,14 @@ export type Redeliveries = Message<"warifu.v1.Redeliveries"> & {
   p999?: Duration | undefined;
 
   /**
-   * exact
+   * The exact age of the oldest redelivery.
    *
    * @generated from field: google.protobuf.Duration oldest = 7;
    */
   oldest?: Duration | undefined;
 
   /**
-   * exact
+   * The exact number of redeliveries that arrived after the window.
    *
    * @generated from field: uint64 after_window = 8;
    */
@@ -187,22 +187,22 @@ export type Redeliveries = Message<"warifu.v1.Redeliveries"> & {
   tooOld: bigint;
 
   /**
-   * How far beyond the horizon the oldest of them was.
+   * The largest amount by which a TOO_OLD event exceeded the age limit.
    *
    * @generated from field: google.protobuf.Duration too_old_beyond = 10;
    */
   tooOldBeyond?: Duration | undefined;
 
   /**
-   * More that were TOO_OLD, for a retention that was shorter before or for a
-   * restore: no window is to blame.
+   * The number of additional TOO_OLD claims caused by a restore or an earlier, shorter
+   * retention. The current window did not cause them.
    *
    * @generated from field: uint64 too_old_for_the_past = 11;
    */
   tooOldForThePast: bigint;
 
   /**
-   * Those that are not empty, youngest first.
+   * The non-empty buckets of the age histogram, youngest first.
    *
    * @generated from field: repeated warifu.v1.RedeliveryBucket buckets = 12;
    */
@@ -221,7 +221,7 @@ export const RedeliveriesSchema: GenMessage<Redeliveries> = /*@__PURE__*/
  */
 export type RedeliveryBucket = Message<"warifu.v1.RedeliveryBucket"> & {
   /**
-   * Not in it. Left out: without end.
+   * The exclusive upper bound of the bucket. Absent if the bucket has no bound.
    *
    * @generated from field: google.protobuf.Duration up_to = 1;
    */
@@ -245,7 +245,7 @@ export const RedeliveryBucketSchema: GenMessage<RedeliveryBucket> = /*@__PURE__*
  */
 export type PlanWindowRequest = Message<"warifu.v1.PlanWindowRequest"> & {
   /**
-   * Required: what delivers the events.
+   * Required. The system that delivers the events.
    *
    * @generated from oneof warifu.v1.PlanWindowRequest.upstream
    */
@@ -281,7 +281,7 @@ export type PlanWindowRequest = Message<"warifu.v1.PlanWindowRequest"> & {
     case: "webhook";
   } | {
     /**
-     * A window that is known already, 1 s-400 d.
+     * A redelivery window that you already know: 1 s to 400 d.
      *
      * @generated from field: google.protobuf.Duration duration = 6;
      */
@@ -290,16 +290,16 @@ export type PlanWindowRequest = Message<"warifu.v1.PlanWindowRequest"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * A retention to check. Left out: twice the window is recommended. Shorter than
-   * the window is refused.
+   * A retention to validate. A value shorter than the window is rejected. If absent, the
+   * server recommends twice the window.
    *
    * @generated from field: google.protobuf.Duration retention = 16;
    */
   retention?: Duration | undefined;
 
   /**
-   * How long after its first send a producer can send an event again, as an outbox
-   * relay does after an outage. It is added to the window. Left out: never.
+   * How long after the first send a producer can resend an event, as an outbox relay does
+   * after an outage. It is added to the window. If absent, producers never resend.
    *
    * @generated from field: google.protobuf.Duration producer_resend = 17;
    */
@@ -314,27 +314,28 @@ export const PlanWindowRequestSchema: GenMessage<PlanWindowRequest> = /*@__PURE_
   messageDesc(file_warifu_v1_plan, 4);
 
 /**
- * An Amazon SQS queue.
+ * SqsUpstream describes an Amazon SQS queue.
  *
  * @generated from message warifu.v1.SqsUpstream
  */
 export type SqsUpstream = Message<"warifu.v1.SqsUpstream"> & {
   /**
-   * The queue's, or the longest that consumers extend it to: 1 s-12 h, 30 s.
+   * The queue's visibility timeout, or the longest value that consumers extend it to:
+   * 1 s to 12 h. Defaults to 30 s.
    *
    * @generated from field: google.protobuf.Duration visibility_timeout = 1;
    */
   visibilityTimeout?: Duration | undefined;
 
   /**
-   * maxReceiveCount of the redrive policy, at most 1000. 0: there is none.
+   * The redrive policy's maxReceiveCount, at most 1000. 0 means there is no redrive policy.
    *
    * @generated from field: uint32 max_receives = 2;
    */
   maxReceives: number;
 
   /**
-   * MessageRetentionPeriod of the queue, 1 min-14 d. Required.
+   * Required. The queue's MessageRetentionPeriod: 1 min to 14 d.
    *
    * @generated from field: google.protobuf.Duration message_retention = 3;
    */
@@ -346,31 +347,31 @@ export type SqsUpstream = Message<"warifu.v1.SqsUpstream"> & {
   fifo: boolean;
 
   /**
-   * MessageRetentionPeriod of the dead-letter queue. Left out: nothing is ever
-   * moved back from it, nor consumed there.
+   * The dead-letter queue's MessageRetentionPeriod. Omit it if messages are never redriven
+   * or consumed from that queue.
    *
    * @generated from field: google.protobuf.Duration dlq_retention = 5;
    */
   dlqRetention?: Duration | undefined;
 
   /**
-   * How often one message is moved back at most, up to 100. 0: once.
+   * The maximum number of times that one message is redriven, up to 100. Defaults to 1.
    *
    * @generated from field: uint32 redrives = 6;
    */
   redrives: number;
 
   /**
-   * The longest that a message which may be received waits for a consumer.
-   * Without it max_receives bounds nothing.
+   * The longest time that a visible message waits for a consumer. Without this value,
+   * max_receives does not limit the window.
    *
    * @generated from field: google.protobuf.Duration longest_wait = 7;
    */
   longestWait?: Duration | undefined;
 
   /**
-   * The longest that a consumer hides a message for a later retry, at most 12 h.
-   * Left out: 15 min, the SDKs' longest delay.
+   * The longest time that a consumer hides a message before a retry, at most 12 h. Defaults
+   * to 15 min, the SDKs' maximum delay.
    *
    * @generated from field: google.protobuf.Duration nack_delay_max = 8;
    */
@@ -385,20 +386,20 @@ export const SqsUpstreamSchema: GenMessage<SqsUpstream> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 5);
 
 /**
- * A RabbitMQ queue, and those that its dead letters pass.
+ * RabbitmqUpstream describes a RabbitMQ queue and its dead-letter retry queues.
  *
  * @generated from message warifu.v1.RabbitmqUpstream
  */
 export type RabbitmqUpstream = Message<"warifu.v1.RabbitmqUpstream"> & {
   /**
-   * Classic queues have no delivery limit. Quorum queues otherwise.
+   * True for a classic queue, which has no delivery limit. False for a quorum queue.
    *
    * @generated from field: bool classic = 1;
    */
   classic: boolean;
 
   /**
-   * How often a message is redelivered. 0: 20, as in RabbitMQ since 4.0.
+   * The maximum number of redeliveries. Defaults to 20, as in RabbitMQ 4.0 and later.
    *
    * @generated from field: uint32 delivery_limit = 2;
    */
@@ -410,43 +411,45 @@ export type RabbitmqUpstream = Message<"warifu.v1.RabbitmqUpstream"> & {
   noDeliveryLimit: boolean;
 
   /**
-   * 30 min; less than 1 min counts as 1 min
+   * Defaults to 30 min. A value below 1 min counts as 1 min.
    *
    * @generated from field: google.protobuf.Duration consumer_timeout = 4;
    */
   consumerTimeout?: Duration | undefined;
 
   /**
-   * x-message-ttl; left out: none
+   * The queue's x-message-ttl, if it has one.
    *
    * @generated from field: google.protobuf.Duration message_ttl = 5;
    */
   messageTtl?: Duration | undefined;
 
   /**
-   * x-expires; left out: none. It bounds nothing, and the answer says so.
+   * The queue's x-expires, if it has one. It does not limit the window, and the response
+   * notes this.
    *
    * @generated from field: google.protobuf.Duration queue_ttl = 6;
    */
   queueTtl?: Duration | undefined;
 
   /**
-   * The longest that a message which may be delivered waits for a consumer.
-   * Without it the delivery limit bounds nothing.
+   * The longest time that a ready message waits for a consumer. Without this value, the
+   * delivery limit does not limit the window.
    *
    * @generated from field: google.protobuf.Duration longest_wait = 7;
    */
   longestWait?: Duration | undefined;
 
   /**
-   * TTLs of the queues that a dead letter passes until it is back, at most 100.
+   * The TTLs of the queues that a dead-lettered message passes through before it returns.
+   * At most 100 values.
    *
    * @generated from field: repeated google.protobuf.Duration dead_letter_ttls = 8;
    */
   deadLetterTtls: Duration[];
 
   /**
-   * How often the consumer lets a message go round, at most 1000. Required with
+   * The number of dead-letter cycles that the consumer allows, at most 1000. Required with
    * dead_letter_ttls.
    *
    * @generated from field: uint32 cycles = 9;
@@ -462,55 +465,56 @@ export const RabbitmqUpstreamSchema: GenMessage<RabbitmqUpstream> = /*@__PURE__*
   messageDesc(file_warifu_v1_plan, 6);
 
 /**
- * A Kafka topic, and a group that reads it.
+ * KafkaUpstream describes a Kafka topic and a consumer group that reads it.
  *
  * @generated from message warifu.v1.KafkaUpstream
  */
 export type KafkaUpstream = Message<"warifu.v1.KafkaUpstream"> & {
   /**
-   * retention.ms. Required, unless replay_horizon is given.
+   * The topic's retention.ms. Required unless replay_horizon is set.
    *
    * @generated from field: google.protobuf.Duration topic_retention = 1;
    */
   topicRetention?: Duration | undefined;
 
   /**
-   * segment.ms, 7 d
+   * The topic's segment.ms. Defaults to 7 d.
    *
    * @generated from field: google.protobuf.Duration segment = 2;
    */
   segment?: Duration | undefined;
 
   /**
-   * cleanup.policy=compact, without delete. replay_horizon is required then.
+   * True if cleanup.policy is compact without delete. Requires replay_horizon.
    *
    * @generated from field: bool compacted = 3;
    */
   compacted: boolean;
 
   /**
-   * required
+   * Required.
    *
    * @generated from field: warifu.v1.KafkaOffsetReset offset_reset = 4;
    */
   offsetReset: KafkaOffsetReset;
 
   /**
-   * How far the group's commits are ever behind. Left out: not known.
+   * The maximum lag of the group's committed offsets. Omit it if unknown.
    *
    * @generated from field: google.protobuf.Duration lag_max = 5;
    */
   lagMax?: Duration | undefined;
 
   /**
-   * max.poll.interval.ms, 5 min
+   * The consumer's max.poll.interval.ms. Defaults to 5 min.
    *
    * @generated from field: google.protobuf.Duration max_poll_interval = 6;
    */
   maxPollInterval?: Duration | undefined;
 
   /**
-   * A promise: no older record is ever delivered to the group. Left out: none.
+   * Your guarantee that the group never receives a record older than this. Omit it if you
+   * cannot guarantee that.
    *
    * @generated from field: google.protobuf.Duration replay_horizon = 7;
    */
@@ -525,57 +529,57 @@ export const KafkaUpstreamSchema: GenMessage<KafkaUpstream> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 7);
 
 /**
- * A NATS JetStream stream, and a consumer of it.
+ * NatsUpstream describes a NATS JetStream stream and one of its consumers.
  *
  * @generated from message warifu.v1.NatsUpstream
  */
 export type NatsUpstream = Message<"warifu.v1.NatsUpstream"> & {
   /**
-   * 30 s; backoff overrides it
+   * Defaults to 30 s. If backoff is set, it overrides this value.
    *
    * @generated from field: google.protobuf.Duration ack_wait = 1;
    */
   ackWait?: Duration | undefined;
 
   /**
-   * Deliveries in all, at most 1,000,000. 0: without end.
+   * The maximum number of deliveries, at most 1,000,000. 0 means unlimited.
    *
    * @generated from field: uint32 max_deliver = 2;
    */
   maxDeliver: number;
 
   /**
-   * How long each delivery waits for its acknowledgement, at most 100 values; the
-   * last one holds for all further deliveries.
+   * How long each delivery waits for its acknowledgement. At most 100 values. The last value
+   * applies to all further deliveries.
    *
    * @generated from field: repeated google.protobuf.Duration backoff = 3;
    */
   backoff: Duration[];
 
   /**
-   * The longest delay of the consumer's NAKs. Left out: 15 min, the SDKs' longest delay.
+   * The longest NAK delay that the consumer uses. Defaults to 15 min, the SDKs' maximum delay.
    *
    * @generated from field: google.protobuf.Duration nak_delay_max = 4;
    */
   nakDelayMax?: Duration | undefined;
 
   /**
-   * the stream's; left out: without end
+   * The stream's maximum message age. If absent, messages never expire.
    *
    * @generated from field: google.protobuf.Duration max_age = 5;
    */
   maxAge?: Duration | undefined;
 
   /**
-   * The longest that a message which is due waits until somebody pulls. Without it
-   * max_deliver bounds nothing.
+   * The longest time that a deliverable message waits for a pull request. Without this value,
+   * max_deliver does not limit the window.
    *
    * @generated from field: google.protobuf.Duration longest_wait = 6;
    */
   longestWait?: Duration | undefined;
 
   /**
-   * The consumer may be deleted and made anew from the beginning of the stream.
+   * True if the consumer may be deleted and recreated from the start of the stream.
    *
    * @generated from field: bool recreated = 7;
    */
@@ -590,56 +594,56 @@ export const NatsUpstreamSchema: GenMessage<NatsUpstream> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 8);
 
 /**
- * Whoever posts events over HTTP: by a list of delays, or by a formula.
+ * WebhookUpstream describes the retry schedule of a webhook sender. Specify either a list of
+ * delays or an exponential backoff.
  *
  * @generated from message warifu.v1.WebhookUpstream
  */
 export type WebhookUpstream = Message<"warifu.v1.WebhookUpstream"> & {
   /**
-   * From one failure to the next attempt; at most 100.
+   * The delay between each failure and the next attempt. At most 100 values.
    *
    * @generated from field: repeated google.protobuf.Duration delays = 1;
    */
   delays: Duration[];
 
   /**
-   * the first delay of the formula
+   * The first delay of the exponential backoff.
    *
    * @generated from field: google.protobuf.Duration initial = 2;
    */
   initial?: Duration | undefined;
 
   /**
-   * what each delay is multiplied with, 1-1000; 0: 2
+   * The backoff multiplier, 1-1000. Defaults to 2.
    *
    * @generated from field: double factor = 3;
    */
   factor: number;
 
   /**
-   * left out: no limit
+   * The maximum backoff delay. If absent, there is no maximum.
    *
    * @generated from field: google.protobuf.Duration delay_max = 4;
    */
   delayMax?: Duration | undefined;
 
   /**
-   * of the formula, the first one included; at most 1000
+   * The total number of attempts with backoff, including the first. At most 1000.
    *
    * @generated from field: uint32 attempts = 5;
    */
   attempts: number;
 
   /**
-   * at most 1 h, 30 s
+   * The timeout of each attempt, at most 1 h. Defaults to 30 s.
    *
    * @generated from field: google.protobuf.Duration attempt_timeout = 6;
    */
   attemptTimeout?: Duration | undefined;
 
   /**
-   * How long after an event somebody can have it sent again by hand. Left out:
-   * nobody can.
+   * How long after an event a user can resend it manually. Omit it if that is not possible.
    *
    * @generated from field: google.protobuf.Duration resend = 7;
    */
@@ -663,7 +667,7 @@ export type PlanWindowResponse = Message<"warifu.v1.PlanWindowResponse"> & {
   upstream: string;
 
   /**
-   * The terms of the window, in the order of their events.
+   * The components of the window, in chronological order.
    *
    * @generated from field: repeated warifu.v1.PlanTerm terms = 2;
    */
@@ -677,7 +681,7 @@ export type PlanWindowResponse = Message<"warifu.v1.PlanWindowResponse"> & {
   window?: Duration | undefined;
 
   /**
-   * The retention that was checked, or is recommended.
+   * The requested retention, or the recommended one if the request had none.
    *
    * @generated from field: google.protobuf.Duration retention = 4;
    */
@@ -689,14 +693,14 @@ export type PlanWindowResponse = Message<"warifu.v1.PlanWindowResponse"> & {
   retentionWhy: string;
 
   /**
-   * How far ahead of the store's clock event times may be with that retention.
+   * How far an event_time may be ahead of the store's clock with this retention.
    *
    * @generated from field: google.protobuf.Duration skew_allowance = 6;
    */
   skewAllowance?: Duration | undefined;
 
   /**
-   * What the settings do not say, and the window depends on.
+   * Assumptions that affect the window and that the settings do not cover.
    *
    * @generated from field: repeated string warnings = 7;
    */
@@ -725,7 +729,7 @@ export type PlanTerm = Message<"warifu.v1.PlanTerm"> & {
   value?: Duration | undefined;
 
   /**
-   * Terms that are not counted are there for comparison.
+   * True if the term is part of the window. Other terms are shown for comparison.
    *
    * @generated from field: bool counted = 3;
    */
@@ -754,21 +758,21 @@ export const PlanTermSchema: GenMessage<PlanTerm> = /*@__PURE__*/
  */
 export type PlanSizeRequest = Message<"warifu.v1.PlanSizeRequest"> & {
   /**
-   * Distinct events, at most 10^9. Required, unless only backlog is asked for.
+   * The rate of distinct events, at most 10^9. Required unless you request only a backlog.
    *
    * @generated from field: double events_per_second = 1;
    */
   eventsPerSecond: number;
 
   /**
-   * required; at most 800 d
+   * Required. At most 800 d.
    *
    * @generated from field: google.protobuf.Duration retention = 2;
    */
   retention?: Duration | undefined;
 
   /**
-   * 1 h
+   * The minimum time between a record's expiry and its deletion. Defaults to 1 h.
    *
    * @generated from field: google.protobuf.Duration sweep_grace = 3;
    */
@@ -780,35 +784,35 @@ export type PlanSizeRequest = Message<"warifu.v1.PlanSizeRequest"> & {
   store: PlanStore;
 
   /**
-   * What a record takes, results left out; 0: what was measured for the store.
+   * The size of a record without its result. Defaults to the measured size for the store.
    *
    * @generated from field: double record_bytes = 5;
    */
   recordBytes: number;
 
   /**
-   * what results add on average
+   * The average size that a result adds to a record.
    *
    * @generated from field: double result_bytes = 6;
    */
   resultBytes: number;
 
   /**
-   * copies, at most 15; 0: 1, and 3 for CockroachDB
+   * The number of copies, at most 15. Defaults to 3 for CockroachDB and 1 otherwise.
    *
    * @generated from field: uint32 replication = 7;
    */
   replication: number;
 
   /**
-   * 1-100; 0: 1.5
+   * The storage overhead factor, 1-100. Defaults to 1.5.
    *
    * @generated from field: double overhead = 8;
    */
   overhead: number;
 
   /**
-   * of the filter, at most 0.5; 0: 0.01
+   * The Bloom filter's false positive rate, at most 0.5. Defaults to 0.01.
    *
    * @generated from field: double false_positives = 9;
    */
@@ -828,7 +832,7 @@ export const PlanSizeRequestSchema: GenMessage<PlanSizeRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 12);
 
 /**
- * A queue that takes in more than it gives out for a while.
+ * PlanBacklog describes a period in which a queue fills faster than it drains.
  *
  * @generated from message warifu.v1.PlanBacklog
  */
@@ -849,7 +853,7 @@ export type PlanBacklog = Message<"warifu.v1.PlanBacklog"> & {
   duration?: Duration | undefined;
 
   /**
-   * 0: bytes are not asked for
+   * The size of a message. If 0, the backlog's size in bytes is not calculated.
    *
    * @generated from field: double message_bytes = 4;
    */
@@ -868,9 +872,9 @@ export const PlanBacklogSchema: GenMessage<PlanBacklog> = /*@__PURE__*/
  */
 export type PlanSizeResponse = Message<"warifu.v1.PlanSizeResponse"> & {
   /**
-   * By name: keys, record_bytes, result_bytes, replication, overhead,
-   * stored_bytes, filter_bits, filter_bytes, filter_hashes, expired_per_second,
-   * sweep_per_second; with backlog waiting_messages and waiting_bytes.
+   * The figures are named keys, record_bytes, result_bytes, replication, overhead,
+   * stored_bytes, filter_bits, filter_bytes, filter_hashes, expired_per_second and
+   * sweep_per_second. A backlog adds waiting_messages and waiting_bytes.
    *
    * @generated from field: repeated warifu.v1.PlanFigure figures = 1;
    */
@@ -899,7 +903,7 @@ export type PlanFigure = Message<"warifu.v1.PlanFigure"> & {
   value: number;
 
   /**
-   * "", B, bit or 1/s
+   * One of "B", "bit" and "1/s", or empty.
    *
    * @generated from field: string unit = 3;
    */
@@ -928,122 +932,124 @@ export const PlanFigureSchema: GenMessage<PlanFigure> = /*@__PURE__*/
  */
 export type PlanCapacityRequest = Message<"warifu.v1.PlanCapacityRequest"> & {
   /**
-   * Claims at the busiest moment, duplicates included; completions come with them.
-   * 1-10^8. Required.
+   * Required. The peak rate of claims, including duplicates: 1 to 10^8. Do not count
+   * completions, which the plan adds.
    *
    * @generated from field: double peak_per_second = 1;
    */
   peakPerSecond: number;
 
   /**
-   * peak ÷ average, 1-1000; 0: 3
+   * The ratio of peak to average load, 1-1000. Defaults to 3.
    *
    * @generated from field: double peak_factor = 2;
    */
   peakFactor: number;
 
   /**
-   * share of claims, below 1; as measured where it is not given
+   * The fraction of claims that are duplicates, below 1. Defaults to the measured value.
    *
    * @generated from field: optional double duplicates = 3;
    */
   duplicates?: number | undefined;
 
   /**
-   * required; at most 800 d
+   * Required. At most 800 d.
    *
    * @generated from field: google.protobuf.Duration retention = 4;
    */
   retention?: Duration | undefined;
 
   /**
-   * 1 h
+   * The minimum time between a record's expiry and its deletion. Defaults to 1 h.
    *
    * @generated from field: google.protobuf.Duration sweep_grace = 5;
    */
   sweepGrace?: Duration | undefined;
 
   /**
-   * the measurement's when UNSPECIFIED
+   * Defaults to the store that was measured.
    *
    * @generated from field: warifu.v1.PlanStore store = 6;
    */
   store: PlanStore;
 
   /**
-   * that results add on average; as measured where it is not given
+   * The average size that a result adds to a record. Defaults to the measured value.
    *
    * @generated from field: optional double result_bytes = 7;
    */
   resultBytes?: number | undefined;
 
   /**
-   * without the result; 0: as measured, or what is known of the store
+   * The size of a record without its result. Defaults to the measured value, or else to the
+   * known size for the store.
    *
    * @generated from field: double record_bytes = 8;
    */
   recordBytes: number;
 
   /**
-   * at most 15; 0: 1, and 3 for CockroachDB
+   * The number of copies, at most 15. Defaults to 3 for CockroachDB and 1 otherwise.
    *
    * @generated from field: uint32 copies = 9;
    */
   copies: number;
 
   /**
-   * 1-100; 0: 1.5
+   * The storage overhead factor, 1-100. Defaults to 1.5.
    *
    * @generated from field: double overhead = 10;
    */
   overhead: number;
 
   /**
-   * of the filter, at most 0.5; 0: 0.01
+   * The Bloom filter's false positive rate, at most 0.5. Defaults to 0.01.
    *
    * @generated from field: double false_positives = 11;
    */
   falsePositives: number;
 
   /**
-   * 0.5-512; 0: 4
+   * The number of vCPUs per Warifu server, 0.5-512. Defaults to 4.
    *
    * @generated from field: double vcpus_per_replica = 12;
    */
   vcpusPerReplica: number;
 
   /**
-   * how busy cores may be at peak, 0.05-0.95; 0: 0.6
+   * The target CPU utilization at peak, 0.05-0.95. Defaults to 0.6.
    *
    * @generated from field: double utilisation = 13;
    */
   utilisation: number;
 
   /**
-   * servers that may be gone at peak; 1, and 0 where the store is embedded
+   * The number of servers that may be down at peak. Defaults to 0 for the embedded store
+   * and 1 otherwise.
    *
    * @generated from field: optional uint32 spare = 14;
    */
   spare?: number | undefined;
 
   /**
-   * of a call of the database where it will run; 0: as measured
+   * The database round-trip time in the target environment. Defaults to the measured value.
    *
    * @generated from field: google.protobuf.Duration trip_time = 15;
    */
   tripTime?: Duration | undefined;
 
   /**
-   * of the database; 0: 8
+   * The number of vCPUs per database node. Defaults to 8.
    *
    * @generated from field: uint32 vcpus_per_node = 16;
    */
   vcpusPerNode: number;
 
   /**
-   * What a load test measured: JSON as `warifu plan capacity --from report.json -o json`
-   * writes, at most 256 KiB. Empty: a measurement that comes with the program, of the
-   * embedded store on another machine than yours.
+   * Load test results in the JSON format that `warifu plan capacity --from report.json -o json`
+   * writes, at most 256 KiB. If empty, the server uses a built-in measurement of the embedded
+   * store, which was taken on different hardware from yours.
    *
    * @generated from field: bytes measurement = 17;
    */
@@ -1062,8 +1068,8 @@ export const PlanCapacityRequestSchema: GenMessage<PlanCapacityRequest> = /*@__P
  */
 export type PlanCapacityResponse = Message<"warifu.v1.PlanCapacityResponse"> & {
   /**
-   * What to buy, in words: servers, disk of the store, filter, sweep, IOPS, connections,
-   * database.
+   * A human-readable summary of the required servers, disk, filter, sweep, IOPS, connections
+   * and database.
    *
    * @generated from field: repeated warifu.v1.PlanLine summary = 1;
    */
@@ -1075,26 +1081,28 @@ export type PlanCapacityResponse = Message<"warifu.v1.PlanCapacityResponse"> & {
   sections: PlanSection[];
 
   /**
-   * What would make the plan wrong.
+   * Conditions that would invalidate the plan.
    *
    * @generated from field: repeated string warnings = 3;
    */
   warnings: string[];
 
   /**
-   * The load test that it rests on, in a line, and why its figures may be wrong.
+   * A one-line description of the load test on which the plan is based.
    *
    * @generated from field: string measured = 4;
    */
   measured: string;
 
   /**
+   * Reasons why the load test's figures may be inaccurate.
+   *
    * @generated from field: repeated string doubts = 5;
    */
   doubts: string[];
 
   /**
-   * It is the one that comes with the program.
+   * True if the plan uses the built-in measurement.
    *
    * @generated from field: bool reference = 6;
    */
@@ -1131,7 +1139,7 @@ export const PlanLineSchema: GenMessage<PlanLine> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 18);
 
 /**
- * PlanSection is figures that belong together.
+ * PlanSection is a group of related figures.
  *
  * @generated from message warifu.v1.PlanSection
  */
@@ -1159,7 +1167,7 @@ export const PlanSectionSchema: GenMessage<PlanSection> = /*@__PURE__*/
  */
 export type CapacityFigure = Message<"warifu.v1.CapacityFigure"> & {
   /**
-   * Stable: programs may look for it.
+   * A stable identifier that programs can rely on.
    *
    * @generated from field: string name = 1;
    */
@@ -1176,27 +1184,29 @@ export type CapacityFigure = Message<"warifu.v1.CapacityFigure"> & {
   unit: string;
 
   /**
-   * Value and unit to three digits, for people.
+   * The value and unit, formatted for display with three significant digits.
    *
    * @generated from field: string amount = 4;
    */
   amount: string;
 
   /**
-   * What it rests on: measured, given, published, rule or extrapolated.
+   * The origin of the figure: measured, given, published, rule or extrapolated.
    *
    * @generated from field: string basis = 5;
    */
   basis: string;
 
   /**
-   * The arithmetic, and where the rule or the measurement is written down.
+   * The calculation.
    *
    * @generated from field: string why = 6;
    */
   why: string;
 
   /**
+   * Where the rule or measurement is documented.
+   *
    * @generated from field: string source = 7;
    */
   source: string;
@@ -1210,7 +1220,7 @@ export const CapacityFigureSchema: GenMessage<CapacityFigure> = /*@__PURE__*/
   messageDesc(file_warifu_v1_plan, 20);
 
 /**
- * What to do about a window.
+ * RetentionVerdict is the recommendation for a redelivery window.
  *
  * @generated from enum warifu.v1.RetentionVerdict
  */
@@ -1221,7 +1231,7 @@ export enum RetentionVerdict {
   UNSPECIFIED = 0,
 
   /**
-   * Too little was seen to say: keep it.
+   * There is too little data for a recommendation. Keep the window.
    *
    * @generated from enum value: RETENTION_VERDICT_NOT_ENOUGH = 1;
    */
@@ -1233,15 +1243,16 @@ export enum RetentionVerdict {
   KEEP = 2,
 
   /**
-   * It may be shorter: 1,000 redeliveries at least were seen, over a whole window.
+   * The window can be shorter. This requires at least 1,000 redeliveries, observed over at
+   * least one full window.
    *
    * @generated from enum value: RETENTION_VERDICT_SHORTEN = 3;
    */
   SHORTEN = 3,
 
   /**
-   * Redeliveries came after it, claims were TOO_OLD, or the upstream's settings
-   * come to more.
+   * The window should be longer. Redeliveries arrived after it, claims were TOO_OLD, or the
+   * upstream's settings require a longer one.
    *
    * @generated from enum value: RETENTION_VERDICT_LENGTHEN = 4;
    */
@@ -1255,7 +1266,7 @@ export const RetentionVerdictSchema: GenEnum<RetentionVerdict> = /*@__PURE__*/
   enumDesc(file_warifu_v1_plan, 0);
 
 /**
- * auto.offset.reset.
+ * KafkaOffsetReset is the Kafka consumer's auto.offset.reset setting.
  *
  * @generated from enum warifu.v1.KafkaOffsetReset
  */
@@ -1288,13 +1299,13 @@ export const KafkaOffsetResetSchema: GenEnum<KafkaOffsetReset> = /*@__PURE__*/
   enumDesc(file_warifu_v1_plan, 1);
 
 /**
- * Where claims are stored.
+ * PlanStore is the storage backend to plan for.
  *
  * @generated from enum warifu.v1.PlanStore
  */
 export enum PlanStore {
   /**
-   * record_bytes is required
+   * PlanSize requires record_bytes with this value.
    *
    * @generated from enum value: PLAN_STORE_UNSPECIFIED = 0;
    */
@@ -1323,15 +1334,16 @@ export const PlanStoreSchema: GenEnum<PlanStore> = /*@__PURE__*/
   enumDesc(file_warifu_v1_plan, 2);
 
 /**
- * PlanService explains redelivery windows, retention and sizes. Scope: read.
+ * PlanService calculates redelivery windows, retention periods, storage size and capacity.
+ * Scope: read.
  *
  * @generated from service warifu.v1.PlanService
  */
 export const PlanService: GenService<{
   /**
-   * PlanWindow works out for how long an upstream can redeliver an event, term by
-   * term, and how long to remember it. Settings without which there is no bound
-   * are refused with INVALID_FIELD, which names the setting.
+   * PlanWindow calculates how long an upstream can redeliver an event and how long to retain
+   * its record. The response itemizes the calculation. If the settings allow unbounded
+   * redelivery, the call fails with INVALID_FIELD and names the setting.
    *
    * @generated from rpc warifu.v1.PlanService.PlanWindow
    */
@@ -1341,7 +1353,7 @@ export const PlanService: GenService<{
     output: typeof PlanWindowResponseSchema;
   },
   /**
-   * PlanSize works out how many keys are remembered and what they take.
+   * PlanSize calculates how many records are retained and how much storage they need.
    *
    * @generated from rpc warifu.v1.PlanService.PlanSize
    */
@@ -1351,9 +1363,9 @@ export const PlanService: GenService<{
     output: typeof PlanSizeResponseSchema;
   },
   /**
-   * PlanCapacity works out what to buy for a load, from what a load test measured: servers,
-   * memory, disk, IOPS, connections and the database. Every figure has its arithmetic and
-   * says what it rests on.
+   * PlanCapacity sizes an installation for a given load, based on load test results. It
+   * covers servers, memory, disk, IOPS, connections and the database. Every figure includes
+   * its calculation and its basis.
    *
    * @generated from rpc warifu.v1.PlanService.PlanCapacity
    */
@@ -1363,8 +1375,8 @@ export const PlanService: GenService<{
     output: typeof PlanCapacityResponseSchema;
   },
   /**
-   * PlanRetention says how much of its window a consumer really uses, and whether
-   * it should be another.
+   * PlanRetention compares a consumer's redelivery window with its observed redeliveries.
+   * It recommends whether to change the window.
    *
    * @generated from rpc warifu.v1.PlanService.PlanRetention
    */

@@ -2,7 +2,7 @@
 // @generated from file warifu/v1/platform.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// The administration of an installation: who its tenants are.
+// The platform administration API manages an installation's tenants, backups and restores.
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -19,7 +19,7 @@ export const file_warifu_v1_platform: GenFile = /*@__PURE__*/
   fileDesc("Chh3YXJpZnUvdjEvcGxhdGZvcm0ucHJvdG8SCXdhcmlmdS52MSKjAQoGUXVvdGFzEhsKE3JlcXVlc3RzX3Blcl9zZWNvbmQYASABKAMSGAoQaXRlbXNfcGVyX3NlY29uZBgCIAEoAxIXCg9saXZlX2xlYXNlc19tYXgYAyABKAMSGQoRcmV0YWluZWRfa2V5c19tYXgYBCABKAMSGAoQc3RvcmVkX2J5dGVzX21heBgFIAEoAxIUCgxpbl9kb3VidF9tYXgYBiABKAMihQIKBlRlbmFudBIKCgJpZBgBIAEoAxIMCgRuYW1lGAIgASgJEiUKBXN0YXRlGAMgASgOMhYud2FyaWZ1LnYxLlRlbmFudFN0YXRlEhgKEHN0cmljdF9jb25zdW1lcnMYBCABKAgSIQoGcXVvdGFzGAUgASgLMhEud2FyaWZ1LnYxLlF1b3RhcxIMCgRub3RlGAYgASgJEg8KB3ZlcnNpb24YByABKAMSLgoKY3JlYXRlZF9hdBgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKdXBkYXRlZF9hdBgJIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAikQEKE0NyZWF0ZVRlbmFudFJlcXVlc3QSDAoEbmFtZRgBIAEoCRIYChBzdHJpY3RfY29uc3VtZXJzGAIgASgIEiEKBnF1b3RhcxgDIAEoCzIRLndhcmlmdS52MS5RdW90YXMSDAoEbm90ZRgEIAEoCRIhCgZjaGFuZ2UYBSABKAsyES53YXJpZnUudjEuQ2hhbmdlIjkKFENyZWF0ZVRlbmFudFJlc3BvbnNlEiEKBnRlbmFudBgBIAEoCzIRLndhcmlmdS52MS5UZW5hbnQiIAoQR2V0VGVuYW50UmVxdWVzdBIMCgRuYW1lGAEgASgJIjYKEUdldFRlbmFudFJlc3BvbnNlEiEKBnRlbmFudBgBIAEoCzIRLndhcmlmdS52MS5UZW5hbnQiOwoSTGlzdFRlbmFudHNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlIKE0xpc3RUZW5hbnRzUmVzcG9uc2USIgoHdGVuYW50cxgBIAMoCzIRLndhcmlmdS52MS5UZW5hbnQSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIqMBChNVcGRhdGVUZW5hbnRSZXF1ZXN0EgwKBG5hbWUYASABKAkSEAoIbmV3X25hbWUYAiABKAkSGAoQc3RyaWN0X2NvbnN1bWVycxgDIAEoCBIhCgZxdW90YXMYBCABKAsyES53YXJpZnUudjEuUXVvdGFzEgwKBG5vdGUYBSABKAkSIQoGY2hhbmdlGAYgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJmChRVcGRhdGVUZW5hbnRSZXNwb25zZRIhCgZ0ZW5hbnQYASABKAsyES53YXJpZnUudjEuVGVuYW50EisKC2NvbnNlcXVlbmNlGAIgASgLMhYud2FyaWZ1LnYxLkNvbnNlcXVlbmNlIkcKFFN1c3BlbmRUZW5hbnRSZXF1ZXN0EgwKBG5hbWUYASABKAkSIQoGY2hhbmdlGAIgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJnChVTdXNwZW5kVGVuYW50UmVzcG9uc2USIQoGdGVuYW50GAEgASgLMhEud2FyaWZ1LnYxLlRlbmFudBIrCgtjb25zZXF1ZW5jZRgCIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZSJGChNSZXN1bWVUZW5hbnRSZXF1ZXN0EgwKBG5hbWUYASABKAkSIQoGY2hhbmdlGAIgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSI5ChRSZXN1bWVUZW5hbnRSZXNwb25zZRIhCgZ0ZW5hbnQYASABKAsyES53YXJpZnUudjEuVGVuYW50IlsKE0RlbGV0ZVRlbmFudFJlcXVlc3QSDAoEbmFtZRgBIAEoCRIhCgZjaGFuZ2UYAiABKAsyES53YXJpZnUudjEuQ2hhbmdlEhMKC2V4cGVjdGVkX2lkGAMgASgDImYKFERlbGV0ZVRlbmFudFJlc3BvbnNlEiEKBnRlbmFudBgBIAEoCzIRLndhcmlmdS52MS5UZW5hbnQSKwoLY29uc2VxdWVuY2UYAiABKAsyFi53YXJpZnUudjEuQ29uc2VxdWVuY2Ui4gEKA0pvYhIKCgJpZBgBIAEoCRIMCgRraW5kGAIgASgJEiIKBXN0YXRlGAMgASgOMhMud2FyaWZ1LnYxLkpvYlN0YXRlEhEKCXRlbmFudF9pZBgEIAEoAxIMCgRkb25lGAUgASgDEg0KBXRvdGFsGAYgASgDEg0KBWVycm9yGAcgASgJEi4KCmNyZWF0ZWRfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCnVwZGF0ZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIl0KD0xpc3RKb2JzUmVxdWVzdBIjCgZzdGF0ZXMYASADKA4yEy53YXJpZnUudjEuSm9iU3RhdGUSEQoJcGFnZV9zaXplGAIgASgNEhIKCnBhZ2VfdG9rZW4YAyABKAkiSQoQTGlzdEpvYnNSZXNwb25zZRIcCgRqb2JzGAEgAygLMg4ud2FyaWZ1LnYxLkpvYhIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkixgIKB1Jlc3RvcmUSJgoFc3RhdGUYASABKA4yFy53YXJpZnUudjEuUmVzdG9yZVN0YXRlEiYKAmF0GAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIvCgtyZXN0b3JlZF90bxgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFYWN0b3IYBCABKAkSDgoGcmVhc29uGAUgASgJEi0KCW1hcmtlZF9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEwoLYWNjZXB0ZWRfYnkYByABKAkSFQoNYWNjZXB0X3JlYXNvbhgIIAEoCRIvCgthY2NlcHRlZF9hdBgJIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHdmVyc2lvbhgKIAEoAyITChFHZXRSZXN0b3JlUmVxdWVzdCI5ChJHZXRSZXN0b3JlUmVzcG9uc2USIwoHcmVzdG9yZRgBIAEoCzISLndhcmlmdS52MS5SZXN0b3JlIpEBChNNYXJrUmVzdG9yZWRSZXF1ZXN0EiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIvCgtyZXN0b3JlZF90bxgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJoChRNYXJrUmVzdG9yZWRSZXNwb25zZRIjCgdyZXN0b3JlGAEgASgLMhIud2FyaWZ1LnYxLlJlc3RvcmUSKwoLY29uc2VxdWVuY2UYAiABKAsyFi53YXJpZnUudjEuQ29uc2VxdWVuY2UiOQoUQWNjZXB0UmVzdG9yZVJlcXVlc3QSIQoGY2hhbmdlGAEgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJpChVBY2NlcHRSZXN0b3JlUmVzcG9uc2USIwoHcmVzdG9yZRgBIAEoCzISLndhcmlmdS52MS5SZXN0b3JlEisKC2NvbnNlcXVlbmNlGAIgASgLMhYud2FyaWZ1LnYxLkNvbnNlcXVlbmNlIoMBCgZCYWNrdXASDAoEbmFtZRgBIAEoCRIlCgVzdGF0ZRgCIAEoDjIWLndhcmlmdS52MS5CYWNrdXBTdGF0ZRImCgJvZhgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZmlsZXMYBCABKA0SDQoFYnl0ZXMYBSABKAMiNwoSU3RhcnRCYWNrdXBSZXF1ZXN0EiEKBmNoYW5nZRgBIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiOAoTU3RhcnRCYWNrdXBSZXNwb25zZRIhCgZiYWNrdXAYASABKAsyES53YXJpZnUudjEuQmFja3VwIhQKEkxpc3RCYWNrdXBzUmVxdWVzdCKFAQoTTGlzdEJhY2t1cHNSZXNwb25zZRIiCgdiYWNrdXBzGAEgAygLMhEud2FyaWZ1LnYxLkJhY2t1cBIoCgVldmVyeRgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIMCgRrZWVwGAMgASgNEhIKCmxhc3RfZXJyb3IYBCABKAkiRgoTRGVsZXRlQmFja3VwUmVxdWVzdBIMCgRuYW1lGAEgASgJEiEKBmNoYW5nZRgCIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiFgoURGVsZXRlQmFja3VwUmVzcG9uc2UqlQEKC1RlbmFudFN0YXRlEhwKGFRFTkFOVF9TVEFURV9VTlNQRUNJRklFRBAAEhcKE1RFTkFOVF9TVEFURV9BQ1RJVkUQARIaChZURU5BTlRfU1RBVEVfU1VTUEVOREVEEAISGQoVVEVOQU5UX1NUQVRFX0RFTEVUSU5HEAMSGAoUVEVOQU5UX1NUQVRFX0RFTEVURUQQBCqWAQoISm9iU3RhdGUSGQoVSk9CX1NUQVRFX1VOU1BFQ0lGSUVEEAASFQoRSk9CX1NUQVRFX1BFTkRJTkcQARIVChFKT0JfU1RBVEVfUlVOTklORxACEhIKDkpPQl9TVEFURV9ET05FEAMSFAoQSk9CX1NUQVRFX0ZBSUxFRBAEEhcKE0pPQl9TVEFURV9DQU5DRUxMRUQQBSphCgxSZXN0b3JlU3RhdGUSHQoZUkVTVE9SRV9TVEFURV9VTlNQRUNJRklFRBAAEhYKElJFU1RPUkVfU1RBVEVfT1BFThABEhoKFlJFU1RPUkVfU1RBVEVfQUNDRVBURUQQAip2CgtCYWNrdXBTdGF0ZRIcChhCQUNLVVBfU1RBVEVfVU5TUEVDSUZJRUQQABIYChRCQUNLVVBfU1RBVEVfUlVOTklORxABEhYKEkJBQ0tVUF9TVEFURV9XSE9MRRACEhcKE0JBQ0tVUF9TVEFURV9CUk9LRU4QAzKnCQoUUGxhdGZvcm1BZG1pblNlcnZpY2USVAoMQ3JlYXRlVGVuYW50Eh4ud2FyaWZ1LnYxLkNyZWF0ZVRlbmFudFJlcXVlc3QaHy53YXJpZnUudjEuQ3JlYXRlVGVuYW50UmVzcG9uc2UiA5ACAhJLCglHZXRUZW5hbnQSGy53YXJpZnUudjEuR2V0VGVuYW50UmVxdWVzdBocLndhcmlmdS52MS5HZXRUZW5hbnRSZXNwb25zZSIDkAIBElEKC0xpc3RUZW5hbnRzEh0ud2FyaWZ1LnYxLkxpc3RUZW5hbnRzUmVxdWVzdBoeLndhcmlmdS52MS5MaXN0VGVuYW50c1Jlc3BvbnNlIgOQAgESVAoMVXBkYXRlVGVuYW50Eh4ud2FyaWZ1LnYxLlVwZGF0ZVRlbmFudFJlcXVlc3QaHy53YXJpZnUudjEuVXBkYXRlVGVuYW50UmVzcG9uc2UiA5ACAhJXCg1TdXNwZW5kVGVuYW50Eh8ud2FyaWZ1LnYxLlN1c3BlbmRUZW5hbnRSZXF1ZXN0GiAud2FyaWZ1LnYxLlN1c3BlbmRUZW5hbnRSZXNwb25zZSIDkAICElQKDFJlc3VtZVRlbmFudBIeLndhcmlmdS52MS5SZXN1bWVUZW5hbnRSZXF1ZXN0Gh8ud2FyaWZ1LnYxLlJlc3VtZVRlbmFudFJlc3BvbnNlIgOQAgISVAoMRGVsZXRlVGVuYW50Eh4ud2FyaWZ1LnYxLkRlbGV0ZVRlbmFudFJlcXVlc3QaHy53YXJpZnUudjEuRGVsZXRlVGVuYW50UmVzcG9uc2UiA5ACAhJICghMaXN0Sm9icxIaLndhcmlmdS52MS5MaXN0Sm9ic1JlcXVlc3QaGy53YXJpZnUudjEuTGlzdEpvYnNSZXNwb25zZSIDkAIBEk4KCkdldFJlc3RvcmUSHC53YXJpZnUudjEuR2V0UmVzdG9yZVJlcXVlc3QaHS53YXJpZnUudjEuR2V0UmVzdG9yZVJlc3BvbnNlIgOQAgESVAoMTWFya1Jlc3RvcmVkEh4ud2FyaWZ1LnYxLk1hcmtSZXN0b3JlZFJlcXVlc3QaHy53YXJpZnUudjEuTWFya1Jlc3RvcmVkUmVzcG9uc2UiA5ACAhJXCg1BY2NlcHRSZXN0b3JlEh8ud2FyaWZ1LnYxLkFjY2VwdFJlc3RvcmVSZXF1ZXN0GiAud2FyaWZ1LnYxLkFjY2VwdFJlc3RvcmVSZXNwb25zZSIDkAICEkwKC1N0YXJ0QmFja3VwEh0ud2FyaWZ1LnYxLlN0YXJ0QmFja3VwUmVxdWVzdBoeLndhcmlmdS52MS5TdGFydEJhY2t1cFJlc3BvbnNlElEKC0xpc3RCYWNrdXBzEh0ud2FyaWZ1LnYxLkxpc3RCYWNrdXBzUmVxdWVzdBoeLndhcmlmdS52MS5MaXN0QmFja3Vwc1Jlc3BvbnNlIgOQAgESVAoMRGVsZXRlQmFja3VwEh4ud2FyaWZ1LnYxLkRlbGV0ZUJhY2t1cFJlcXVlc3QaHy53YXJpZnUudjEuRGVsZXRlQmFja3VwUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_admin]);
 
 /**
- * Quotas bound what a tenant uses; 0 is the installation's default.
+ * Quotas limits a tenant's usage. A value of 0 selects the installation's default.
  *
  * @generated from message warifu.v1.Quotas
  */
@@ -72,7 +72,7 @@ export type Tenant = Message<"warifu.v1.Tenant"> & {
   id: bigint;
 
   /**
-   * 1-128 characters of [A-Za-z0-9._/-], unique among tenants that live.
+   * 1-64 characters of [A-Za-z0-9._-]. Unique among tenants that are not deleted.
    *
    * @generated from field: string name = 2;
    */
@@ -84,7 +84,7 @@ export type Tenant = Message<"warifu.v1.Tenant"> & {
   state: TenantState;
 
   /**
-   * Claims of consumers that were not declared are refused.
+   * If true, claims for undeclared consumers are rejected.
    *
    * @generated from field: bool strict_consumers = 4;
    */
@@ -265,7 +265,7 @@ export type UpdateTenantRequest = Message<"warifu.v1.UpdateTenantRequest"> & {
   name: string;
 
   /**
-   * Empty: it keeps its name.
+   * If empty, the tenant keeps its name.
    *
    * @generated from field: string new_name = 2;
    */
@@ -414,15 +414,15 @@ export type DeleteTenantRequest = Message<"warifu.v1.DeleteTenantRequest"> & {
   name: string;
 
   /**
-   * expected_version is required: look first.
+   * Requires expected_version, which GetTenant returns.
    *
    * @generated from field: warifu.v1.Change change = 2;
    */
   change?: Change | undefined;
 
   /**
-   * The number of the tenant that was looked at: a tenant of the same name that
-   * was made since is another one.
+   * Required. The tenant ID that you last read. It prevents deleting a newer tenant that
+   * has the same name.
    *
    * @generated from field: int64 expected_id = 3;
    */
@@ -565,7 +565,7 @@ export const ListJobsResponseSchema: GenMessage<ListJobsResponse> = /*@__PURE__*
   messageDesc(file_warifu_v1_platform, 18);
 
 /**
- * Restore is what is known of the last restore from a backup.
+ * Restore is the status of the most recent restore from a backup.
  *
  * @generated from message warifu.v1.Restore
  */
@@ -576,21 +576,21 @@ export type Restore = Message<"warifu.v1.Restore"> & {
   state: RestoreState;
 
   /**
-   * Events that were made until then may have been known and lost.
+   * Records of events created up to this time may have been lost.
    *
    * @generated from field: google.protobuf.Timestamp at = 2;
    */
   at?: Timestamp | undefined;
 
   /**
-   * What the backup was of, where somebody said so. Nothing depends on it.
+   * The point in time that the backup captured, if an operator supplied it. Informational only.
    *
    * @generated from field: google.protobuf.Timestamp restored_to = 3;
    */
   restoredTo?: Timestamp | undefined;
 
   /**
-   * Who marked it, why, and when.
+   * Who marked the restore. The next two fields record why and when.
    *
    * @generated from field: string actor = 4;
    */
@@ -607,7 +607,7 @@ export type Restore = Message<"warifu.v1.Restore"> & {
   markedAt?: Timestamp | undefined;
 
   /**
-   * Who accepted it, why, and when.
+   * Who accepted the restore. The next two fields record why and when.
    *
    * @generated from field: string accepted_by = 7;
    */
@@ -624,7 +624,7 @@ export type Restore = Message<"warifu.v1.Restore"> & {
   acceptedAt?: Timestamp | undefined;
 
   /**
-   * Names this mark as it is now, for expected_version.
+   * The current version of the mark, for use as expected_version.
    *
    * @generated from field: int64 version = 10;
    */
@@ -656,7 +656,7 @@ export const GetRestoreRequestSchema: GenMessage<GetRestoreRequest> = /*@__PURE_
  */
 export type GetRestoreResponse = Message<"warifu.v1.GetRestoreResponse"> & {
   /**
-   * Absent: no restore was ever marked.
+   * Absent if no restore has ever been marked.
    *
    * @generated from field: warifu.v1.Restore restore = 1;
    */
@@ -675,23 +675,22 @@ export const GetRestoreResponseSchema: GenMessage<GetRestoreResponse> = /*@__PUR
  */
 export type MarkRestoredRequest = Message<"warifu.v1.MarkRestoredRequest"> & {
   /**
-   * Until when what was made may have been known and lost: between the store's time
-   * and an hour after it, which is for event times of clocks that are ahead. The
-   * store's time when absent.
+   * Records of events created up to this time may have been lost. Defaults to the store's
+   * current time. It may be up to an hour later, to allow for producer clocks that run ahead.
    *
    * @generated from field: google.protobuf.Timestamp at = 1;
    */
   at?: Timestamp | undefined;
 
   /**
-   * What the backup was of. It is kept, and nothing depends on it.
+   * The point in time that the backup captured. Informational only.
    *
    * @generated from field: google.protobuf.Timestamp restored_to = 2;
    */
   restoredTo?: Timestamp | undefined;
 
   /**
-   * expected_version is 0 where no restore was ever marked.
+   * Set expected_version to the version from GetRestore, or 0 if no restore has ever been marked.
    *
    * @generated from field: warifu.v1.Change change = 3;
    */
@@ -732,7 +731,7 @@ export const MarkRestoredResponseSchema: GenMessage<MarkRestoredResponse> = /*@_
  */
 export type AcceptRestoreRequest = Message<"warifu.v1.AcceptRestoreRequest"> & {
   /**
-   * expected_version is required: look first.
+   * Requires expected_version, which GetRestore returns.
    *
    * @generated from field: warifu.v1.Change change = 1;
    */
@@ -769,14 +768,14 @@ export const AcceptRestoreResponseSchema: GenMessage<AcceptRestoreResponse> = /*
   messageDesc(file_warifu_v1_platform, 25);
 
 /**
- * Backup is one in the server's folder. It lies on the server's disk until somebody
- * copies it elsewhere.
+ * Backup is a backup in the server's backup directory. The server does not copy it to
+ * another machine, so an operator must do that.
  *
  * @generated from message warifu.v1.Backup
  */
 export type Backup = Message<"warifu.v1.Backup"> & {
   /**
-   * The name of its folder: when it was begun.
+   * The name of the backup's directory, which is its start time.
    *
    * @generated from field: string name = 1;
    */
@@ -788,7 +787,7 @@ export type Backup = Message<"warifu.v1.Backup"> & {
   state: BackupState;
 
   /**
-   * Of a whole one: whatever was acknowledged before, by the store's clock, is in it.
+   * A complete backup contains every write acknowledged before this time, by the store's clock.
    *
    * @generated from field: google.protobuf.Timestamp of = 3;
    */
@@ -800,7 +799,8 @@ export type Backup = Message<"warifu.v1.Backup"> & {
   files: number;
 
   /**
-   * What it takes with all its files; those that the store has too are stored once.
+   * The total size of the backup's files. Files shared with the live store use disk space
+   * only once.
    *
    * @generated from field: int64 bytes = 5;
    */
@@ -819,7 +819,7 @@ export const BackupSchema: GenMessage<Backup> = /*@__PURE__*/
  */
 export type StartBackupRequest = Message<"warifu.v1.StartBackupRequest"> & {
   /**
-   * expected_version is not used.
+   * The expected_version field is ignored.
    *
    * @generated from field: warifu.v1.Change change = 1;
    */
@@ -838,7 +838,7 @@ export const StartBackupRequestSchema: GenMessage<StartBackupRequest> = /*@__PUR
  */
 export type StartBackupResponse = Message<"warifu.v1.StartBackupResponse"> & {
   /**
-   * As it is begun, or would be.
+   * The backup that was started, or that a dry run would start.
    *
    * @generated from field: warifu.v1.Backup backup = 1;
    */
@@ -875,21 +875,21 @@ export type ListBackupsResponse = Message<"warifu.v1.ListBackupsResponse"> & {
   backups: Backup[];
 
   /**
-   * How often one is made without being asked for; absent: never.
+   * The interval between automatic backups. Absent if they are disabled.
    *
    * @generated from field: google.protobuf.Duration every = 2;
    */
   every?: Duration | undefined;
 
   /**
-   * How many whole ones stay: making another one deletes the oldest.
+   * How many complete backups are retained. A new backup beyond this number deletes the oldest.
    *
    * @generated from field: uint32 keep = 3;
    */
   keep: number;
 
   /**
-   * What the last one met that failed, if none was made since.
+   * The error of the last failed backup. Empty if a backup has succeeded since.
    *
    * @generated from field: string last_error = 4;
    */
@@ -913,7 +913,7 @@ export type DeleteBackupRequest = Message<"warifu.v1.DeleteBackupRequest"> & {
   name: string;
 
   /**
-   * expected_version is not used.
+   * The expected_version field is ignored.
    *
    * @generated from field: warifu.v1.Change change = 2;
    */
@@ -955,21 +955,21 @@ export enum TenantState {
   ACTIVE = 1,
 
   /**
-   * New claims are refused.
+   * New claims are rejected.
    *
    * @generated from enum value: TENANT_STATE_SUSPENDED = 2;
    */
   SUSPENDED = 2,
 
   /**
-   * Its keys are refused, and its records are being purged.
+   * The tenant's API keys are rejected, and its records are being purged.
    *
    * @generated from enum value: TENANT_STATE_DELETING = 3;
    */
   DELETING = 3,
 
   /**
-   * Nothing of it is left but this row and its audit log.
+   * Only this entry and the tenant's audit log remain.
    *
    * @generated from enum value: TENANT_STATE_DELETED = 4;
    */
@@ -1033,14 +1033,15 @@ export enum RestoreState {
   UNSPECIFIED = 0,
 
   /**
-   * Claims without event_time on keys that are not stored, or unfinished in the backup, are refused.
+   * Claims without event_time are rejected if the event has no record or was unfinished in
+   * the backup.
    *
    * @generated from enum value: RESTORE_STATE_OPEN = 1;
    */
   OPEN = 1,
 
   /**
-   * They are granted.
+   * An operator accepted the data loss, so those claims are granted.
    *
    * @generated from enum value: RESTORE_STATE_ACCEPTED = 2;
    */
@@ -1063,21 +1064,21 @@ export enum BackupState {
   UNSPECIFIED = 0,
 
   /**
-   * It is being made.
+   * The backup is in progress.
    *
    * @generated from enum value: BACKUP_STATE_RUNNING = 1;
    */
   RUNNING = 1,
 
   /**
-   * It can be restored.
+   * The backup is complete and can be restored.
    *
    * @generated from enum value: BACKUP_STATE_WHOLE = 2;
    */
   WHOLE = 2,
 
   /**
-   * It was begun and never ended, or its manifest is damaged: it cannot be restored.
+   * The backup never finished or its manifest is corrupt. It cannot be restored.
    *
    * @generated from enum value: BACKUP_STATE_BROKEN = 3;
    */
@@ -1091,15 +1092,16 @@ export const BackupStateSchema: GenEnum<BackupState> = /*@__PURE__*/
   enumDesc(file_warifu_v1_platform, 3);
 
 /**
- * PlatformAdminService is for those who run an installation. Scope:
- * admin:platform, of a credential that belongs to no tenant.
+ * PlatformAdminService manages an installation's tenants, background jobs, backups and
+ * restores. It requires a platform admin key, which belongs to no tenant. Scope:
+ * admin:platform.
  *
  * @generated from service warifu.v1.PlatformAdminService
  */
 export const PlatformAdminService: GenService<{
   /**
-   * CreateTenant makes a tenant. A name that was used before makes a new
-   * tenant all the same: nothing of the old one is seen again.
+   * CreateTenant creates a tenant. Reusing the name of a deleted tenant creates a new
+   * tenant that has none of the old data.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.CreateTenant
    */
@@ -1109,6 +1111,8 @@ export const PlatformAdminService: GenService<{
     output: typeof CreateTenantResponseSchema;
   },
   /**
+   * GetTenant returns a tenant by name.
+   *
    * @generated from rpc warifu.v1.PlatformAdminService.GetTenant
    */
   getTenant: {
@@ -1117,7 +1121,7 @@ export const PlatformAdminService: GenService<{
     output: typeof GetTenantResponseSchema;
   },
   /**
-   * ListTenants pages through tenants by ID, those being deleted included.
+   * ListTenants lists tenants, including those being deleted, ordered by ID.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.ListTenants
    */
@@ -1127,7 +1131,7 @@ export const PlatformAdminService: GenService<{
     output: typeof ListTenantsResponseSchema;
   },
   /**
-   * UpdateTenant replaces a tenant's settings as a whole.
+   * UpdateTenant replaces all of a tenant's settings.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.UpdateTenant
    */
@@ -1137,8 +1141,8 @@ export const PlatformAdminService: GenService<{
     output: typeof UpdateTenantResponseSchema;
   },
   /**
-   * SuspendTenant refuses new claims; what was granted may still be completed,
-   * extended and released.
+   * SuspendTenant makes the servers reject a tenant's new claims. Attempts that are
+   * already granted can still be completed, extended and released.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.SuspendTenant
    */
@@ -1148,6 +1152,8 @@ export const PlatformAdminService: GenService<{
     output: typeof SuspendTenantResponseSchema;
   },
   /**
+   * ResumeTenant lets a suspended tenant make claims again.
+   *
    * @generated from rpc warifu.v1.PlatformAdminService.ResumeTenant
    */
   resumeTenant: {
@@ -1156,8 +1162,8 @@ export const PlatformAdminService: GenService<{
     output: typeof ResumeTenantResponseSchema;
   },
   /**
-   * DeleteTenant ends a tenant and everything that is stored of it. Its keys
-   * stop at once; a job purges its records. It cannot be taken back.
+   * DeleteTenant deletes a tenant and its data. Every server rejects its API keys within
+   * 5 s, and a background job purges its records. This cannot be undone.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.DeleteTenant
    */
@@ -1167,7 +1173,7 @@ export const PlatformAdminService: GenService<{
     output: typeof DeleteTenantResponseSchema;
   },
   /**
-   * ListJobs pages through background jobs, newest first.
+   * ListJobs lists background jobs, newest first.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.ListJobs
    */
@@ -1177,7 +1183,7 @@ export const PlatformAdminService: GenService<{
     output: typeof ListJobsResponseSchema;
   },
   /**
-   * GetRestore says what is known of the last restore from a backup.
+   * GetRestore returns the status of the most recent restore from a backup.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.GetRestore
    */
@@ -1187,13 +1193,16 @@ export const PlatformAdminService: GenService<{
     output: typeof GetRestoreResponseSchema;
   },
   /**
-   * MarkRestored says that the store was restored from a backup, so that keys may
-   * have been known and lost. Until AcceptRestore, claims without event_time on keys
-   * that the store does not have, or that are released or lapsed as the backup had them,
-   * are answered `unavailable` (REASON_RESTORED). Those with one are TOO_OLD where the
-   * event was made until then, for good. Keys that are completed, held or in doubt are
-   * answered as ever. All servers know it within 5 s. Marking again moves the instant,
-   * and opens what was accepted.
+   * MarkRestored records that the store was restored from a backup and may have lost records.
+   *
+   * The mark affects events that have no record, and events whose record in the backup was
+   * released or had an expired lease. Until AcceptRestore, a claim on such an event without
+   * event_time fails with `unavailable` (REASON_RESTORED). A claim with an event_time up to
+   * the time of the mark is TOO_OLD, even after AcceptRestore. Events that are completed,
+   * held or in doubt are not affected.
+   *
+   * All servers apply the mark within 5 s. Marking again moves the time of the mark and
+   * reopens an accepted restore.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.MarkRestored
    */
@@ -1203,8 +1212,8 @@ export const PlatformAdminService: GenService<{
     output: typeof MarkRestoredResponseSchema;
   },
   /**
-   * AcceptRestore accepts that events which were handled and lost are handled again
-   * when they are claimed without event_time.
+   * AcceptRestore accepts the data loss of a restore. Events whose records were lost are
+   * then processed again if they are claimed without event_time.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.AcceptRestore
    */
@@ -1214,11 +1223,11 @@ export const PlatformAdminService: GenService<{
     output: typeof AcceptRestoreResponseSchema;
   },
   /**
-   * StartBackup begins a backup of an embedded store that goes on meanwhile, in the
-   * folder that the server is configured with. It has everything that was acknowledged
-   * before the call. One is made at a time: another call is `failed_precondition`
-   * (REASON_PRECONDITION), as it is where there is no folder, where the store is a
-   * database, which has its own tools, and where the disk has not the room.
+   * StartBackup starts an online backup of the embedded store. The backup is written to the
+   * server's backup_dir and contains every write acknowledged before the call. The call fails
+   * with `failed_precondition` (REASON_PRECONDITION) if another backup is running, backup_dir
+   * is not set, the disk lacks space, or the store is a database. Back up a database with
+   * its own tools.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.StartBackup
    */
@@ -1228,7 +1237,7 @@ export const PlatformAdminService: GenService<{
     output: typeof StartBackupResponseSchema;
   },
   /**
-   * ListBackups names the backups in the server's folder, newest first.
+   * ListBackups lists the backups in the server's backup directory, newest first.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.ListBackups
    */
@@ -1238,7 +1247,7 @@ export const PlatformAdminService: GenService<{
     output: typeof ListBackupsResponseSchema;
   },
   /**
-   * DeleteBackup deletes one that is not being made.
+   * DeleteBackup deletes a backup. A running backup cannot be deleted.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.DeleteBackup
    */

@@ -2,8 +2,8 @@
 // @generated from file warifu/v1/retention.proto (package warifu.v1, syntax proto3)
 /* eslint-disable */
 
-// How stored records go: the sweeps of an installation, and what is stored of one
-// consumer following a policy that has changed.
+// The retention API controls the sweep that deletes expired records, and applies a
+// changed retention policy to a consumer's existing records.
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
@@ -22,7 +22,7 @@ export const file_warifu_v1_retention: GenFile = /*@__PURE__*/
   fileDesc("Chl3YXJpZnUvdjEvcmV0ZW50aW9uLnByb3RvEgl3YXJpZnUudjEi+QIKClN3ZWVwU2hhcmQSDQoFc2hhcmQYASABKA0SJAoFc3RhdGUYAiABKA4yFS53YXJpZnUudjEuU3dlZXBTdGF0ZRINCgVlcnJvchgDIAEoCRINCgVvd25lchgEIAEoCRIsCghiZWdhbl9hdBgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKwoHZG9uZV9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGbG9va2VkGAcgASgDEg8KB2RlbGV0ZWQYCCABKAMSEwoLcnVuX2RlbGV0ZWQYCSABKAMSJgoDbGFnGAogASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB2JhY2tsb2cYCyABKAMSGwoTZXhwaXJpbmdfcGVyX3NlY29uZBgMIAEoARIxCg1vbGRlc3RfZHVlX2F0GA0gASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCJWCgpTd2VlcFBhdXNlEg0KBWFjdG9yGAEgASgJEg4KBnJlYXNvbhgCIAEoCRIpCgVzaW5jZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiuQEKBlN3ZWVwcxInCgNub3cYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEigKBWdyYWNlGAIgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiQKBXBhdXNlGAMgASgLMhUud2FyaWZ1LnYxLlN3ZWVwUGF1c2USJQoGc2hhcmRzGAQgAygLMhUud2FyaWZ1LnYxLlN3ZWVwU2hhcmQSDwoHdmVyc2lvbhgFIAEoAyIRCg9HZXRTd2VlcFJlcXVlc3QiNQoQR2V0U3dlZXBSZXNwb25zZRIhCgZzd2VlcHMYASABKAsyES53YXJpZnUudjEuU3dlZXBzIjYKEVBhdXNlU3dlZXBSZXF1ZXN0EiEKBmNoYW5nZRgBIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiNwoSUGF1c2VTd2VlcFJlc3BvbnNlEiEKBnN3ZWVwcxgBIAEoCzIRLndhcmlmdS52MS5Td2VlcHMiNwoSUmVzdW1lU3dlZXBSZXF1ZXN0EiEKBmNoYW5nZRgBIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiOAoTUmVzdW1lU3dlZXBSZXNwb25zZRIhCgZzd2VlcHMYASABKAsyES53YXJpZnUudjEuU3dlZXBzIj4KD1J1blN3ZWVwUmVxdWVzdBIrCgh0aW1lX21heBgBIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJjChBSdW5Td2VlcFJlc3BvbnNlEg4KBmxvb2tlZBgBIAEoAxIPCgdkZWxldGVkGAIgASgDEg4KBnNoYXJkcxgDIAEoDRIMCgRoZWxkGAQgASgNEhAKCGNvbXBsZXRlGAUgASgIIkIKE1ByZXZpZXdTd2VlcFJlcXVlc3QSKwoIdGltZV9tYXgYASABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24ieAoUUHJldmlld1N3ZWVwUmVzcG9uc2USCwoDZHVlGAEgASgDEg4KBmxvb2tlZBgCIAEoAxIxCg1vbGRlc3RfZHVlX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIQCghjb21wbGV0ZRgEIAEoCCJPChdQcmV2aWV3UmV0ZW50aW9uUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSEgoKcGFnZV90b2tlbhgDIAEoCSJbCg5SZXRlbnRpb25TaGlmdBIoCgV1cF90bxgBIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIOCgZsb25nZXIYAiABKAMSDwoHc2hvcnRlchgDIAEoAyKVAQoPUmV0ZW50aW9uRWZmZWN0Eg4KBmxvb2tlZBgBIAEoAxIRCgl1bmNoYW5nZWQYAiABKAMSDgoGbG9uZ2VyGAMgASgDEg8KB3Nob3J0ZXIYBCABKAMSEwoLc2FtZV9leHBpcnkYBSABKAMSKQoGc2hpZnRzGAYgAygLMhkud2FyaWZ1LnYxLlJldGVudGlvblNoaWZ0ItQBChhQcmV2aWV3UmV0ZW50aW9uUmVzcG9uc2USKgoGZWZmZWN0GAEgASgLMhoud2FyaWZ1LnYxLlJldGVudGlvbkVmZmVjdBI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHdmVyc2lvbhgEIAEoAxIXCg9uZXh0X3BhZ2VfdG9rZW4YBSABKAkiXAoVQXBwbHlSZXRlbnRpb25SZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIhCgZjaGFuZ2UYAyABKAsyES53YXJpZnUudjEuQ2hhbmdlIpcBChZBcHBseVJldGVudGlvblJlc3BvbnNlEiQKA2pvYhgBIAEoCzIXLndhcmlmdS52MS5SZXRlbnRpb25Kb2ISKwoLY29uc2VxdWVuY2UYAiABKAsyFi53YXJpZnUudjEuQ29uc2VxdWVuY2USKgoGZWZmZWN0GAMgASgLMhoud2FyaWZ1LnYxLlJldGVudGlvbkVmZmVjdCLlAgoMUmV0ZW50aW9uSm9iEgoKAmlkGAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEiIKBXN0YXRlGAMgASgOMhMud2FyaWZ1LnYxLkpvYlN0YXRlEg4KBnBhdXNlZBgEIAEoCBI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDgoGbG9va2VkGAcgASgDEg8KB2NoYW5nZWQYCCABKAMSDQoFZXJyb3IYCSABKAkSLgoKY3JlYXRlZF9hdBgKIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKdXBkYXRlZF9hdBgLIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHdmVyc2lvbhgMIAEoAyI6ChZHZXRSZXRlbnRpb25Kb2JSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCSI/ChdHZXRSZXRlbnRpb25Kb2JSZXNwb25zZRIkCgNqb2IYASABKAsyFy53YXJpZnUudjEuUmV0ZW50aW9uSm9iIo8BChlVcGRhdGVSZXRlbnRpb25Kb2JSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRItCgZhY3Rpb24YAyABKA4yHS53YXJpZnUudjEuUmV0ZW50aW9uSm9iQWN0aW9uEiEKBmNoYW5nZRgEIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiQgoaVXBkYXRlUmV0ZW50aW9uSm9iUmVzcG9uc2USJAoDam9iGAEgASgLMhcud2FyaWZ1LnYxLlJldGVudGlvbkpvYiqoAQoKU3dlZXBTdGF0ZRIbChdTV0VFUF9TVEFURV9VTlNQRUNJRklFRBAAEhQKEFNXRUVQX1NUQVRFX0lETEUQARIXChNTV0VFUF9TVEFURV9SVU5OSU5HEAISFgoSU1dFRVBfU1RBVEVfUEFVU0VEEAMSHQoZU1dFRVBfU1RBVEVfQ0xPQ0tfU1VTUEVDVBAEEhcKE1NXRUVQX1NUQVRFX0ZBSUxJTkcQBSqcAQoSUmV0ZW50aW9uSm9iQWN0aW9uEiQKIFJFVEVOVElPTl9KT0JfQUNUSU9OX1VOU1BFQ0lGSUVEEAASHgoaUkVURU5USU9OX0pPQl9BQ1RJT05fUEFVU0UQARIfChtSRVRFTlRJT05fSk9CX0FDVElPTl9SRVNVTUUQAhIfChtSRVRFTlRJT05fSk9CX0FDVElPTl9DQU5DRUwQAzKkAwoVUmV0ZW50aW9uQWRtaW5TZXJ2aWNlEkgKCEdldFN3ZWVwEhoud2FyaWZ1LnYxLkdldFN3ZWVwUmVxdWVzdBobLndhcmlmdS52MS5HZXRTd2VlcFJlc3BvbnNlIgOQAgESTgoKUGF1c2VTd2VlcBIcLndhcmlmdS52MS5QYXVzZVN3ZWVwUmVxdWVzdBodLndhcmlmdS52MS5QYXVzZVN3ZWVwUmVzcG9uc2UiA5ACAhJRCgtSZXN1bWVTd2VlcBIdLndhcmlmdS52MS5SZXN1bWVTd2VlcFJlcXVlc3QaHi53YXJpZnUudjEuUmVzdW1lU3dlZXBSZXNwb25zZSIDkAICEkgKCFJ1blN3ZWVwEhoud2FyaWZ1LnYxLlJ1blN3ZWVwUmVxdWVzdBobLndhcmlmdS52MS5SdW5Td2VlcFJlc3BvbnNlIgOQAgISVAoMUHJldmlld1N3ZWVwEh4ud2FyaWZ1LnYxLlByZXZpZXdTd2VlcFJlcXVlc3QaHy53YXJpZnUudjEuUHJldmlld1N3ZWVwUmVzcG9uc2UiA5ACATKXAwoQUmV0ZW50aW9uU2VydmljZRJgChBQcmV2aWV3UmV0ZW50aW9uEiIud2FyaWZ1LnYxLlByZXZpZXdSZXRlbnRpb25SZXF1ZXN0GiMud2FyaWZ1LnYxLlByZXZpZXdSZXRlbnRpb25SZXNwb25zZSIDkAIBEloKDkFwcGx5UmV0ZW50aW9uEiAud2FyaWZ1LnYxLkFwcGx5UmV0ZW50aW9uUmVxdWVzdBohLndhcmlmdS52MS5BcHBseVJldGVudGlvblJlc3BvbnNlIgOQAgISXQoPR2V0UmV0ZW50aW9uSm9iEiEud2FyaWZ1LnYxLkdldFJldGVudGlvbkpvYlJlcXVlc3QaIi53YXJpZnUudjEuR2V0UmV0ZW50aW9uSm9iUmVzcG9uc2UiA5ACARJmChJVcGRhdGVSZXRlbnRpb25Kb2ISJC53YXJpZnUudjEuVXBkYXRlUmV0ZW50aW9uSm9iUmVxdWVzdBolLndhcmlmdS52MS5VcGRhdGVSZXRlbnRpb25Kb2JSZXNwb25zZSIDkAICQjVaM2dpdGh1Yi5jb20vd2FyaWZ1L3dhcmlmdS9hcGkvZ2VuL3dhcmlmdS92MTt3YXJpZnV2MWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_admin, file_warifu_v1_platform]);
 
 /**
- * SweepShard is how far one shard of the store is.
+ * SweepShard is the sweep progress of one shard of the store.
  *
  * @generated from message warifu.v1.SweepShard
  */
@@ -43,66 +43,70 @@ export type SweepShard = Message<"warifu.v1.SweepShard"> & {
   error: string;
 
   /**
-   * The server that sweeps it.
+   * The server that is sweeping the shard.
    *
    * @generated from field: string owner = 4;
    */
   owner: string;
 
   /**
-   * When the last run began, and when one last came to its end.
+   * When the latest run started.
    *
    * @generated from field: google.protobuf.Timestamp began_at = 5;
    */
   beganAt?: Timestamp | undefined;
 
   /**
+   * When a run last finished.
+   *
    * @generated from field: google.protobuf.Timestamp done_at = 6;
    */
   doneAt?: Timestamp | undefined;
 
   /**
-   * Of all runs of all servers.
+   * The number of records scanned by all runs on all servers.
    *
    * @generated from field: int64 looked = 7;
    */
   looked: bigint;
 
   /**
+   * The number of records deleted by all runs on all servers.
+   *
    * @generated from field: int64 deleted = 8;
    */
   deleted: bigint;
 
   /**
-   * Of the last run.
+   * The number of records deleted by the latest run.
    *
    * @generated from field: int64 run_deleted = 9;
    */
   runDeleted: bigint;
 
   /**
-   * For how long, at most, a key has been due and is there still.
+   * An upper bound on how long any remaining record has been due for deletion.
    *
    * @generated from field: google.protobuf.Duration lag = 10;
    */
   lag?: Duration | undefined;
 
   /**
-   * About how many keys are due.
+   * The approximate number of records due for deletion.
    *
    * @generated from field: int64 backlog = 11;
    */
   backlog: bigint;
 
   /**
-   * Keys per second that came due between the last two ends.
+   * The rate at which records became due between the last two finished runs.
    *
    * @generated from field: double expiring_per_second = 12;
    */
   expiringPerSecond: number;
 
   /**
-   * The earliest expiry of the keys that are due in the run under way.
+   * The earliest expiry among the records that are due in the current run.
    *
    * @generated from field: google.protobuf.Timestamp oldest_due_at = 13;
    */
@@ -117,7 +121,7 @@ export const SweepShardSchema: GenMessage<SweepShard> = /*@__PURE__*/
   messageDesc(file_warifu_v1_retention, 0);
 
 /**
- * SweepPause is why nothing is deleted.
+ * SweepPause records who paused the sweep, why and when.
  *
  * @generated from message warifu.v1.SweepPause
  */
@@ -155,14 +159,14 @@ export type Sweeps = Message<"warifu.v1.Sweeps"> & {
   now?: Timestamp | undefined;
 
   /**
-   * How long expired records stay at least.
+   * The minimum time between a record's expiry and its deletion.
    *
    * @generated from field: google.protobuf.Duration grace = 2;
    */
   grace?: Duration | undefined;
 
   /**
-   * Absent: they are not paused.
+   * Absent if the sweep is not paused.
    *
    * @generated from field: warifu.v1.SweepPause pause = 3;
    */
@@ -174,8 +178,8 @@ export type Sweeps = Message<"warifu.v1.Sweeps"> & {
   shards: SweepShard[];
 
   /**
-   * Names the pause, for expected_version: another one has another. 0: they are not
-   * paused.
+   * Identifies the current pause, for use as expected_version. Each pause has a different
+   * version. 0 if the sweep is not paused.
    *
    * @generated from field: int64 version = 5;
    */
@@ -224,7 +228,7 @@ export const GetSweepResponseSchema: GenMessage<GetSweepResponse> = /*@__PURE__*
  */
 export type PauseSweepRequest = Message<"warifu.v1.PauseSweepRequest"> & {
   /**
-   * expected_version is 0, or that of the pause that is there already.
+   * Set expected_version to 0, or to the version of the current pause.
    *
    * @generated from field: warifu.v1.Change change = 1;
    */
@@ -260,7 +264,7 @@ export const PauseSweepResponseSchema: GenMessage<PauseSweepResponse> = /*@__PUR
  */
 export type ResumeSweepRequest = Message<"warifu.v1.ResumeSweepRequest"> & {
   /**
-   * expected_version is required: look first.
+   * Requires expected_version, which GetSweep returns.
    *
    * @generated from field: warifu.v1.Change change = 1;
    */
@@ -296,7 +300,7 @@ export const ResumeSweepResponseSchema: GenMessage<ResumeSweepResponse> = /*@__P
  */
 export type RunSweepRequest = Message<"warifu.v1.RunSweepRequest"> & {
   /**
-   * The answer comes no later, if more is left: 1 ms-30 s, 4 s when absent.
+   * The time limit for the call: 1 ms to 30 s. Defaults to 4 s.
    *
    * @generated from field: google.protobuf.Duration time_max = 1;
    */
@@ -330,14 +334,14 @@ export type RunSweepResponse = Message<"warifu.v1.RunSweepResponse"> & {
   shards: number;
 
   /**
-   * Shards that another server sweeps.
+   * The number of shards that another server is sweeping.
    *
    * @generated from field: uint32 held = 4;
    */
   held: number;
 
   /**
-   * Nothing more is due in the shards that were swept. Otherwise the time was over.
+   * True if no records are still due in the swept shards. False if time_max elapsed first.
    *
    * @generated from field: bool complete = 5;
    */
@@ -356,7 +360,7 @@ export const RunSweepResponseSchema: GenMessage<RunSweepResponse> = /*@__PURE__*
  */
 export type PreviewSweepRequest = Message<"warifu.v1.PreviewSweepRequest"> & {
   /**
-   * The answer comes no later, if more is left: 1 ms-30 s, 4 s when absent.
+   * The time limit for the call: 1 ms to 30 s. Defaults to 4 s.
    *
    * @generated from field: google.protobuf.Duration time_max = 1;
    */
@@ -390,7 +394,7 @@ export type PreviewSweepResponse = Message<"warifu.v1.PreviewSweepResponse"> & {
   oldestDueAt?: Timestamp | undefined;
 
   /**
-   * Everything was looked at. Otherwise there are at least `due`.
+   * True if every record was scanned. Otherwise `due` is a lower bound.
    *
    * @generated from field: bool complete = 4;
    */
@@ -419,7 +423,7 @@ export type PreviewRetentionRequest = Message<"warifu.v1.PreviewRetentionRequest
   consumer: string;
 
   /**
-   * From the reply before.
+   * The next_page_token of the previous response.
    *
    * @generated from field: string page_token = 3;
    */
@@ -434,13 +438,13 @@ export const PreviewRetentionRequestSchema: GenMessage<PreviewRetentionRequest> 
   messageDesc(file_warifu_v1_retention, 13);
 
 /**
- * RetentionShift counts records whose expiry moves by up to so much.
+ * RetentionShift is a histogram bucket that counts records by how far their expiry moves.
  *
  * @generated from message warifu.v1.RetentionShift
  */
 export type RetentionShift = Message<"warifu.v1.RetentionShift"> & {
   /**
-   * Absent: by more than all others.
+   * The upper bound of the bucket. Absent in the last bucket, which has no bound.
    *
    * @generated from field: google.protobuf.Duration up_to = 1;
    */
@@ -465,8 +469,8 @@ export const RetentionShiftSchema: GenMessage<RetentionShift> = /*@__PURE__*/
   messageDesc(file_warifu_v1_retention, 14);
 
 /**
- * RetentionEffect is what applying a policy does to records. No record is forgotten
- * at once: each is kept for one redelivery window from when it changes.
+ * RetentionEffect describes how applying a policy changes records. No record expires
+ * immediately. Each one is retained for at least one redelivery window after the change.
  *
  * @generated from message warifu.v1.RetentionEffect
  */
@@ -477,7 +481,7 @@ export type RetentionEffect = Message<"warifu.v1.RetentionEffect"> & {
   looked: bigint;
 
   /**
-   * Follow the policy already, or are expired.
+   * The number of records that already match the policy or have expired.
    *
    * @generated from field: int64 unchanged = 2;
    */
@@ -494,7 +498,8 @@ export type RetentionEffect = Message<"warifu.v1.RetentionEffect"> & {
   shorter: bigint;
 
   /**
-   * Change in their window alone, or are in doubt, which never expires.
+   * The number of records that change but keep their expiry. Either only their window
+   * changes, or they are in doubt and never expire.
    *
    * @generated from field: int64 same_expiry = 5;
    */
@@ -518,7 +523,7 @@ export const RetentionEffectSchema: GenMessage<RetentionEffect> = /*@__PURE__*/
  */
 export type PreviewRetentionResponse = Message<"warifu.v1.PreviewRetentionResponse"> & {
   /**
-   * Of this page.
+   * The effect on this page of records.
    *
    * @generated from field: warifu.v1.RetentionEffect effect = 1;
    */
@@ -535,7 +540,7 @@ export type PreviewRetentionResponse = Message<"warifu.v1.PreviewRetentionRespon
   retention?: Duration | undefined;
 
   /**
-   * What ApplyRetention expects.
+   * The value to pass as expected_version to ApplyRetention.
    *
    * @generated from field: int64 version = 4;
    */
@@ -569,8 +574,8 @@ export type ApplyRetentionRequest = Message<"warifu.v1.ApplyRetentionRequest"> &
   consumer: string;
 
   /**
-   * expected_version is required: the consumer's, which a preview names. dry_run
-   * previews the first page.
+   * Requires expected_version: the consumer's version, which PreviewRetention returns.
+   * With dry_run, the call previews the first page.
    *
    * @generated from field: warifu.v1.Change change = 3;
    */
@@ -599,7 +604,7 @@ export type ApplyRetentionResponse = Message<"warifu.v1.ApplyRetentionResponse">
   consequence?: Consequence | undefined;
 
   /**
-   * Of a dry run: of the first page.
+   * In a dry run, the effect on the first page of records.
    *
    * @generated from field: warifu.v1.RetentionEffect effect = 3;
    */
@@ -614,7 +619,7 @@ export const ApplyRetentionResponseSchema: GenMessage<ApplyRetentionResponse> = 
   messageDesc(file_warifu_v1_retention, 18);
 
 /**
- * RetentionJob is how far a job is that has records follow their policy.
+ * RetentionJob is the progress of a job that applies a retention policy to existing records.
  *
  * @generated from message warifu.v1.RetentionJob
  */
@@ -635,7 +640,7 @@ export type RetentionJob = Message<"warifu.v1.RetentionJob"> & {
   state: JobState;
 
   /**
-   * Nobody works at it until it is resumed.
+   * True if the job is paused. It makes no progress until it is resumed.
    *
    * @generated from field: bool paused = 4;
    */
@@ -652,13 +657,15 @@ export type RetentionJob = Message<"warifu.v1.RetentionJob"> & {
   retention?: Duration | undefined;
 
   /**
-   * Records that were looked at, and those of them that were changed.
+   * The number of records scanned.
    *
    * @generated from field: int64 looked = 7;
    */
   looked: bigint;
 
   /**
+   * The number of records changed.
+   *
    * @generated from field: int64 changed = 8;
    */
   changed: bigint;
@@ -750,8 +757,8 @@ export type UpdateRetentionJobRequest = Message<"warifu.v1.UpdateRetentionJobReq
   action: RetentionJobAction;
 
   /**
-   * A job that works has a new version every few seconds: expected_version 0 takes
-   * the newest job as it is.
+   * A running job's version changes every few seconds. Set expected_version to 0 to update
+   * the most recent job regardless of its version.
    *
    * @generated from field: warifu.v1.Change change = 4;
    */
@@ -792,7 +799,7 @@ export enum SweepState {
   UNSPECIFIED = 0,
 
   /**
-   * Nobody sweeps it: it is at its end, or waits for its turn.
+   * No server is sweeping the shard. It is finished or waiting for its next run.
    *
    * @generated from enum value: SWEEP_STATE_IDLE = 1;
    */
@@ -809,14 +816,14 @@ export enum SweepState {
   PAUSED = 3,
 
   /**
-   * The store's clock jumped: nothing is deleted by it.
+   * The store's clock jumped, so the sweep deletes nothing.
    *
    * @generated from enum value: SWEEP_STATE_CLOCK_SUSPECT = 4;
    */
   CLOCK_SUSPECT = 4,
 
   /**
-   * The last turn ended with an error.
+   * The last run failed.
    *
    * @generated from enum value: SWEEP_STATE_FAILING = 5;
    */
@@ -861,14 +868,15 @@ export const RetentionJobActionSchema: GenEnum<RetentionJobAction> = /*@__PURE__
   enumDesc(file_warifu_v1_retention, 1);
 
 /**
- * RetentionAdminService is for those who run an installation. Scope:
- * admin:platform. Sweeps only reclaim space: no answer to a claim depends on them.
+ * RetentionAdminService controls the sweep, the background job that deletes expired
+ * records. Sweeps only reclaim space and never affect a claim's decision. Scope:
+ * admin:platform.
  *
  * @generated from service warifu.v1.RetentionAdminService
  */
 export const RetentionAdminService: GenService<{
   /**
-   * GetSweep says how far all servers' sweeps are.
+   * GetSweep returns the progress of the sweep across all servers.
    *
    * @generated from rpc warifu.v1.RetentionAdminService.GetSweep
    */
@@ -878,8 +886,8 @@ export const RetentionAdminService: GenService<{
     output: typeof GetSweepResponseSchema;
   },
   /**
-   * PauseSweep stops the sweeps of all servers, within seconds, over restarts, and
-   * until ResumeSweep. Where they are paused already nothing changes.
+   * PauseSweep pauses the sweep on all servers within seconds. The pause survives restarts
+   * and lasts until ResumeSweep. If the sweep is already paused, nothing changes.
    *
    * @generated from rpc warifu.v1.RetentionAdminService.PauseSweep
    */
@@ -889,7 +897,7 @@ export const RetentionAdminService: GenService<{
     output: typeof PauseSweepResponseSchema;
   },
   /**
-   * ResumeSweep lets them go on.
+   * ResumeSweep resumes a paused sweep.
    *
    * @generated from rpc warifu.v1.RetentionAdminService.ResumeSweep
    */
@@ -899,8 +907,8 @@ export const RetentionAdminService: GenService<{
     output: typeof ResumeSweepResponseSchema;
   },
   /**
-   * RunSweep sweeps everything now, and answers when that is done or after a
-   * bounded time. A pass that goes on already is joined.
+   * RunSweep sweeps all shards now. It returns when the sweep finishes or time_max
+   * elapses. If a sweep is already running, the call joins it.
    *
    * @generated from rpc warifu.v1.RetentionAdminService.RunSweep
    */
@@ -910,7 +918,7 @@ export const RetentionAdminService: GenService<{
     output: typeof RunSweepResponseSchema;
   },
   /**
-   * PreviewSweep counts what a sweep would delete now.
+   * PreviewSweep counts the records that a sweep would delete now.
    *
    * @generated from rpc warifu.v1.RetentionAdminService.PreviewSweep
    */
@@ -923,19 +931,19 @@ export const RetentionAdminService: GenService<{
   serviceDesc(file_warifu_v1_retention, 0);
 
 /**
- * RetentionService is for the owners of a tenant. Scope: admin:tenant.
+ * RetentionService applies a changed retention policy to existing records. Scope:
+ * admin:tenant.
  *
- * A policy holds for records that are made under it. Existing ones keep what they
- * were made with, until ApplyRetention has them follow the redelivery window and the
- * retention in force. Everything else of a policy was promised to the attempt that
- * holds the record, and stays.
+ * A record keeps the policy under which it was created. ApplyRetention updates existing
+ * records to the current redelivery window and retention. Their other policy settings
+ * never change, because the attempt that holds a record relies on them.
  *
  * @generated from service warifu.v1.RetentionService
  */
 export const RetentionService: GenService<{
   /**
-   * PreviewRetention counts, one page of records at a time, what ApplyRetention
-   * would change. Sum the pages.
+   * PreviewRetention counts the records that ApplyRetention would change. Each call
+   * covers one page of records, so add up the pages for the total.
    *
    * @generated from rpc warifu.v1.RetentionService.PreviewRetention
    */
@@ -945,8 +953,8 @@ export const RetentionService: GenService<{
     output: typeof PreviewRetentionResponseSchema;
   },
   /**
-   * ApplyRetention starts the job that has a consumer's records follow its policy,
-   * one at a time for each consumer.
+   * ApplyRetention starts a job that applies a consumer's current retention to its
+   * records. A consumer can have only one such job at a time.
    *
    * @generated from rpc warifu.v1.RetentionService.ApplyRetention
    */
@@ -956,7 +964,7 @@ export const RetentionService: GenService<{
     output: typeof ApplyRetentionResponseSchema;
   },
   /**
-   * GetRetentionJob returns a consumer's newest job.
+   * GetRetentionJob returns a consumer's most recent retention job.
    *
    * @generated from rpc warifu.v1.RetentionService.GetRetentionJob
    */
@@ -966,8 +974,8 @@ export const RetentionService: GenService<{
     output: typeof GetRetentionJobResponseSchema;
   },
   /**
-   * UpdateRetentionJob pauses, resumes or cancels a job. What it has changed stays
-   * changed.
+   * UpdateRetentionJob pauses, resumes or cancels a retention job. Records that the job
+   * has already changed are not reverted.
    *
    * @generated from rpc warifu.v1.RetentionService.UpdateRetentionJob
    */
