@@ -24,7 +24,7 @@ func Read(r io.Reader, limit int64) ([]byte, error) {
 
 // ReadFile is Read for a file. Its errors name the file.
 func ReadFile(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path) //nolint:gosec // the user names the file
+	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}

@@ -55,8 +55,8 @@ func Duration(text string) (time.Duration, error) {
 func scale(number string, unit time.Duration) (time.Duration, bool) {
 	base := min(unit, time.Hour)
 	d, err := time.ParseDuration(number + strings.TrimLeft(FormatDuration(base), "1"))
-	factor := unit / base
-	return d * factor, err == nil && d <= math.MaxInt64/factor
+	factor := int64(unit / base)
+	return d * time.Duration(factor), err == nil && int64(d) <= math.MaxInt64/factor
 }
 
 // FormatDuration formats d in a short form that Duration reads back.

@@ -114,6 +114,6 @@ func TestWords(t *testing.T) {
 	check(t, Bool, map[string]bool{"true": true, "Yes": true, "ON": true, "1": true, "FALSE": false, "no": false, "off": false},
 		map[error][]string{ErrSyntax: {"", "maybe", "2"}})
 	check(t, func(text string) (string, error) { return Choice(text, "FAIL_CLOSED", "FAIL_OPEN") },
-		map[string]string{"FAIL_OPEN": "FAIL_OPEN", "fail-open": "FAIL_OPEN", "Fail closed ": "FAIL_CLOSED"},
+		map[string]string{"FAIL_OPEN": "FAIL_OPEN", "fail-open": "FAIL_OPEN", "Fail closed": "FAIL_CLOSED"},
 		map[error][]string{ErrSyntax: {"", "OPEN", "failopen"}})
 }

@@ -116,7 +116,9 @@ func differences(a, b *Report) []string {
 		}
 	}
 	say("scenario", a.Scenario.Name, b.Scenario.Name)
-	if a.Scenario.Name == b.Scenario.Name && !reflect.DeepEqual(a.Scenario, b.Scenario) {
+	described := b.Scenario
+	described.Description = a.Scenario.Description // it does not affect the load
+	if a.Scenario.Name == b.Scenario.Name && !reflect.DeepEqual(a.Scenario, described) {
 		all = append(all, "the scenarios have the same name but different contents")
 	}
 	say("server version", a.Server.Version, b.Server.Version)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/warifu/warifu/api/input"
 )
 
 // bytesMax bounds a report that is read: a second of a run takes some 600 bytes, so
@@ -42,6 +44,7 @@ func read(from io.Reader, most int64) (*Report, error) {
 	if int64(len(text)) > most {
 		return nil, fmt.Errorf("read the report: the file is larger than %d bytes: %w", most, ErrNoReport)
 	}
+	text = input.Text(text)
 	var of struct {
 		Version *int `json:"version"`
 	}

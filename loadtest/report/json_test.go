@@ -22,6 +22,20 @@ func written(t *testing.T, r *report.Report) string {
 	return b.String()
 }
 
+func TestReportSavedByAnEditor(t *testing.T) {
+	t.Parallel()
+	first := reporttest.Sample()
+	edited := reporttest.Sample()
+	edited.Scenario.Description += " Reworded."
+	again, err := report.Read(strings.NewReader("\ufeff" + written(t, edited)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := report.Compare(first, again, report.ToleranceDefault); len(c.Differences) > 0 {
+		t.Errorf("differences: %q", c.Differences)
+	}
+}
+
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	first := reporttest.Sample()

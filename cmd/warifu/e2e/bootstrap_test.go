@@ -78,7 +78,7 @@ func TestBootstrapOnDatabase(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close() //nolint:errcheck // it was only read
-	clitest.WantBootstrapped(t, store.Registry(), 1, made, "the first key of the platform")
+	clitest.WantBootstrapped(t, store.Registry(), 1, made, "first platform admin key")
 }
 
 func TestBootstrapRefuses(t *testing.T) {

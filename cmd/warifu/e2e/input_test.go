@@ -53,6 +53,7 @@ func TestInvalidFilesNameTheCause(t *testing.T) {
 		}
 	}
 	f.warifu("tenants", "create", "shop", "--retained-keys-max", "500.000").Want(t, exit.Usage, "", "ambiguous")
+	f.warifu("keys", "new", "--env", "Live").Want(t, exit.Usage, "", "--env")
 	f.setenv("WARIFU_QUOTA_KEYS=500.000")
 	f.warifu("config", "print", "--effective").Want(t, exit.Usage, "", "WARIFU_QUOTA_KEYS")
 }
@@ -118,10 +119,15 @@ func TestValuesAsTyped(t *testing.T) {
 		canonical := strings.NewReplacer(`"`, "", "1.5GiB", "1610612736", "hold", "HOLD", "1w", "168h", "02 00", "02T00").Replace(typed)
 		plan := func(text string) string {
 			got := f.warifu("apply", "--api-key-file", f.path(operatorKeyFile), "--dry-run", "-o", "json", "-f", f.write("apply.yaml", text))
-			got.Want(t, exit.OK, "1610612736", "")
+			got.Want(t, exit.OK, "", "")
 			return got.Stdout
 		}
+		f.warifu("apply", "--api-key-file", f.path(operatorKeyFile), "--reason", "test", "--keys", f.path("keys"), "-f", f.write("apply.yaml", canonical)).
+			Want(t, exit.OK, "", "")
 		want := plan(canonical)
+		if plan(strings.Replace(typed, "1.5GiB", "1.5GB", 1)) == want {
+			t.Fatalf("the plan does not show a changed quota: %s", want)
+		}
 		for name, text := range savedAs(t, typed) {
 			if got := plan(text); got != want {
 				t.Errorf("%s: got %s, want %s", name, got, want)

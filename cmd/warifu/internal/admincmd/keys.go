@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
@@ -47,6 +48,9 @@ configuration file.`,
 		RunE: func(*cobra.Command, []string) error {
 			if err := out.Validate(); err != nil {
 				return err
+			}
+			if !tenant.ValidEnv(env) {
+				return exit.Usagef("--env %q must be 1-16 characters of [a-z0-9]", env)
 			}
 			text, key := tenant.NewKey(env)
 			made := newKey{Key: text, ID: key.ID, SecretSHA256: hex.EncodeToString(key.SecretSHA256[:])}

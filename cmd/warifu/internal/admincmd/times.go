@@ -25,7 +25,7 @@ func timeOrFromNow(now time.Time, flag, text string) (*timestamppb.Timestamp, er
 	return parseTimeFlag(now, 1, flag, text)
 }
 
-func parseTimeFlag(now time.Time, sign time.Duration, flag, text string) (*timestamppb.Timestamp, error) {
+func parseTimeFlag(now time.Time, sign int, flag, text string) (*timestamppb.Timestamp, error) {
 	if text == "" {
 		return nil, nil //nolint:nilnil // the flag is not set
 	}
@@ -36,5 +36,5 @@ func parseTimeFlag(now time.Time, sign time.Duration, flag, text string) (*times
 	if err != nil || d < 0 {
 		return nil, exit.Usagef("%s %q is not a date such as 2027-01-31, a time such as 2027-01-31T12:00:00Z or a duration such as 7d", flag, text)
 	}
-	return timestamppb.New(now.Add(sign * d)), nil
+	return timestamppb.New(now.Add(time.Duration(sign) * d)), nil
 }

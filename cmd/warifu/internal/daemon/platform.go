@@ -142,7 +142,7 @@ func (d *daemon) openJournal(p *platform) (err error) {
 		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")
 		return nil
 	}
-	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: int64(d.config.JournalSize), Clock: d.sys.Now, Logger: d.log})
+	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: d.config.JournalSize, Clock: d.sys.Now, Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("open the journal of unprotected runs in %s: %w", dir, err)
 	}

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -79,7 +79,7 @@ func (f *compareFlags) run(sys *system.System, fileA, fileB string) error {
 // percent reads 20% or 0.2.
 func percent(flag, text string) (float64, error) {
 	number, whole := strings.CutSuffix(text, "%")
-	v, err := strconv.ParseFloat(number, 64)
+	v, err := input.Float(number)
 	if whole {
 		v /= 100
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -97,7 +98,7 @@ func askStart(sys *system.System) (time.Time, error) {
 }
 
 func parseStart(text string) (time.Time, error) {
-	at, err := time.Parse(time.RFC3339, text) // fractions of a second too
+	at, err := input.Time(text)
 	if err != nil {
 		return at, fmt.Errorf("--start-at %q: must be a timestamp such as 2027-01-31T12:00:00Z", text)
 	}

@@ -63,7 +63,7 @@ database can keep running, and accept the key within 5 s.`,
 	config.BindStoreFlags(cmd)
 	config.BindSettings(cmd, "data")
 	b.out.Bind(cmd)
-	cmd.Flags().StringVar(&b.reason, "reason", "the first key of the platform", reasonHelp)
+	cmd.Flags().StringVar(&b.reason, "reason", "first platform admin key", reasonHelp)
 	cmd.Flags().StringSliceVar(&b.more, "scope", nil, "scopes to add to admin:platform and admin:tenant: read, resolve")
 	cmd.Flags().StringVar(&b.env, "env", "live", "environment label in the key's text, 1-16 characters of [a-z0-9]")
 	cmd.Flags().BoolVar(&b.force, "force", false, "create a key even if an active platform admin key exists")

@@ -65,7 +65,7 @@ func (w *journalWork) open(c *config.Config) (*journal.Journal, error) {
 	if _, err := os.Stat(dir); err != nil {
 		return nil, exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
 	}
-	j, err := journal.New(journal.Config{Dir: dir, BytesMax: int64(c.JournalSize), Clock: w.sys.Now})
+	j, err := journal.New(journal.Config{Dir: dir, BytesMax: c.JournalSize, Clock: w.sys.Now})
 	if errors.Is(err, journal.ErrLocked) {
 		return nil, exit.With(exit.Precondition, err)
 	}

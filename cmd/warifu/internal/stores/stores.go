@@ -77,7 +77,7 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 	if cfg.Filter == config.FilterOff {
 		return out, nil
 	}
-	filter, err := bloom.New(bloom.Config{Store: store, FalsePositives: sqlFalsePositives, MemoryMaxBytes: int64(cfg.FilterMemory), Logger: log})
+	filter, err := bloom.New(bloom.Config{Store: store, FalsePositives: sqlFalsePositives, MemoryMaxBytes: cfg.FilterMemory, Logger: log})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create the Bloom filter: %w", err), store.Close())
 	}
