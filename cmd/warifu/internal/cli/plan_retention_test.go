@@ -84,6 +84,6 @@ func TestPlanRetentionWords(t *testing.T) {
 	plans.fail = refusal(warifuv1.Reason_REASON_NOT_FOUND)
 	f.do("plan", "retention", "orders").Want(t, exit.NotFound, "", "refused")
 	f.do("plan", "retention").Want(t, exit.Usage, "", "accepts 1 arg")
-	f.do("plan", "retention", "orders", "--upstream-window", "soon").Want(t, exit.Usage, "", "7d or 1d12h")
-	f.do("plan", "retention", "orders", "-o", "xml").Want(t, exit.Usage, "", "table, json, yaml")
+	f.do("plan", "retention", "orders", "--upstream-window", "soon").Want(t, exit.Usage, "", "not a duration")
+	f.do("plan", "retention", "orders", "-o", "xml").Want(t, exit.Usage, "", "--output")
 }

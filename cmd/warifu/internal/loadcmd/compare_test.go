@@ -77,7 +77,7 @@ func TestLoadtestCompare(t *testing.T) {
 		{"of a later version", []string{later, a}, 2, []string{"later.json", "version 99, not 1"}},
 		{"no share", []string{a, a, "--fail-above", "lots"}, 2, []string{"--fail-above", "20% or 0.2"}},
 		{"no number", []string{a, a, "--tolerance", "NaN"}, 2, []string{"--tolerance"}},
-		{"another output", []string{a, a, "-o", "html"}, 2, []string{"table, json, yaml"}},
+		{"another output", []string{a, a, "-o", "html"}, 2, []string{"--output"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -230,7 +230,7 @@ func TestTLSStart(t *testing.T) {
 		},
 		"too early":      func(r *tlsRig) string { r.advance(-2 * time.Hour); return "not valid before" },
 		"no CA file":     func(r *tlsRig) string { r.files.ClientCA = r.files.Key + ".gone"; return r.files.ClientCA },
-		"key in CA file": func(r *tlsRig) string { r.files.ClientCA = r.files.Key; return "no certificate" },
+		"key in CA file": func(r *tlsRig) string { r.files.ClientCA = r.files.Key; return "no PEM certificate" },
 	} {
 		r := newTLSRig(t, nil)
 		want := edit(r)
@@ -242,7 +242,7 @@ func TestTLSStart(t *testing.T) {
 
 func second(_, b []byte) []byte { return b }
 
-// TestTLSExpiry: a certificate that ends soon is warned about once, and one
+// TestTLSExpiry: a certificate that expires soon is warned about once, and one
 // that ended while it was in force is not taken away: nothing else is there.
 func TestTLSExpiry(t *testing.T) {
 	t.Parallel()
@@ -255,7 +255,7 @@ func TestTLSExpiry(t *testing.T) {
 	}{{0, 0}, {24*time.Hour - tlsPoll, 0}, {tlsPoll, 1}, {24 * time.Hour, 1}} {
 		r.advance(step.advance)
 		r.wantName(r.client(nil), "short")
-		if n := r.lines("ends soon"); n != step.lines {
+		if n := r.lines("expires soon"); n != step.lines {
 			t.Errorf("after %v: %d lines, want %d", step.advance, n, step.lines)
 		}
 	}
@@ -331,7 +331,7 @@ func TestTLSClient(t *testing.T) {
 	r.write(old.Key, key)
 	for want, files := range map[string]Client{
 		"both":           {Cert: r.files.Cert},
-		"no certificate": {CA: r.files.Key},
+		"no PEM certificate": {CA: r.files.Key},
 		"no such file":   {CA: r.files.Cert + ".gone"},
 		"expired":        {Cert: old.Cert, Key: old.Key},
 	} {
