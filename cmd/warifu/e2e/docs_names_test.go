@@ -70,10 +70,10 @@ func knownName(scopes map[string]*types.Scope, code string) (known, checked bool
 	for _, scope := range scopes {
 		if of, isType := scope.Lookup(cmp.Or(variables[m[1]], m[1])).(*types.TypeName); isType { // idemhttp.Grant is a function
 			member, _, _ := types.LookupFieldOrMethod(types.NewPointer(of.Type()), true, of.Pkg(), m[2])
-			return member != nil, true
+			known, checked = known || member != nil, true // several packages have a type Event
 		}
 	}
-	return false, false
+	return known, checked
 }
 
 // inlineCode is what a document has between single backticks.
