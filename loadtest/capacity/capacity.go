@@ -7,12 +7,16 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
+// Legend keeps its released value, because a constant's value is part of the API.
+// Plans print [capacity.Legend].
+const Legend = "Bases: measured – in the load test, at such a rate; given – by whoever asked; published – by the makers of what it is about; " +
+	"rule – a rule of thumb or a default; extrapolated – beyond what was measured, or on another store."
+
 // Constants of retention/capacity.
 const (
 	Extrapolated        = capacity.Extrapolated
 	GatherFactor        = capacity.GatherFactor
 	Given               = capacity.Given
-	Legend              = capacity.Legend
 	Measured            = capacity.Measured
 	MeasurementBytesMax = capacity.MeasurementBytesMax
 	PeakFactorDefault   = capacity.PeakFactorDefault

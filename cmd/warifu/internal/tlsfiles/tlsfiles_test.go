@@ -330,10 +330,10 @@ func TestTLSClient(t *testing.T) {
 	r.write(old.Cert, cert)
 	r.write(old.Key, key)
 	for want, files := range map[string]Client{
-		"both":           {Cert: r.files.Cert},
+		"both":               {Cert: r.files.Cert},
 		"no PEM certificate": {CA: r.files.Key},
-		"no such file":   {CA: r.files.Cert + ".gone"},
-		"expired":        {Cert: old.Cert, Key: old.Key},
+		"no such file":       {CA: r.files.Cert + ".gone"},
+		"expired":            {Cert: old.Cert, Key: old.Key},
 	} {
 		if _, err := ClientConfig(files, r.now); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
