@@ -22,8 +22,8 @@ const (
 
 // Decode stores node in the value that out points to, using its yaml tags. It parses
 // scalars with this package's parsers, whether or not they are quoted. A number with
-// the tag `unit:"bytes"` is a size. Unknown and repeated keys are errors. Fields that
-// node does not mention keep their values.
+// the tag `unit:"bytes"` is a size. Field names ignore letter case. Unknown and repeated
+// keys are errors. Fields that node does not mention keep their values.
 func Decode(node *yaml.Node, out any) error {
 	var n normalizer
 	canonical := n.value(node, target{Type: reflect.TypeOf(out)})
@@ -114,6 +114,9 @@ func (n *normalizer) mapping(node *yaml.Node, t target) *yaml.Node {
 	lines := map[string]int{}
 	for i := 0; i < len(node.Content); i += 2 {
 		key, value := node.Content[i], node.Content[i+1]
+		if lower := strings.ToLower(key.Value); t.Kind() == reflect.Struct && lower != key.Value {
+			key = &yaml.Node{Kind: key.Kind, Value: lower, Line: key.Line}
+		}
 		into, known := t.member(key.Value)
 		first, repeated := lines[key.Value]
 		lines[key.Value] = key.Line

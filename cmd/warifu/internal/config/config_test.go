@@ -92,6 +92,20 @@ func TestEveryLayerParsesAlike(t *testing.T) {
 	}
 }
 
+// The first release matched the keys of tenants in any letter case.
+func TestKeysIgnoreCase(t *testing.T) {
+	t.Parallel()
+	c, err := load(t, "Log_Level: error\nTenants: [{ID: 7, Name: Shop}]\n", nil, nil)
+	if err != nil || c.LogLevel != "error" || len(c.Tenants) != 1 || c.Tenants[0].ID != 7 || c.Tenants[0].Name != "Shop" {
+		t.Errorf("got %+v, %v", c, err)
+	}
+	for _, repeated := range []string{"data: a\nData: b\n", "tenants: [{id: 1, ID: 2}]\n"} {
+		if _, err := load(t, repeated, nil, nil); exit.CodeOf(err) != exit.Usage {
+			t.Errorf("%q: got %v", repeated, err)
+		}
+	}
+}
+
 func TestConfigFaults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -103,14 +104,16 @@ func readFile(path string) (layer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	for key, node := range nodes {
-		values[key] = value{node: &node, line: node.Line, source: path}
+	lines := map[string]int{} // keys that come from a merge have none
+	for pair := range slices.Chunk(root.Content, 2) {
+		lines[pair[0].Value] = pair[0].Line
 	}
-	for key := range slices.Chunk(root.Content, 2) {
-		if v, ok := values[key[0].Value]; ok {
-			v.line = key[0].Line
-			values[key[0].Value] = v
+	for written, node := range nodes {
+		key := strings.ToLower(written)
+		if _, repeated := values[key]; repeated {
+			return nil, fmt.Errorf("%s: the key %q is set twice, in different letter case", path, key)
 		}
+		values[key] = value{node: &node, line: cmp.Or(lines[written], node.Line), source: path}
 	}
 	return values, nil
 }
