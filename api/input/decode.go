@@ -172,8 +172,11 @@ func IsSize(tag reflect.StructTag) bool { return tag.Get("unit") == "bytes" }
 // strconv and the YAML library read. If size is true, a number may have a unit.
 func Canonical(text string, t reflect.Type, size bool) (string, error) {
 	zero := reflect.Zero(t)
-	// Averages, which are floats, may be a fraction of a byte.
-	if _, err := Float(text); size && (err != nil || !zero.CanFloat()) {
+	if size && zero.CanFloat() {
+		_, err := Float(text)
+		size = err != nil // an average without a unit may be a fraction of a byte
+	}
+	if size {
 		n, err := Size(text)
 		if err != nil {
 			return "", err

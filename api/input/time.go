@@ -54,7 +54,8 @@ func Duration(text string) (time.Duration, error) {
 // scale multiplies without floating point, so that 0.1d is exactly 2h24m.
 func scale(number string, unit time.Duration) (time.Duration, bool) {
 	base := min(unit, time.Hour)
-	d, err := time.ParseDuration(number + strings.TrimLeft(FormatDuration(base), "1"))
+	symbol := strings.TrimPrefix(FormatDuration(base), "1") // "1h" gives "h"
+	d, err := time.ParseDuration(number + symbol)
 	factor := int64(unit / base)
 	return d * time.Duration(factor), err == nil && int64(d) <= math.MaxInt64/factor
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"testing"
 	"time"
 
@@ -107,6 +108,15 @@ func TestSize(t *testing.T) {
 			t.Errorf("%v bytes are written %q, want %q", bytes, got, want)
 		}
 	}
+}
+
+func TestCanonicalSizes(t *testing.T) {
+	t.Parallel()
+	as := func(of reflect.Type) func(string) (string, error) {
+		return func(text string) (string, error) { return Canonical(text, of, true) }
+	}
+	check(t, as(reflect.TypeFor[float64]()), map[string]string{"36.5": "36.5", "1.5KiB": "1536"}, map[error][]string{ErrSyntax: {"big"}})
+	check(t, as(reflect.TypeFor[int64]()), map[string]string{"1.5KiB": "1536"}, map[error][]string{ErrFraction: {"36.5"}})
 }
 
 func TestWords(t *testing.T) {

@@ -147,7 +147,6 @@ func DevDefault(s Setting) string { return s.Dev }
 
 // BindFlags adds --config and a flag for every setting, grouped in the help.
 func BindFlags(cmd *cobra.Command, defaultOf func(Setting) string) {
-	cmd.Flags().SortFlags = false
 	bindConfigFlag(cmd)
 	for _, g := range Groups {
 		for _, s := range g.Settings {
