@@ -134,12 +134,11 @@ func (s *Store) apply(b *builder) *commit {
 	return c
 }
 
-// unlockAndCommit applies the writes of a call of so many items, releases
-// Store.mu, and returns the commit that the call's answer has to wait for.
-func (s *Store) unlockAndCommit(ctx context.Context, b *builder, items int) *commit {
+// unlockAndCommit applies the writes of a call, releases Store.mu, and returns
+// the commit that the call's answer has to wait for.
+func (s *Store) unlockAndCommit(ctx context.Context, b *builder) *commit {
 	c := s.publish(b)
-	lone := items == 1 && (s.cfg.hooks.inline || storage.InlineAllowed(ctx))
-	inline := c != nil && s.syncer.enqueue(c, lone)
+	inline := c != nil && s.syncer.enqueue(c, s.cfg.hooks.inline || storage.InlineAllowed(ctx))
 	c = s.latest(c)
 	s.mu.Unlock()
 	if inline {

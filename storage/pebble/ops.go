@@ -95,7 +95,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	found := make([]storage.Found, len(reqs))
 	var c *commit
 	if err = s.lockAndLoad(ctx, ks, true); err == nil {
-		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found), len(reqs))
+		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found))
 	}
 	for i := range found { // after a failure too, so that these keys count as seen
 		if _, err := s.decodeLoaded(ks, i, reqs[i].Key, &found[i].Record); err != nil {
@@ -257,5 +257,5 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 			f.Record, f.Applied = next, true
 		}
 	}
-	return s.unlockAndCommit(ctx, b, len(found)), nil
+	return s.unlockAndCommit(ctx, b), nil
 }

@@ -39,6 +39,9 @@ const (
 	// zeroChunk is how much of a new segment is filled and synced at once, so
 	// that commits do not wait behind all of it.
 	zeroChunk = 4 << 20
+	// zeroWrite keeps the page cache's folios small. Linux sizes them by the write that
+	// creates them, and each later sync walks all blocks of a dirty one.
+	zeroWrite = 64 << 10
 	// segmentGrowth is how much larger than the one before a segment is made,
 	// up to the configured size, where at least one byte in segmentUseful is an
 	// operation, or where half of the segment filled within segmentBrief: a small
@@ -260,10 +263,11 @@ func (w *wal) create(number uint64, size int64) (segment, error) {
 	if err != nil {
 		return segment{}, err
 	}
-	zeros := make([]byte, min(size, zeroChunk))
-	for left := size; left > 0 && err == nil; left -= int64(len(zeros)) {
-		zeros = zeros[:min(int64(len(zeros)), left)]
-		if _, err = f.Write(zeros); err == nil {
+	zeros := make([]byte, zeroWrite)
+	for off := int64(0); off < size && err == nil; {
+		n := min(zeroWrite, size-off)
+		_, err = f.Write(zeros[:n])
+		if off += n; err == nil && (off%zeroChunk == 0 || off == size) {
 			err = f.Sync()
 		}
 	}
