@@ -138,6 +138,10 @@ func (b *batcher[I, R]) once(ctx context.Context, c *call[I, R]) *Error {
 	if !b.enqueue(c) {
 		return &Error{Op: b.op, kind: ErrOverloaded, NotApplied: true, Message: "the client's queue is full"}
 	}
+	if ctx.Done() == nil { // a receive is cheaper than a select
+		<-c.done
+		return c.err
+	}
 	select {
 	case <-c.done:
 		return c.err

@@ -1,7 +1,6 @@
 package warifu
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"maps"
@@ -91,7 +90,8 @@ func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim
 		return Claim{}, closed(opClaim)
 	}
 	defer c.open.exit()
-	answer, err := c.claim(ctx, &e, settings(opts), nil)
+	var answer Claim
+	err := c.claim(ctx, &e, settings(opts), nil, &answer)
 	return answer, err.std()
 }
 
@@ -110,9 +110,10 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	}
 	defer c.open.exit()
 	s := settings(opts)
-	answer, err := c.claim(ctx, &e, s, done.message(false))
+	var answer Claim
+	err := c.claim(ctx, &e, s, done.message(false), &answer)
 	if tooLarge(err, &done) {
-		answer, err = c.claim(ctx, &e, s, done.message(true))
+		err = c.claim(ctx, &e, s, done.message(true), &answer)
 	}
 	return answer, err.std()
 }
@@ -186,34 +187,37 @@ func setDuration(to *durationpb.Duration, d time.Duration) *durationpb.Duration 
 	return to
 }
 
-func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+// claim fills answer, which stays empty after an error. Returning a Claim through every
+// layer would copy it onto stacks that have left the CPU's cache during the request.
+func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
 	if err := checkClaim(e, &s, record); err != nil {
-		return Claim{}, err
+		return err
 	}
 	ctx, span := c.begin(ctx, opClaim, e.Consumer)
-	answer, err := c.pending.claim(ctx, e, s, record)
-	span.claimed(&answer, err)
-	return answer, err
+	err := c.pending.claim(ctx, e, s, record, answer)
+	span.claimed(answer, err)
+	return err
 }
 
 // ask makes the claim, with others or alone.
-func (c *Client) ask(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+func (c *Client) ask(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) (err *Error) {
 	if s.wait != 0 {
-		return c.claimAlone(ctx, e, s, record)
+		*answer, err = c.claimAlone(ctx, e, s, record)
+		return err
 	}
 	call := c.claims.get()
 	call.item.fill(e, &s, record)
 	call.bytes = sizeOfClaim(e, &s, record)
 	if err := c.claims.do(ctx, call); err != nil {
-		return Claim{}, err // the call is left behind: a sender may hold it
+		return err // the call is left behind: a sender may hold it
 	}
-	answer, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	*answer, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	call.item.forget()
 	c.claims.put(call)
 	if err == nil && answer.Stored.Omitted == BatchBudget {
-		return c.fetch(ctx, e, s, record, answer), nil
+		*answer = c.fetch(ctx, e, s, record, *answer)
 	}
-	return answer, err
+	return err
 }
 
 // Limits that are checked before sending, because one message that cannot be
@@ -282,5 +286,5 @@ func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 		m.ResultSha256, m.ResultOmitted = sum[:], warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
 		return
 	}
-	m.Result = bytes.Clone(c.Body)
+	m.Result = append(m.Result[:0], c.Body...)
 }

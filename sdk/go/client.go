@@ -63,6 +63,7 @@ type Client struct {
 	reconciler  *reconciler
 
 	deadlines deadlines
+	keepers   sync.Pool // of *keeper whose timer never fired
 	budget    *budget
 	hedging   time.Duration
 	open      *gate

@@ -141,13 +141,13 @@ func (r rejections) over(handler Handler) Handler {
 }
 
 func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSettings) (Result, error) {
-	answer, err := c.claim(ctx, e, s, nil)
-	if err != nil {
+	var answer Claim
+	if err := c.claim(ctx, e, s, nil, &answer); err != nil {
 		return Result{}, settled(err, false)
 	}
 	switch answer.Decision {
 	case Granted:
-		return c.run(ctx, answer.Grant, s.lease, handler)
+		return c.run(ctx, &answer.Grant, s.lease, handler)
 	case Duplicate:
 		return Result{Stored: answer.Stored, Replayed: true, Accepted: answer.Accepted, ExpiresAt: answer.ExpiresAt}, answer.Err()
 	case Unprotected:
@@ -158,24 +158,24 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 }
 
 // run has the handler act under the grant and settles what it returns.
-func (c *Client) run(ctx context.Context, g Grant, lease time.Duration, handler Handler) (Result, error) {
+func (c *Client) run(ctx context.Context, g *Grant, lease time.Duration, handler Handler) (Result, error) {
 	k := c.keep(ctx, g, lease)
-	defer k.stop() // also when the handler panics: then the lease is left
+	defer k.free() // also when the handler panics: then the lease is left
 	if cause := context.Cause(k.ctx); cause != nil {
 		// The answer came too late to begin, so nothing has happened.
 		k.stop()
-		return Result{}, settled(errors.Join(cause, c.giveBack(ctx, &g)), false)
+		return Result{}, settled(errors.Join(cause, c.giveBack(ctx, g)), false)
 	}
-	done, err := handler(k.ctx, g)
+	done, err := handler(k.ctx, *g)
 	until := k.stop() // no extension may overtake what follows
 	if rejected, ok := verdict[*rejection](err); ok {
 		done, err = rejected.refused.completion(), nil
 	}
 	if err == nil {
-		return c.finish(ctx, &g, &done, until)
+		return c.finish(ctx, g, &done, until)
 	}
 	if _, ok := verdict[*retryableError](err); ok {
-		return Result{}, settled(errors.Join(err, c.giveBack(ctx, &g)), true)
+		return Result{}, settled(errors.Join(err, c.giveBack(ctx, g)), true)
 	}
 	if lost := k.lost(); lost != nil {
 		err = fmt.Errorf("%w (%w)", err, lost)

@@ -29,7 +29,7 @@ func (c *Client) barred(e *Event, s *claimSettings) bool {
 }
 
 // decide asks the server, or answers in its place.
-func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
 	k := c.policies.use(e.Consumer)
 	policy := c.policies.inForce(k)
 	s.closed = c.policies.client == FailClosed
@@ -38,22 +38,24 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		// What ran unprotected is not known to the server until it is reconciled,
 		// and would be granted once more.
 		if known && c.unprotected.waiting(keyOf(e.Consumer, e.ID)) {
-			if answer, ok := c.recall(e, s.attemptID, policy); ok {
-				return answer, nil
+			if local, ok := c.recall(e, s.attemptID, policy); ok {
+				*answer = local
+				return nil
 			}
 		}
 		// Where there will be no run, the server is not to journal one either.
 		s.closed = s.closed || known || c.barred(e, &s) || c.unprotected.closed.Load()
 	}
-	answer, err := c.ask(ctx, e, s, record)
+	err := c.ask(ctx, e, s, record, answer)
 	if err != nil || answer.Decision == Unprotected {
-		return c.unanswered(ctx, e, &s, record, c.policies.settled(ctx, k), err)
+		*answer, err = c.unanswered(ctx, e, &s, record, c.policies.settled(ctx, k), err)
+		return err
 	}
 	// The policy may have come with the answer, as with a consumer's first claim.
 	if policy = c.policies.inForce(k); policy.OnUnavailable == FailOpen || c.policies.learning(k) {
-		c.note(e, s.attemptID, record, policy, &answer)
+		c.note(e, s.attemptID, record, policy, answer)
 	}
-	return answer, nil
+	return nil
 }
 
 // unanswered is what becomes of a claim that has no answer, for a reason, or which

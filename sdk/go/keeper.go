@@ -50,18 +50,28 @@ type keeper struct {
 		beats   context.CancelFunc // ends heartbeats; nil until they begin
 		quiet   bool               // there are to be no more of them
 		stopped bool
+		fired   bool // a goroutine of the timer may still refer to the keeper
 		lost    error
 	}
 }
 
-func (c *Client) keep(ctx context.Context, g Grant, lease time.Duration) *keeper {
-	k := &keeper{client: c, grant: g, lease: lease}
+func (c *Client) keep(ctx context.Context, g *Grant, lease time.Duration) *keeper {
+	k, _ := c.keepers.Get().(*keeper)
+	if k == nil {
+		k = &keeper{}
+	}
+	k.client, k.grant, k.lease = c, *g, lease
 	k.ctx, k.lose = context.WithCancelCause(ctx)
 	left := time.Until(g.LeaseUntil)
 	k.margin = min(left/marginShare, marginMax)
-	k.mu.until = g.LeaseUntil
+	first := min(nextBeat(left), left-k.margin)
 	k.mu.Lock()
-	k.mu.timer = time.AfterFunc(min(nextBeat(left), left-k.margin), k.wake)
+	k.mu.until = g.LeaseUntil
+	if k.mu.timer == nil {
+		k.mu.timer = time.AfterFunc(first, k.wake)
+	} else {
+		k.mu.timer.Reset(first)
+	}
 	k.mu.Unlock()
 	if left <= 0 {
 		k.loseLease(errLocalEnd)
@@ -73,14 +83,31 @@ func (c *Client) keep(ctx context.Context, g Grant, lease time.Duration) *keeper
 // lease as it is known. Afterwards the handler's context is over.
 func (k *keeper) stop() time.Time {
 	k.mu.Lock()
-	k.mu.stopped = true
-	k.mu.timer.Stop()
+	if !k.mu.stopped {
+		k.mu.stopped = true
+		k.mu.fired = !k.mu.timer.Stop() || k.mu.fired
+	}
 	k.silence()
 	until := k.mu.until
 	k.mu.Unlock()
 	k.beating.Wait()
 	k.lose(context.Canceled)
 	return until
+}
+
+// free stops the keeper and recycles it with its timer, which together are a third
+// of what Do would allocate.
+func (k *keeper) free() {
+	k.stop()
+	k.mu.Lock()
+	fired, timer := k.mu.fired, k.mu.timer
+	k.mu.Unlock()
+	if !fired {
+		pool := &k.client.keepers
+		*k = keeper{}
+		k.mu.timer = timer
+		pool.Put(k)
+	}
 }
 
 // silence ends the heartbeats, also those to come. The caller holds mu.
@@ -131,6 +158,7 @@ func (k *keeper) wake() {
 func (k *keeper) woken() (beat context.Context, over bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.mu.fired = true
 	left := time.Until(k.mu.until) - k.margin
 	if k.mu.stopped || k.mu.lost != nil || left <= 0 {
 		return nil, left <= 0

@@ -15,7 +15,7 @@ func keeping(t *testing.T, c *Client) *keeper {
 	if err != nil || answer.Decision != Granted {
 		t.Fatalf("%+v, %v", answer, err)
 	}
-	return c.keep(t.Context(), answer.Grant, fakeLease)
+	return c.keep(t.Context(), &answer.Grant, fakeLease)
 }
 
 // endBeat starves the heartbeats for good.
@@ -172,7 +172,7 @@ func TestShortRestOfALeaseIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := setup(t)
 		began := time.Now()
-		k := c.keep(t.Context(), Grant{Consumer: "billing", EventID: "e", LeaseUntil: began.Add(beatMin)}, 0)
+		k := c.keep(t.Context(), &Grant{Consumer: "billing", EventID: "e", LeaseUntil: began.Add(beatMin)}, 0)
 		<-k.ctx.Done()
 		if d := time.Since(began); d != beatMin-k.margin || !errors.Is(k.lost(), ErrLeaseLost) || f.rpcs("Extend") != 0 {
 			t.Errorf("ended after %s of %s: %v; %d extensions", d, beatMin, k.lost(), f.rpcs("Extend"))

@@ -127,19 +127,19 @@ func (r *resender) round(ctx context.Context, some []*pendingCompletion) *Error 
 }
 
 // claim decides a claim without granting an event whose completion is pending.
-func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
 	p := r.find(e)
 	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
-		answer, err := r.client.decide(ctx, e, s, record)
+		err := r.client.decide(ctx, e, s, record, answer)
 		if err != nil || answer.Decision != Granted || answer.Grant.Recorded {
-			return answer, err
+			return err
 		}
 		if p = r.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
-			return answer, nil
+			return nil
 		}
 		// The lease expired while the claim was in flight. Only the new grant can
 		// record the finished work now.
-		p.grant = answer.Grant
+		p.grant, *answer = answer.Grant, Claim{}
 		r.keep(p)
 	}
 	err := r.client.admit()
@@ -150,10 +150,10 @@ func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record 
 		if errors.Is(err.kind, ErrUnavailable) {
 			err.OnUnavailable = FailClosed
 		}
-		return Claim{}, err
+		return err
 	}
 	s.known = true
-	return r.client.decide(ctx, e, s, record)
+	return r.client.decide(ctx, e, s, record, answer)
 }
 
 // close resends for at most bound and reports what remains.

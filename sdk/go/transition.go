@@ -87,8 +87,17 @@ func (i *completeItem) fill(g *Grant, done *draft, omit bool) {
 	done.fill(&i.completion, omit)
 }
 
-// forget lets go of what the message points to.
-func (i *completeItem) forget() { *i = completeItem{} }
+// resultBufferMax is the largest result buffer that a recycled call keeps.
+const resultBufferMax = 4 << 10
+
+// forget drops what the message points to, except a small result buffer.
+func (i *completeItem) forget() {
+	buffer := i.completion.GetResult()
+	*i = completeItem{}
+	if cap(buffer) <= resultBufferMax {
+		i.completion.Result = buffer[:0]
+	}
+}
 
 // completeOnce sends the completion, its body left out if omit says so. When it is
 // not answered the call is left behind: a sender may hold it.
