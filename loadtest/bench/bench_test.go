@@ -315,3 +315,37 @@ func TestPublish(t *testing.T) {
 		}
 	}
 }
+
+// cancelOn cancels a run when its output contains a text.
+type cancelOn struct {
+	text   string
+	cancel context.CancelFunc
+}
+
+func (c cancelOn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(c.text)) {
+		c.cancel()
+	}
+	return len(p), nil
+}
+
+func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs /proc")
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	o := &options{only: "P4,P6", pairs: 1, seconds: 0.1, retained: 2000, binary: os.Args[0], out: t.TempDir()}
+	if err := o.measure(ctx, &run{}, t.TempDir(), cancelOn{"P4 took", cancel}); err == nil {
+		t.Error("the interrupted run succeeded")
+	}
+	reports, err := filepath.Glob(filepath.Join(o.out, "results", "*.md"))
+	if err != nil || len(reports) != 1 {
+		t.Fatalf("reports: %v, %v", reports, err)
+	}
+	text, err := os.ReadFile(reports[0])
+	if err != nil || !bytes.Contains(text, []byte("| P4 |")) || bytes.Contains(text, []byte("| P6 |")) {
+		t.Errorf("want a report of P4 alone, got %v:\n%s", err, text)
+	}
+}

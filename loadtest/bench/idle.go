@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -81,33 +80,46 @@ func idle(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return e, nil
 }
 
-// watch starts the servers and takes four readings: before the start, after half of
-// -idle, and twice more at that interval.
+// watch starts the servers and takes three readings: before the start, once the
+// start's scan is over, and -idle later.
 func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
-	for reading := range 4 {
-		if reading > 0 {
-			if err := backoff.Sleep(ctx, f.opts.idle/2); err != nil {
-				return err
-			}
+	if err := readAll(ctx, idlers); err != nil {
+		return err
+	}
+	for _, i := range idlers {
+		if i.server, err = f.startOn(ctx, i.store); err != nil {
+			return err
 		}
-		for _, i := range idlers {
-			c, err := readCounters(ctx, i.store, i.server)
-			if err != nil {
-				return err
-			}
-			i.readings = append(i.readings, c)
-			if i.server == nil {
-				if i.server, err = f.startOn(ctx, i.store); err != nil {
-					return err
-				}
-			}
+	}
+	for _, i := range idlers {
+		if err := i.server.awaitFilter(ctx); err != nil {
+			return err
+		}
+	}
+	// PostgreSQL publishes a backend's statistics up to 10 s late.
+	for _, wait := range []time.Duration{f.opts.idle / 8, f.opts.idle} {
+		if err := backoff.Sleep(ctx, wait); err != nil {
+			return err
+		}
+		if err := readAll(ctx, idlers); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// report adds the idler to e. The last half shows whether work from the start was
-// still going on in the first.
+func readAll(ctx context.Context, idlers []*idler) error {
+	for _, i := range idlers {
+		c, err := readCounters(ctx, i.store, i.server)
+		if err != nil {
+			return err
+		}
+		i.readings = append(i.readings, c)
+	}
+	return nil
+}
+
+// report adds the idler to e.
 func (i *idler) report(e *ratio.Experiment, window time.Duration) {
 	r := i.readings
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
@@ -115,10 +127,9 @@ func (i *idler) report(e *ratio.Experiment, window time.Duration) {
 		s.Extra[label] = value
 		e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: i.store.name + ": " + label, Side: i.store.name, Key: label})
 	}
-	for _, label := range slices.Sorted(maps.Keys(r[3])) {
-		add(fmt.Sprintf("%s, in the first %s", label, window/2), r[1][label]-r[0][label])
-		add(fmt.Sprintf("%s, per minute of the next %s", label, window), (r[3][label]-r[1][label])/window.Minutes())
-		add(fmt.Sprintf("%s, per minute of the last %s", label, window/2), (r[3][label]-r[2][label])/(window/2).Minutes())
+	for _, label := range slices.Sorted(maps.Keys(r[2])) {
+		add(label+", at the start", r[1][label]-r[0][label])
+		add(label+", per idle minute", (r[2][label]-r[1][label])/window.Minutes())
 	}
 	e.Sides = append(e.Sides, ratio.Side{Name: i.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})
 }

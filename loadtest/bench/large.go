@@ -114,7 +114,7 @@ func w7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	}
 	side := func(name string, t *target) ratio.Side {
 		j := t.job("whole-sdk", callersSDK)
-		j.Seconds = 2 * f.opts.seconds // long enough for flushes and compactions to compete
+		j.Seconds = 10 * f.opts.seconds // shorter rounds end before their compactions begin
 		return f.side(name, j)
 	}
 	full := then(f.paused(side("Do, "+large.name, t), t), t.noteState)

@@ -69,7 +69,7 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that P8 and P6-sql claim again; P7 sweeps 10 times as many, and P7-sql 4 times")
 	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of W5")
 	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of W6, W7 and idle; the small ones have a tenth; 10 million need about 20 GB")
-	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, after half as long for the start")
+	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, once the servers have built their Bloom filters")
 	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of Warifu; the embedded store flushes within 4s")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
@@ -150,12 +150,17 @@ func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 			return err
 		}
 	}
+	return o.measure(ctx, about, dir, out)
+}
+
+// measure runs the experiments. It reports the finished ones even if a later one fails.
+func (o *options) measure(ctx context.Context, about *run, dir string, out io.Writer) error {
 	results, err := measureAll(ctx, o, about, dir, out)
-	if err != nil {
+	if len(results) == 0 {
 		return err
 	}
 	about.finish()
-	return o.publish(about, results, out)
+	return errors.Join(err, o.publish(about, results, out))
 }
 
 func measureAll(ctx context.Context, o *options, about *run, dir string, out io.Writer) (results []*ratio.Result, err error) {
@@ -181,7 +186,7 @@ func measureAll(ctx context.Context, o *options, about *run, dir string, out io.
 		f.preloads = stores
 		r, err := f.run(ctx, e, say)
 		if err = errors.Join(err, f.close()); err != nil {
-			return nil, err
+			return results, err
 		}
 		if f.postgres != "" {
 			about.Postgres = f.postgres

@@ -75,7 +75,7 @@ func (t *target) filterReady(ctx context.Context) (float64, error) {
 // awaitFilter waits up to three minutes for the server's Bloom filter. The report
 // says whether it was ready.
 func (t *target) awaitFilter(ctx context.Context) error {
-	for began := time.Now(); time.Since(began) < 3*time.Minute; {
+	for began := time.Now(); time.Since(began) < 10*time.Minute; {
 		if ready, err := t.filterReady(ctx); err != nil || ready == 1 {
 			return err
 		}

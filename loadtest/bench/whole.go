@@ -78,9 +78,20 @@ func againstRedis(callers int, budget float64) builder {
 		if err != nil {
 			return nil, err
 		}
-		do := f.side("Do, embedded, "+callersText(callers), ours.job("whole-sdk", callers))
-		return versus(f.name, f.paused(do, ours), f.side("Redis, rueidis", redis.job("whole-redis", callers)), budget), nil
+		do := f.warmed("Do, embedded, "+callersText(callers), ours.job("whole-sdk", callers))
+		return versus(f.name, f.paused(do, ours), f.warmed("Redis, rueidis", redis.job("whole-redis", callers)), budget), nil
 	}
+}
+
+// warmed is a side with a long warm-up round. A new embedded store allocates its log
+// during the first seconds of traffic and only reuses it afterwards.
+func (f *folder) warmed(name string, j job) ratio.Side {
+	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
+		if j.Seconds = f.opts.seconds; round == 0 {
+			j.Seconds *= 6
+		}
+		return f.measured(ctx, name, round, j)
+	}}
 }
 
 // startBesideTable starts PostgreSQL with the plain table, and a server on it.

@@ -41,14 +41,14 @@ func TestCheckList(t *testing.T) {
 
 func TestIdleReport(t *testing.T) {
 	t.Parallel()
-	i := &idler{store: &loaded{name: "s"}, readings: []counters{{rowsRead: 5}, {rowsRead: 105}, {rowsRead: 135}, {rowsRead: 145}}}
+	i := &idler{store: &loaded{name: "s"}, readings: []counters{{rowsRead: 5}, {rowsRead: 105}, {rowsRead: 145}}}
 	e := &ratio.Experiment{}
 	i.report(e, 4*time.Minute)
 	s, err := e.Sides[0].Measure(t.Context(), 1)
-	if err != nil || len(e.Floors) != 3 {
+	if err != nil || len(e.Floors) != 2 {
 		t.Fatalf("%+v, %v", e.Floors, err)
 	}
-	for n, want := range []float64{100, 10, 5} {
+	for n, want := range []float64{100, 10} {
 		if got := s.Extra[e.Floors[n].Key]; got != want {
 			t.Errorf("%s: %v, want %v", e.Floors[n].What, got, want)
 		}
