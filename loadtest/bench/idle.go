@@ -52,11 +52,14 @@ func readCounters(ctx context.Context, l *loaded, t *target) (counters, error) {
 	return c, err
 }
 
-// idler is an idle server and its counters at each reading.
+// idler is an idle server and its counters.
 type idler struct {
-	store    *loaded
-	server   *target
-	readings []counters
+	store  *loaded
+	server *target
+
+	before  counters // before the server starts
+	started counters // once its scan for the Bloom filter is over
+	idled   counters // -idle later
 }
 
 // idle measures what servers without traffic read: at their start, and per minute
@@ -80,13 +83,12 @@ func idle(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return e, nil
 }
 
-// watch starts the servers and takes three readings: before the start, once the
-// start's scan is over, and -idle later.
+// watch starts the servers and reads their counters.
 func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
-	if err := readAll(ctx, idlers); err != nil {
-		return err
-	}
 	for _, i := range idlers {
+		if i.before, err = readCounters(ctx, i.store, nil); err != nil {
+			return err
+		}
 		if i.server, err = f.startOn(ctx, i.store); err != nil {
 			return err
 		}
@@ -97,39 +99,35 @@ func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
 		}
 	}
 	// PostgreSQL publishes a backend's statistics up to 10 s late.
-	for _, wait := range []time.Duration{f.opts.idle / 8, f.opts.idle} {
-		if err := backoff.Sleep(ctx, wait); err != nil {
-			return err
-		}
-		if err := readAll(ctx, idlers); err != nil {
+	if err := backoff.Sleep(ctx, f.opts.idle/8); err != nil {
+		return err
+	}
+	for _, i := range idlers {
+		if i.started, err = readCounters(ctx, i.store, i.server); err != nil {
 			return err
 		}
 	}
-	return nil
-}
-
-func readAll(ctx context.Context, idlers []*idler) error {
+	if err := backoff.Sleep(ctx, f.opts.idle); err != nil {
+		return err
+	}
 	for _, i := range idlers {
-		c, err := readCounters(ctx, i.store, i.server)
-		if err != nil {
+		if i.idled, err = readCounters(ctx, i.store, i.server); err != nil {
 			return err
 		}
-		i.readings = append(i.readings, c)
 	}
 	return nil
 }
 
 // report adds the idler to e.
 func (i *idler) report(e *ratio.Experiment, window time.Duration) {
-	r := i.readings
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
 	add := func(label string, value float64) {
 		s.Extra[label] = value
 		e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: i.store.name + ": " + label, Side: i.store.name, Key: label})
 	}
-	for _, label := range slices.Sorted(maps.Keys(r[2])) {
-		add(label+", at the start", r[1][label]-r[0][label])
-		add(label+", per idle minute", (r[2][label]-r[1][label])/window.Minutes())
+	for _, label := range slices.Sorted(maps.Keys(i.idled)) {
+		add(label+", at the start", i.started[label]-i.before[label])
+		add(label+", per idle minute", (i.idled[label]-i.started[label])/window.Minutes())
 	}
 	e.Sides = append(e.Sides, ratio.Side{Name: i.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})
 }

@@ -72,7 +72,7 @@ func (t *target) filterReady(ctx context.Context) (float64, error) {
 	return valueOf(text, "warifu_filter_ready")
 }
 
-// awaitFilter waits up to three minutes for the server's Bloom filter. The report
+// awaitFilter waits up to ten minutes for the server's Bloom filter. W7's report
 // says whether it was ready.
 func (t *target) awaitFilter(ctx context.Context) error {
 	for began := time.Now(); time.Since(began) < 10*time.Minute; {

@@ -41,7 +41,7 @@ func TestCheckList(t *testing.T) {
 
 func TestIdleReport(t *testing.T) {
 	t.Parallel()
-	i := &idler{store: &loaded{name: "s"}, readings: []counters{{rowsRead: 5}, {rowsRead: 105}, {rowsRead: 145}}}
+	i := &idler{store: &loaded{name: "s"}, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, idled: counters{rowsRead: 145}}
 	e := &ratio.Experiment{}
 	i.report(e, 4*time.Minute)
 	s, err := e.Sides[0].Measure(t.Context(), 1)
@@ -122,7 +122,7 @@ func checkPreload(t *testing.T, f *folder, kind storeKind) {
 	if err := f.watch(t.Context(), idlers); err != nil {
 		t.Fatal(err)
 	}
-	if last := idlers[0].readings[3]; last[rowsRead]+last[kibRead] <= 0 {
+	if last := idlers[0].idled; last[rowsRead]+last[kibRead] <= 0 {
 		t.Errorf("nothing was read: %v", last)
 	}
 	server := idlers[0].server
