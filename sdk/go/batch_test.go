@@ -143,6 +143,29 @@ func TestMessagesAreFilledAnew(t *testing.T) {
 	}
 }
 
+func TestRecycledCompletionKeepsNothingOfTheLast(t *testing.T) {
+	t.Parallel()
+	g := &Grant{Consumer: "billing", EventID: "e", Fence: 1}
+	for name, c := range map[string]struct {
+		body string
+		omit bool
+	}{"shorter": {body: "b"}, "empty": {}, "omitted": {body: "b", omit: true}} {
+		var used, fresh completeItem
+		first := []byte("first result")
+		used.fill(g, &draft{Completion: Completion{Body: first, ContentType: "text/plain"}}, false)
+		used.forget()
+		next := &draft{Completion: Completion{Body: []byte(c.body)}}
+		used.fill(g, next, c.omit)
+		fresh.fill(g, next, c.omit)
+		if !proto.Equal(&used.request, &fresh.request) {
+			t.Errorf("%s: %v, want %v", name, &used.request, &fresh.request)
+		}
+		if string(first) != "first result" {
+			t.Errorf("%s: the handler's memory was overwritten: %q", name, first)
+		}
+	}
+}
+
 func TestItemsAreAnsweredOneByOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

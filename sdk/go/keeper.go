@@ -95,8 +95,8 @@ func (k *keeper) stop() time.Time {
 	return until
 }
 
-// free stops the keeper and recycles it with its timer, which together are a third
-// of what Do would allocate.
+// free stops the keeper and recycles it with its timer. The handler's context is not
+// recycled, because the handler may have kept it.
 func (k *keeper) free() {
 	k.stop()
 	k.mu.Lock()

@@ -3,6 +3,7 @@ package warifu
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -179,4 +180,55 @@ func TestShortRestOfALeaseIsWatched(t *testing.T) {
 		}
 		k.stop()
 	})
+}
+
+func TestRecycledKeeperRenewsTheNextLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t)
+		// Under the race detector a sync.Pool drops some of what it is given.
+		for round := range 8 {
+			var quick context.Context
+			_, err := c.Do(t.Context(), event(fmt.Sprint("quick", round)), func(ctx context.Context, _ Grant) (Completion, error) {
+				quick = ctx //nolint:fatcontext // checked after its keeper is reused
+				return Completion{}, nil
+			}, WithLease(fakeLease))
+			if err != nil {
+				t.Fatal(err)
+			}
+			before := f.rpcs("Extend")
+			_, err = c.Do(t.Context(), event(fmt.Sprint("slow", round)), func(ctx context.Context, _ Grant) (Completion, error) {
+				time.Sleep(2 * fakeLease)
+				if quick.Err() == nil {
+					t.Error("the previous handler's context is live again")
+				}
+				return Completion{}, context.Cause(ctx)
+			}, WithLease(fakeLease))
+			if err != nil || f.rpcs("Extend") == before {
+				t.Fatalf("round %d: %v after %d extensions", round, err, f.rpcs("Extend")-before)
+			}
+		}
+	})
+}
+
+// The timer's goroutine may still be about to run. It must not find another grant.
+func TestKeeperIsNotRecycledAfterItsTimerFired(t *testing.T) {
+	t.Parallel()
+	for name, fire := range map[string]func(*keeper){
+		"the timer's function has not started": func(k *keeper) { k.mu.timer.Stop() },
+		"the timer was set again":              func(*keeper) { time.Sleep(fakeLease / 2) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c, _ := setup(t)
+				k := keeping(t, c)
+				fire(k)
+				k.free()
+				if !k.mu.stopped || c.keepers.Get() != nil {
+					t.Error("the keeper was recycled")
+				}
+			})
+		})
+	}
 }

@@ -134,7 +134,9 @@ func TestInlineSyncOnAStalledDisk(t *testing.T) {
 		for i := range results {
 			results[i] = make(chan error, 1)
 			go func() {
-				_, err := s.InsertOrGet(ctx, []claim.Request{testRequest(fmt.Sprint(i), claim.AttemptID{1})})
+				_, err := s.InsertOrGet(ctx, []claim.Request{
+					testRequest(fmt.Sprint(i), claim.AttemptID{1}), testRequest(fmt.Sprint(i, "b"), claim.AttemptID{2}),
+				})
 				results[i] <- err
 			}()
 			synctest.Wait()
