@@ -153,6 +153,9 @@ func TestRecycledCompletionKeepsNothingOfTheLast(t *testing.T) {
 		var used, fresh completeItem
 		first := []byte("first result")
 		used.fill(g, &draft{Completion: Completion{Body: first, ContentType: "text/plain"}}, false)
+		if &used.completion.GetResult()[0] == &first[0] {
+			t.Errorf("%s: the buffer to be recycled is the handler's memory", name)
+		}
 		used.forget()
 		next := &draft{Completion: Completion{Body: []byte(c.body)}}
 		used.fill(g, next, c.omit)
