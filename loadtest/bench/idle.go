@@ -21,6 +21,8 @@ const (
 	pagesRead = "pages read, autovacuum included"
 	kibRead   = "KiB read by the process"
 	cpuMillis = "server CPU ms"
+
+	readyAtCount = "Bloom filter ready before the idle minutes (1 or 0)"
 )
 
 // databaseReads covers all of Warifu's tables. Dead index entries show only in the pages.
@@ -60,6 +62,7 @@ type idler struct {
 	before  counters // before the server starts
 	started counters // once its scan for the Bloom filter is over
 	idled   counters // -idle later
+	ready   float64  // 1 if the Bloom filter was ready at started; otherwise idled may include its scan
 }
 
 // idle measures what servers without traffic read: at their start, and per minute
@@ -83,8 +86,25 @@ func idle(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return e, nil
 }
 
+// vacuum removes the dead rows of the load. Autovacuum would otherwise read the
+// whole table while the server's own reads are counted.
+func (l *loaded) vacuum(ctx context.Context) error {
+	if l.url == "" {
+		return nil
+	}
+	return withConn(ctx, l.url, func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "VACUUM (ANALYZE) claims")
+		return err
+	})
+}
+
 // watch starts the servers and reads their counters.
 func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
+	for _, i := range idlers {
+		if err := i.store.vacuum(ctx); err != nil {
+			return err
+		}
+	}
 	for _, i := range idlers {
 		if i.before, err = readCounters(ctx, i.store, nil); err != nil {
 			return err
@@ -103,6 +123,9 @@ func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
 		return err
 	}
 	for _, i := range idlers {
+		if i.ready, err = i.server.filterReady(ctx); err != nil {
+			return err
+		}
 		if i.started, err = readCounters(ctx, i.store, i.server); err != nil {
 			return err
 		}
@@ -129,5 +152,6 @@ func (i *idler) report(e *ratio.Experiment, window time.Duration) {
 		add(label+", at the start", i.started[label]-i.before[label])
 		add(label+", per idle minute", (i.idled[label]-i.started[label])/window.Minutes())
 	}
+	add(readyAtCount, i.ready)
 	e.Sides = append(e.Sides, ratio.Side{Name: i.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})
 }

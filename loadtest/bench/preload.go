@@ -135,7 +135,7 @@ func (f *folder) load(ctx context.Context, l *loaded, records int) (how string, 
 		return "", err
 	}
 	if j.Ordered {
-		return how + ", with time-ordered UUIDs. Autovacuum was on, and no manual VACUUM ran", nil
+		return how + ", with time-ordered UUIDs. Autovacuum was on, and only idle runs a manual VACUUM", nil
 	}
 	// Compactions that the load left behind must not count as an idle server's work.
 	return how + ", with random UUIDs", f.withServer(ctx, l, func(t *target) error { return awaitIdle(ctx, t.cpu) })

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/hex"
 	"encoding/json"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -41,14 +43,14 @@ func TestCheckList(t *testing.T) {
 
 func TestIdleReport(t *testing.T) {
 	t.Parallel()
-	i := &idler{store: &loaded{name: "s"}, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, idled: counters{rowsRead: 145}}
+	i := &idler{store: &loaded{name: "s"}, ready: 1, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, idled: counters{rowsRead: 145}}
 	e := &ratio.Experiment{}
 	i.report(e, 4*time.Minute)
 	s, err := e.Sides[0].Measure(t.Context(), 1)
-	if err != nil || len(e.Floors) != 2 {
+	if err != nil || len(e.Floors) != 3 {
 		t.Fatalf("%+v, %v", e.Floors, err)
 	}
-	for n, want := range []float64{100, 10} {
+	for n, want := range []float64{100, 10, 1} {
 		if got := s.Extra[e.Floors[n].Key]; got != want {
 			t.Errorf("%s: %v, want %v", e.Floors[n].What, got, want)
 		}
@@ -124,6 +126,19 @@ func checkPreload(t *testing.T, f *folder, kind storeKind) {
 	}
 	if last := idlers[0].idled; last[rowsRead]+last[kibRead] <= 0 {
 		t.Errorf("nothing was read: %v", last)
+	}
+	if idlers[0].ready != 1 {
+		t.Error("the Bloom filter is not reported as ready")
+	}
+	if kind == postgreSQL {
+		// Only a vacuum marks pages as all-visible.
+		var visible int
+		err := withConn(t.Context(), l.url, func(ctx context.Context, conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, "SELECT relallvisible FROM pg_class WHERE oid = 'claims'::regclass").Scan(&visible)
+		})
+		if err != nil || visible == 0 {
+			t.Errorf("the table was not vacuumed: %v", err)
+		}
 	}
 	server := idlers[0].server
 	out, err := f.cli(t.Context(), []string{"WARIFU_API_KEY=" + server.key},
