@@ -176,6 +176,16 @@ func checkRows(before, after rows, made map[string]float64) error {
 	return nil
 }
 
+// execAt runs one statement on a connection of its own.
+func execAt(ctx context.Context, url, statement string) error {
+	return withConn(ctx, url, func(ctx context.Context, conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("postgres: %s: %w", statement, err)
+		}
+		return nil
+	})
+}
+
 // withConn does something on a connection of its own.
 func withConn(ctx context.Context, url string, do func(context.Context, *pgx.Conn) error) error {
 	conn, err := pgx.Connect(ctx, url)

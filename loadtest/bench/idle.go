@@ -92,10 +92,7 @@ func (l *loaded) vacuum(ctx context.Context) error {
 	if l.url == "" {
 		return nil
 	}
-	return withConn(ctx, l.url, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "VACUUM (ANALYZE) claims")
-		return err
-	})
+	return execAt(ctx, l.url, "VACUUM (ANALYZE) claims")
 }
 
 // watch starts the servers and reads their counters.

@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/retention/sweep"
 	"github.com/warifu/warifu/sdk/go/backoff"
@@ -170,10 +168,7 @@ func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 // spaceReturns waits for the engine's compactions, or has a database vacuum.
 func spaceReturns(ctx context.Context, j *job, store storage.Store, before int64) error {
 	if j.Address != "" {
-		return withConn(ctx, j.Address, func(ctx context.Context, conn *pgx.Conn) error {
-			_, err := conn.Exec(ctx, "VACUUM claims")
-			return err
-		})
+		return execAt(ctx, j.Address, "VACUUM claims")
 	}
 	ticker := time.NewTicker(filterPoll)
 	defer ticker.Stop()

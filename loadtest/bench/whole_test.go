@@ -131,12 +131,11 @@ func checkPreload(t *testing.T, f *folder, kind storeKind) {
 		t.Error("the Bloom filter is not reported as ready")
 	}
 	if kind == postgreSQL {
-		// Only a vacuum marks pages as all-visible.
-		var visible int
+		var vacuums int // autovacuum has a counter of its own
 		err := withConn(t.Context(), l.url, func(ctx context.Context, conn *pgx.Conn) error {
-			return conn.QueryRow(ctx, "SELECT relallvisible FROM pg_class WHERE oid = 'claims'::regclass").Scan(&visible)
+			return conn.QueryRow(ctx, "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'claims'").Scan(&vacuums)
 		})
-		if err != nil || visible == 0 {
+		if err != nil || vacuums == 0 {
 			t.Errorf("the table was not vacuumed: %v", err)
 		}
 	}
