@@ -112,15 +112,23 @@ func (s *Store) engineConsumers(ctx context.Context, q storage.ConsumerQuery) (n
 }
 
 // hasRecord reports whether the engine has a key under prefix that memory has not
-// deleted. It searches backwards, because with growing IDs sweeps delete from the front.
+// deleted. The iterator is at the prefix's first key. If that one is deleted, the search
+// continues from the end, because with growing IDs sweeps delete from the front.
 func (s *Store) hasRecord(it *pebble.Iterator, prefix []byte) bool {
+	if !s.deletedInMemory(it.Key()) {
+		return true
+	}
 	for ok := it.SeekLT(successor(prefix)); ok && bytes.HasPrefix(it.Key(), prefix); ok = it.Prev() {
-		s.mu.Lock()
-		o, inMemory := s.mu.front.get(maphash.Bytes(s.seed, it.Key()), it.Key())
-		s.mu.Unlock()
-		if !inMemory || o.kind != opDelete {
+		if !s.deletedInMemory(it.Key()) {
 			return true
 		}
 	}
 	return false
+}
+
+func (s *Store) deletedInMemory(key []byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, inMemory := s.mu.front.get(maphash.Bytes(s.seed, key), key)
+	return inMemory && o.kind == opDelete
 }

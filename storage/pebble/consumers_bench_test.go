@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// BenchmarkConsumers lists 20 consumers. The time should not grow with the records.
+// BenchmarkConsumers lists 20 consumers. Each costs one seek in every level of the LSM tree.
 func BenchmarkConsumers(b *testing.B) {
 	const consumers = 20
 	for _, records := range []int{50_000, 500_000} {
