@@ -5,7 +5,7 @@ import "time"
 // PoolStats are the state of one connection pool now, and its counters since
 // Open.
 type PoolStats struct {
-	// Name is "traffic" or "sweeps".
+	// Name is "traffic", "sweeps" or "activity".
 	Name string
 	// Max is how many connections there may be. Idle, Used and Making are those
 	// that there are, the last ones being made.
@@ -19,13 +19,13 @@ type PoolStats struct {
 	Made int64
 }
 
-// PoolStats returns the state of both pools. It asks the database nothing.
+// PoolStats returns the state of each pool but the readiness probe's, without a query.
 func (s *Store) PoolStats() []PoolStats {
-	out := make([]PoolStats, 0, 2)
+	out := make([]PoolStats, 0, 3)
 	for _, p := range []struct {
 		name string
 		pool *pool
-	}{{"traffic", s.traffic}, {"sweeps", s.sweeps}} {
+	}{{"traffic", s.traffic}, {"sweeps", s.sweeps}, {"activity", s.activity}} {
 		st := p.pool.Stat()
 		out = append(out, PoolStats{
 			Name: p.name, Max: int(st.MaxConns()), Idle: int(st.IdleConns()), Used: int(st.AcquiredConns()), Making: int(st.ConstructingConns()),

@@ -18,11 +18,17 @@ func TestPoolStats(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if _, err := s.Activity().Get(t.Context(), 1, []string{"k"}); err != nil {
+		t.Fatal(err)
+	}
 	stats := s.PoolStats()
-	if len(stats) != 2 || stats[0].Name != "traffic" || stats[0].Max != 3 || stats[1].Name != "sweeps" || stats[1].Max != 2 {
+	if len(stats) != 3 || stats[0].Name != "traffic" || stats[0].Max != 3 || stats[1].Name != "sweeps" || stats[1].Max != 2 {
 		t.Fatalf("pools %+v", stats)
 	}
 	if p := stats[0]; p.Acquired < calls || p.Made < 1 || p.Used != 0 || p.Idle+p.Making < 1 || p.Left != 0 {
 		t.Errorf("after %d calls: %+v", calls, p)
+	}
+	if p := stats[2]; p.Name != "activity" || p.Acquired < 1 {
+		t.Errorf("after reading an activity row: %+v", p)
 	}
 }
