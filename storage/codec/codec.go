@@ -5,6 +5,7 @@ package codec
 
 import (
 	"encoding/binary"
+	"math"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -48,6 +49,9 @@ func NewReader(b []byte) Reader { return Reader{rest: b} }
 // Done reports whether everything was read, and was well formed.
 func (r *Reader) Done() bool { return !r.bad && len(r.rest) == 0 }
 
+// More reports whether bytes remain. It is false after an error.
+func (r *Reader) More() bool { return len(r.rest) > 0 }
+
 // Varint reads a signed integer.
 func (r *Reader) Varint() int64 {
 	v, n := binary.Varint(r.rest)
@@ -58,6 +62,16 @@ func (r *Reader) Varint() int64 {
 func (r *Reader) Uvarint() uint64 {
 	v, n := binary.Uvarint(r.rest)
 	return advance(r, v, n)
+}
+
+// Uint63 reads an unsigned integer that must fit in an int64.
+func (r *Reader) Uint63() int64 {
+	v := r.Uvarint()
+	if v > math.MaxInt64 {
+		r.fail()
+		return 0
+	}
+	return int64(v)
 }
 
 func advance[T int64 | uint64](r *Reader, v T, n int) T {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/warifu/warifu/storage/activity"
+	"github.com/warifu/warifu/storage/codec"
 )
 
 const (
@@ -36,7 +37,7 @@ func (g *guard) record(id flushID) {
 func (g *guard) nextRow() activity.Row {
 	b := binary.AppendUvarint([]byte{formatVersion}, uint64(g.revision)+1) //nolint:gosec // never negative
 	for _, f := range g.flushes {
-		b = append(binary.AppendUvarint(b, uint64(len(f.writer))), f.writer...)
+		b = codec.AppendBytes(b, f.writer)
 		b = binary.AppendUvarint(b, uint64(f.number)) //nolint:gosec // never negative
 	}
 	return activity.Row{Key: guardKey, Value: b}
@@ -47,13 +48,16 @@ func decodeGuard(value []byte) (guard, error) {
 	if value == nil {
 		return guard{}, nil
 	}
-	in := newDecoder(value)
-	g := guard{revision: in.number()}
-	for len(in.rest) > 0 {
-		g.flushes = append(g.flushes, flushID{in.text(), in.number()})
+	in, err := fieldsOf(value)
+	if err != nil {
+		return guard{}, err
 	}
-	if in.err != nil {
-		return guard{}, in.err
+	g := guard{revision: in.Uint63()}
+	for in.More() {
+		g.flushes = append(g.flushes, flushID{string(in.Bytes()), in.Uint63()})
+	}
+	if !in.Done() {
+		return guard{}, errUnreadable
 	}
 	return g, nil
 }

@@ -5,10 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/storage/codec"
 )
 
 // Overflow names the counts of consumers or tenants that are not counted separately.
@@ -117,7 +117,7 @@ func (r Rollup) encode() []byte {
 				counts = binary.AppendUvarint(counts, uint64(n))
 			}
 		}
-		b = append(binary.AppendUvarint(b, uint64(len(name))), name...)
+		b = codec.AppendBytes(b, name)
 		b = append(binary.AppendUvarint(b, mask), counts...)
 	}
 	return b
@@ -132,21 +132,25 @@ type entry struct {
 // decodeRollup overwrites buf with the entries of a value. It ignores decisions that
 // a later release has added. After an error, it returns no entries.
 func decodeRollup(buf []entry, value []byte) ([]entry, error) {
-	in, entries := newDecoder(value), buf[:0]
-	for len(in.rest) > 0 {
-		e := entry{name: in.text()}
-		for d, mask := 0, in.number(); mask != 0; d, mask = d+1, mask>>1 {
+	in, err := fieldsOf(value)
+	if err != nil {
+		return nil, err
+	}
+	entries := buf[:0]
+	for in.More() {
+		e := entry{name: string(in.Bytes())}
+		for d, mask := 0, in.Uint63(); mask != 0; d, mask = d+1, mask>>1 {
 			if mask&1 == 0 {
 				continue
 			}
-			if n := in.number(); d < len(e.counts) {
+			if n := in.Uint63(); d < len(e.counts) {
 				e.counts[d] = n
 			}
 		}
 		entries = append(entries, e)
 	}
-	if in.err != nil {
-		return nil, in.err
+	if !in.Done() {
+		return nil, errUnreadable
 	}
 	return entries, nil
 }
@@ -159,40 +163,13 @@ func rollupOf(entries []entry) Rollup {
 	return r
 }
 
-// decoder reads a stored value. After an error, it has no bytes left.
-type decoder struct {
-	rest []byte
-	err  error
-}
-
-// newDecoder treats nil, an absent row, as a value without fields.
-func newDecoder(value []byte) decoder {
+// fieldsOf returns a reader for the fields after a value's version. An absent row has none.
+func fieldsOf(value []byte) (codec.Reader, error) {
 	switch {
 	case len(value) == 0:
-		return decoder{}
+		return codec.Reader{}, nil
 	case value[0] != formatVersion:
-		return decoder{err: errUnreadable}
+		return codec.Reader{}, errUnreadable
 	}
-	return decoder{rest: value[1:]}
-}
-
-func (d *decoder) number() int64 {
-	n, size := binary.Uvarint(d.rest)
-	if size <= 0 || n > math.MaxInt64 {
-		*d = decoder{err: errUnreadable}
-		return 0
-	}
-	d.rest = d.rest[size:]
-	return int64(n)
-}
-
-func (d *decoder) text() string {
-	n := d.number()
-	if n > int64(len(d.rest)) {
-		*d = decoder{err: errUnreadable}
-		return ""
-	}
-	s := string(d.rest[:n])
-	d.rest = d.rest[n:]
-	return s
+	return codec.NewReader(value[1:]), nil
 }
