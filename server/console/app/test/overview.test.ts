@@ -6,7 +6,7 @@ import { ActivityService, type GetTrafficResponse, GetTrafficResponseSchema, Ten
 import { ClaimService, Decision, Status } from "../src/gen/warifu/v1/claim_pb";
 import { type DecisionCount, DecisionCountSchema, GetOverviewResponseSchema } from "../src/gen/warifu/v1/overview_pb";
 import { TenantSchema, TenantState } from "../src/gen/warifu/v1/platform_pb";
-import { ago, stepLabel, timeTicks } from "../src/overview/time";
+import { stepLabel, timeTicks } from "../src/overview/time";
 import { activeSeconds, formatRate, formatRatio, parseRange, shortlist, summarize, timeline } from "../src/overview/traffic";
 import { falsePositives, latencyTimeline, readings } from "../src/platform/readings";
 import { tenantRows } from "../src/platform/rows";
@@ -82,10 +82,6 @@ describe("times", () => {
   test("a tooltip names its whole step", () => {
     expect(stepLabel(start, 5 * minute, "UTC")).toBe("Mar 2, 12:00 – 12:05 UTC");
     expect(stepLabel(start + 10_000, 10_000, "UTC")).toBe("Mar 2, 12:00:10 UTC");
-  });
-
-  test("an age has one unit and is never in the future", () => {
-    expect([-5000, 59_999, 61 * minute, 2900 * minute].map(ago)).toEqual(["just now", "59 s ago", "1 h ago", "2 d ago"]);
   });
 });
 

@@ -3,7 +3,7 @@ import { DurationSchema, TimestampSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
 import { hexdump, size, utf8 } from "../src/words/bytes";
 import { depthMax, parse, type Json } from "../src/words/json";
-import { duration, instant, relative, seconds, span } from "../src/words/time";
+import { duration, instant, relative, roughly, seconds, span } from "../src/words/time";
 import { parts, visible } from "../src/words/visible";
 
 const at = (ms: number): ReturnType<typeof create<typeof TimestampSchema>> =>
@@ -21,6 +21,16 @@ test.each([
   [-5000, "-5 s"],
 ])("%d ms is %s", (ms, want) => {
   expect(span(ms)).toBe(want);
+});
+
+test.each([
+  [5000, "just now"],
+  [-59_999, "59 s ago"],
+  [-3_660_000, "1 h ago"],
+  [-174_000_000, "2 d ago"],
+  [3_660_000, "in 1 h"],
+])("%d ms from now is roughly %s", (ms, want) => {
+  expect(roughly(at(ms), 0)).toBe(want);
 });
 
 test("times", () => {

@@ -1,6 +1,6 @@
 import { Code, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { instant, relative } from "../words/time";
+import { instant, millis, relative, roughly } from "../words/time";
 import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { parts } from "../words/visible";
 import { useSettings } from "./settings";
@@ -48,10 +48,11 @@ export function At({ at, now }: { readonly at: Timestamp | undefined; readonly n
 /** A relative time for table cells, with the exact time as its tooltip. */
 export function Ago({ at, now }: { readonly at: Timestamp | undefined; readonly now: number }): ReactNode {
   const { zone } = useSettings();
+  if (at === undefined) return "–";
   return (
-    <span title={at && instant(at, zone)} style={{ whiteSpace: "nowrap" }}>
-      {relative(at, now)}
-    </span>
+    <time dateTime={new Date(millis(at)).toISOString()} title={instant(at, zone)} style={{ whiteSpace: "nowrap" }}>
+      {roughly(at, now)}
+    </time>
   );
 }
 

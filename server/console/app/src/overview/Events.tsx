@@ -1,17 +1,14 @@
-import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { useQuery } from "@connectrpc/connect-query";
 import { Badge, Text } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { useLive, useSettings } from "../app/settings";
-import { Foreign } from "../app/Shown";
+import { useLive } from "../app/settings";
+import { Ago, Foreign } from "../app/Shown";
 import { useWho } from "../app/who";
 import { type Problem, ProblemService } from "../gen/warifu/v1/activity_pb";
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { count } from "../words/bytes";
-import { instant, millis } from "../words/time";
-import { ago } from "./time";
 import { PanelTable } from "./PanelTable";
 import { Panel } from "./Panel";
 import { decisions, total } from "./traffic";
@@ -35,7 +32,7 @@ export function RecentProblems({ consumer }: { readonly consumer: string }): Rea
         columns={[
           { label: "Event", cell: (p) => <EventLink event={p} worker={p.caller?.worker ?? ""} /> },
           { label: "Problem", cell: (p) => <Kind problem={p} /> },
-          { label: "Last seen", numeric: true, cell: (p) => <Ago time={p.lastTime} now={query.dataUpdatedAt} /> },
+          { label: "Last seen", numeric: true, cell: (p) => <Ago at={p.lastTime} now={query.dataUpdatedAt} /> },
         ]}
         rows={query.data?.problems}
         rowKey={(p) => `${p.decision}\n${p.consumer}\n${p.eventId}`}
@@ -81,7 +78,7 @@ export function MostRedelivered({ consumer }: { readonly consumer: string }): Re
               </>
             ),
           },
-          { label: "Last seen", numeric: true, cell: (r) => <Ago time={r.lastTime} now={query.dataUpdatedAt} /> },
+          { label: "Last seen", numeric: true, cell: (r) => <Ago at={r.lastTime} now={query.dataUpdatedAt} /> },
         ]}
         rows={query.data?.repeats}
         rowKey={(r) => `${r.consumer}\n${r.eventId}`}
@@ -113,16 +110,5 @@ function EventLink({ event: { consumer, eventId }, worker }: EventLinkProps): Re
         )}
       </Text>
     </>
-  );
-}
-
-/** A relative time, with the exact time on hover. */
-export function Ago({ time, now }: { readonly time: Timestamp | undefined; readonly now: number }): ReactNode {
-  const { zone } = useSettings();
-  if (time === undefined) return "–";
-  return (
-    <time dateTime={new Date(millis(time)).toISOString()} title={instant(time, zone)}>
-      {ago(now - millis(time))}
-    </time>
   );
 }

@@ -30,10 +30,3 @@ export function stepLabel(time: number, stepMs: number, zone: Zone): string {
     stepMs < minute ? format(time, zone, { timeStyle: "medium", hourCycle: "h23" }) : `${clock(time, zone)} – ${clock(time + stepMs, zone)}`;
   return `${date(time, zone)}, ${period}${zone === "UTC" ? " UTC" : ""}`;
 }
-
-/** An age in its largest unit. A negative age comes from clock skew and reads as "just now". */
-export function ago(ms: number): string {
-  if (ms < 1000) return "just now";
-  const [size, unit] = ms >= day ? [day, "d"] : ms >= hour ? [hour, "h"] : ms >= minute ? [minute, "min"] : [1000, "s"];
-  return `${Math.floor(ms / size)} ${unit} ago`;
-}

@@ -2,10 +2,9 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { useLive } from "../app/settings";
-import { Foreign } from "../app/Shown";
+import { Ago, Foreign } from "../app/Shown";
 import { type InstalledServer, OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PanelTable } from "../overview/PanelTable";
-import { Ago } from "../overview/Events";
 import { Panel } from "../overview/Panel";
 import { formatRate } from "../overview/traffic";
 import { duration } from "../words/time";
@@ -28,7 +27,7 @@ export function Servers(): ReactNode {
         columns={[
           { label: "Server", cell: (s) => <Name server={s} /> },
           { label: "Status", cell: (s) => <Status server={s} /> },
-          { label: "Started", numeric: true, secondary: true, cell: (s) => <Ago time={s.startTime} now={query.dataUpdatedAt} /> },
+          { label: "Started", numeric: true, secondary: true, cell: (s) => <Ago at={s.startTime} now={query.dataUpdatedAt} /> },
           { label: "Rate", numeric: true, cell: (s) => formatRate(s.claimsPerSecond) },
           { label: "p99", numeric: true, secondary: true, cell: (s) => (s.p99Seconds > 0 ? formatLatency(1000 * s.p99Seconds) : "–") },
         ]}

@@ -2,10 +2,9 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { useLive, useSettings } from "../app/settings";
-import { Foreign } from "../app/Shown";
+import { Ago, Foreign } from "../app/Shown";
 import { RetentionAdminService, type SweepShard, SweepState } from "../gen/warifu/v1/retention_pb";
 import { PanelTable } from "../overview/PanelTable";
-import { Ago } from "../overview/Events";
 import { Panel } from "../overview/Panel";
 import { count } from "../words/bytes";
 import { duration, instant } from "../words/time";
@@ -37,7 +36,7 @@ export function Sweeps(): ReactNode {
           { label: "Status", cell: (s) => <Status shard={s} /> },
           { label: "Backlog", numeric: true, cell: (s) => count(s.backlog) },
           { label: "Lag", numeric: true, cell: (s) => <Lag shard={s} /> },
-          { label: "Last finished", numeric: true, secondary: true, cell: (s) => <Ago time={s.doneAt} now={now} /> },
+          { label: "Last finished", numeric: true, secondary: true, cell: (s) => <Ago at={s.doneAt} now={now} /> },
           { label: "Deleted", numeric: true, secondary: true, cell: (s) => count(s.deleted) },
         ]}
         rows={sweeps?.shards}

@@ -7,11 +7,10 @@ import { change, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
 import { DataTable } from "../app/DataTable";
 import { Listed, Page } from "../app/Page";
-import { Prose } from "../app/Shown";
+import { Ago, Prose } from "../app/Shown";
 import { listRow } from "../app/shortcuts";
 import { useLiveList } from "../app/settings";
 import { PlatformAdminService, TenantState, type Tenant } from "../gen/warifu/v1/platform_pb";
-import { Ago } from "../overview/Events";
 import { TenantBadge } from "./TenantBadge";
 
 type Deed = "suspend" | "resume" | "delete";
@@ -82,7 +81,7 @@ function Row({
       </Table.Td>
       <Table.Td data-label="Consumers">{t.strictConsumers ? "Declared only" : "Any"}</Table.Td>
       <Table.Td data-label="Created">
-        <Ago time={t.createdAt} now={now} />
+        <Ago at={t.createdAt} now={now} />
       </Table.Td>
       <Table.Td>
         <Group gap="xs" wrap="nowrap" justify="flex-end">

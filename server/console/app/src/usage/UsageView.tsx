@@ -5,11 +5,10 @@ import { type ReactNode } from "react";
 import { Page } from "../app/Page";
 import { ProblemNote } from "../app/ProblemNote";
 import { useLive } from "../app/settings";
-import { Foreign } from "../app/Shown";
+import { Ago, Foreign } from "../app/Shown";
 import { useWho } from "../app/who";
 import { TenantAdminService, type ConsumerUsage, type Usage } from "../gen/warifu/v1/admin_pb";
 import { type Column, PanelTable } from "../overview/PanelTable";
-import { Ago } from "../overview/Events";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
 import { count, size } from "../words/bytes";
@@ -77,7 +76,7 @@ export function UsageView(): ReactNode {
             hint={
               countedAt !== undefined && (
                 <>
-                  Counted <Ago time={countedAt} now={query.dataUpdatedAt} />.
+                  Counted <Ago at={countedAt} now={query.dataUpdatedAt} />.
                 </>
               )
             }

@@ -66,6 +66,17 @@ export function relative(at: Timestamp | undefined, now: number): string {
   return ms > 0 ? `in ${span(ms)}` : `${span(-ms)} ago`;
 }
 
+const clockSkewMs = 10_000;
+
+/** Like relative, in the largest unit only. The next few seconds count as clock skew. */
+export function roughly(at: Timestamp, now: number): string {
+  const age = now - millis(at);
+  if (age < 1000 && age > -clockSkewMs) return "just now";
+  const [size, unit] = units.find(([size]) => Math.abs(age) >= size) ?? [1000, "s"];
+  const length = `${Math.floor(Math.abs(age) / size)} ${unit}`;
+  return age < 0 ? `in ${length}` : `${length} ago`;
+}
+
 const lengths: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
 
 /** Seconds of "30s", "5m", "2h" or "7d"; undefined where it is none of these. */

@@ -1,0 +1,26 @@
+import { cleanup, screen } from "@testing-library/react";
+import { afterEach, expect, test } from "vitest";
+import { ActivityService, AlertKind } from "../src/gen/warifu/v1/activity_pb";
+import { InstallationBanners } from "../src/platform/InstallationBanners";
+import { draw, owner } from "./render";
+
+afterEach(cleanup);
+
+test.each([
+  ["Store unavailable", AlertKind.STORE_UNAVAILABLE],
+  ["Restore not yet accepted", AlertKind.RESTORE],
+  ["Database failover", AlertKind.FAILOVER],
+  ["Suspect store clock", AlertKind.CLOCK_SUSPECT],
+  ["Fail-open activity", AlertKind.FAIL_OPEN],
+  ["Attention needed", AlertKind.UNSPECIFIED],
+])("a platform admin sees the banner %s, with its message as text", async (name, kind) => {
+  const alerts = [{ kind, message: "<b>Run</b> `warifu doctor`." }];
+  draw(<InstallationBanners />, (router) => router.rpc(ActivityService.method.getInstallationStatus, () => ({ alerts })), {
+    ...owner,
+    platform: true,
+    scopes: ["admin:platform"],
+  });
+  const banner = await screen.findByRole("alert", { name });
+  expect(banner.textContent).toContain("<b>Run</b> warifu doctor.");
+  expect(banner.querySelector("code")?.textContent).toBe("warifu doctor");
+});
