@@ -3,7 +3,7 @@ import { DurationSchema, TimestampSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
 import { hexdump, size, utf8 } from "../src/words/bytes";
 import { depthMax, parse, type Json } from "../src/words/json";
-import { duration, instant, relative, roughly, seconds, span } from "../src/words/time";
+import { ago, duration, instant, relative, seconds, span } from "../src/words/time";
 import { parts, visible } from "../src/words/visible";
 
 const at = (ms: number): ReturnType<typeof create<typeof TimestampSchema>> =>
@@ -23,14 +23,10 @@ test.each([
   expect(span(ms)).toBe(want);
 });
 
-test.each([
-  [5000, "just now"],
-  [-59_999, "59 s ago"],
-  [-3_660_000, "1 h ago"],
-  [-174_000_000, "2 d ago"],
-  [3_660_000, "in 1 h"],
-])("%d ms from now is roughly %s", (ms, want) => {
-  expect(roughly(at(ms), 0)).toBe(want);
+test("an age has one unit and is never in the future", () => {
+  const minute = 60_000;
+  expect([-5000, 59_999, 61 * minute, 2900 * minute].map(ago)).toEqual(["just now", "59 s ago", "1 h ago", "2 d ago"]);
+  expect([-61 * minute, 999, 1000].map(ago)).toEqual(["just now", "just now", "1 s ago"]);
 });
 
 test("times", () => {

@@ -1,6 +1,6 @@
 import { Code, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { instant, millis, relative, roughly } from "../words/time";
+import { ago, instant, millis, relative } from "../words/time";
 import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { parts } from "../words/visible";
 import { useSettings } from "./settings";
@@ -45,13 +45,13 @@ export function At({ at, now }: { readonly at: Timestamp | undefined; readonly n
   );
 }
 
-/** A relative time for table cells, with the exact time as its tooltip. */
+/** The age of a past event for table cells, with the exact time as its tooltip. */
 export function Ago({ at, now }: { readonly at: Timestamp | undefined; readonly now: number }): ReactNode {
   const { zone } = useSettings();
   if (at === undefined) return "–";
   return (
     <time dateTime={new Date(millis(at)).toISOString()} title={instant(at, zone)} style={{ whiteSpace: "nowrap" }}>
-      {roughly(at, now)}
+      {ago(now - millis(at))}
     </time>
   );
 }

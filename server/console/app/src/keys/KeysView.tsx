@@ -7,10 +7,10 @@ import { DataTable } from "../app/DataTable";
 import { Listed, Page } from "../app/Page";
 import { Ago, Named } from "../app/Shown";
 import { listRow } from "../app/shortcuts";
-import { useLiveList } from "../app/settings";
+import { useLiveList, useSettings } from "../app/settings";
 import { useWho } from "../app/who";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
-import { millis } from "../words/time";
+import { instant, millis, relative } from "../words/time";
 import { CreateKey, RevokeKey, RotateKey } from "./forms";
 import { keyState, type KeyState } from "./state";
 
@@ -70,6 +70,7 @@ interface RowProps {
 }
 
 function Row({ of: key, now, own, onOpen }: RowProps): ReactNode {
+  const { zone } = useSettings();
   const state = keyState(key, now);
   const end = key.revokedAt ?? key.expiresAt;
   const works = state === "valid" || state === "expiring";
@@ -97,7 +98,9 @@ function Row({ of: key, now, own, onOpen }: RowProps): ReactNode {
         </div>
       </Table.Td>
       <Table.Td data-label="Last used">{key.lastUsedAt === undefined ? "Never" : <Ago at={key.lastUsedAt} now={now} />}</Table.Td>
-      <Table.Td data-label="Expires">{end === undefined ? "Never" : <Ago at={end} now={now} />}</Table.Td>
+      <Table.Td data-label="Expires" title={end && instant(end, zone)} style={{ whiteSpace: "nowrap" }}>
+        {end === undefined ? "Never" : relative(end, now)}
+      </Table.Td>
       <Table.Td>
         {works && (
           <Group gap="xs" wrap="nowrap" justify="flex-end">

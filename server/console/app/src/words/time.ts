@@ -66,15 +66,10 @@ export function relative(at: Timestamp | undefined, now: number): string {
   return ms > 0 ? `in ${span(ms)}` : `${span(-ms)} ago`;
 }
 
-const clockSkewMs = 10_000;
-
-/** Like relative, in the largest unit only. The next few seconds count as clock skew. */
-export function roughly(at: Timestamp, now: number): string {
-  const age = now - millis(at);
-  if (age < 1000 && age > -clockSkewMs) return "just now";
-  const [size, unit] = units.find(([size]) => Math.abs(age) >= size) ?? [1000, "s"];
-  const length = `${Math.floor(Math.abs(age) / size)} ${unit}`;
-  return age < 0 ? `in ${length}` : `${length} ago`;
+/** An age in its largest unit. A negative age comes from clock skew and reads as "just now". */
+export function ago(ms: number): string {
+  const largest = units.find(([size]) => ms >= size);
+  return largest === undefined ? "just now" : `${Math.floor(ms / largest[0])} ${largest[1]} ago`;
 }
 
 const lengths: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
