@@ -2,6 +2,8 @@ package codec
 
 import (
 	"bytes"
+	"encoding/binary"
+	"math"
 	"strings"
 	"testing"
 
@@ -80,5 +82,17 @@ func TestTooMany(t *testing.T) {
 	r = NewReader([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 2})
 	if b := r.Bytes(); b != nil || r.Done() {
 		t.Errorf("read %v", b)
+	}
+}
+
+func TestUint63RejectsOverflow(t *testing.T) {
+	t.Parallel()
+	b := binary.AppendUvarint(binary.AppendUvarint(nil, math.MaxInt64), math.MaxInt64+1)
+	r := NewReader(append(b, 0))
+	if n := r.Uint63(); n != math.MaxInt64 || !r.More() {
+		t.Errorf("the largest value: read %d, more %v", n, r.More())
+	}
+	if n := r.Uint63(); n != 0 || r.More() || r.Done() {
+		t.Errorf("one more: read %d, more %v, done %v", n, r.More(), r.Done())
 	}
 }

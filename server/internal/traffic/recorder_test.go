@@ -484,6 +484,23 @@ func TestStoredFormat(t *testing.T) {
 	}
 }
 
+func TestStoredGuardFormat(t *testing.T) {
+	t.Parallel()
+	const value = "\x01\x08" + "\x02w1\xac\x02"
+	stored := guard{revision: 7, flushes: []flushID{{"w1", 300}}}
+	if got := string(stored.nextRow().Value); got != value {
+		t.Errorf("encoded as %q", got)
+	}
+	if g, err := decodeGuard([]byte(value)); err != nil || g.revision != 8 || len(g.flushes) != 1 || g.flushes[0] != stored.flushes[0] {
+		t.Errorf("decoded as %v, %v", g, err)
+	}
+	for _, bad := range []string{"\x02" + value[1:], value[:len(value)-1], value[:1]} {
+		if g, err := decodeGuard([]byte(bad)); err == nil || g.revision != 0 || len(g.flushes) > 0 {
+			t.Errorf("%q decoded as %v, %v", bad, g, err)
+		}
+	}
+}
+
 func TestShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
