@@ -23,7 +23,7 @@ import (
 type options struct {
 	client client.Flags
 	// defaults is the last route, and the base of every route in routesFile.
-	defaults   route
+	defaults   Route
 	routesFile string
 
 	upstream        string
@@ -69,16 +69,16 @@ docs/proxy.md describes the --routes file and the webhook presets.`,
 	f.StringVar(&o.listen, "listen", "", "address to serve on, such as 127.0.0.1:8081 (required)")
 	f.StringVar(&o.defaults.Consumer, "consumer", "", "the service's consumer name in Warifu (required)")
 	f.StringVar(&o.routesFile, "routes", "", "YAML file with per-route rules")
-	f.StringVar(&o.defaults.PrincipalHeader, "principal-header", "Authorization", "header that identifies the caller")
+	f.StringVar(&o.defaults.PrincipalHeader, "principal-header", defaultPrincipalHeader, "header that identifies the caller")
 	f.BoolVar(&o.defaults.SingleCaller, "single-caller", false, "treat all requests as one caller's; any client can then get any stored response")
 	f.StringVar(&o.defaults.KeyHeader, "key-header", "", "header that holds the key; default: Idempotency-Key")
 	f.StringVar(&o.defaults.KeyPointer, "key-pointer", "", "JSON pointer to the key in the body, such as /order/id")
 	f.BoolVar(&o.defaults.RequireKey, "require-key", false, "reject a POST or PATCH without a key")
 	f.DurationVar(&o.defaults.Wait, "wait", 0, "how long a duplicate waits for the first request before it gets 409, at most 30s")
 	f.DurationVar(&o.defaults.Lease, "lease", 0, "lease duration; default: the consumer's")
-	f.Int64Var(&o.defaults.MaxRequestBytes, "max-request-bytes", 1<<20, "largest body of a request with a key; a larger one gets 413")
-	f.IntVar(&o.maxInFlight, "max-in-flight", 1024, "concurrent requests with a key; further ones get 503")
-	f.DurationVar(&o.upstreamTimeout, "upstream-timeout", 5*time.Minute, "time limit for the service's whole response to a request with a key")
+	f.Int64Var(&o.defaults.MaxRequestBytes, "max-request-bytes", defaultMaxRequestBytes, "largest body of a request with a key; a larger one gets 413")
+	f.IntVar(&o.maxInFlight, "max-in-flight", defaultMaxInFlight, "concurrent requests with a key; further ones get 503")
+	f.DurationVar(&o.upstreamTimeout, "upstream-timeout", defaultUpstreamTimeout, "time limit for the service's whole response to a request with a key")
 	f.StringVar(&o.journal, "journal", "", "directory for the journal of fail-open requests; default: in memory")
 	f.StringVar(&o.adminListen, "admin-listen", "", "address for /metrics, /livez and /readyz; default: none")
 	f.DurationVar(&o.drainDelay, "drain-delay", 0, "how long to keep accepting requests after SIGTERM")
@@ -126,35 +126,36 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, backend.Close()) }()
-	forward := newForwarder(upstream, o.upstreamTimeout, log)
-	defer forward.close() // first, because backend.Close waits for requests in flight
-	handler, err := newHandler(routes, backend, forward, o.maxInFlight, log)
+	handler, err := New(Config{
+		Client: backend, Upstream: upstream, Routes: routes, Logger: log, UpstreamTimeout: o.upstreamTimeout, MaxInFlight: o.maxInFlight,
+	})
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
-	if err := loadPolicies(ctx, backend, routes, log); err != nil {
+	defer handler.Close()
+	if err := handler.LoadPolicies(ctx); err != nil {
 		return err
 	}
 	return o.serve(ctx, handler, log)
 }
 
-// loadPolicies rejects a bad API key or consumer at startup. It also caches each failure
+// LoadPolicies rejects a bad API key or consumer at startup. It also caches each failure
 // policy before an outage makes it necessary.
-func loadPolicies(ctx context.Context, backend *warifu.Client, routes []route, log *slog.Logger) error {
+func (h *Handler) LoadPolicies(ctx context.Context) error {
 	seen := map[string]bool{}
-	for i := range routes {
-		consumer := routes[i].Consumer
+	for i := range h.mounts {
+		consumer := h.mounts[i].Consumer
 		if seen[consumer] {
 			continue
 		}
 		seen[consumer] = true
-		switch _, err := backend.Policy(ctx, consumer); {
+		switch _, err := h.config.Client.Policy(ctx, consumer); {
 		case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
 			return exit.With(exit.Denied, fmt.Errorf("consumer %s: %w", consumer, err))
 		case client.IsAny(err, warifu.ErrUnknownConsumer, warifu.ErrInvalid):
 			return exit.With(exit.Usage, fmt.Errorf("consumer %s: %w", consumer, err))
 		case err != nil:
-			log.WarnContext(ctx, "Warifu is unavailable; requests with a key get 503 until it responds", "error", err)
+			h.config.Logger.WarnContext(ctx, "Warifu is unavailable; requests with a key get 503 until it responds", "error", err)
 			return nil
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
@@ -46,23 +45,23 @@ type forwarder struct {
 	cancel  func()
 }
 
-func newForwarder(upstream *url.URL, timeout time.Duration, log *slog.Logger) *forwarder {
+func newForwarder(c *Config) *forwarder {
 	closed, cancel := context.WithCancel(context.Background())
 	f := &forwarder{
-		timeout: timeout, log: log, cancel: cancel,
+		timeout: c.UpstreamTimeout, log: c.Logger, cancel: cancel,
 		onClose: func(f func()) func() bool { return context.AfterFunc(closed, f) },
 		// A custom dialer turns off HTTP/2, whose transport has its own rules for resending.
 		transport: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext, TLSHandshakeTimeout: dialTimeout,
+			DialContext: c.Dial, TLSHandshakeTimeout: dialTimeout,
 			IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: maxIdleConns, DisableCompression: true,
 		},
 	}
 	f.proxy = httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, upstream) },
+		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, c.Upstream) },
 		Transport:    f,
 		BufferPool:   &bufferPool{sync.Pool{New: func() any { return new([bufferBytes]byte) }}},
 		ErrorHandler: f.fail,
-		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+		ErrorLog:     slog.NewLogLogger(c.Logger.Handler(), slog.LevelWarn),
 	}
 	return f
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,8 +15,9 @@ import (
 // bodyTimeout bounds reading a body into memory, so that slow clients free their slots.
 const bodyTimeout = time.Minute
 
-// handler applies the first matching route to each request.
-type handler struct {
+// Handler applies the first matching route to each request.
+type Handler struct {
+	config  Config
 	mounts  []mount
 	forward *forwarder
 	slots   chan struct{} // bounds the requests that hold a body and a response in memory
@@ -26,20 +26,25 @@ type handler struct {
 
 // mount is a route that is ready to serve.
 type mount struct {
-	route
+	Route
 	pattern []string
 	methods []string
 	keyed   http.Handler
 }
 
-func newHandler(routes []route, backend idemhttp.Backend, forward *forwarder, maxInFlight int, log *slog.Logger) (*handler, error) {
-	h := &handler{forward: forward, slots: make(chan struct{}, maxInFlight)}
+// New validates the routes and returns the proxy. It sends no request.
+func New(c Config) (*Handler, error) {
+	c.setDefaults()
+	if len(c.Routes) == 0 || len(segments(c.Routes[len(c.Routes)-1].Path)) > 0 {
+		return nil, errors.New("the last route must have the path /")
+	}
+	h := &Handler{config: c, forward: newForwarder(&c), slots: make(chan struct{}, c.MaxInFlight)}
 	h.metrics = newMetrics(func() int { return len(h.slots) })
 	var errs []error
-	for i := range routes {
-		r := &routes[i]
+	for i := range c.Routes {
+		r := &c.Routes[i]
 		config, err := r.config()
-		config.Backend, config.Logger = backend, log
+		config.Backend, config.Logger = c.Client, c.Logger
 		var m *idemhttp.Middleware
 		if err == nil {
 			m, err = idemhttp.New(config)
@@ -48,12 +53,15 @@ func newHandler(routes []route, backend idemhttp.Backend, forward *forwarder, ma
 			errs = append(errs, fmt.Errorf("route %s: %w", r.Path, err))
 			continue
 		}
-		h.mounts = append(h.mounts, mount{route: *r, pattern: segments(r.Path), methods: config.Methods, keyed: m.Wrap(forward)})
+		h.mounts = append(h.mounts, mount{Route: *r, pattern: segments(r.Path), methods: config.Methods, keyed: m.Wrap(h.forward)})
 	}
 	return h, errors.Join(errs...)
 }
 
-func (h *handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+// Close cancels the requests in flight. Call it before closing the client, which waits for them.
+func (h *Handler) Close() { h.forward.close() }
+
+func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	target := segments(r.URL.Path)
 	m := &h.mounts[slices.IndexFunc(h.mounts, func(m mount) bool { return matches(m.pattern, target) })] // the last one matches all
 	w, r := observe(out, r)
@@ -84,7 +92,7 @@ func (m *mount) mayClaim(r *http.Request) bool {
 	return len(r.Header.Values(m.keyHeader())) > 0
 }
 
-func (h *handler) serveKeyed(m *mount, w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveKeyed(m *mount, w http.ResponseWriter, r *http.Request) {
 	select {
 	case h.slots <- struct{}{}:
 		defer func() { <-h.slots }()

@@ -24,7 +24,7 @@ import (
 // sdk/vectors/http.json covers the middleware's behavior through the proxy. These tests
 // cover what only a proxy can get wrong.
 
-var testDefaults = route{Consumer: "orders", PrincipalHeader: "Authorization", MaxRequestBytes: 1 << 10}
+var testDefaults = Route{Consumer: "orders", PrincipalHeader: "Authorization", MaxRequestBytes: 1 << 10}
 
 type rig struct {
 	t        *testing.T
@@ -58,19 +58,15 @@ func newRig(t *testing.T, o rigOptions, app http.HandlerFunc) *rig {
 	must(t, err)
 	target, err := url.Parse(r.upstream.URL)
 	must(t, err)
-	if o.timeout == 0 {
-		o.timeout = time.Minute
-	}
-	if o.maxInFlight == 0 {
-		o.maxInFlight = 16
-	}
-	log, backend := slog.New(slog.DiscardHandler), r.warifu.Client()
-	forward := newForwarder(target, o.timeout, log)
-	h, err := newHandler(routes, backend, forward, o.maxInFlight, log)
-	must(t, errors.Join(err, loadPolicies(t.Context(), backend, routes, log)))
+	h, err := New(Config{
+		Client: r.warifu.Client(), Upstream: target, Routes: routes, Logger: slog.New(slog.DiscardHandler),
+		UpstreamTimeout: o.timeout, MaxInFlight: o.maxInFlight,
+	})
+	must(t, err)
+	must(t, h.LoadPolicies(t.Context()))
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
-	t.Cleanup(forward.close)
+	t.Cleanup(h.Close)
 	r.url = server.URL
 	return r
 }
@@ -366,7 +362,7 @@ func TestRoutesFile(t *testing.T) {
 	load := func(text string) error {
 		routes, err := loadRoutes(writeFile(t, text), &testDefaults)
 		if err == nil {
-			_, err = newHandler(routes, backend, &forwarder{}, 1, slog.New(slog.DiscardHandler))
+			_, err = New(Config{Client: backend, Routes: routes, Logger: slog.New(slog.DiscardHandler)})
 		}
 		return err
 	}

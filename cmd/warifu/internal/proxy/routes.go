@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// route is one entry of the routes file. docs/proxy.md describes the fields.
-type route struct {
+// Route is one entry of the routes file. docs/proxy.md describes the fields.
+type Route struct {
 	Path        string   `yaml:"path"`
 	Methods     []string `yaml:"methods"`
 	PassThrough bool     `yaml:"pass_through"`
@@ -53,11 +53,11 @@ type route struct {
 const routesBytesMax = 1 << 20
 
 // loadRoutes returns the file's routes, followed by defaults for every other path.
-func loadRoutes(file string, defaults *route) ([]route, error) {
+func loadRoutes(file string, defaults *Route) ([]Route, error) {
 	last := *defaults
 	last.Path = "/"
 	if file == "" {
-		return []route{last}, nil
+		return []Route{last}, nil
 	}
 	text, err := input.ReadFile(file, routesBytesMax)
 	if err != nil {
@@ -70,7 +70,7 @@ func loadRoutes(file string, defaults *route) ([]route, error) {
 	return append(routes, last), nil
 }
 
-func parseRoutes(text []byte, defaults *route) ([]route, error) {
+func parseRoutes(text []byte, defaults *Route) ([]Route, error) {
 	// Each route is decoded separately, over a copy of the defaults.
 	var file struct {
 		Routes []yaml.Node `yaml:"routes"`
@@ -81,7 +81,7 @@ func parseRoutes(text []byte, defaults *route) ([]route, error) {
 	if len(file.Routes) == 0 {
 		return nil, errors.New("the file has no routes")
 	}
-	var routes []route
+	var routes []Route
 	for i := range file.Routes {
 		node, r := &file.Routes[i], *defaults
 		r.KeyHeader, r.KeyPointer = "", "" // a route's own key replaces both
@@ -100,7 +100,7 @@ func parseRoutes(text []byte, defaults *route) ([]route, error) {
 }
 
 // checkPath rejects a path that would never match, since its rule would silently not apply.
-func checkPath(pattern string, earlier []route) error {
+func checkPath(pattern string, earlier []Route) error {
 	partialWildcard := func(s string) bool { return s != "*" && strings.Contains(s, "*") || strings.HasPrefix(s, ":") }
 	if !strings.HasPrefix(pattern, "/") || strings.ContainsAny(pattern, "{}?% ") || slices.ContainsFunc(segments(pattern), partialWildcard) {
 		return fmt.Errorf("path %q must be a prefix such as /orders, with * for one whole segment", pattern)
@@ -141,7 +141,7 @@ var (
 )
 
 // config returns the route's middleware settings, without Backend and Logger.
-func (r *route) config() (idemhttp.Config, error) {
+func (r *Route) config() (idemhttp.Config, error) {
 	c := idemhttp.Config{
 		Consumer: r.Consumer, Wait: r.Wait, Lease: r.Lease, Stripe: r.StripeMode,
 		RequestBytesMax: r.MaxRequestBytes, ResponseBytesMax: r.MaxResponseBytes,
@@ -167,7 +167,7 @@ func (r *route) config() (idemhttp.Config, error) {
 	return c, errors.Join(append(errs, fingerprintErr, callerErr)...)
 }
 
-func (r *route) methods() []string {
+func (r *Route) methods() []string {
 	switch {
 	case len(r.Methods) > 0:
 		return strings.Fields(strings.ToUpper(strings.Join(r.Methods, " ")))
@@ -177,9 +177,9 @@ func (r *route) methods() []string {
 	return []string{http.MethodPost, http.MethodPatch}
 }
 
-func (r *route) keyHeader() string { return cmp.Or(r.KeyHeader, "Idempotency-Key") }
+func (r *Route) keyHeader() string { return cmp.Or(r.KeyHeader, "Idempotency-Key") }
 
-func (r *route) key() idemhttp.Extractor {
+func (r *Route) key() idemhttp.Extractor {
 	switch {
 	case r.KeyPointer == "":
 		return idemhttp.Header(r.keyHeader())
@@ -189,7 +189,7 @@ func (r *route) key() idemhttp.Extractor {
 	return idemhttp.Composite(idemhttp.Header(r.KeyHeader), idemhttp.JSONPointer(r.KeyPointer))
 }
 
-func (r *route) principal() (func(*http.Request) (string, error), error) {
+func (r *Route) principal() (func(*http.Request) (string, error), error) {
 	if r.SingleCaller {
 		return func(*http.Request) (string, error) { return "single-caller", nil }, nil
 	}
@@ -206,7 +206,7 @@ func (r *route) principal() (func(*http.Request) (string, error), error) {
 	}, nil
 }
 
-func (r *route) webhook() (*idemhttp.Webhook, error) {
+func (r *Route) webhook() (*idemhttp.Webhook, error) {
 	preset, known := webhooks[strings.ToLower(r.Webhook)]
 	switch {
 	case !known:
@@ -227,7 +227,7 @@ func (r *route) webhook() (*idemhttp.Webhook, error) {
 	return preset(secrets...), nil
 }
 
-func (r *route) fingerprint() (idemhttp.Fingerprint, error) {
+func (r *Route) fingerprint() (idemhttp.Fingerprint, error) {
 	name := strings.ToLower(r.Fingerprint)
 	switch {
 	case name == "json":

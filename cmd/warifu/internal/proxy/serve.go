@@ -29,7 +29,7 @@ const (
 )
 
 // serve runs until ctx ends or a signal arrives, and then drains.
-func (o *options) serve(ctx context.Context, h *handler, log *slog.Logger) error {
+func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error {
 	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stopSignals()
 	var draining atomic.Bool
