@@ -5,21 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connecthttp"
 	"go.opentelemetry.io/otel/trace"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/sdk/go/breaker"
 	"github.com/warifu/warifu/sdk/go/internal/holding"
-	"github.com/warifu/warifu/sdk/go/internal/streams"
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
 // protocolVersion is the only one this client speaks.
@@ -155,62 +152,6 @@ func (c *Client) Close() error {
 	return c.closed
 }
 
-func (c *Client) transport(cfg *config) connect.Transport {
-	if cfg.transport != nil {
-		return cfg.transport
-	}
-	if cfg.http != nil { // the application's client sees every call, so there are no streams
-		return unaryTransport(cfg.http, cfg.url)
-	}
-	t := newHTTPTransport()
-	h := newHTTPClient(t, cfg)
-	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg.url), HTTP: t, Codec: newCodec()})
-	c.idle = func() {
-		upgrading.Close()
-		t.CloseIdleConnections()
-	}
-	return upgrading
-}
-
-// newHTTPClient tunes t for batches and returns a client that uses it.
-func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
-	t.DisableCompression = true
-	t.MaxIdleConns = 0 // bounded per host, and there is one host
-	t.MaxIdleConnsPerHost = connsPerSender * cfg.batching.Senders
-	t.WriteBufferSize, t.ReadBufferSize = bufferBytes, bufferBytes
-	return &http.Client{
-		Transport: wholeRequests{t},
-		// The API key goes where it was meant to go.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-}
-
-func unaryTransport(h *http.Client, url string) connect.Transport {
-	// Small messages on fast networks: compression costs more than it saves.
-	return connecthttp.NewTransport(h, url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
-}
-
-// newHTTPTransport copies http.DefaultTransport, with what the program has set
-// there. Where something else was put in its place, most often a tracer around
-// it, there is nothing to copy, and it is made anew with the same settings.
-func newHTTPTransport() *http.Transport {
-	if t, ok := http.DefaultTransport.(*http.Transport); ok {
-		return t.Clone()
-	}
-	dialer := &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}
-	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
-		IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 10 * time.Second, ExpectContinueTimeout: time.Second,
-	}
-}
-
-// bufferBytes has room for a request or a reply of some 300 claims.
-const bufferBytes = 64 << 10
-
-// connsPerSender keeps a connection for each sender of each kind, and some for
-// single calls.
-const connsPerSender = 8
-
 func interceptors(cfg *config) []connect.ClientInterceptor {
 	if cfg.tracer == nil {
 		return []connect.ClientInterceptor{authorize(cfg.apiKey)}
@@ -256,7 +197,7 @@ func (c *Client) single(ctx context.Context, op string, extra time.Duration, cal
 		}
 		try, cancel := context.WithTimeout(ctx, limited(c.timeout+extra, trip))
 		defer cancel()
-		err := call(try)
+		err := call(liveness.WithWait(try, extra))
 		var e *Error
 		if err != nil {
 			e = failedCall(op, err)

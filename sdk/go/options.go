@@ -83,6 +83,9 @@ func WithWorker(name string) Option {
 // responsible for closing its connections. Every call then goes through h, and the
 // client does not upgrade connections, which lowers its peak throughput.
 //
+// After a request times out, the client closes h's silent and idle connections to the
+// server. This works if h passes each request's context on to an *http.Transport.
+//
 // By default, the client uses a copy of http.DefaultTransport if that is an
 // *http.Transport. If your program replaces http.DefaultTransport with a wrapper,
 // for example for tracing, the wrapper is used only if you pass it here.
@@ -124,7 +127,8 @@ func WithRetry(p RetryPolicy) Option {
 }
 
 // WithTimeout sets the timeout for each try of a call. The caller's context limits
-// the call as a whole. The default is 5 s.
+// the call as a whole. The default is 5 s. A frozen server costs one try, so keep the
+// timeout below a third of the lease.
 func WithTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.timeout = d })
 }

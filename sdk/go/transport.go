@@ -3,8 +3,91 @@ package warifu
 import (
 	"bytes"
 	"io"
+	"net"
 	"net/http"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
+	"github.com/warifu/warifu/sdk/go/internal/streams"
 )
+
+// An HTTP/2 connection gets a ping after pingAfter of silence, and closes after
+// pingTimeout more. Together they are a third of the default lease.
+const (
+	pingAfter        = 5 * time.Second
+	pingTimeout      = 5 * time.Second
+	handshakeTimeout = 10 * time.Second
+)
+
+func (c *Client) transport(cfg *config) connect.Transport {
+	if cfg.transport != nil {
+		return cfg.transport
+	}
+	if cfg.http != nil { // the application's client sees every call, so there are no streams
+		return unaryTransport(cfg.http, cfg)
+	}
+	t := newHTTPTransport()
+	h := newHTTPClient(t, cfg)
+	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg), HTTP: t, Codec: newCodec()})
+	c.idle = func() {
+		upgrading.Close()
+		t.CloseIdleConnections()
+	}
+	return upgrading
+}
+
+// newHTTPClient tunes t for batches and returns a client that uses it.
+func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
+	t.DisableCompression = true
+	t.MaxIdleConns = 0 // bounded per host, and there is one host
+	t.MaxIdleConnsPerHost = connsPerSender * cfg.batching.Senders
+	t.WriteBufferSize, t.ReadBufferSize = bufferBytes, bufferBytes
+	boundSilence(t)
+	return &http.Client{
+		Transport: wholeRequests{t},
+		// The API key goes where it was meant to go.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
+
+// boundSilence covers the connections on which no request times out: those that are
+// idle, carry only waiting claims, or are still in their handshake.
+func boundSilence(t *http.Transport) {
+	setDefault(&t.TLSHandshakeTimeout, handshakeTimeout)
+	setDefault(&t.HTTP2, &http.HTTP2Config{})
+	setDefault(&t.HTTP2.SendPingTimeout, pingAfter)
+	setDefault(&t.HTTP2.PingTimeout, pingTimeout)
+}
+
+func unaryTransport(h *http.Client, cfg *config) connect.Transport {
+	h = liveness.Watch(h, cfg.timeout)
+	// Small messages on fast networks: compression costs more than it saves.
+	return connecthttp.NewTransport(h, cfg.url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
+}
+
+// newHTTPTransport copies http.DefaultTransport, with what the program has set
+// there. Where something else was put in its place, most often a tracer around
+// it, there is nothing to copy, and it is made anew with the same settings.
+func newHTTPTransport() *http.Transport {
+	if t, ok := http.DefaultTransport.(*http.Transport); ok {
+		return t.Clone()
+	}
+	dialer := &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, ForceAttemptHTTP2: true,
+		IdleConnTimeout: 90 * time.Second, ExpectContinueTimeout: time.Second,
+	}
+}
+
+// bufferBytes has room for a request or a reply of some 300 claims.
+const bufferBytes = 64 << 10
+
+// connsPerSender keeps a connection for each sender of each kind, and some for
+// single calls.
+const connsPerSender = 8
 
 // wholeRequests sends a request's head and body in one write. Of a body that may
 // not be there yet net/http sends the head by itself, which costs the client a

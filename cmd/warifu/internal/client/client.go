@@ -5,9 +5,12 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -23,7 +26,12 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-const defaultURL = "http://127.0.0.1:8080"
+const (
+	defaultURL = "http://127.0.0.1:8080"
+
+	pingMin, pingMax = 500 * time.Millisecond, 5 * time.Second
+	idleTimeout      = 90 * time.Second
+)
 
 // Flags select the server that a command calls and its credentials. The API key is
 // never a flag, because other users of the machine can read flags.
@@ -202,9 +210,18 @@ func (f *Flags) RoundTripper() (http.RoundTripper, error) {
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
+	return newTransport(config, f.Timeout), nil
+}
+
+// newTransport pings a silent HTTP/2 connection, so that it closes about when a
+// request times out and a retry can reach another server.
+func newTransport(config *tls.Config, timeout time.Duration) *http.Transport {
+	ping := min(max(timeout/2, pingMin), pingMax)
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSHandshakeTimeout: f.Timeout, TLSClientConfig: config,
-	}, nil
+		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSHandshakeTimeout: timeout, TLSClientConfig: config,
+		DialContext: (&net.Dialer{Timeout: timeout}).DialContext, IdleConnTimeout: idleTimeout,
+		HTTP2: &http.HTTP2Config{SendPingTimeout: ping, PingTimeout: ping},
+	}
 }
 
 // NoRedirect is an http.Client.CheckRedirect that keeps the API key from being
@@ -222,6 +239,9 @@ func (f *Flags) Connection() (*connect.Client, error) {
 	over, err := f.RoundTripper()
 	if err != nil {
 		return nil, err
+	}
+	if over == nil && strings.HasPrefix(strings.ToLower(f.Server()), "https:") { // only TLS negotiates HTTP/2
+		over = newTransport(nil, f.Timeout)
 	}
 	return Authorized(&http.Client{Timeout: f.Timeout, Transport: over, CheckRedirect: NoRedirect}, f.Server(), key), nil
 }

@@ -31,7 +31,8 @@ const (
 type Config struct {
 	URL      string
 	Fallback connect.Transport
-	// HTTP supplies the dialer, proxy and TLS settings. It is not modified.
+	// HTTP supplies the dialer, proxy and TLS settings. Its idle connections are closed
+	// when a stream times out, because they may lead to the same server.
 	HTTP  *http.Transport
 	Codec connect.Codec
 }
@@ -113,6 +114,9 @@ func (c *call) Receive(response any) error {
 		}
 		conn.close()
 		t.failed()
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.cfg.HTTP.CloseIdleConnections()
+		}
 		if !errors.Is(err, errNotStarted) {
 			return err
 		}

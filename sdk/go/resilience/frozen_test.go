@@ -1,0 +1,222 @@
+package resilience_test
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/api/stream"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+const (
+	frozenTimeout = time.Second
+	frozenPool    = 8
+)
+
+// balancer stands for a TCP balancer. Connections to a frozen server stay open and
+// silent, and later connections reach a healthy one.
+type balancer struct {
+	net.Listener
+	front    *httptest.Server
+	apiKey   string
+	accepted atomic.Int64
+	frozen   atomic.Int64 // connections up to this number are silent
+	lookups  atomic.Int64
+	gathered chan struct{} // closed once frozenPool lookups have arrived
+}
+
+func newBalancer(t *testing.T, protocol string) *balancer {
+	t.Helper()
+	server := warifutest.NewServer(t)
+	target, err := url.Parse(server.Listen())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, proxy := &balancer{apiKey: server.APIKey, gathered: make(chan struct{})}, httputil.NewSingleHostReverseProxy(target)
+	proxy.Transport, proxy.ErrorLog = &http.Transport{DisableKeepAlives: true}, log.New(io.Discard, "", 0)
+	b.front = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == stream.Path {
+			b.freezeOnStream(w)
+			return
+		}
+		w.Header().Set(stream.OfferHeader, stream.Protocol)
+		if strings.HasSuffix(r.URL.Path, "/Lookup") {
+			if b.lookups.Add(1) == frozenPool {
+				close(b.gathered)
+			}
+			<-b.gathered
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	b.Listener, b.front.Listener = b.front.Listener, b
+	b.front.Config.ErrorLog, b.front.TLS = proxy.ErrorLog, &tls.Config{NextProtos: []string{protocol, "http/1.1"}}
+	b.front.EnableHTTP2 = protocol == "h2"
+	b.front.StartTLS()
+	t.Cleanup(b.front.Close)
+	return b
+}
+
+func (b *balancer) Accept() (net.Conn, error) {
+	c, err := b.Listener.Accept()
+	return &balancedConn{c, b, b.accepted.Add(1)}, err
+}
+
+func (b *balancer) freeze() { b.frozen.Store(b.accepted.Load()) }
+
+type balancedConn struct {
+	net.Conn
+	balancer *balancer
+	number   int64
+}
+
+func (c *balancedConn) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || c.number > c.balancer.frozen.Load() {
+			return n, err
+		}
+	}
+}
+
+// wrapper hides a transport's type and its pool, as tracing libraries do.
+type wrapper struct{ http.RoundTripper }
+
+// client must be called before t.Parallel: the SDK's own transport takes its TLS
+// roots from http.DefaultTransport.
+func (b *balancer) client(t *testing.T, supplied bool) *warifu.Client {
+	t.Helper()
+	transport := b.front.Client().Transport.(*http.Transport)
+	transport.MaxIdleConnsPerHost = 2 * frozenPool
+	opts := []warifu.Option{
+		warifu.WithAPIKey(b.apiKey), warifu.WithTimeout(frozenTimeout), warifu.WithRetry(warifu.RetryPolicy{Tries: 2}),
+	}
+	if supplied {
+		opts = append(opts, warifu.WithHTTPClient(&http.Client{Transport: wrapper{transport}}))
+	}
+	defer func(original http.RoundTripper) { http.DefaultTransport = original }(http.DefaultTransport)
+	http.DefaultTransport = transport
+	c, err := warifu.New(b.front.URL, opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
+}
+
+// fillPool leaves the client with frozenPool idle connections under HTTP/1.1.
+func (b *balancer) fillPool(t *testing.T, c *warifu.Client) {
+	t.Helper()
+	var wg sync.WaitGroup
+	for range frozenPool {
+		wg.Go(func() {
+			if _, err := c.Lookup(t.Context(), consumer, "held"); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// freezeOnStream accepts an upgrade and freezes at the stream's first call.
+func (b *balancer) freezeOnStream(w http.ResponseWriter) {
+	conn, in, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+stream.Protocol+"\r\n\r\n")
+	if _, err := in.ReadByte(); err == nil {
+		b.freeze()
+	}
+	_, _ = io.Copy(io.Discard, in)
+	_ = conn.Close()
+}
+
+func mustClaim(t *testing.T, c *warifu.Client, id string) warifu.Claim {
+	t.Helper()
+	claim, err := c.Claim(t.Context(), event(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return claim
+}
+
+// The clients have two tries, so a frozen server may cost only one.
+//
+//nolint:paralleltest,tparallel // replaces http.DefaultTransport
+func TestFrozenServerCostsOneTry(t *testing.T) {
+	for name, tt := range map[string]struct {
+		protocol                    string
+		supplied, stream, handshake bool
+	}{
+		"HTTP2":                  {protocol: "h2"},
+		"HTTP2, supplied":        {protocol: "h2", supplied: true},
+		"pool":                   {protocol: "http/1.1"},
+		"pool, supplied":         {protocol: "http/1.1", supplied: true},
+		"stream beside HTTP2":    {protocol: "h2", stream: true},
+		"stream beside the pool": {protocol: "http/1.1", stream: true},
+		"handshake":              {protocol: "h2", handshake: true},
+		"handshake, supplied":    {protocol: "h2", handshake: true, supplied: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBalancer(t, tt.protocol)
+			c := b.client(t, tt.supplied)
+			t.Parallel()
+			if tt.handshake {
+				b.frozen.Store(2) // the claim's connection and the policy's
+				mustClaim(t, c, "first")
+				return
+			}
+			held := mustClaim(t, c, "held")
+			b.fillPool(t, c)
+			if !tt.stream {
+				b.freeze()
+			}
+			for n := 0; b.frozen.Load() == 0; n++ {
+				if mustClaim(t, c, "busy"); n == 10_000 {
+					t.Fatal("the client opened no stream")
+				}
+			}
+			if err := c.Complete(t.Context(), held.Grant, warifu.Completion{}); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+//nolint:paralleltest // replaces http.DefaultTransport
+func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
+	b := newBalancer(t, "h2")
+	c := b.client(t, true)
+	t.Parallel()
+	if _, err := c.Policy(t.Context(), consumer); err != nil {
+		t.Fatal(err)
+	}
+	mustClaim(t, c, "held")
+	before := b.accepted.Load()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer time.AfterFunc(frozenTimeout, cancel).Stop()
+	if _, err := c.Claim(ctx, event("held"), warifu.WithWait(20*time.Second)); !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	mustClaim(t, c, "next")
+	if got := b.accepted.Load(); got != before {
+		t.Errorf("%d connections, want %d", got, before)
+	}
+}
