@@ -101,8 +101,8 @@ func applied(opts []ClaimOption) claimSettings {
 // For an unprotected grant, call Complete to journal that the work finished, or
 // Release to journal that nothing happened. A grant with neither is journaled as a
 // run that may have happened. The client reconciles the journal when the server
-// recovers. Until then, it decides claims for those events locally while they remain
-// in its cache.
+// recovers. Until then, it decides claims for those events from the journal, whatever
+// the failure policy is by then.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
 	if !c.open.enter() {
 		return Claim{}, closed(opClaim)

@@ -33,18 +33,12 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	k := c.policies.use(e.Consumer)
 	policy := c.policies.inForce(k)
 	s.closed = c.policies.client == FailClosed
+	if c.journaled(e, s.attemptID, policy, answer) {
+		return nil
+	}
 	if policy.OnUnavailable == FailOpen {
-		known := c.knows(e, s.attemptID, policy)
-		// What ran unprotected is not known to the server until it is reconciled,
-		// and would be granted once more.
-		if known && c.unprotected.waiting(keyOf(e.Consumer, e.ID)) {
-			if local, ok := c.recall(e, s.attemptID, policy); ok {
-				*answer = local
-				return nil
-			}
-		}
 		// Where there will be no run, the server is not to journal one either.
-		s.closed = s.closed || known || c.barred(e, &s) || c.unprotected.closed.Load()
+		s.closed = s.closed || c.knows(e, s.attemptID, policy) || c.barred(e, &s) || c.unprotected.closed.Load()
 	}
 	err := c.ask(ctx, e, s, record, answer)
 	if err != nil || answer.Decision == Unprotected {
@@ -52,7 +46,17 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		return err
 	}
 	// The policy may have come with the answer, as with a consumer's first claim.
-	if policy = c.policies.inForce(k); policy.OnUnavailable == FailOpen || c.policies.learning(k) {
+	policy = c.policies.inForce(k)
+	// Another delivery may have failed open while this claim was in flight.
+	if answer.Decision == Granted && c.unprotected.unsettled.Load() > 0 {
+		if unused := answer.Grant; c.journaled(e, s.attemptID, policy, answer) {
+			if !unused.Recorded {
+				_ = c.giveBack(ctx, &unused) // logged there
+			}
+			return nil
+		}
+	}
+	if policy.OnUnavailable == FailOpen || c.policies.learning(k) {
 		c.note(e, s.attemptID, record, policy, answer)
 	}
 	return nil
@@ -145,7 +149,14 @@ func join(message, more string) string {
 
 // recall answers from what this client knows by itself.
 func (c *Client) recall(e *Event, attempt string, policy *Policy) (Claim, bool) {
-	switch kept, found := c.memory.find(e, policy); found {
+	// A run is journaled and cached before its hold ends, so the hold is read first.
+	by, left, held := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
+	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
+	kept, found := c.memory.find(e, policy)
+	if finished && (run.Completion.Omitted == 0 || found != memory.Same) { // the cache may have an omitted body
+		return replayRun(&run, e, attempt, policy), true
+	}
+	switch found {
 	case memory.Same:
 		return Claim{
 			Decision: Duplicate, Accepted: true, Local: true, Stored: kept.stored.clone(), OwnAttempt: kept.attempt == attempt,
@@ -154,14 +165,13 @@ func (c *Client) recall(e *Event, attempt string, policy *Policy) (Claim, bool) 
 		return Claim{Decision: Mismatch, Local: true}, true
 	case memory.None:
 	}
-	by, left, ok := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
-	if !ok || by == attempt {
+	if !held || by == attempt {
 		return Claim{}, false
 	}
 	return Claim{Decision: InProgress, Local: true, RetryAfter: min(left, heldRetryAfter)}, true
 }
 
-// knows reports whether recall has an answer, for less.
+// knows reports whether the event is cached as completed, or held by another attempt.
 func (c *Client) knows(e *Event, attempt string, policy *Policy) bool {
 	if _, found := c.memory.find(e, policy); found != memory.None {
 		return true

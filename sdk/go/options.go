@@ -183,7 +183,8 @@ func WithMemory(bytes int64) Option {
 //
 // bytesMax limits the journal's size. It must be at least 64 KiB, or 0 for the
 // default of 16 MiB. When the journal is full, claims fail closed. Without this
-// option, the journal is kept in memory and is lost when the process exits.
+// option, the journal is kept in memory and is lost when the process exits. The
+// events of lost runs can then run again without a finding.
 func WithJournal(path string, bytesMax int64) Option {
 	return optionFunc(func(c *config) { c.journalPath, c.journalBytes = path, bytesMax })
 }

@@ -58,13 +58,9 @@ func (c *Client) recollect() {
 		if !e.Ran || e.Completion == nil {
 			continue
 		}
-		digests := make([]memory.Digest, len(e.Digests))
-		for n := range e.Digests {
-			digests[n] = memory.Digest(e.Digests[n])
-		}
 		stored := storedOf(completionOf(e.Completion))
 		age := max(0, time.Since(e.At))
-		c.memory.put(keyOf(e.Consumer, e.EventID), digests, windowUnknown, age, e.AttemptID, &stored)
+		c.memory.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), windowUnknown, age, e.AttemptID, &stored)
 	}
 }
 

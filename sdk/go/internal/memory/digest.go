@@ -11,6 +11,12 @@ type Digest struct {
 // digest is a Digest that is kept.
 type digest struct{ scheme, value string }
 
+// Agree compares digests by the same rule as Get.
+func Agree(a, b []Digest, acceptNoCommonScheme bool) bool {
+	_, kept := keep(Key{}, a)
+	return agree(kept, b, acceptNoCommonScheme)
+}
+
 // agree reports whether digests are of the same content: a difference in a common
 // scheme is one, whatever others say, and where neither side has any there is none.
 func agree(kept []digest, given []Digest, acceptNoCommonScheme bool) bool {

@@ -39,7 +39,7 @@ func (o *Begun) Ran(c Completion) error {
 	}
 	o.resize(max(endRoom, size), size)
 	it.state = waiting
-	it.entry.Ran, it.entry.Completion = true, &kept
+	j.mu.finish(it, &kept)
 	return nil
 }
 

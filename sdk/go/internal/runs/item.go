@@ -34,6 +34,23 @@ type items struct {
 	list   []*item
 	gone   int // of them
 	lastID uint64
+	// finished indexes the items that have a completion.
+	finished map[eventKey][]*item
+}
+
+type eventKey struct{ consumer, eventID string }
+
+func (it *item) key() eventKey { return eventKey{it.entry.Consumer, it.entry.EventID} }
+
+// finish sets an item's completion.
+func (s *items) finish(it *item, c *Completion) {
+	if s.finished == nil {
+		s.finished = map[eventKey][]*item{}
+	}
+	if !it.entry.Ran {
+		s.finished[it.key()] = append(s.finished[it.key()], it)
+	}
+	it.entry.Ran, it.entry.Completion = true, c
 }
 
 // add gives an item its ID.
@@ -54,6 +71,11 @@ func (s *items) find(id uint64) *item {
 
 // remove keeps the list at most twice as long as what is in it.
 func (s *items) remove(it *item) {
+	if rest := slices.DeleteFunc(s.finished[it.key()], func(other *item) bool { return other == it }); len(rest) > 0 {
+		s.finished[it.key()] = rest
+	} else {
+		delete(s.finished, it.key())
+	}
 	it.state, it.entry = gone, Entry{}
 	if s.gone++; s.gone > len(s.list)/2 {
 		s.list = slices.DeleteFunc(s.list, func(it *item) bool { return it.state == gone })
@@ -124,7 +146,7 @@ func (s *items) ended(id uint64, c *Completion) {
 	if it.entry.Ran {
 		it.size -= endSize(id, it.entry.Completion)
 	}
-	it.entry.Ran, it.entry.Completion = true, c
+	s.finish(it, c)
 	it.size += endSize(id, c)
 }
 

@@ -49,6 +49,16 @@ func (j *Journal) Pending(after Mark, most int) ([]Entry, Mark, error) {
 	return entries, m, nil
 }
 
+// Finished returns the first pending run of an event that has a completion.
+func (j *Journal) Finished(consumer, eventID string) (Entry, bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if found := j.mu.finished[eventKey{consumer, eventID}]; len(found) > 0 {
+		return found[0].entry, true
+	}
+	return Entry{}, false
+}
+
 // Settled forgets what was reconciled. It is safe to call again. After an error
 // (ErrBroken, ErrFull or the file system's) they are not pending any more, and may be
 // after a restart. Without whole files that can go, the disk keeps what is in them.
