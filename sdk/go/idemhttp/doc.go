@@ -53,6 +53,10 @@
 // the lease is lost. The handler reads the body from memory. It can call [Release] to
 // report that it had no effect, whatever its status.
 //
+// A handler that responds after its lease is lost still completes the request, unless
+// another process has taken the key over. Meanwhile, retries to the same Middleware get 409.
+// Use [context.WithoutCancel] for a call that takes effect even if you hang up on it.
+//
 // After a panic the outcome is unknown, and the consumer's policy applies when the lease
 // expires. The exception is a panic after a complete response, which is stored unless the
 // backend is [Transactional]. A response is complete if it has its declared length, is

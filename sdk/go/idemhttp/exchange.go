@@ -45,7 +45,7 @@ func (x *exchange) serve() {
 	ctx, begin, end := detached(x.r)
 	defer end()
 	x.begin = begin
-	result, err := doRelaxed(ctx, x.m.c.Backend, x.event, new(bool), x.handle, x.claimOptions())
+	result, err := doRelaxed(ctx, x.m.backend, x.event, new(bool), x.handle, x.claimOptions())
 	switch {
 	case result.Replayed:
 		x.replay(&result.Stored)

@@ -18,6 +18,7 @@ import (
 // for concurrent use.
 type Middleware struct {
 	c           Config
+	backend     *inFlightGuard
 	allow, deny []string
 	expose      []string
 	opts        []warifu.ClaimOption
@@ -35,6 +36,7 @@ func New(c Config) (*Middleware, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
+	m.backend = newInFlightGuard(c.Backend)
 	m.c, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))

@@ -1,0 +1,85 @@
+package idemhttp
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// slowOnce takes d for its first run, whatever happens to its lease.
+func slowOnce(d time.Duration, status int) *counted {
+	h := &counted{}
+	h.handle = func(w http.ResponseWriter, _ *http.Request) {
+		if h.runs.Load() == 1 {
+			time.Sleep(d)
+			w.WriteHeader(status)
+		}
+	}
+	return h
+}
+
+func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		retryAt      time.Duration
+		first, retry int
+		runs         int32
+	}{
+		"after the loss":            {40 * time.Second, 201, 409, 1},
+		"takes over a success":      {20 * time.Second, 201, 201, 1},
+		"takes over a rejection":    {20 * time.Second, 402, 402, 1},
+		"takes over a server error": {20 * time.Second, 500, 200, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m, srv := setup(t, func(c *Config) { c.Wait = waitMax })
+				srv.Clock.Run()
+				srv.Unavailable(1000, warifutest.CallExtend)
+				h := slowOnce(50*time.Second, c.first)
+				var first sync.WaitGroup
+				defer first.Wait()
+				first.Go(func() { post(m.Wrap(h), "/", "") })
+				time.Sleep(c.retryAt)
+				wantStatus(t, post(m.Wrap(h), "/", ""), c.retry)
+				first.Wait()
+				wantReplay(t, post(m.Wrap(h), "/", ""), true)
+				wantRuns(t, h, c.runs)
+				if n := len(m.backend.mu.keys); n != 0 {
+					t.Errorf("%d keys are still tracked", n)
+				}
+			})
+		})
+	}
+}
+
+func TestHungHandlerBlocksRetriesForALimitedTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		srv := warifutest.NewServer(t)
+		srv.Clock.Run()
+		srv.Unavailable(1000, warifutest.CallExtend)
+		h := slowOnce(overdueMax+2*time.Minute, http.StatusOK)
+		v, err := NewReceiver(ReceiverConfig{
+			Backend: srv.Client(), Consumer: consumer, ID: Header(headerKey),
+			Sender: func(*http.Request, []byte) (string, error) { return "sender", nil },
+			Handle: func(context.Context, Delivery) error { post(h, "/", ""); return nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { post(v, "/", "") })
+		time.Sleep(time.Minute)
+		wantStatus(t, post(v, "/", ""), http.StatusConflict)
+		time.Sleep(overdueMax)
+		wantStatus(t, post(v, "/", ""), http.StatusOK)
+		wantRuns(t, h, 2)
+	})
+}
