@@ -19,6 +19,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// minCloseTimeout is the least time for storing pending responses at shutdown.
+const minCloseTimeout = 5 * time.Second
+
 // options are the flags of one run.
 type options struct {
 	client client.Flags
@@ -117,7 +120,7 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 		return exit.With(exit.Usage, err)
 	}
 	log := sys.Logger(o.logFormat, slog.LevelInfo)
-	sdkOptions := []warifu.Option{warifu.WithLogger(log)}
+	sdkOptions := []warifu.Option{warifu.WithLogger(log), warifu.WithCloseTimeout(max(o.shutdownTimeout, minCloseTimeout))}
 	if o.journal != "" {
 		sdkOptions = append(sdkOptions, warifu.WithJournal(o.journal, 0))
 	}
@@ -125,7 +128,7 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, backend.Close()) }()
+	defer func() { err = errors.Join(err, closeClient(ctx, backend, log)) }()
 	handler, err := New(Config{
 		Client: backend, Upstream: upstream, Routes: routes, Logger: log, UpstreamTimeout: o.upstreamTimeout, MaxInFlight: o.maxInFlight,
 	})
@@ -137,6 +140,19 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 		return err
 	}
 	return o.serve(ctx, handler, log)
+}
+
+// closeClient logs each finished request that Warifu has not recorded, for the operator.
+func closeClient(ctx context.Context, backend *warifu.Client, log *slog.Logger) error {
+	err := backend.Close()
+	if lost, ok := errors.AsType[*warifu.UnrecordedError](err); ok {
+		for i := range lost.Grants {
+			g := &lost.Grants[i]
+			log.ErrorContext(ctx, "the service responded, but the response is not stored; a retry may run again",
+				"consumer", g.Consumer, "event_id", g.EventID, "fence", g.Fence)
+		}
+	}
+	return err
 }
 
 // LoadPolicies rejects a bad API key or consumer at startup. It also caches each failure

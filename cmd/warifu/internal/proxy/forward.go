@@ -75,13 +75,15 @@ func (f *forwarder) close() {
 func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	grant, keyed := idemhttp.Grant(r.Context())
 	noteForwarded(r.Context(), keyed, grant.Unprotected)
-	var ctx context.Context
-	var cancel func()
-	if keyed { // a client that disconnects does not end it
-		ctx, cancel = context.WithTimeout(r.Context(), f.timeout)
-	} else {
-		ctx, cancel = context.WithCancel(r.Context())
+	ctx := r.Context()
+	if keyed {
+		var stop, stopTimer func()
+		ctx, stop = detachWhenConnected(ctx)
+		defer stop()
+		ctx, stopTimer = context.WithTimeout(ctx, f.timeout)
+		defer stopTimer()
 	}
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer f.onClose(cancel)()
 	r = r.WithContext(ctx)
@@ -91,6 +93,22 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Del("Upgrade")
 	}
 	f.proxy.ServeHTTP(w, r)
+}
+
+// detachWhenConnected lets a lost lease cancel a request only until it has a connection.
+// Hanging up later would not stop the service. It would only lose a response that Warifu
+// still accepts as a late completion.
+func detachWhenConnected(leased context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(leased))
+	if leased.Err() != nil {
+		cancel()
+	}
+	detach := sync.OnceValue(context.AfterFunc(leased, cancel))
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if !detach() {
+			_ = info.Conn.Close() // the transport might write before it sees the cancellation
+		}
+	}}), func() { detach(); cancel() }
 }
 
 // rewrite keeps the request as an unmodified service expects it.

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ var testDefaults = Route{Consumer: "orders", PrincipalHeader: "Authorization", M
 type rig struct {
 	t        *testing.T
 	url      string
+	dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	warifu   *warifutest.Server
 	upstream *httptest.Server
 	runs     atomic.Int32
@@ -43,7 +45,7 @@ type rigOptions struct {
 
 func newRig(t *testing.T, o rigOptions, app http.HandlerFunc) *rig {
 	t.Helper()
-	r := &rig{t: t, warifu: warifutest.NewServer(t)}
+	r := &rig{t: t, dial: new(net.Dialer).DialContext, warifu: warifutest.NewServer(t)}
 	r.warifu.Consumer("orders", warifutest.Policy{FailOpen: o.failOpen})
 	r.upstream = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r.runs.Add(1)
@@ -88,10 +90,10 @@ func writeFile(t *testing.T, text string) string {
 // open sends raw HTTP, because Go's client would resend and normalize.
 func (r *rig) open(target, body string, headers ...string) (net.Conn, *bufio.Reader) {
 	r.t.Helper()
-	conn, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
+	conn, err := r.dial(r.t.Context(), "tcp", strings.TrimPrefix(r.url, "http://"))
 	must(r.t, err)
 	r.t.Cleanup(func() { _ = conn.Close() })
-	must(r.t, conn.SetDeadline(time.Now().Add(time.Minute)))
+	must(r.t, conn.SetDeadline(time.Now().Add(2*defaultUpstreamTimeout)))
 	head := strings.Join(append([]string{target + " HTTP/1.1", "Host: shop.example"}, headers...), "\r\n")
 	if !strings.Contains(head, "Content-Length") && !strings.Contains(head, "Transfer-Encoding") {
 		head += fmt.Sprintf("\r\nContent-Length: %d", len(body))

@@ -28,6 +28,7 @@ type installation struct {
 	t      testing.TB
 	binary string
 	env    []string
+	server *process
 }
 
 type process struct {
@@ -44,6 +45,7 @@ func newInstallation(t testing.TB) *installation {
 	data := t.TempDir()
 	dev := in.start(binary, "dev", "--listen", "127.0.0.1:0", "--data", data)
 	in.env = append(in.env, "WARIFU_URL="+in.await(dev, `listens on (http://\S+)`), "WARIFU_API_KEY_FILE="+filepath.Join(data, "dev.key"))
+	in.server = dev
 	return in
 }
 
@@ -202,6 +204,28 @@ func TestShutdownFinishesRequests(t *testing.T) {
 	for _, result := range []string{resultReplayed, resultExecuted, resultPassed} {
 		line := `warifu_proxy_requests_total{code="200",result="` + result + `",route="/"} 1`
 		eventually(t, line, func() bool { return strings.Contains(call(http.MethodGet, admin+"/metrics"), line) })
+	}
+}
+
+func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, fences, proceed := gatedApp(t)
+	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "5m")
+	_, response := begin(t, p, fences)
+	must(t, in.server.cmd.Process.Signal(syscall.SIGSTOP))
+	in.await(p, "(lease lost)")
+	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
+	in.await(p, "(proxy draining)")
+	close(proceed)
+	must(t, in.server.cmd.Process.Signal(syscall.SIGCONT))
+	<-response
+	if code := p.exitCode(); code != 0 {
+		t.Errorf("exit code %d", code)
+	}
+	wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), "200 paid")
+	if len(fences) != 0 {
+		t.Error("the request ran again")
 	}
 }
 
