@@ -85,8 +85,8 @@ func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
 // recoverThroughEcho lets Echo's Recover middleware answer a panic. Recover writes nothing
 // after a partial response, and the client would take the empty 200 for a success.
 func (x *exchange) recoverThroughEcho() {
-	if x.capture.close().written {
-		x.failWrites()
+	if response := x.capture.close(); response.written || response.streaming {
+		failWrites(x.w)
 		return
 	}
 	x.capture.passThrough()

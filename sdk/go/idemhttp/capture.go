@@ -24,6 +24,7 @@ import (
 // handlers behind http.TimeoutHandler and their like, which write on.
 type capture struct {
 	w      http.ResponseWriter
+	out    *sender                         // for every call of w that can block the handler
 	before http.Header                     // of w, when the handler began
 	own    func(h http.Header, status int) // adds the middleware's headers
 	max    int
@@ -46,9 +47,9 @@ type capture struct {
 	}
 }
 
-func newCapture(w http.ResponseWriter, before http.Header, limit int, own func(http.Header, int)) *capture {
-	c := &capture{w: w, before: before, max: limit, own: own}
-	c.gin, _ = w.(ginWriter)
+func newCapture(out *sender, before http.Header, limit int, own func(http.Header, int)) *capture {
+	c := &capture{w: out.w, out: out, before: before, max: limit, own: own}
+	c.gin, _ = out.w.(ginWriter)
 	c.mu.header, c.mu.sum, c.mu.declared = before.Clone(), sha256.New(), -1
 	return c
 }
@@ -72,9 +73,12 @@ func (c *capture) WriteHeader(status int) {
 	case c.mu.status != 0 || c.mu.closed:
 	case status == http.StatusSwitchingProtocols: // there is no connection to switch
 	case status < http.StatusOK:
-		replaceHeader(c.w.Header(), c.mu.header)
-		c.w.WriteHeader(status)
-		replaceHeader(c.w.Header(), c.before)
+		header := c.mu.header.Clone()
+		c.out.do(func() {
+			replaceHeader(c.w.Header(), header)
+			c.w.WriteHeader(status)
+			replaceHeader(c.w.Header(), c.before)
+		})
 	default:
 		c.mu.status = status
 	}
@@ -131,6 +135,9 @@ func (c *capture) stream() {
 		c.mu.header.Del("Content-Length")
 	}
 	c.mu.streaming = true
+	if c.out.dropped {
+		return
+	}
 	replaceHeader(c.w.Header(), c.mu.header)
 	c.own(c.w.Header(), c.mu.status)
 	c.w.WriteHeader(c.mu.status)
@@ -145,7 +152,7 @@ func (c *capture) pass(p []byte) {
 		c.mu.last = []byte{p[len(p)-1]}
 		p = p[:len(p)-1]
 	}
-	_, _ = c.w.Write(p) // the response is for the next try too
+	c.out.write(p)
 }
 
 // sniff settles the content type before the body is cut up in any way, so that
@@ -170,7 +177,11 @@ func (c *capture) FlushError() error {
 	if !c.mu.streaming {
 		c.stream()
 	}
-	return http.NewResponseController(c.w).Flush() //nolint:wrapcheck // as if it were the server's own
+	var err error
+	if c.out.do(func() { err = http.NewResponseController(c.w).Flush() }) {
+		return err //nolint:wrapcheck // as if it were the server's own
+	}
+	return nil // a dropped client must not stop the handler
 }
 
 // Flush is FlushError for those who ask for an http.Flusher.
@@ -214,13 +225,21 @@ func (c *capture) close() response {
 	c.sniff()
 	r := response{
 		status: c.mu.status, written: c.mu.status != 0, body: c.mu.body, tooLarge: c.mu.tooLarge,
-		size: c.mu.size, sum: c.mu.sum.Sum(nil), streaming: c.mu.streaming,
+		size: c.mu.size, sum: c.mu.sum.Sum(nil), streaming: c.mu.streaming || c.out.dropped,
 	}
 	if !r.written {
 		r.status = http.StatusOK
 	}
 	r.header = changed(c.before, c.mu.header)
 	return r
+}
+
+// awaitWrites waits until nothing writes to a dropped client, and reports whether it was dropped.
+func (c *capture) awaitWrites() (dropped bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.out.close()
+	return c.out.dropped
 }
 
 // complete reports whether the response so far is evidently all of it.

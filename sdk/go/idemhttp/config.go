@@ -96,6 +96,10 @@ type Config struct {
 	// response is streamed, and stored without its body. The consumer's result limit also
 	// applies. Default: 256 KiB. Maximum: 512 KiB.
 	ResponseBytesMax int
+	// SlowClientTimeout limits the total time that a handler waits for the client to read a
+	// streamed response. One wait may take 15 s or a tenth of this, whichever is longer. A
+	// slower client is disconnected, and the handler finishes without it. Default: 150 s.
+	SlowClientTimeout time.Duration
 	// ServerErrors selects what happens to the key when the handler responds with 5xx.
 	ServerErrors ServerErrors
 	// FinalStatuses are stored and replayed. RetryStatuses release the key, so that a
@@ -155,6 +159,7 @@ func (c *Config) fill() {
 	}
 	c.RequestBytesMax = or(c.RequestBytesMax, requestBytesDefault)
 	c.ResponseBytesMax = or(c.ResponseBytesMax, responseBytesDefault)
+	c.SlowClientTimeout = or(c.SlowClientTimeout, slowClientTimeoutDefault)
 	c.ReplayedHeader = or(c.ReplayedHeader, headerReplayed)
 	c.ProblemBase = or(c.ProblemBase, problemBase)
 	c.Logger = or(c.Logger, slog.New(slog.DiscardHandler))
@@ -197,6 +202,7 @@ func (c *Config) validate() error {
 	refuse(c.Lease != 0 && (c.Lease < leaseMin || c.Lease > leaseMax), "Lease must be %s-%s", leaseMin, leaseMax)
 	refuse(c.RequestBytesMax < 0, "RequestBytesMax must not be negative")
 	refuse(c.ResponseBytesMax < 0 || c.ResponseBytesMax > responseBytesMax, "ResponseBytesMax must be 0-%d", responseBytesMax)
+	refuse(c.SlowClientTimeout < 0, "SlowClientTimeout must not be negative")
 	refuse(c.ServerErrors > ReplayServerErrors, "ServerErrors must be LeaveServerErrors, ReleaseServerErrors or ReplayServerErrors")
 	for _, status := range slices.Concat(c.FinalStatuses, c.RetryStatuses) {
 		refuse(status < 300 || status > 599, "FinalStatuses and RetryStatuses: %d is not within 300-599", status)

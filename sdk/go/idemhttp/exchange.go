@@ -45,8 +45,13 @@ func (x *exchange) serve() {
 	ctx, begin, end := detached(x.r)
 	defer end()
 	x.begin = begin
+	defer x.awaitWrites() // after a panic too
 	result, err := doRelaxed(ctx, x.m.backend, x.event, new(bool), x.handle, x.claimOptions())
 	switch {
+	case x.awaitWrites():
+		x.m.c.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",
+			"consumer", x.m.c.Consumer, "stored", result.Accepted, "error", err)
+		x.abort()
 	case result.Replayed:
 		x.replay(&result.Stored)
 	case x.awaitsEcho:
@@ -64,6 +69,8 @@ func (x *exchange) serve() {
 		panic(x.panicked)
 	}
 }
+
+func (x *exchange) awaitWrites() (dropped bool) { return x.capture != nil && x.capture.awaitWrites() }
 
 // claimOptions adds the ID in the request's traceparent header, unless the server
 // already traces the request. The header is not put in the context, where a client
@@ -119,7 +126,7 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	if !g.Unprotected { // nothing is remembered yet
 		x.expires = x.m.expiry(ctx)
 	}
-	x.capture = newCapture(x.w, x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
+	x.capture = newCapture(newSender(ctx, x.w, x.m.c.SlowClientTimeout), x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
 	ctx = context.WithValue(ctx, scopeKey{}, x.scope)
 	x.run(ctx)
 	x.response = x.capture.close()
@@ -173,12 +180,8 @@ func (x *exchange) run(ctx context.Context) {
 // abort breaks the connection, so that the client cannot take a partial response for a
 // complete one. The deadline does so even if a recovery middleware swallows the panic.
 func (x *exchange) abort() {
-	x.failWrites()
+	failWrites(x.w)
 	panic(http.ErrAbortHandler)
-}
-
-func (x *exchange) failWrites() {
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Unix(1, 0)) // not every writer has a connection
 }
 
 // judge: a handler that was told to stop and said nothing has not succeeded, though

@@ -77,11 +77,9 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	noteForwarded(r.Context(), keyed, grant.Unprotected)
 	ctx := r.Context()
 	if keyed {
-		var stop, stopTimer func()
+		var stop func()
 		ctx, stop = detachWhenConnected(ctx)
 		defer stop()
-		ctx, stopTimer = context.WithTimeout(ctx, f.timeout)
-		defer stopTimer()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -153,14 +151,15 @@ func stripReserved(h http.Header) {
 var errNotSent = errors.New("the request was not sent")
 
 // RoundTrip adds errNotSent to a failure that the service cannot have seen.
-func (f *forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
+func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	var connected atomic.Bool
 	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
 		// For a request with a key, the transport asks again only if it wrote nothing.
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	}))
-	if _, keyed := idemhttp.Grant(r.Context()); keyed && r.Body != nil {
+	_, keyed := idemhttp.Grant(r.Context())
+	if keyed && r.Body != nil {
 		// The body is already in memory. In this form the transport writes it together with
 		// the header, and can move to a new connection if it could write nothing.
 		body := make([]byte, r.ContentLength)
@@ -170,7 +169,11 @@ func (f *forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	response, err := f.transport.RoundTrip(r)
+	if keyed {
+		response, err = roundTripWithin(f.timeout, f.transport, r)
+	} else {
+		response, err = f.transport.RoundTrip(r)
+	}
 	if err != nil && !connected.Load() {
 		return nil, errors.Join(errNotSent, err)
 	}

@@ -44,7 +44,7 @@ func New(c Config) (*Handler, error) {
 	for i := range c.Routes {
 		r := &c.Routes[i]
 		config, err := r.config()
-		config.Backend, config.Logger = c.Client, c.Logger
+		config.Backend, config.Logger, config.SlowClientTimeout = c.Client, c.Logger, c.UpstreamTimeout/2
 		var m *idemhttp.Middleware
 		if err == nil {
 			m, err = idemhttp.New(config)
@@ -104,5 +104,5 @@ func (h *Handler) serveKeyed(m *mount, w http.ResponseWriter, r *http.Request) {
 		// net/http clears the deadline when the body ends.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
-	m.keyed.ServeHTTP(w, r)
+	m.keyed.ServeHTTP(timedWriter{w, max(h.config.UpstreamTimeout, bodyTimeout)}, r)
 }

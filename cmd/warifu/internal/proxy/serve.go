@@ -26,6 +26,8 @@ const (
 	readHeaderTimeout = 10 * time.Second
 	// keepAliveTimeout is above that of common load balancers, so that they close first.
 	keepAliveTimeout = 11 * time.Minute
+	// disconnectGrace lets a request finish that only a slow client was holding up.
+	disconnectGrace = 2 * time.Second
 )
 
 // serve runs until ctx ends or a signal arrives, and then drains.
@@ -71,8 +73,21 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	_ = backoff.Sleep(ctx, o.drainDelay) // ctx has no end
 	ctx, cancel := context.WithTimeout(ctx, o.shutdownTimeout)
 	defer cancel()
+	return h.Shutdown(ctx, server)
+}
+
+// Shutdown drains the server that serves h until ctx ends, and then disconnects its clients.
+// It returns an error if requests with a key are still running.
+func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
+	if server.Shutdown(ctx) == nil {
+		return nil
+	}
+	_ = server.Close() // the listener is closed already
+	for end := time.Now().Add(disconnectGrace); len(h.slots) > 0 && time.Now().Before(end); {
+		_ = backoff.Sleep(context.WithoutCancel(ctx), disconnectGrace/100) // nothing cancels it
+	}
 	// An open event stream outlasts any timeout, and is no failure.
-	if err := server.Shutdown(ctx); err != nil && len(h.slots) > 0 {
+	if len(h.slots) > 0 {
 		return fmt.Errorf("%d requests with a key were canceled, and their outcome is unknown; "+
 			"find them with 'warifu claims list', and consider a longer --shutdown-timeout", len(h.slots))
 	}

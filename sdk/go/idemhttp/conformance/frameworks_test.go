@@ -225,6 +225,43 @@ func TestEchoAdapterReportsNoFalseSuccess(t *testing.T) {
 	}
 }
 
+func TestStalledClient(t *testing.T) {
+	t.Parallel()
+	m, err := idemhttp.New(idemhttp.Config{
+		Backend: warifutest.NewServer(t).Client(), Consumer: "orders", SlowClientTimeout: time.Second, Wait: 30 * time.Second,
+		Principal: func(*http.Request) (string, error) { return "acme", nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	large := make([]byte, 20<<20)
+	v4, v5 := echo.New(), echo5.New()
+	v4.POST("/orders", func(c echo.Context) error { return c.Blob(http.StatusOK, "text/csv", large) }, idemecho.Middleware(m))
+	v5.POST("/orders", func(c *echo5.Context) error { return c.Blob(http.StatusOK, "text/csv", large) }, idemecho5.Middleware(m))
+	export := func(c *gin.Context) { c.Data(http.StatusOK, "text/csv", large) }
+	for name, app := range map[string]http.Handler{
+		"echo": v4, "echo5": v5, "gin": ginWith(m, true, (*gin.Context).Next, export), "gin adapter": ginWith(m, false, (*gin.Context).Next, export),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := serve(t, app)
+			request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, url+"/orders", strings.NewReader("x"))
+			request.Header.Set("Idempotency-Key", t.Name())
+			stalled, err := new(http.Transport).RoundTrip(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = stalled.Body.Close() }()
+			if got, wasReplayed := post(t, url); !wasReplayed {
+				t.Errorf("the retry got %d, and no replay", got.status)
+			}
+			if _, err := io.Copy(io.Discard, stalled.Body); err == nil {
+				t.Error("the partial response looks complete")
+			}
+		})
+	}
+}
+
 func ginWith(m *idemhttp.Middleware, native bool, outer, handler gin.HandlerFunc) http.Handler {
 	app := gin.New()
 	app.Use(gin.RecoveryWithWriter(io.Discard), outer)

@@ -1,0 +1,94 @@
+package proxy
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+const exportBytes = 2 << 20
+
+// export sends a response that is too large to buffer, and works for pause before its end.
+func export(pause time.Duration) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(exportBytes))
+		w.WriteHeader(http.StatusCreated)
+		_, _ = w.Write(make([]byte, exportBytes-1))
+		time.Sleep(pause)
+		_, _ = w.Write([]byte{0})
+	}
+}
+
+// download reads 64 KiB per interval, and reports whether it got the whole response.
+func (r *virtualRig) download(interval time.Duration) bool {
+	_, reader := r.open("POST /pay", "", key, alice)
+	response, err := http.ReadResponse(reader, nil)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = response.Body.Close() }()
+	for range exportBytes >> 16 {
+		time.Sleep(interval)
+		if _, err := io.CopyN(io.Discard, response.Body, 1<<16); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func TestSlowClientCannotPreventTheCompletion(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		interval, pause time.Duration
+		whole           bool
+	}{
+		"stops reading":             {interval: 6 * time.Minute},
+		"trickles":                  {interval: 14 * time.Second},
+		"is slow":                   {interval: 3 * time.Second, whole: true},
+		"is slow, like the service": {interval: 3 * time.Second, pause: 280 * time.Second, whole: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runVirtual(t, warifutest.Policy{}, nil, export(c.pause), func(r *virtualRig) {
+				if whole := r.download(c.interval); whole != c.whole {
+					r.t.Errorf("got the whole response: %t", whole)
+				}
+				r.want(r.pay(), "201 ", 1)
+			})
+		})
+	}
+}
+
+func TestSlowClientCannotPreventTheCompletionAtShutdown(t *testing.T) {
+	t.Parallel()
+	runVirtual(t, warifutest.Policy{}, nil, export(0), func(r *virtualRig) {
+		r.open("POST /pay", "", key, alice)
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
+		defer cancel()
+		must(r.t, r.handler.Shutdown(ctx, r.server))
+		if n := r.warifu.Requests(warifutest.CallComplete); n != 1 {
+			r.t.Errorf("%d completions", n)
+		}
+	})
+}
+
+func TestStalledClientFreesItsSlot(t *testing.T) {
+	t.Parallel()
+	app := func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100000")
+		_, _ = w.Write(make([]byte, 100000))
+	}
+	runVirtual(t, warifutest.Policy{}, nil, app, func(r *virtualRig) {
+		r.open("POST /pay", "", key, alice)
+		time.Sleep(defaultUpstreamTimeout + time.Second)
+		if len(r.handler.slots) != 0 {
+			r.t.Error("the slot is still taken")
+		}
+	})
+}

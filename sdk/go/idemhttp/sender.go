@@ -1,0 +1,88 @@
+package idemhttp
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	slowClientTimeoutDefault = 150 * time.Second
+	// One chunk may take a tenth of the timeout, and at least stallMin.
+	stallShare = 10
+	stallMin   = 15 * time.Second
+	chunkBytes = 32 << 10
+)
+
+// sender writes to the client while the handler runs. It drops a client that holds the
+// handler up for too long, so that the response can still be finished and stored.
+// The capture's lock guards it.
+type sender struct {
+	w        http.ResponseWriter
+	stall    time.Duration // limit of one wait
+	left     time.Duration // limit of all remaining waits
+	deadline time.Time     // of the handler, if it has one
+	chunk    []byte        // an abandoned write must not use the handler's memory
+	dropped  bool
+	writing  sync.WaitGroup
+}
+
+func newSender(ctx context.Context, w http.ResponseWriter, timeout time.Duration) *sender {
+	deadline, _ := ctx.Deadline()
+	return &sender{w: w, left: timeout, stall: max(stallMin, timeout/stallShare), deadline: deadline}
+}
+
+// write ignores errors, because the response is also for the client's retry.
+func (s *sender) write(p []byte) {
+	for part := range slices.Chunk(p, chunkBytes) {
+		if s.dropped {
+			return
+		}
+		s.chunk = append(s.chunk[:0], part...)
+		s.do(func() { _, _ = s.w.Write(s.chunk) })
+	}
+}
+
+// do reports whether send returned in time. It uses a goroutine because other middleware
+// often wraps the writer in one that has no deadlines.
+func (s *sender) do(send func()) bool {
+	if s.dropped {
+		return false
+	}
+	if left := time.Until(s.deadline); left > 0 { // leave the handler time to finish
+		s.left, s.deadline = min(s.left, left/2), time.Time{}
+	}
+	start, done := time.Now(), make(chan any, 1)
+	s.writing.Go(func() {
+		defer func() { done <- recover() }()
+		send()
+	})
+	select {
+	case panicked := <-done:
+		if panicked != nil {
+			panic(panicked)
+		}
+		s.left -= time.Since(start)
+	case <-time.After(min(s.stall, s.left)):
+		s.dropped = true
+		failWrites(s.w)
+		if _, shared := s.w.(ginWriter); shared { // the handler can use that writer directly
+			s.writing.Wait()
+		}
+	}
+	return !s.dropped
+}
+
+// close waits for an abandoned write, which must not outlive the request.
+func (s *sender) close() {
+	if s.dropped {
+		failWrites(s.w) // the handler may have moved the deadline
+		s.writing.Wait()
+	}
+}
+
+func failWrites(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // not every writer has a connection
+}
