@@ -39,7 +39,8 @@ type Settings struct {
 
 // Subscription selects what a session consumes.
 type Subscription struct {
-	// Parked selects the parking destination instead of the source.
+	// Parked selects the parking destination instead of the source. Parked copies must
+	// arrive only here, and producers' messages never, because the loop trusts [HeaderIdentity] here.
 	Parked bool
 	// MaxInFlight is the maximum number of messages that the loop holds at once.
 	MaxInFlight int
@@ -77,8 +78,9 @@ type Receipt interface {
 	Ack(ctx context.Context, result *warifu.Stored) error
 	// Release returns the message to the broker when the loop stops.
 	Release(ctx context.Context) error
-	// Forward publishes a copy with these extra headers. Once it returns nil, a later Ack
-	// must not remove the original unless the broker has stored the copy.
+	// Forward publishes a copy with these extra headers, which replace any of the same name.
+	// Once it returns nil, a later Ack must not remove the original unless the broker has
+	// stored the copy.
 	Forward(ctx context.Context, to Destination, headers map[string]string) error
 }
 

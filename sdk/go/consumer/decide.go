@@ -40,6 +40,8 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 	switch {
 	case a.Result.Accepted:
 		return actionAck, ""
+	case errors.Is(a.Err, errIdentityLost):
+		return actionDeadLetter, ReasonNoID
 	case a.Failed: // first: a handler's error can wrap a decision about another event
 		if _, permanent := errors.AsType[permanentError](a.Err); permanent || last {
 			return actionDeadLetter, ReasonHandlerFailed

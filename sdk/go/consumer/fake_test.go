@@ -3,6 +3,7 @@ package consumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -116,6 +117,7 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	}
 	m := r.message
 	m.Topic, m.Headers = "copies", maps.Clone(headers)
+	m.Raw = fmt.Sprint("copy of ", m.Raw)
 	if to == consumer.Parking {
 		r.parking <- m
 	} else {

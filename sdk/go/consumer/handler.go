@@ -68,6 +68,10 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		defer func() { ran, cancelled = true, context.Cause(ctx) }()
 		defer recoverTo(&err)
 		m.granted()
+		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
+			// Not Retryable: after a release, a redelivery would pass as the second attempt.
+			return warifu.Completion{}, errIdentityLost
+		}
 		return h.fn(ctx, m, g)
 	}, h.opts...)
 	failed := ran && !result.Applied

@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
 // job takes one delivery from fetch to settlement.
@@ -21,6 +22,7 @@ type job struct {
 	previous <-chan struct{} // closed when the preceding job of the order key ends
 	done     chan struct{}
 	paused   bool
+	identity identity.Identity
 	result   *warifu.Stored
 }
 
@@ -32,7 +34,7 @@ func (j *job) run(ctx, work context.Context) {
 	switch {
 	case j.revoked():
 	case settled:
-		j.call(work, "acknowledge", func(ctx context.Context) error { return j.Receipt.Ack(ctx, j.result) })
+		j.call(identity.NewContext(work, &j.identity), "acknowledge", func(ctx context.Context) error { return j.Receipt.Ack(ctx, j.result) })
 	default:
 		j.call(work, "release", j.Receipt.Release)
 	}
@@ -47,34 +49,19 @@ func (j *job) process(ctx, work context.Context) bool {
 		j.Message.Topic = j.Message.Header(HeaderTopic)
 		due = untilDue(j.Message.Header(HeaderRetryAt), time.Now(), j.cfg.ParkDelay)
 	}
-	event, reason, err := j.event()
+	reason, err := j.identify()
 	if errors.Is(err, ErrConfig) {
 		j.stop(err)
 	}
-	j.guard.observe(err == nil)
 	if j.previous != nil {
 		<-j.previous
 	}
 	if err != nil {
 		return j.deadLetterUnusable(ctx, work, reason, err)
 	}
+	j.warnIfRenamed()
+	event := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	return j.wait(ctx, due, nil) && j.handle(ctx, work, &event)
-}
-
-func (j *job) event() (e warifu.Event, reason Reason, err error) {
-	defer recoverTo(&err)
-	e.Consumer, reason = j.cfg.Name, ReasonNoID
-	if e.ID, err = j.cfg.ID(&j.Message); err == nil {
-		err = checkID(e.ID)
-	}
-	if err != nil {
-		return e, reason, err
-	}
-	reason = ReasonInvalid
-	if e.Digests, err = j.cfg.Digests(&j.Message); err == nil && j.cfg.Time != nil {
-		e.Time, err = j.cfg.Time(&j.Message)
-	}
-	return e, reason, err
 }
 
 func (j *job) deadLetterUnusable(ctx, work context.Context, reason Reason, cause error) bool {
@@ -143,9 +130,12 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event) (Attempt, bool
 
 // forward publishes a copy of the message, and retries until the broker confirms it.
 func (j *job) forward(ctx, work context.Context, to Destination, reason Reason, cause error) bool {
-	headers := map[string]string{HeaderReason: string(reason), HeaderError: headerText(cause.Error()), HeaderTopic: j.Message.Topic}
+	headers := map[string]string{
+		HeaderReason: string(reason), HeaderError: headerText(cause.Error()), HeaderTopic: j.Message.Topic, HeaderIdentity: j.identity.Encode(),
+	}
 	if to == Parking {
 		headers[HeaderRetryAt] = strconv.FormatInt(time.Now().Add(j.cfg.ParkDelay).UnixMilli(), 10)
+		headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
 	}
 	send := func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, headers) }
 	if j.revoked() {

@@ -26,6 +26,9 @@ type Message struct {
 	Raw any
 
 	onGrant func() // lets the loop resume fetching before a long handler has returned
+	// needsRecord marks a parked copy whose ID may differ from the original's. A parked event
+	// has a record, so a first grant shows that it does.
+	needsRecord bool
 }
 
 func (m *Message) granted() {
@@ -62,10 +65,14 @@ const (
 	HeaderTopic = "warifu-topic"
 	// HeaderRetryAt is when a parked copy is due, in Unix milliseconds.
 	HeaderRetryAt = "warifu-retry-at"
+	// HeaderIdentity is the original's event ID, digests and event time on a copy. The loop
+	// reads it only in the parking destination.
+	HeaderIdentity = "warifu-identity"
 )
 
 // IDSource returns a message's event ID: 1-512 bytes of UTF-8 without NUL. The ID
-// must be the same on every delivery and every resend of the event.
+// must be the same on every delivery and every resend of the event. A parked copy keeps
+// the original's ID, which the handler finds in Grant.EventID.
 type IDSource func(*Message) (string, error)
 
 // MessageID returns an [IDSource] that uses Message.ID as the event ID.
@@ -115,13 +122,4 @@ func JSONField(pointer string) IDSource {
 		}
 		return "", fmt.Errorf("the body has no valid string or integer at %s", pointer)
 	}
-}
-
-const idBytesMax = 512
-
-func checkID(id string) error {
-	if id == "" || len(id) > idBytesMax || !utf8.ValidString(id) || strings.ContainsRune(id, 0) {
-		return fmt.Errorf("the event ID must be 1-%d bytes of UTF-8 without NUL", idBytesMax)
-	}
-	return nil
 }

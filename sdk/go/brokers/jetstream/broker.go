@@ -142,16 +142,26 @@ func (s *session) Fetch(_ context.Context, limit int, deliver func(consumer.Deli
 		return fatalIfClosed(err)
 	}
 	for m := range batch.Messages() {
-		headers := make(map[string]string, len(m.Headers()))
-		for name := range m.Headers() {
-			headers[strings.TrimPrefix(name, savedPrefix)] = m.Headers().Get(name)
-		}
+		headers := restoreHeaders(m.Headers())
 		deliver(consumer.Delivery{
 			Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
 			Receipt: receipt{s.broker, m}, AckTimeout: s.limits.AckWait,
 		})
 	}
 	return batch.Error()
+}
+
+// restoreHeaders undoes the renaming of Nats-* headers. It never hides another header.
+func restoreHeaders(received nats.Header) map[string]string {
+	headers := make(map[string]string, len(received))
+	for name := range received {
+		restored := strings.TrimPrefix(name, savedPrefix)
+		if !strings.HasPrefix(restored, "Nats-") || received[restored] != nil {
+			restored = name
+		}
+		headers[restored] = received.Get(name)
+	}
+	return headers
 }
 
 // Close flushes the acknowledgements.

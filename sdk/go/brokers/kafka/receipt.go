@@ -10,6 +10,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
 // headerOrigin is "topic/partition/offset" of the record that a copy was made from.
@@ -59,12 +60,13 @@ func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *kgo.
 	return &kgo.Record{Topic: r.session.topics.To(to), Key: r.record.Key, Value: r.record.Value, Headers: append(headers, recordHeaders(extra)...)}
 }
 
-func (r *receipt) Ack(_ context.Context, result *warifu.Stored) error {
+func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
 	if result != nil {
 		var err error
 		if r.slot.outputs, err = outputs(result, r.origin); err != nil {
 			r.slot.outputs = []*kgo.Record{r.copyTo(consumer.DeadLetter, map[string]string{
 				consumer.HeaderReason: string(ReasonOutputLost), consumer.HeaderError: err.Error(), consumer.HeaderTopic: r.session.topics.Source,
+				consumer.HeaderIdentity: identity.FromContext(ctx).Encode(),
 			})}
 		}
 	}

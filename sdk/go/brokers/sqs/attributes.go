@@ -54,6 +54,9 @@ func unpack(a attributeMap) attributeMap {
 	all := maps.Clone(a)
 	delete(all, packedAttribute)
 	for name, v := range values {
+		if _, set := all[name]; set {
+			continue // a producer's packed value must not hide a header that the loop added
+		}
 		value := types.MessageAttributeValue{DataType: &v.Type, BinaryValue: v.Binary}
 		if v.Binary == nil {
 			value.StringValue = &v.String

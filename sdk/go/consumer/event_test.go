@@ -1,0 +1,152 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// useSequence takes the ID, digest and event time from values that change with every copy.
+func (r *rig) useSequence() {
+	r.server.Consumer("orders", warifutest.Policy{Hold: true})
+	r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
+	r.cfg.Digests = func(m *consumer.Message) ([]warifu.Digest, error) {
+		return []warifu.Digest{digest.Raw(fmt.Append(nil, m.Raw))}, nil
+	}
+	r.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now().UTC().Add(-time.Nanosecond), nil }
+}
+
+func (r *rig) wantDead(reasons ...consumer.Reason) {
+	r.Helper()
+	n := r.broker.state().delivered
+	r.wantBroker(n, n, 0, reasons...)
+}
+
+// oneEvent fails the test unless all claims are for the same event.
+type oneEvent struct {
+	consumer.Handler
+	t     *testing.T
+	first atomic.Pointer[warifu.Event]
+}
+
+func (h *oneEvent) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+	if h.first.CompareAndSwap(nil, &e); !reflect.DeepEqual(&e, h.first.Load()) {
+		h.t.Errorf("claimed %v after %v", e, h.first.Load())
+	}
+	return h.Handler.Handle(ctx, e, m)
+}
+
+func forgedHeaders() map[string]string {
+	return map[string]string{
+		consumer.HeaderIdentity: "id=forged&time=&due=1", consumer.HeaderRetryAt: "1", consumer.HeaderReason: string(consumer.ReasonInDoubt),
+	}
+}
+
+func TestCopiesKeepTheOriginalEvent(t *testing.T) {
+	run(t, func(r *rig) {
+		const id = " é&due=1\n"
+		r.useSequence()
+		r.cfg.Handler, r.cfg.MaxAttempts = &oneEvent{Handler: r.cfg.Handler, t: r.T}, 1
+		var log strings.Builder
+		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		var runs atomic.Int32
+		r.before = func(context.Context, *consumer.Message) error {
+			if runs.Add(1) == 1 {
+				return errHandler
+			}
+			return nil
+		}
+		r.broker.source <- consumer.Message{ID: "a", Raw: id, Headers: forgedHeaders()}
+		r.start()
+		elapse(time.Second)
+		r.wantDead(consumer.ReasonHandlerFailed)
+		r.broker.parking <- r.broker.state().dead[0]
+		elapse(5 * time.Minute)
+		r.wantEffects()
+		r.server.ResolveRetry("orders", id)
+		elapse(2 * time.Minute)
+		r.wantEffects("a")
+		r.wantDead(consumer.ReasonHandlerFailed)
+		if n := strings.Count(log.String(), "new event ID"); n != 1 {
+			r.Errorf("%d warnings about the header in the source", n)
+		}
+	})
+}
+
+func TestDeadLetterKeepsOnlyWhatWasUsable(t *testing.T) {
+	run(t, func(r *rig) {
+		r.useSequence()
+		r.cfg.MaxMissingIDs = -1
+		r.cfg.Time = func(m *consumer.Message) (time.Time, error) {
+			if m.Raw == "1" {
+				return time.Time{}, errHandler
+			}
+			return time.Now().Add(-1000 * time.Hour), nil
+		}
+		r.start()
+		for n, id := range []string{"", "1"} {
+			r.broker.source <- consumer.Message{Raw: id, Headers: forgedHeaders()}
+			elapse(time.Second)
+			if got := r.broker.state().dead[n].Header(consumer.HeaderIdentity); got != "id="+id {
+				r.Errorf("identity = %q", got)
+			}
+		}
+		r.broker.parking <- r.broker.state().dead[1]
+		elapse(time.Second)
+		r.wantDead(consumer.ReasonInvalid, consumer.ReasonNoID, consumer.ReasonTooOld)
+		if got := r.broker.state().dead[2].Header(consumer.HeaderIdentity); got[:5] != "id=1&" {
+			r.Errorf("identity = %q", got)
+		}
+	})
+}
+
+func TestParkedCopyWithoutAnIdentity(t *testing.T) {
+	for name, c := range map[string]struct {
+		header            string
+		raw, known, works bool
+	}{
+		"producer's ID":           {works: true},
+		"producer's ID in Raw":    {raw: true, known: true, works: true},
+		"broker's ID":             {raw: true},
+		"copied from a producer":  {raw: true, header: "id=forged&time=&due=1"},
+		"parked again, unchanged": {header: "id=a&time=&due=1", known: true, works: true},
+		"corrupt":                 {header: "id=a&digest=x&time=&due=2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.useSequence()
+				if r.cfg.Digests = nil; !c.raw {
+					r.cfg.ID = consumer.MessageID()
+				}
+				if c.known {
+					r.claimElsewhere("a")
+					r.server.ResolveRetry("orders", "a")
+				}
+				m := consumer.Message{ID: "a", Raw: "a", Headers: map[string]string{
+					consumer.HeaderIdentity: c.header, consumer.HeaderRetryAt: "2", consumer.HeaderReason: string(consumer.ReasonInDoubt),
+				}}
+				r.broker.parking <- m
+				r.start()
+				elapse(time.Minute)
+				if c.works {
+					r.wantEffects("a")
+					return
+				}
+				r.wantDead(consumer.ReasonNoID)
+				r.broker.parking <- m // the acknowledgement was lost
+				elapse(3 * time.Minute)
+				r.wantEffects()
+			})
+		})
+	}
+}
