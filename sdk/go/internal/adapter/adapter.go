@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"time"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -69,6 +70,8 @@ func Text(value any) string {
 		return v
 	case []byte:
 		return string(v)
+	case time.Time: // an ID must not depend on the worker's time zone
+		return v.UTC().String()
 	}
 	return fmt.Sprint(value)
 }
