@@ -1,6 +1,6 @@
 /**
  * The consumer adapter for RabbitMQ quorum and classic queues, through amqplib.
- * `message.raw` is a `ConsumeMessage`.
+ * `message.raw` is a `ConsumeMessage`. In its headers, an integer beyond 2^53 is a decimal string.
  *
  * @module
  */
@@ -10,6 +10,7 @@ import { onAbort } from "../abort.js";
 import type { Broker, Delivery, Names, Session, Subscription } from "../consumer/broker.js";
 import { checkNames, ConfigError } from "../consumer/broker.js";
 import { Wakeup } from "../consumer/wait.js";
+import { headersOf, readExactly, text } from "./rabbitmq-headers.js";
 
 /** Names the queues. All three must exist. */
 export interface RabbitMQOptions {
@@ -48,6 +49,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
     connect: async (subscription, stop) => {
       const connection = await open();
       try {
+        readExactly(connection.connection);
         const channel = (await connection.createChannel()).on("error", ignore);
         return await new RabbitSession(names, connection, channel, new Copier(open), stop).subscribe(subscription);
       } catch (error) {
@@ -118,25 +120,17 @@ class RabbitSession implements Session {
   }
 
   #delivery(raw: ConsumeMessage): Delivery {
-    const typed: Record<string, unknown> = raw.properties.headers ?? {};
-    const headers = Object.fromEntries(Object.entries(typed).map(([name, value]) => [name, text(value)]));
+    const { text: headers, typed } = headersOf(raw.properties.headers);
     return {
       message: { topic: raw.fields.routingKey, id: text(raw.properties.messageId), key: "", headers, body: raw.content, raw },
       revoked: this.#lost.signal,
       ack: () => this.channel.ack(raw),
-      forward: (to, extra) => this.copier.publish(this.names[to], raw.content, copyOptions(raw, extra)),
+      forward: (to, extra) => this.copier.publish(this.names[to], raw.content, copyOptions(raw, { ...typed, ...extra })),
     };
   }
 }
 
-function text(value: unknown): string {
-  if (value === undefined || value === null) return "";
-  if (typeof value === "string" || typeof value === "bigint" || Buffer.isBuffer(value)) return value.toString();
-  return JSON.stringify(value, (_, inner: unknown) => (typeof inner === "bigint" ? inner.toString() : inner));
-}
-
-function copyOptions({ properties }: ConsumeMessage, extra: Readonly<Record<string, string>>): Options.Publish {
-  const headers: Record<string, unknown> = { ...properties.headers, ...extra };
+function copyOptions({ properties }: ConsumeMessage, headers: Record<string, unknown>): Options.Publish {
   // CC would route the copy to more queues. The count belongs to the source queue.
   delete headers["CC"];
   delete headers["x-delivery-count"];

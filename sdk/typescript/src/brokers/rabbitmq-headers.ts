@@ -1,0 +1,174 @@
+/**
+ * Reads AMQP headers exactly. amqplib decodes every number to a double. That merges 64-bit IDs
+ * above 2^53, and a copy would store the rounded value. It has no option for this, so the
+ * adapter decodes the header table again from the frame.
+ */
+
+import { isUtf8 } from "node:buffer";
+
+type Table = Record<string, unknown>;
+
+/** A message's headers, in two forms. */
+export interface Headers {
+  readonly text: Record<string, string>;
+  /** In amqplib's notation for explicit types, so that a copy has the same values and types. */
+  readonly typed: Table;
+}
+
+const headerFrame = 2;
+/** The type, channel, size and end marker of a frame. */
+const frameOverhead = 8;
+const propertyFlagsOffset = 19;
+/** The flags of content-type and content-encoding, which precede the headers. */
+const leadingProperties = [0x8000, 0x4000];
+const depthMax = 64;
+
+/** The typed form of each table that `readExactly` has seen. */
+const typedTables = new WeakMap<object, Table>();
+
+function isTable(value: unknown): value is Table {
+  return typeof value === "object" && value !== null;
+}
+
+/**
+ * Makes one amqplib connection deliver integers beyond 2^53 as decimal strings. It uses the
+ * connection's private frame reader. If that changes, `headersOf` omits such integers.
+ */
+export function readExactly(connection: unknown): void {
+  if (!isTable(connection)) return;
+  const { recvFrame, unparsed } = connection;
+  if (typeof recvFrame !== "function" || !isTable(unparsed)) return;
+  // recvFrame calls itself after each socket read, so one call starts with the whole frame.
+  connection["recvFrame"] = (): unknown => {
+    const { bytes } = unparsed;
+    const frame: unknown = recvFrame.call(connection);
+    if (isHeaderFrame(bytes) && isTable(frame) && isTable(frame["fields"])) replaceHeaders(frame["fields"], bytes);
+    return frame;
+  };
+}
+
+function isHeaderFrame(bytes: unknown): bytes is Buffer {
+  return Buffer.isBuffer(bytes) && bytes[0] === headerFrame && bytes.length > frameOverhead && bytes.length >= frameOverhead + bytes.readUInt32BE(3);
+}
+
+function replaceHeaders(properties: Table, frame: Buffer): void {
+  if (properties["headers"] === undefined) return;
+  try {
+    const reader = new Reader(frame.subarray(propertyFlagsOffset), 0);
+    const flags = reader.take(2).readUInt16BE();
+    for (const flag of leadingProperties) if ((flags & flag) !== 0) reader.shortString();
+    const { plain, typed } = reader.table();
+    typedTables.set(plain, typed);
+    properties["headers"] = plain;
+  } catch {
+    // An error here would close the connection. `headersOf` falls back to amqplib's values.
+  }
+}
+
+/** Converts a delivery's headers. `text` omits any that may be rounded, so that it cannot become an ID. */
+export function headersOf(table: Table = {}): Headers {
+  const typed = typedTables.get(table);
+  const exact = Object.entries(table).filter(([, value]) => typed !== undefined || isExact(value, 0));
+  return { text: Object.fromEntries(exact.map(([name, value]) => [name, text(value)])), typed: typed ?? table };
+}
+
+function isExact(value: unknown, depth: number): boolean {
+  if (typeof value === "number") return Math.abs(value) <= Number.MAX_SAFE_INTEGER;
+  return !isTable(value) || Buffer.isBuffer(value) || (depth < depthMax && Object.values(value).every((inner) => isExact(inner, depth + 1)));
+}
+
+export function text(value: unknown): string {
+  if (value === undefined || value === null) return "";
+  if (typeof value === "string" || typeof value === "number" || typeof value === "bigint" || Buffer.isBuffer(value)) return value.toString();
+  return JSON.stringify(value, (_, inner: unknown) => (typeof inner === "bigint" ? inner.toString() : inner));
+}
+
+/** `plain` is what amqplib decodes, except for large integers. */
+interface Field<T = unknown> {
+  readonly plain: T;
+  readonly typed: T;
+}
+
+const explicit = (type: string, value: unknown): Table => ({ "!": type, value });
+const same = (value: unknown): Field => ({ plain: value, typed: value });
+const narrow = (n: bigint | number): number | string => (typeof n === "number" || Number.isSafeInteger(Number(n)) ? Number(n) : String(n));
+const numeric = (type: string, n: bigint | number): Field => ({ plain: narrow(n), typed: explicit(type, n) });
+
+/** The field types by tag, as in RabbitMQ's errata to AMQP 0-9-1. */
+const fieldTypes: Readonly<Record<string, (r: Reader) => Field>> = {
+  b: (r) => numeric("int8", r.take(1).readInt8()),
+  B: (r) => numeric("uint8", r.take(1).readUInt8()),
+  s: (r) => numeric("int16", r.take(2).readInt16BE()),
+  u: (r) => numeric("uint16", r.take(2).readUInt16BE()),
+  I: (r) => numeric("int32", r.take(4).readInt32BE()),
+  i: (r) => numeric("uint32", r.take(4).readUInt32BE()),
+  l: (r) => numeric("int64", r.take(8).readBigInt64BE()),
+  L: (r) => numeric("int64", r.take(8).readBigInt64BE()),
+  f: (r) => numeric("float", r.take(4).readFloatBE()),
+  d: (r) => numeric("double", r.take(8).readDoubleBE()),
+  D: (r) => same(explicit("decimal", { places: r.take(1).readUInt8(), digits: r.take(4).readUInt32BE() })),
+  t: (r) => same(r.take(1).readUInt8() !== 0),
+  V: () => same(null),
+  x: (r) => same(r.longBytes()),
+  A: (r) => r.array(),
+  T: (r) => {
+    const n = r.take(8).readBigUInt64BE();
+    return { plain: explicit("timestamp", narrow(n)), typed: explicit("timestamp", n) };
+  },
+  S: (r) => {
+    const bytes = r.longBytes();
+    const plain = bytes.toString();
+    return { plain, typed: isUtf8(bytes) ? plain : bytes };
+  },
+  F: (r) => {
+    const { plain, typed } = r.table();
+    return { plain: Object.hasOwn(plain, "!") ? explicit("table", plain) : plain, typed: explicit("table", typed) };
+  },
+};
+
+class Reader {
+  #at = 0;
+
+  constructor(
+    private readonly bytes: Buffer,
+    private readonly depth: number,
+  ) {}
+
+  take(length: number): Buffer {
+    this.#at += length;
+    return this.bytes.subarray(this.#at - length, this.#at);
+  }
+
+  shortString(): string {
+    return this.take(this.take(1).readUInt8()).toString();
+  }
+
+  longBytes(): Buffer {
+    return this.take(this.take(4).readUInt32BE());
+  }
+
+  table(): Field<Table> {
+    const entries = this.#items((r) => [r.shortString(), r.#field()] as const);
+    const form = (key: keyof Field): Table => Object.fromEntries(entries.map(([name, field]) => [name, field[key]]));
+    return { plain: form("plain"), typed: form("typed") };
+  }
+
+  array(): Field {
+    const fields = this.#items((r) => r.#field());
+    return { plain: fields.map(({ plain }) => plain), typed: fields.map(({ typed }) => typed) };
+  }
+
+  #items<T>(read: (r: Reader) => T): T[] {
+    if (this.depth >= depthMax) throw new Error("the headers are nested too deeply");
+    const inner = new Reader(this.longBytes(), this.depth + 1);
+    const items: T[] = [];
+    while (inner.#at < inner.bytes.length) items.push(read(inner));
+    return items;
+  }
+
+  #field(): Field {
+    const read = fieldTypes[this.take(1).toString()];
+    if (read === undefined) throw new Error("unknown field type");
+    return read(this);
+  }
+}
