@@ -107,7 +107,11 @@ function settingsOf(stream: StreamConfig, config: ConsumerConfig): BrokerSetting
 
 function delivery(connection: NatsConnection, names: Names, config: ConsumerConfig, raw: JsMsg): Delivery {
   const received = [...(raw.headers ?? [])];
-  const restore = (name: string): string => (name.startsWith(savedPrefix) ? name.slice(savedPrefix.length) : name);
+  // A restored name never hides another header.
+  const restore = (name: string): string => {
+    const original = name.slice(savedPrefix.length);
+    return name.startsWith(`${savedPrefix}Nats-`) && raw.headers?.has(original) !== true ? original : name;
+  };
   const headers = Object.fromEntries(received.map(([name, values]) => [restore(name), values[0] ?? ""]));
   return {
     message: { topic: raw.subject, id: headers["Nats-Msg-Id"] ?? "", key: "", headers, body: raw.data, raw },

@@ -25,6 +25,8 @@ const partitionMaxBytes = 1 << 20;
 const readCommitted = 1;
 const earliest = -2n;
 const latest = -1n;
+/** "topic/partition/offset" of the record that a copy was made from. The Go adapter needs it to replay output. */
+const originHeader = "warifu-origin";
 
 export class KafkaSession implements Session {
   #partitions: Partition[] = [];
@@ -166,7 +168,9 @@ export class KafkaSession implements Session {
         settle();
         this.#changed.notify();
       },
-      forward: async (to, extra) => {
+      forward: async (to, added) => {
+        const origin = raw.topic === names.parking ? headers[originHeader] : undefined;
+        const extra = { ...added, [originHeader]: origin ?? `${raw.topic}/${raw.partition}/${raw.offset}` };
         const copied = new Map<Buffer, Buffer>();
         for (const [name, value] of Object.entries(extra)) copied.set(Buffer.from(name), Buffer.from(value));
         for (const [name, value] of raw.headers) {

@@ -42,7 +42,8 @@ export function unpack(attributes: Attributes): Attributes {
     const unpacked = mapValues(values, ({ type, string, binary }): MessageAttributeValue => {
       return binary === undefined ? { DataType: type, StringValue: string } : { DataType: type, BinaryValue: Buffer.from(binary, "base64") };
     });
-    return { ...others, ...unpacked };
+    // A producer's packed value must not hide a header that the loop added.
+    return { ...unpacked, ...others };
   } catch {
     return attributes;
   }

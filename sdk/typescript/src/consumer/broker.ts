@@ -20,6 +20,7 @@ export const copyHeaders = {
   error: "warifu-error",
   topic: "warifu-topic",
   retryAt: "warifu-retry-at",
+  identity: "warifu-identity",
 } as const;
 
 /** An error that only a configuration change can fix. `run` rejects with these and retries all others. */
@@ -51,7 +52,10 @@ export interface Warning {
 
 /** What a session consumes. */
 export interface Subscription {
-  /** Selects the parking destination instead of the source. */
+  /**
+   * Selects the parking destination instead of the source. Parked copies must arrive only here, and producers'
+   * messages never, because the loop trusts the header `warifu-identity` here.
+   */
   readonly parked: boolean;
   /** The most messages that the loop holds at once. */
   readonly maxInFlight: number;
@@ -85,7 +89,7 @@ export interface Delivery {
   ack(): Promise<void> | void;
   /** Returns the message to the broker when the loop stops. Without it, closing the session does. */
   release?(): Promise<void> | void;
-  /** Publishes a copy with these extra headers, and resolves when the broker has confirmed it. */
+  /** Publishes a copy with these extra headers, which replace any of the same name. Resolves when the broker has confirmed it. */
   forward(to: Destination, headers: Readonly<Record<string, string>>): Promise<void>;
 }
 

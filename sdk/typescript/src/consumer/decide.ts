@@ -4,7 +4,7 @@ import { backoff } from "../clock.js";
 import { WarifuError } from "../error.js";
 import type { WarifuEvent } from "../event.js";
 import type { BrokerSettings, Destination, Warning } from "./broker.js";
-import { type Attempt, isPermanent } from "./handler.js";
+import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 
 /** Why a message was parked or dead-lettered. */
 export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT";
@@ -34,6 +34,7 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
     case "TOO_OLD":
       return { action: "deadLetter", reason: "TOO_OLD", cause: "the event is older than the retention" };
     case "FAILED":
+      if (attempt.error instanceof IdentityLostError) return { action: "deadLetter", reason: "NO_ID", cause: attempt.error };
       return last || isPermanent(attempt.error)
         ? { action: "deadLetter", reason: "HANDLER_FAILED", cause: attempt.error }
         : { action: "retry", cause: attempt.error };

@@ -29,12 +29,23 @@ export interface HandlerCall {
   readonly signal: AbortSignal;
   /** Lets the loop resume fetching before a long handler has returned. */
   readonly granted: () => void;
+  /**
+   * Marks a parked copy whose ID may differ from the original's. A parked event has a record,
+   * so a first grant shows that it does, and the effect must not run.
+   */
+  readonly needsRecord?: boolean;
 }
 
 /** The outcome of one attempt. FAILED is the user's error; UNDECIDED is any other. */
 export type Attempt =
   | { readonly outcome: Result["decision"] }
   | { readonly outcome: "FAILED" | "UNDECIDED"; readonly error: unknown };
+
+export class IdentityLostError extends Error {
+  override readonly name = "IdentityLostError";
+  override readonly message =
+    "the parked copy does not have its original event ID, so the handler did not run; publish the message again only if its effect did not happen";
+}
 
 class PermanentError extends Error {
   override readonly name = "PermanentError";
@@ -68,11 +79,13 @@ export function withService(
         if (error instanceof WarifuError && error.onUnavailable === "FAIL_OPEN") return undefined;
         throw error;
       }),
-    handle: async ({ event, message, signal, granted }) => {
+    handle: async ({ event, message, signal, granted, needsRecord = false }) => {
       const state: { failed?: boolean; leaseLost?: WarifuError } = {};
       const run: Handler = async (grant, lease) => {
         granted();
         try {
+          // Not retryable: after a release, a redelivery would pass as the second attempt.
+          if (needsRecord && !grant.unprotected && grant.attempt === 1) throw new IdentityLostError();
           return await handler(message, grant, lease);
         } catch (error) {
           state.failed = !(verdictOf(error) instanceof RejectError);

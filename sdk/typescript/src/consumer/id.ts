@@ -1,12 +1,13 @@
 /** The sources of event IDs. */
 
 import { lookUp, parsePointer } from "../http/pointer.js";
-import { bytesOf, wellFormed } from "../text.js";
+import { utf8, wellFormed } from "../text.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**
  * Returns a message's event ID, or throws: 1-512 bytes of UTF-8 without NUL. The ID must be
- * the same on every delivery and every resend of the event.
+ * the same on every delivery and every resend of the event. A parked copy keeps the original's
+ * ID, which the handler finds in `grant.eventId`.
  */
 export type IdSource = (message: Message) => string;
 
@@ -20,13 +21,16 @@ export function messageId(): IdSource {
 
 /** Reads the event ID from a header or an SQS attribute. An exact match precedes a case-insensitive one. */
 export function header(name: string): IdSource {
-  return ({ headers }) => {
-    const names = Object.keys(headers).sort();
-    const match = names.find((n) => n === name) ?? names.find((n) => n.toLowerCase() === name.toLowerCase());
-    const id = match === undefined ? "" : (headers[match] ?? "");
+  return (message) => {
+    const id = headerOf(message, name);
     if (id === "") throw new Error(`header ${JSON.stringify(name)} is missing or empty`);
     return id;
   };
+}
+
+export function headerOf({ headers }: Message, name: string): string {
+  const match = Object.hasOwn(headers, name) ? name : Object.keys(headers).sort().find((n) => n.toLowerCase() === name.toLowerCase());
+  return match === undefined ? "" : (headers[match] ?? "");
 }
 
 /**
@@ -50,9 +54,14 @@ export function jsonField(pointer: string): IdSource {
 
 const idBytesMax = 512;
 
+export function isValidId(id: string): boolean {
+  return id !== "" && wellFormed(id) && utf8(id).length <= idBytesMax && !id.includes("\0");
+}
+
 export function checkId(id: unknown): string {
+  if (typeof id !== "string") throw new Error(`the event ID must be a string, not ${typeof id}; jsonField() and header() read integers exactly`);
   // Decoding turns every invalid byte into U+FFFD, which would merge different IDs.
-  if (typeof id !== "string" || id === "" || !wellFormed(id) || bytesOf(id) > idBytesMax || /[\0\uFFFD]/.test(id)) {
+  if (!isValidId(id) || id.includes("\uFFFD")) {
     throw new Error(`the event ID must be 1-${idBytesMax} bytes of UTF-8 without NUL`);
   }
   return id;

@@ -6,7 +6,7 @@ import { messageOf } from "../text.js";
 import { ConfigError, copyHeaders, type Delivery, type Destination, type Message } from "./broker.js";
 import { decide, delay, pauseDelays, pollDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import type { Attempt } from "./handler.js";
-import { checkId } from "./id.js";
+import { dueField, encodeIdentity, type Identified, identify, isRenamed } from "./identity.js";
 import type { Loop } from "./loop.js";
 import { sleepUnless, startHeartbeat } from "./wait.js";
 
@@ -26,6 +26,7 @@ export class Job {
   readonly #loop: Loop;
   readonly #message: Message;
   #paused = false;
+  #identity: Identified = { id: "" };
 
   constructor(
     private readonly context: JobContext,
@@ -57,31 +58,23 @@ export class Job {
    * delivery is revoked. Both also stop the jobs queued behind it, so none overtakes this one.
    */
   async #process(previous: Promise<void> | undefined): Promise<boolean> {
-    const parsed = await this.#event();
-    this.#loop.observeId(!("reason" in parsed));
+    const { settings } = this.#loop;
+    this.#identity = await identify(settings, this.#message, this.context.parked);
+    const { id, content, cause, copied = false } = this.#identity;
+    if (!copied) this.#loop.observeId(content !== undefined);
     await previous;
-    if ("reason" in parsed) {
+    if (content === undefined) {
       if (!(await this.#wait(missingIdGraceMs, this.#loop.idSeen.signal))) return false;
-      this.#loop.checkMissingIds(parsed.cause);
-      return this.#active() && this.#forward("deadLetter", parsed.reason, parsed.cause);
+      this.#loop.checkMissingIds(cause);
+      return this.#active() && this.#forward("deadLetter", id === "" ? "NO_ID" : "INVALID", cause);
+    }
+    if (!this.context.parked && isRenamed(this.#message, id)) {
+      this.#loop.warn("a copy in the source has a new event ID", { fix: "move copies to the parking destination" });
     }
     // The wait is capped, because another machine's clock wrote the header.
     const dueMs = this.context.parked ? Number(this.#message.headers[copyHeaders.retryAt]) - Date.now() || 0 : 0;
-    return (await this.#wait(Math.min(dueMs, this.#loop.settings.parkDelayMs))) && this.#handle(parsed);
-  }
-
-  async #event(): Promise<WarifuEvent | { reason: Reason; cause: unknown }> {
-    const { settings } = this.#loop;
-    let reason: Reason = "NO_ID";
-    try {
-      const id = checkId(settings.id(this.#message));
-      reason = "INVALID";
-      const time = settings.time(this.#message);
-      if (Number.isNaN(time?.getTime())) throw new Error("the event time is not a valid date");
-      return { consumer: settings.name, id, digests: await settings.digests(this.#message), ...(time && { time }) };
-    } catch (cause) {
-      return { reason, cause };
-    }
+    const event = { consumer: settings.name, id, digests: content.digests, ...(content.time !== "" && { time: new Date(content.time) }) };
+    return (await this.#wait(Math.min(dueMs, settings.parkDelayMs))) && this.#handle(event);
   }
 
   async #handle(event: WarifuEvent): Promise<boolean> {
@@ -121,7 +114,8 @@ export class Job {
   /** Revocation does not abort a running handler: its lease protects the event, and an interruption would leave it in doubt. */
   #attempt(event: WarifuEvent): Promise<Attempt | undefined> {
     const { settings, stats, handlers, abort } = this.#loop;
-    const call = { event, message: this.#message, signal: abort.signal, granted: () => this.#resume() };
+    const { needsRecord = false } = this.#identity;
+    const call = { event, needsRecord, message: this.#message, signal: abort.signal, granted: () => this.#resume() };
     return handlers.run(async () => {
       if (!this.#active()) return undefined;
       const attempt = await settings.around(this.#message, () => settings.handler.handle(call));
@@ -135,11 +129,13 @@ export class Job {
   /** Publishes a copy of the message, and retries until the broker confirms it. */
   async #forward(to: Destination, reason: Reason, cause: unknown): Promise<boolean> {
     const loop = this.#loop;
+    const retryAt = String(Math.round(Date.now() + loop.settings.parkDelayMs));
     const headers = {
       [copyHeaders.reason]: reason,
       [copyHeaders.error]: messageOf(cause).slice(0, headerCharactersMax).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, " ").trim() || reason,
       [copyHeaders.topic]: this.#message.topic,
-      ...(to === "parking" && { [copyHeaders.retryAt]: String(Math.round(Date.now() + loop.settings.parkDelayMs)) }),
+      [copyHeaders.identity]: encodeIdentity(this.#identity) + (to === "parking" ? dueField + retryAt : ""),
+      ...(to === "parking" && { [copyHeaders.retryAt]: retryAt }),
     };
     if (this.delivery.revoked?.aborted === true) return false;
     for (let n = 0; !(await loop.call("forward", () => this.delivery.forward(to, headers))); n++) {

@@ -20,7 +20,7 @@ export class FakeBroker implements Broker {
   readonly #wakeups: Wakeup[] = [];
 
   send(ids: string[], more: Partial<Message> = {}): void {
-    for (const id of ids) this.#push("source", { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...more });
+    for (const id of ids) this.push("source", { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...more });
   }
 
   inspect() {
@@ -39,7 +39,7 @@ export class FakeBroker implements Broker {
     return Promise.resolve({ fetch, close: () => Promise.resolve() });
   }
 
-  #push(queue: keyof FakeBroker["queues"], message: Message): void {
+  push(queue: keyof FakeBroker["queues"], message: Message): void {
     this.queues[queue].push(message);
     for (const wakeup of this.#wakeups) wakeup.notify();
   }
@@ -61,7 +61,7 @@ export class FakeBroker implements Broker {
       release: touch("released"),
       forward: (to, headers) => {
         if (this.failing.forward) return Promise.reject(new Error("no such queue"));
-        this.#push(to, { ...message, topic: "copies", headers });
+        this.push(to, { ...message, topic: "copies", headers, raw: `copy of ${String(message.raw)}` });
         return Promise.resolve();
       },
     };

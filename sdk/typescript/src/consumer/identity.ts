@@ -1,0 +1,106 @@
+/** A message's event ID, digests and event time, and the header that keeps them on its copies. sdk/vectors/README.md defines the format. */
+
+import type { Digest } from "../event.js";
+import { hex, messageOf } from "../text.js";
+import { copyHeaders, type Message } from "./broker.js";
+import { checkId, headerOf, type IdSource, isValidId } from "./id.js";
+import type { Settings } from "./options.js";
+
+export interface Identity {
+  /** Empty if the message has no usable ID. */
+  readonly id: string;
+  /** Absent until it has been read. `time` is RFC 3339 or empty, because a Date would drop a Go worker's nanoseconds. */
+  readonly content?: { readonly digests: readonly Digest[]; readonly time: string };
+}
+
+export interface Identified extends Identity {
+  /** Why `content` is absent. */
+  readonly cause?: unknown;
+  /** The result comes from the header alone, so it says nothing about the ID source. */
+  readonly copied?: boolean;
+  /** See `HandlerCall.needsRecord`. */
+  readonly needsRecord?: boolean;
+}
+
+/**
+ * Ends a parked copy's header, and repeats its retry time. Earlier SDK versions rewrite only
+ * the retry time, so a producer's header that they copied does not match.
+ */
+export const dueField = "&due=";
+const digestsMax = 8;
+
+/**
+ * A copy has a new sequence, offset and timestamp, so it takes the identity from its header.
+ * Producers can write to the source, so the header counts only in the parking destination.
+ */
+export async function identify(settings: Settings, message: Message, parked: boolean): Promise<Identified> {
+  if (!parked) return read(settings, message, "");
+  const [header = "", due = ""] = headerOf(message, copyHeaders.identity).split(dueField);
+  const inDoubt = headerOf(message, copyHeaders.reason) === "IN_DOUBT";
+  if (header === "" || (inDoubt && due !== headerOf(message, copyHeaders.retryAt))) {
+    const found = await read(settings, message, "");
+    return { ...found, needsRecord: inDoubt && dependsOnRaw(settings.id, message, found.id) };
+  }
+  let original: Identity;
+  try {
+    original = decodeIdentity(header);
+  } catch (error) {
+    const cause = `header ${copyHeaders.identity} is corrupt (${messageOf(error)}); publish the message again only if its effect did not happen`;
+    return { id: "", cause, copied: true };
+  }
+  return original.content ? { ...original, copied: true } : read(settings, message, original.id);
+}
+
+async function read(settings: Settings, message: Message, knownId: string): Promise<Identified> {
+  let id = knownId;
+  try {
+    id ||= checkId(settings.id(message));
+    const time = settings.time(message);
+    if (Number.isNaN(time?.getTime())) throw new Error("the event time is not a valid date");
+    return { id, content: { digests: await settings.digests(message), time: time?.toISOString() ?? "" } };
+  } catch (cause) {
+    return { id, cause };
+  }
+}
+
+/** Whether the message is a copy of an event with another ID. */
+export function isRenamed({ headers }: Message, id: string): boolean {
+  const header = headers[copyHeaders.identity];
+  return header !== undefined && ![null, "", id].includes(new URLSearchParams(header).get("id"));
+}
+
+/** Whether `source` needs `message.raw`, which has the broker-assigned values, to return `id`. */
+function dependsOnRaw(source: IdSource, message: Message, id: string): boolean {
+  try {
+    return source({ ...message, raw: undefined }) !== id;
+  } catch {
+    return true;
+  }
+}
+
+/** The value is never empty, so it always replaces a producer's. */
+export function encodeIdentity({ id, content }: Identity): string {
+  const fields = new URLSearchParams({ id });
+  for (const { scheme, value } of content?.digests ?? []) fields.append("digest", `${hex(value)}.${scheme}`);
+  return fields.toString() + (content ? `&time=${content.time}` : "");
+}
+
+/** Applies the service's limits, because a claim with invalid digests would stop the loop. */
+export function decodeIdentity(header: string): Identity {
+  decodeURIComponent(header); // throws for the invalid escapes that URLSearchParams accepts
+  const fields = new URLSearchParams(header);
+  const [id, time] = [fields.get("id"), fields.get("time")];
+  if (id === "" && time === null) return { id };
+  if (id === null || !isValidId(id)) throw new Error("invalid event ID");
+  if (time === null) return { id };
+  if (time !== "" && (!/^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(time) || Number.isNaN(Date.parse(time)))) throw new Error("invalid event time");
+  const digests = fields.getAll("digest").map(decodeDigest);
+  if (digests.length > digestsMax || new Set(digests.map(({ scheme }) => scheme)).size < digests.length) throw new Error("invalid digest");
+  return { id, content: { digests, time } };
+}
+
+function decodeDigest(field: string): Digest {
+  const [, digits, scheme] = /^((?:[\da-f]{2}){1,64})\.([^\0]{1,64})$/iu.exec(field) ?? [];
+  if (digits === undefined || scheme === undefined) throw new Error("invalid digest");
+  return { scheme, value: Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16)) };
+}
