@@ -114,7 +114,10 @@ func TestKafkaAbortedTransactionKeepsOutput(t *testing.T) {
 			}
 			dead := readCommitted(t, address, "in.g.dead")
 			if len(dead) != 1 || !strings.Contains(fmt.Sprintf("%s", dead[0].Headers), string(kafka.ReasonOutputLost)) {
-				t.Errorf("dead letters: %v", dead)
+				t.Fatalf("dead letters: %v", dead)
+			}
+			if headers := fmt.Sprintf("%s", dead[0].Headers); !strings.Contains(headers, consumer.HeaderIdentity+" id=huge&") {
+				t.Errorf("headers: %s", headers)
 			}
 		})
 	}

@@ -32,6 +32,8 @@ type event struct {
 	ID      string `json:"id,omitempty"`
 	Poison  bool   `json:"poison,omitempty"`
 	SleepMs int    `json:"sleepMs,omitempty"`
+	// FailAfterEffect leaves the event in doubt.
+	FailAfterEffect bool `json:"failAfterEffect,omitempty"`
 }
 
 // scene is one queue with its workers and their ledger.
@@ -43,6 +45,7 @@ type scene struct {
 	database *pgx.Conn // for the inbox
 	workers  []*local.Process
 	slow     time.Duration // added to the handler time of new events
+	idSource string        // see workerConfig
 
 	events   []string          // the good ones, in the order of publication
 	messages []string          // the outbox ID of every message
@@ -77,6 +80,7 @@ func (s *scene) useInbox() {
 
 func (s *scene) start(crash string) *local.Process {
 	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash}
+	config.IDSource, config.IDPrefix = s.idSource, s.operator.Prefix
 	if s.database != nil {
 		config.Database = s.database.Config().ConnString()
 	}

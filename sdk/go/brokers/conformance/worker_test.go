@@ -16,6 +16,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -36,6 +37,8 @@ type workerConfig struct {
 	Ledger   string
 	Database string // selects the inbox
 	Crash    string // "before-effect", "after-effect" or "before-ack"
+	IDSource string // "position", "header", or "" for the body
+	IDPrefix string // keeps the positions and headers of different queues apart
 }
 
 type worker struct {
@@ -74,20 +77,30 @@ func (w *worker) run() (err error) {
 	if err != nil {
 		return err
 	}
-	c, err := consumer.New(consumer.Config{
+	cfg := consumer.Config{
 		Name: "orders", Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
 		Concurrency: concurrency, MaxAttempts: 3, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
-	})
-	if err != nil {
-		return err
 	}
-	return c.Run(ctx)
+	switch w.IDSource {
+	case "position":
+		cfg.ID = func(m *consumer.Message) (string, error) { return w.IDPrefix + position(m), nil }
+		cfg.Digests = func(m *consumer.Message) ([]warifu.Digest, error) {
+			return []warifu.Digest{digest.Raw([]byte(position(m)))}, nil
+		}
+	case "header":
+		cfg.ID = func(m *consumer.Message) (string, error) {
+			id, err := consumer.Header("id")(m)
+			return w.IDPrefix + id, err
+		}
+	}
+	return consumer.Run(ctx, cfg)
 }
 
 func (w *worker) handler(ctx context.Context) (consumer.Handler, error) {
 	if w.Database == "" {
 		client, err := warifu.New("")
 		return consumer.Service(client, func(_ context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			_ = w.record("granted", g.EventID)
 			return w.handle(m, func(id string) error {
 				// A worker that was descheduled past its lease must not act.
 				if time.Now().After(g.LeaseUntil) {
@@ -119,6 +132,9 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 	w.pass("before-effect")
 	err := effect(e.ID)
 	w.pass("after-effect")
+	if e.FailAfterEffect {
+		err = errors.New("timeout after the effect")
+	}
 	return warifu.Completion{}, err
 }
 

@@ -3,7 +3,8 @@
 import { openSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createClient, leaseClock, retryable } from "@warifu/client";
-import { ConfigError, createConsumer, jsonField, withInbox, withService } from "@warifu/client/consumer";
+import { ConfigError, createConsumer, header, jsonField, withInbox, withService } from "@warifu/client/consumer";
+import { raw as rawDigest } from "@warifu/client/digest";
 
 const exitConfig = 78;
 const crashAfter = 5;
@@ -44,6 +45,19 @@ const adapters = {
   },
 };
 
+const position = {
+  rabbitmq: ({ raw, id }) => `${raw.fields.routingKey}/${id}`,
+  jetstream: ({ raw }) => `${raw.info.stream}/${raw.seq}`,
+  sqs: ({ raw }) => raw.Attributes.MessageDeduplicationId ?? raw.MessageId,
+  kafka: ({ raw }) => `${raw.topic}/${raw.partition}/${raw.offset}`,
+}[config.Source.Adapter];
+
+const idOptions = {
+  "": { id: jsonField("/id") },
+  header: { id: (m) => config.IDPrefix + header("id")(m) },
+  position: { id: (m) => config.IDPrefix + position(m), digests: async (m) => [await rawDigest(new TextEncoder().encode(position(m)))] },
+}[config.IDSource];
+
 async function handle(message, effect) {
   const event = JSON.parse(new TextDecoder().decode(message.body));
   if (event.poison) throw retryable(new Error("poison"));
@@ -51,19 +65,21 @@ async function handle(message, effect) {
   pass("before-effect");
   await effect(event.id);
   pass("after-effect");
+  if (event.failAfterEffect) throw new Error("timeout after the effect");
 }
 
 async function handler() {
   if (config.Database === "") {
     const client = createClient();
     closers.push(() => client.close());
-    return withService(client, (message, grant) =>
-      handle(message, (id) => {
+    return withService(client, (message, grant) => {
+      record("granted", grant.eventId);
+      return handle(message, (id) => {
         // A worker that was descheduled past its lease must not act.
         if (leaseClock() > grant.leaseUntilMs) throw new Error("the lease has expired");
         record("effect", id);
-      }),
-    );
+      });
+    });
   }
   const [{ default: pg }, { createInbox }] = await Promise.all([import("pg"), import("@warifu/client/pg")]);
   const schema = new URL(config.Database).searchParams.get("search_path");
@@ -104,7 +120,7 @@ const broker = {
 };
 try {
   const tuning = { concurrency: 8, maxAttempts: 3, retryDelayMs: 50, parkDelayMs: 1000 };
-  await createConsumer({ name: "orders", broker, id: jsonField("/id"), handler: await handler(), ...tuning }).run(stop.signal);
+  await createConsumer({ name: "orders", broker, ...idOptions, handler: await handler(), ...tuning }).run(stop.signal);
 } catch (error) {
   console.error(error);
   process.exitCode = error instanceof ConfigError ? exitConfig : 1;

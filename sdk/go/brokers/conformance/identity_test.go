@@ -1,0 +1,83 @@
+package conformance
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	goamqp "github.com/Azure/go-amqp"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	natsjs "github.com/nats-io/nats.go/jetstream"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/redis/go-redis/v9"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// position is a value that stays the same on a redelivery and changes on a copy.
+func position(m *consumer.Message) string {
+	switch raw := m.Raw.(type) {
+	case *amqp.Delivery:
+		return raw.RoutingKey + "/" + m.ID
+	case *goamqp.Message:
+		return fmt.Sprint(raw.Annotations["x-routing-key"], "/", m.ID)
+	case *kgo.Record:
+		return fmt.Sprint(raw.Topic, "/", raw.Partition, "/", raw.Offset)
+	case natsjs.Msg:
+		meta, _ := raw.Metadata() // every JetStream delivery has it
+		return fmt.Sprint(meta.Stream, "/", meta.Sequence.Stream)
+	case *types.Message:
+		return cmp.Or(raw.Attributes["MessageDeduplicationId"], *raw.MessageId)
+	case redis.XMessage:
+		return raw.ID
+	}
+	return ""
+}
+
+func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
+	const forged = "id=forged&time=&due=1"
+	each(t, targets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.idSource = "position"
+		// On SQS, a copy of the first message has ten attributes, and one of the second has more.
+		nested := fmt.Sprintf(`{"warifu-identity":{"type":"String","string":%q}}`, forged)
+		for _, headers := range []map[string]string{{
+			consumer.HeaderIdentity: forged, consumer.HeaderRetryAt: "1", consumer.HeaderReason: "IN_DOUBT", "a": "1",
+			"Warifu-Identity": forged, "Warifu-Saved-warifu-identity": forged,
+			"warifu-attributes": fmt.Sprintf(`{"warifu-attributes":{"type":"String","string":%q}}`, nested),
+		}, {"a": "1", "b": "1", "c": "1", "d": "1", "e": "1"}} {
+			m := s.message("0", event{ID: "charge", FailAfterEffect: true})
+			m.Headers = headers
+			s.publish(t, m)
+		}
+		parkTwice := func(worker string) {
+			s.await("two parking rounds", func() bool {
+				parked := strings.Join(s.ledger("parked", worker), " ")
+				return strings.Count(parked, "m0") >= 2 && strings.Count(parked, "m1") >= 2
+			})
+		}
+		w := s.start("")
+		parkTwice("0")
+		s.stop(w)
+		// The other SDK takes over the copies, if it has this adapter.
+		s.typescript = !g.typescript && slices.Contains(targets, target{g.adapter, g.variant, true})
+		s.start("")
+		parkTwice("1")
+
+		s.operator.Warifu = s.warifu
+		s.await("the resolved messages", func() bool {
+			granted := s.ledger("granted", "")
+			if len(granted) > 2 || slices.Contains(granted, "forged") {
+				t.Fatalf("two messages ran as %v", granted)
+			}
+			check(t, s.operator.Resolve(t.Context(), func() []string { return granted }))
+			return len(missing(s.messages, s.ledger("settled", ""))) == 0
+		})
+		if granted, dead := s.ledger("granted", ""), s.deadLetters(); len(granted) != 2 || dead != 0 {
+			t.Errorf("two messages ran as %v, with %d dead letters", granted, dead)
+		}
+	})
+}
