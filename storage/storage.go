@@ -17,7 +17,8 @@
 // returned, and is not before what the record says has happened; guards are
 // evaluated and instants computed with it. It never runs backwards for one key,
 // except where several processes share a database and its clock steps back:
-// that is followed, so that all of them agree.
+// that is followed, so that all of them agree. A clock that jumps is the other
+// exception: see package storetime.
 //
 // Unknown is said. An error means unknown unless it is one of the sentinels
 // documented as "nothing was applied". Resending the same call is always safe:

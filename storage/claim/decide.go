@@ -129,6 +129,8 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 		return swap(RecordOwn, rec, r)
 	case rec.Live(now) && own:
 		return answered(grant(rec, now))
+	case rec.postdated(now) > 0:
+		return swap(Redate, rec, nil)
 	case rec.Live(now):
 		return answered(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
 	case rec.Policy.Hold:
@@ -159,7 +161,7 @@ func answered(a Answer) Step { return Step{Answer: a} }
 func grant(rec *Record, now Time) Answer {
 	return Answer{
 		Decision: Granted, Takeover: rec.Takeover, Attempt: rec.Attempt, Fence: rec.Fence,
-		Lease: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt,
+		Lease: rec.leaseLeft(now), ExpiresAt: rec.ExpiresAt,
 	}
 }
 
@@ -175,6 +177,6 @@ func duplicate(rec *Record, r *Request, own bool, now Time) Answer {
 	}
 	return Answer{
 		Decision: Duplicate, OwnAttempt: own, Completion: rec.Completion,
-		Attempt: rec.Attempt, ExpiresAt: rec.ExpiresAt, EndedAt: rec.EndedAt, Age: now.Sub(rec.ClaimedAt),
+		Attempt: rec.Attempt, ExpiresAt: rec.ExpiresAt, EndedAt: rec.EndedAt, Age: max(0, now.Sub(rec.ClaimedAt)),
 	}
 }

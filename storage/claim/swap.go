@@ -19,6 +19,7 @@ const (
 	Forget                   // admin: tombstone
 	Slide                    // a duplicate extends a completed record
 	Retain                   // admin: a record follows its consumer's window and retention
+	Redate                   // a claim shortens a lease that was dated by a clock that was ahead
 )
 
 // SetsHistory reports whether swaps of this kind replace the record's history.
@@ -120,33 +121,40 @@ func (r *Record) complete(c *Completion, now Time) {
 // hold: then nothing may change and the caller looks again. It is the meaning
 // of Replace in every store.
 func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
+	return s.ApplyDated(cur, now, now, floor)
+}
+
+// ApplyDated is Apply for a write that is dated at or after now.
+func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bool) {
 	if cur.State == Absent || cur.Fence != s.Fence || cur.Version != s.Version || !s.guard(cur, now) {
 		return Record{}, false
 	}
 	next := *cur
 	switch s.Kind {
 	case BeginAnew:
-		next = Fresh(s.Request, now, max(floor, cur.Fence+1))
+		next = FreshDated(s.Request, now, dated, max(floor, cur.Fence+1))
 	case TakeOver:
-		next.takeOver(s, now, floor)
+		next.takeOver(s, dated, max(floor, Fence(now)))
 	case Renew:
-		next.LeaseUntil = now.Add(s.Request.Lease)
-		next.HoldUntil = now.Add(max(cur.Policy.HoldMax, s.Request.Lease))
-		next.recordShot(s.Request, now)
+		next.LeaseUntil = dated.Add(s.Request.Lease)
+		next.HoldUntil = dated.Add(max(cur.Policy.HoldMax, s.Request.Lease))
+		next.recordShot(s.Request, dated)
 	case RecordOwn:
-		next.recordShot(s.Request, now)
+		next.recordShot(s.Request, dated)
 	case PutInDoubt:
-		next.State, next.EndedAt = InDoubt, now
+		next.State, next.EndedAt = InDoubt, dated
 	case ResolveComplete:
-		next.complete(s.Result, now)
+		next.complete(s.Result, dated)
 	case ResolveRetry:
-		next.State, next.EndedAt = Released, now
+		next.State, next.EndedAt = Released, dated
 	case Forget:
-		next.forget(now)
+		next.forget(dated)
 	case Slide:
-		next.ExpiresAt = max(cur.ExpiresAt, now.Add(cur.Policy.Retention))
+		next.ExpiresAt = max(cur.ExpiresAt, dated.Add(cur.Policy.Retention))
 	case Retain:
 		next.retain(s)
+	case Redate:
+		next.redate(now)
 	case NoSwap:
 		return Record{}, false
 	}
@@ -154,7 +162,7 @@ func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
 		next.History = s.History
 	}
 	next.Version = cur.Version + 1
-	next.keep(now)
+	next.keepDated(now, dated)
 	return next, true
 }
 
@@ -179,6 +187,8 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 		return !cur.Live(now) && cur.State != Forgotten
 	case Slide:
 		return cur.slidable(now)
+	case Redate:
+		return cur.postdated(now) > 0
 	case Retain:
 		return cur.retainable(s, now)
 	case NoSwap:
@@ -195,7 +205,7 @@ func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	}
 	r.Digests = s.Digests
 	r.State, r.Takeover, r.Attempt, r.AttemptID = InProgress, cause, r.Attempt+1, req.Attempt
-	r.Fence = max(r.Fence+1, Fence(now), floor)
+	r.Fence = max(r.Fence+1, floor)
 	r.GrantedAt, r.LeaseUntil, r.EndedAt = now, now.Add(req.Lease), 0
 	r.HoldUntil = now.Add(max(r.Policy.HoldMax, req.Lease))
 	r.recordShot(req, now)

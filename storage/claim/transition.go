@@ -51,16 +51,21 @@ type Reply struct {
 // answer. It is the meaning of Transition in every store; where it does not
 // change the record, it explains why.
 func (t *Transition) Apply(cur *Record, now Time) (next Record, changed bool, reply Reply) {
+	return t.ApplyDated(cur, now, now)
+}
+
+// ApplyDated is Apply for a write that is dated at or after now.
+func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, changed bool, reply Reply) {
 	if !cur.Owner(t.Attempt, t.Fence) {
 		return Record{}, false, t.stale(cur, now)
 	}
 	switch t.Kind {
 	case Complete:
-		return t.complete(cur, now)
+		return t.complete(cur, now, dated)
 	case Extend:
-		return t.extend(cur, now)
+		return t.extend(cur, now, dated)
 	case Release:
-		return t.release(cur, now)
+		return t.release(cur, now, dated)
 	}
 	return Record{}, false, t.stale(cur, now)
 }
@@ -77,7 +82,7 @@ func (t *Transition) Explain(cur *Record, now Time) (reply Reply, again bool) {
 func (t *Transition) Applied(rec *Record, now Time) Reply {
 	r := Reply{Status: OK, State: rec.Effective(now), ExpiresAt: rec.ExpiresAt}
 	if t.Kind == Extend {
-		r.Lease = rec.LeaseUntil.Sub(now)
+		r.Lease = rec.leaseLeft(now)
 	}
 	return r
 }
@@ -91,12 +96,12 @@ func (t *Transition) stale(cur *Record, now Time) Reply {
 
 // complete: the owner knows best. A late completion whose fence is still
 // current beats a rerun, also when the record is in doubt or released.
-func (t *Transition) complete(cur *Record, now Time) (Record, bool, Reply) {
+func (t *Transition) complete(cur *Record, now, dated Time) (Record, bool, Reply) {
 	switch cur.State {
 	case InProgress, InDoubt, Released:
 		next := *cur
-		next.complete(t.Completion, now)
-		return t.changed(next, now)
+		next.complete(t.Completion, dated)
+		return t.changed(next, now, dated)
 	case Completed:
 		if cur.Completion.Same(t.Completion) {
 			return Record{}, false, t.Applied(cur, now)
@@ -107,21 +112,24 @@ func (t *Transition) complete(cur *Record, now Time) (Record, bool, Reply) {
 	return Record{}, false, t.stale(cur, now)
 }
 
-func (t *Transition) extend(cur *Record, now Time) (Record, bool, Reply) {
+func (t *Transition) extend(cur *Record, now, dated Time) (Record, bool, Reply) {
 	if !cur.Live(now) {
 		return Record{}, false, t.stale(cur, now)
 	}
 	next := *cur
-	next.LeaseUntil = max(cur.LeaseUntil, min(now.Add(t.Lease), cur.HoldUntil))
-	return t.changed(next, now)
+	if dated > now { // the hold may predate the jump
+		next.HoldUntil = max(cur.HoldUntil, dated.Add(cur.Policy.HoldMax))
+	}
+	next.LeaseUntil = max(cur.LeaseUntil, min(dated.Add(t.Lease), next.HoldUntil))
+	return t.changed(next, now, dated)
 }
 
-func (t *Transition) release(cur *Record, now Time) (Record, bool, Reply) {
+func (t *Transition) release(cur *Record, now, dated Time) (Record, bool, Reply) {
 	switch cur.State {
 	case InProgress, InDoubt:
 		next := *cur
-		next.State, next.EndedAt = Released, now
-		return t.changed(next, now)
+		next.State, next.EndedAt = Released, dated
+		return t.changed(next, now, dated)
 	case Released:
 		return Record{}, false, t.Applied(cur, now)
 	case Absent, Completed, Forgotten:
@@ -129,8 +137,8 @@ func (t *Transition) release(cur *Record, now Time) (Record, bool, Reply) {
 	return Record{}, false, t.stale(cur, now)
 }
 
-func (t *Transition) changed(next Record, now Time) (Record, bool, Reply) {
+func (t *Transition) changed(next Record, now, dated Time) (Record, bool, Reply) {
 	next.Version++
-	next.keep(now)
+	next.keepDated(now, dated)
 	return next, true, t.Applied(&next, now)
 }

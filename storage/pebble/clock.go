@@ -15,3 +15,5 @@ type clock struct {
 
 // now returns the store's time and whether it is suspect.
 func (c *clock) now() (claim.Time, bool) { return c.Read(claim.FromTime(c.wall())) }
+
+func (c *clock) read() storetime.Reading { return c.Observe(claim.FromTime(c.wall())) }

@@ -97,8 +97,10 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	defer ks.free()
 	found := make([]storage.Found, len(reqs))
 	var c *commit
+	var at storetime.Reading
 	if err = s.lockAndLoad(ctx, ks, true); err == nil {
-		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found))
+		at = s.clock.read()
+		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found, at))
 	}
 	for i := range found { // after a failure too, so that these keys count as seen
 		if _, err := s.decodeLoaded(ks, i, reqs[i].Key, &found[i].Record); err != nil {
@@ -111,20 +113,28 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	if err != nil {
 		return failedAfterReads(found, reqs, err)
 	}
-	return found, nil
+	return asOf(at, found), nil
+}
+
+// asOf sets the time of each item that has not failed.
+func asOf(at storetime.Reading, found []storage.Found) []storage.Found {
+	for i := range found {
+		if f := &found[i]; f.Err == nil {
+			f.Now = at.For(&f.Record)
+		}
+	}
+	return found
 }
 
 // insertAbsent builds a record for each loaded key that has none. Store.mu is held.
-func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.Found) *builder {
-	now, suspect := s.clock.now()
-	b := newBuilder(now)
+func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.Found, at storetime.Reading) *builder {
+	b := newBuilder(at.Now)
 	for i := range reqs {
 		if len(ks.values[i]) > 0 {
-			found[i].Now = now
 			continue
 		}
 		s.filter.add(ks.hashes[i]) // a rebuild may have begun since the filter's test
-		s.insert(b, ks.key(i), &reqs[i], &found[i], suspect)
+		s.insert(b, ks.key(i), &reqs[i], &found[i], at)
 	}
 	absent := 0
 	for _, i := range ks.maybe {
@@ -137,16 +147,15 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 }
 
 // insert stores a fresh record unless its event is too old or there is no room.
-func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Found, suspect bool) {
+func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Found, at storetime.Reading) {
 	switch {
-	case b.now >= r.InsertBefore && suspect:
+	case b.now >= r.InsertBefore && at.Suspect():
 		f.Err = storage.ErrClockSuspect
-	case b.now >= r.InsertBefore:
-		f.Now = b.now
+	case b.now >= r.InsertBefore: // too old: it stays absent
 	case s.gate.refusesClaims():
 		f.Err = storage.ErrFull
 	default:
-		f.Now, f.Record = b.now, claim.Fresh(r, b.now, s.mu.floor)
+		f.Record = claim.FreshDated(r, at.Now, at.Latest(), s.mu.floor)
 		s.fit(&f.Record)
 		b.put(key, &f.Record, nil, false)
 		s.filter.records.Add(1)
@@ -173,24 +182,21 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	}
 	defer ks.free()
 	found := make([]storage.Found, len(keys))
-	now, _ := s.clock.now()
-	for i := range found {
-		found[i].Now = now
-	}
+	at := s.clock.read()
 	if err := s.readAll(ctx, ks, keys, found); err != nil {
 		return failedAfterReads(found, nil, err)
 	}
 	if err := s.durable(ctx, s.latest(nil)); err != nil {
 		return failedAfterReads(found, nil, err)
 	}
-	return found, nil
+	return asOf(at, found), nil
 }
 
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
-		func(i int, cur *claim.Record, now claim.Time, _ bool) (claim.Record, bool, error) {
-			next, changed, _ := ts[i].Apply(cur, now)
+		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
+			next, changed, _ := ts[i].ApplyDated(cur, at.Now, at.Latest())
 			return next, changed, nil
 		})
 }
@@ -198,11 +204,11 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 // Replace implements storage.Store.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return s.change(ctx, len(swaps), func(i int) *claim.Key { return &swaps[i].Key },
-		func(i int, cur *claim.Record, now claim.Time, suspect bool) (claim.Record, bool, error) {
-			if suspect && storetime.TrustsClock(swaps[i].Kind, cur.State) {
+		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
+			if at.Suspect() && storetime.TrustsClock(swaps[i].Kind, cur.State) {
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}
-			next, ok := swaps[i].Apply(cur, now, s.mu.floor)
+			next, ok := swaps[i].ApplyDated(cur, at.Now, at.Latest(), s.mu.floor)
 			return next, ok, nil
 		})
 }
@@ -210,7 +216,7 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 // change reads each record, applies a pure rule to it and writes what the rule
 // says, as one step per key.
 func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
-	rule func(i int, cur *claim.Record, now claim.Time, suspect bool) (claim.Record, bool, error),
+	rule func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
 ) ([]storage.Found, error) {
 	if err := s.enter(ctx, n); err != nil {
 		return nil, err
@@ -236,13 +242,13 @@ func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 }
 
 func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *claim.Key,
-	rule func(int, *claim.Record, claim.Time, bool) (claim.Record, bool, error), found []storage.Found,
+	rule func(int, *claim.Record, storetime.Reading) (claim.Record, bool, error), found []storage.Found,
 ) (*commit, error) {
 	if err := s.lockAndLoad(ctx, ks, false); err != nil {
 		return nil, err
 	}
-	now, suspect := s.clock.now()
-	b := newBuilder(now)
+	at := s.clock.read()
+	b := newBuilder(at.Now)
 	for i := range found {
 		f := &found[i]
 		aside, err := s.decodeLoaded(ks, i, *key(i), &f.Record)
@@ -251,8 +257,7 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 			b.drop()
 			return nil, err
 		}
-		f.Now = now
-		switch next, changed, err := rule(i, &f.Record, now, suspect); {
+		switch next, changed, err := rule(i, &f.Record, at); {
 		case err != nil:
 			*f = storage.Found{Err: err}
 		case changed:
@@ -263,5 +268,6 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 			f.Record, f.Applied = next, true
 		}
 	}
+	asOf(at, found)
 	return s.unlockAndCommit(ctx, b), nil
 }

@@ -31,8 +31,7 @@ func (s adminStore) putNoteHeld(ctx context.Context, name string, doc []byte, tt
 	if err != nil {
 		return nil, err
 	}
-	now, _ := s.clock.now()
-	n := registry.Note{Name: name, Doc: doc, Until: now.Add(ttl)}
+	n := registry.Note{Name: name, Doc: doc, Until: s.clock.read().Latest().Add(ttl)}
 	return s.write(ctx, func(b *builder) {
 		for _, key := range over {
 			b.delete(key)
@@ -131,8 +130,8 @@ func (s adminStore) changeNoteHeld(ctx context.Context, name string, change func
 			return n, false, nil, s.failed("read a note", err)
 		}
 	}
-	now, _ := s.clock.now()
-	if !n.Live(now) || !change(&n, now) {
+	at := s.clock.read()
+	if !n.Live(at.Now) || !change(&n, at.Latest()) {
 		return n, false, func() error { return s.durable(ctx, s.latest(nil)) }, nil
 	}
 	wait, err = s.write(ctx, func(b *builder) { b.set(key, notePayload(&n)) })

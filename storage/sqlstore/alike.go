@@ -57,7 +57,8 @@ func (g *grants) row(r row) error {
 	}
 	i, ok := g.inserted(event)
 	if _, now := r.value(), r.time(); ok && !r.bad {
-		g.f.set(i, granted(&g.reqs[i], claim.Fence(fence), g.s.fences, g.asOf(now)))
+		g.asOf(now)
+		g.f.set(i, g.granted(&g.reqs[i], claim.Fence(fence)))
 		return nil
 	}
 	return errRow
@@ -78,8 +79,8 @@ func (g *grants) inserted(event []byte) (item int, ok bool) {
 
 // granted is what is found of a request that was inserted with a fence: what would be
 // read back.
-func granted(r *claim.Request, fence claim.Fence, o fenceOffset, now claim.Time) storage.Found {
-	rec := claim.Fresh(r, o.grantedAt(fence), fence)
+func (g *reading) granted(r *claim.Request, fence claim.Fence) storage.Found {
+	rec := claim.FreshDated(r, g.at.Now, g.at.Latest(), fence)
 	if len(rec.Digests) == 0 {
 		rec.Digests = nil
 	}
@@ -90,7 +91,7 @@ func granted(r *claim.Request, fence claim.Fence, o fenceOffset, now claim.Time)
 	for _, d := range []*time.Duration{&p.Window, &p.Retention, &p.HoldMax} {
 		*d = d.Truncate(time.Microsecond)
 	}
-	return storage.Found{Record: rec, Now: max(now, rec.GrantedAt)}
+	return storage.Found{Record: rec, Now: g.timeOf(&rec)}
 }
 
 // alikeArgs are the parameters of requests that are alike.

@@ -90,7 +90,7 @@ func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query
 		it.Applied, it.Now = true, read.asOf(r.time())
 		r.grant(&it.Record)
 		it.Record.Completion = g.completion(i)
-		it.Now = max(it.Now, it.Record.GrantedAt, it.Record.EndedAt)
+		it.Now = read.timeOf(&it.Record)
 		return r.end()
 	}}
 	if len(g.places) == 1 && s.dialect == Postgres {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/internal/clocktest"
 )
 
 func TestServersAgreeOnTimeAfterAJump(t *testing.T) {
@@ -52,4 +53,13 @@ func TestServersAgreeOnTimeAfterAJump(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (h *hands) Start() clocktest.Store { return h.open() }
+func (h *hands) Jump(d time.Duration)   { h.jump(d) }
+func (h *hands) Pass(d time.Duration)   { h.pass(d) }
+
+func TestClockJumps(t *testing.T) {
+	t.Parallel()
+	clocktest.Run(t, func(t *testing.T) clocktest.Host { return newHands(t) })
 }

@@ -358,7 +358,7 @@ func TestJumpIsSeenInTheStatement(t *testing.T) {
 			r.Record = result
 			a, err := j.claim(r)
 			stored := j.read(r.Key)
-			if err != nil || a.ExpiresAt.Sub(before.Now) > time.Hour || stored.Record.ExpiresAt != a.ExpiresAt {
+			if err != nil || a.ExpiresAt.Sub(before.Now) < jumpFar || claim.Time(a.Fence).Sub(before.Now) > time.Hour || stored.Record.ExpiresAt != a.ExpiresAt {
 				t.Errorf("%+v %v, and it was %v; stored is %+v", a, err, before.Now, stored)
 			}
 		})

@@ -48,9 +48,6 @@ func (o fenceOffset) apply(sql string) string {
 	return sql
 }
 
-// grantedAt returns the time at which an insert made this fence.
-func (o fenceOffset) grantedAt(f claim.Fence) claim.Time { return claim.Time(int64(f) - o.micros) }
-
 // noteQuery reads the document of a note, and the database's clock.
 func noteQuery(name string, doc *[]byte, now *claim.Time) query {
 	args := leaseArgs(storetime.Bounds{}, name, registry.NotesBehind(name), int64(1))

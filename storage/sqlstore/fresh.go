@@ -70,14 +70,15 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 	var (
 		inserted int64
 		fence    claim.Fence
-		now      claim.Time
+		g        *reading
 	)
 	err := s.try(ctx, s.traffic, writesKeys, func(ctx context.Context, t *txn) error {
 		err := t.trip(ctx, writesKeys, func(b storetime.Bounds) []query {
-			g := s.reading(k, b, f)
+			g = s.reading(k, b, f)
 			inserted = 0 // insert_one may return no row
 			return []query{{sql: sql, args: append(held(b), args...), row: func(r row) error {
-				inserted, fence, now = r.int8(), claim.Fence(r.int8()), g.asOf(r.time())
+				inserted, fence = r.int8(), claim.Fence(r.int8())
+				g.asOf(r.time())
 				return r.end()
 			}}}
 		})
@@ -93,7 +94,7 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 	fresh := inserted == int64(len(reqs))
 	if s.trust.learn(fresh); fresh {
 		for i := range reqs {
-			f.set(i, granted(&reqs[i], fence, s.fences, now))
+			f.set(i, g.granted(&reqs[i], fence))
 		}
 	}
 	return nil

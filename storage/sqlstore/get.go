@@ -48,10 +48,11 @@ type reading struct {
 	s      *Store
 	k      *keys
 	f      *found
-	bounds storetime.Bounds // what the statement was held to
-	known  claim.Time       // the store's time when it was sent
-	clock  claim.Time       // what the database's clock said last, and
-	now    claim.Time       // what that is in the store's time
+	bounds storetime.Bounds  // what the statement was held to
+	known  claim.Time        // the store's time when it was sent
+	clock  claim.Time        // what the database's clock said last, and
+	now    claim.Time        // what that is in the store's time
+	at     storetime.Reading // the times that the statement computed from clock
 }
 
 func (s *Store) reading(k *keys, b storetime.Bounds, f *found) *reading {
@@ -71,10 +72,19 @@ func (g *reading) row(r row) error {
 		return nil // nothing is stored
 	}
 	g.f.aside[i] = r.record(&it.Record, true)
-	// The database's time is that of the transaction's beginning. It may have
-	// waited since, and have read what was written later.
-	it.Now = max(it.Now, it.Record.GrantedAt, it.Record.EndedAt)
+	it.Now = g.timeOf(&it.Record)
 	return r.end()
+}
+
+// timeOf returns the time at which to judge a record, after asOf. The transaction
+// may have waited and then read a later write. A write that is much later was
+// dated by another clock, and does not count.
+func (g *reading) timeOf(rec *claim.Record) claim.Time {
+	now := max(g.now, g.at.For(rec))
+	if written := max(rec.GrantedAt, rec.EndedAt); written <= now.Add(claim.SkewMax) {
+		return max(now, written)
+	}
+	return now
 }
 
 // asOf is the store's time at which something was read by a statement that was
@@ -87,7 +97,10 @@ func (g *reading) asOf(clock claim.Time) claim.Time {
 	}
 	g.s.saw(clock)
 	g.clock, g.now = clock, g.bounds.Hold(clock)
-	if g.s.cfg.Clock == nil && clock >= g.known {
+	if g.at = (storetime.Reading{Now: g.now}); g.s.cfg.Clock == nil {
+		g.at.Offset = clock.Sub(g.now)
+	}
+	if g.s.cfg.Clock == nil && clock >= g.known && !g.at.Suspect() {
 		g.now = max(g.now, g.s.time.Bounds().Low)
 	}
 	return g.now

@@ -391,6 +391,7 @@ func operations() map[string]operation {
 		"resolve_retry":    {prepare: doubtful, call: swapped(claim.ResolveRetry), after: supersede},
 		"forget":           {prepare: finished(small()), call: swapped(claim.Forget), after: supersede},
 		"slide":            {prepare: steps(finished(large()), later(matrixLease)), call: swapped(claim.Slide), after: supersede},
+		"redate":           {prepare: claimed(), call: swapped(claim.Redate), after: supersede}, // a miss; TestClockJumps applies it
 		"retain":           {prepare: finished(large()), call: retained, after: supersede},
 		"sweep_scan":       {prepare: steps(finished(small()), later(time.Hour)), call: previewAll, reads: true},
 		"sweep_oldest":     {prepare: steps(finished(small()), later(time.Hour)), call: previewAll, reads: true},

@@ -13,7 +13,7 @@ import (
 var swapKinds = []claim.SwapKind{
 	claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn,
 	claim.PutInDoubt, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide,
-	claim.Retain,
+	claim.Retain, claim.Redate,
 }
 
 // Replace implements storage.Store: one trip.
@@ -62,7 +62,7 @@ func showsIn(sw *claim.Swap, rec *claim.Record) bool {
 		return rec.Fence == sw.Fence && rec.State == claim.Completed
 	case claim.Retain:
 		return rec.Fence == sw.Fence && rec.Policy.Window == sw.Window && rec.Policy.Retention == sw.Retention
-	case claim.NoSwap:
+	case claim.NoSwap, claim.Redate: // the caller decides again either way
 	}
 	return true
 }
@@ -137,6 +137,8 @@ func (a *swapArrays) statement(kind claim.SwapKind, g *change) {
 		g.sql, g.drops = sqlForget, true
 	case claim.Slide:
 		g.sql = sqlSlide
+	case claim.Redate:
+		g.sql = sqlRedate
 	case claim.Retain:
 		g.sql, g.args = sqlRetain, append(g.args, a.window, a.retain)
 	case claim.NoSwap:

@@ -38,6 +38,7 @@ var (
 	sqlResolveComplete = statement("resolve_complete")
 	sqlResolveRetry    = statement("resolve_retry")
 	sqlForget          = statement("forget")
+	sqlRedate          = statement("redate")
 	sqlSlide           = statement("slide")
 	sqlRetain          = statement("retain")
 	sqlSweepOldest     = statement("sweep_oldest")

@@ -48,13 +48,24 @@ func New(monotonic func() time.Duration) *Clock { return &Clock{monotonic: monot
 
 // Read takes a reading and returns the store's time and whether it is suspect.
 func (c *Clock) Read(reading claim.Time) (now claim.Time, suspect bool) {
+	r := c.Observe(reading)
+	return r.Now, r.Suspect()
+}
+
+// Observe is Read with the size of the disagreement.
+func (c *Clock) Observe(reading claim.Time) Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.monotonic != nil {
-		reading = c.check(reading, c.monotonic())
+	m := &c.mu
+	if c.monotonic == nil {
+		m.now = max(m.now, reading)
+		return Reading{Now: m.now}
 	}
-	c.mu.now = max(c.mu.now, reading)
-	return c.mu.now, c.mu.suspect
+	m.now = max(m.now, c.check(reading, c.monotonic()))
+	if offset := reading.Sub(m.now); m.suspect {
+		return Reading{Now: m.now, Offset: offset}
+	}
+	return Reading{Now: m.now}
 }
 
 // check returns the time to believe.
@@ -171,7 +182,7 @@ func TrustsClock(kind claim.SwapKind, from claim.State) bool {
 		return from == claim.InProgress
 	case claim.BeginAnew:
 		return from != claim.Forgotten
-	case claim.PutInDoubt, claim.Retain:
+	case claim.PutInDoubt, claim.Retain, claim.Redate:
 		return true
 	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide:
 	}

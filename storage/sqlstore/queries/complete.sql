@@ -3,12 +3,13 @@
 -- It returns the record without the completion, which the caller has.
 UPDATE claims AS c
 SET
-  version = c.version + 1, state = 4, ended_at = t.at,
-  expires_at = greatest(c.expires_at, greatest(t.at, c.lease_until) + c.redelivery_window),
+  version = c.version + 1, state = 4, ended_at = t.dated,
+  expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window),
   outcome = i.outcome, omitted = i.omitted, content_type = i.content_type, metadata = i.metadata,
   result_sum = i.result_sum, result = i.result, aside_bytes = i.aside_bytes
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::INT8[], $10::INT2[], $11::INT2[], $12::TEXT[], $13::BYTEA[], $14::BYTEA[], $15::BYTEA[], $16::INT8[]

@@ -1,10 +1,16 @@
 -- Only a live lease is extended, never beyond its hold, and never made shorter.
+-- The hold restarts while the clock is ahead, because it may predate the jump.
 UPDATE claims AS c
 SET
-  version = c.version + 1, lease_until = greatest(c.lease_until, least(t.at + i.lease, c.hold_until)),
-  expires_at = greatest(c.expires_at, greatest(c.lease_until, least(t.at + i.lease, c.hold_until)) + c.redelivery_window)
+  version = c.version + 1, hold_until = greatest(c.hold_until, CASE WHEN t.dated > t.at THEN t.dated + c.hold_max END),
+  lease_until = greatest(c.lease_until, least(t.dated + i.lease, greatest(c.hold_until, CASE WHEN t.dated > t.at THEN t.dated + c.hold_max END))),
+  expires_at = greatest(
+    c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END,
+    greatest(c.lease_until, least(t.dated + i.lease, greatest(c.hold_until, CASE WHEN t.dated > t.at THEN t.dated + c.hold_max END))) + c.redelivery_window
+  )
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::INT8[], $10::INTERVAL[]

@@ -10,12 +10,13 @@ INSERT INTO claims (
 SELECT
   i.shard, i.tenant_id, i.consumer, i.event_id, 1, CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END, 0, 1, i.attempt_id,
   (extract(epoch FROM t.at) * 1000000)::INT8, i.digests, i.event_time,
-  t.at, t.at, t.at + i.lease, t.at + greatest(i.hold_max, i.lease),
-  greatest(t.at + i.retention, t.at + i.lease + i.redelivery_window), i.shard, CASE WHEN i.outcome = 0 THEN NULL ELSE t.at END,
+  t.dated, t.dated, t.dated + i.lease, t.dated + greatest(i.hold_max, i.lease),
+  greatest(t.dated + i.retention, t.dated + i.lease + i.redelivery_window), i.shard, CASE WHEN i.outcome = 0 THEN NULL ELSE t.dated END,
   i.hold, i.attempts_max, i.redelivery_window, i.retention, i.hold_max, i.result_bytes_max,
   i.outcome, i.omitted, i.content_type, i.metadata, i.result_sum, i.result, i.aside_bytes, i.history
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::BYTEA[], $10::TIMESTAMPTZ[], $11::TIMESTAMPTZ[], $12::INTERVAL[], $13::BOOL[], $14::INT8[], $15::INTERVAL[], $16::INTERVAL[], $17::INTERVAL[], $18::INT8[],

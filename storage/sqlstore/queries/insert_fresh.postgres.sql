@@ -7,11 +7,12 @@
 WITH
   t AS MATERIALIZED (
     SELECT
-      $3::INT8 AS tenant_id, $4::TEXT AS consumer, h.at, (extract(epoch FROM h.at) * 1000000)::INT8 AS fence,
-      h.at + $5::INTERVAL AS lease_until, h.at + greatest($8::INTERVAL, $5::INTERVAL) AS hold_until,
-      greatest(h.at + $7::INTERVAL, h.at + $5::INTERVAL + $6::INTERVAL) AS expires_at
+      $3::INT8 AS tenant_id, $4::TEXT AS consumer, h.at, h.dated, (extract(epoch FROM h.at) * 1000000)::INT8 AS fence,
+      h.dated + $5::INTERVAL AS lease_until, h.dated + greatest($8::INTERVAL, $5::INTERVAL) AS hold_until,
+      greatest(h.dated + $7::INTERVAL, h.dated + $5::INTERVAL + $6::INTERVAL) AS expires_at
     FROM
-      (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS h
+      (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+              coalesce($1::TIMESTAMPTZ, now()) AS dated) AS h
   ),
   inserted AS (
     INSERT INTO claims (
@@ -22,7 +23,7 @@ WITH
     )
     SELECT
       i.shard, t.tenant_id, t.consumer, i.event_id, 1, 1, 0, 1, i.attempt_id, t.fence, i.digests, i.event_time,
-      t.at, t.at, t.lease_until, t.hold_until, t.expires_at, i.shard, NULL,
+      t.dated, t.dated, t.lease_until, t.hold_until, t.expires_at, i.shard, NULL,
       $9::INT2 = 1, $10::INT8, $6::INTERVAL, $7::INTERVAL, $8::INTERVAL, $11::INT8,
       0, 0, '', NULL, NULL, NULL, 0, i.history
     FROM

@@ -1,0 +1,21 @@
+-- A lease that was dated by a clock that was ahead restarts now: see claim.Redate.
+-- IS TRUE keeps the plan on the primary key.
+UPDATE claims AS c
+SET
+  version = c.version + 1, hold_until = t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END),
+  lease_until = t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END) - (c.hold_until - c.lease_until)
+FROM
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  unnest(
+    $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
+    $8::INT8[], $9::INT8[]
+  ) AS i (
+    n, shard, tenant_id, consumer, event_id,
+    fence, version
+  )
+WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id
+  AND c.fence = i.fence AND c.version = i.version AND (c.state = 1) IS TRUE
+  AND c.hold_until > t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END) + INTERVAL '5 minutes'
+  AND c.hold_until - c.lease_until < greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END)
+  AND coalesce($1::TIMESTAMPTZ, now()) <= t.at
+RETURNING i.n

@@ -1,0 +1,34 @@
+package storetime
+
+import (
+	"time"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// Reading is store time together with what the clock shows.
+type Reading struct {
+	Now claim.Time
+	// Offset is the clock minus Now while the clock is suspect, and otherwise 0.
+	Offset time.Duration
+}
+
+// Suspect reports whether store time has stopped following the clock.
+func (r Reading) Suspect() bool { return r.Offset != 0 }
+
+// Latest is the later of store time and the clock. Writes are dated by it.
+func (r Reading) Latest() claim.Time { return r.Now.Add(max(r.Offset, 0)) }
+
+// For returns the time at which callers should judge rec. It is as close to
+// Latest as it can be without ending the lease or the record. A worker then
+// renews in time, and retention slides, whichever clock is right.
+func (r Reading) For(rec *claim.Record) claim.Time {
+	end := r.Now
+	switch {
+	case rec.Live(r.Now):
+		end = rec.LeaseUntil.Add(-claim.LeaseMin)
+	case rec.State == claim.Completed:
+		end = rec.ExpiresAt - 1
+	}
+	return max(r.Now, min(r.Latest(), end))
+}
