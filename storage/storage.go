@@ -62,7 +62,7 @@ var (
 	ErrFull = errors.New("store is low on disk space and rejects new claims; free up or add disk space")
 	// ErrClockSuspect: the store's clock jumped, and this answer would depend
 	// on an expiry or a lapsed lease. Nothing was applied. Retry later, or have
-	// an operator confirm the clock.
+	// an operator confirm or repair the time.
 	ErrClockSuspect = errors.New("the store's clock jumped and is not confirmed yet")
 	// ErrDamaged: what is stored cannot be read back. Nothing is answered from
 	// a damaged store; restore it.
@@ -368,6 +368,8 @@ type Stats struct {
 	SweepGrace time.Duration
 	// ClockSuspect: grants that depend on an expiry or a lapse are refused.
 	ClockSuspect bool
+	// ClockBehind: the clock is far behind store time, and all claims are refused.
+	ClockBehind bool
 	// RecordsEstimate and DiskBytes are estimates; -1 where the engine cannot
 	// say without a scan.
 	RecordsEstimate int64

@@ -1,9 +1,14 @@
 package pebble
 
 import (
+	"context"
+	"errors"
+	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storetime"
 )
 
@@ -11,9 +16,101 @@ import (
 type clock struct {
 	wall func() time.Time
 	*storetime.Clock
+	// stopped is the previous run's last store time if this run started long after
+	// it, until an operator confirms the clock. started is monotonic time.
+	stopped atomic.Int64
+	started time.Duration
 }
 
 // now returns the store's time and whether it is suspect.
 func (c *clock) now() (claim.Time, bool) { return c.Read(claim.FromTime(c.wall())) }
 
 func (c *clock) read() storetime.Reading { return c.Observe(claim.FromTime(c.wall())) }
+
+var _ storetime.Keeper = (*Store)(nil)
+
+// resumeClock continues from the last commit. Downtime and a wrong clock look the
+// same, so a long gap is suspect at first.
+func (s *Store) resumeClock(last claim.Time) {
+	s.clock.Resume(last, storetime.StartSteadyMin)
+	if s.clock.read().Offset > 0 {
+		s.clock.started = s.cfg.Monotonic()
+		s.clock.stopped.Store(int64(last))
+	}
+}
+
+// sweepTime is the time by which sweeps delete. No repair undoes a deletion, so
+// sweeps ignore a gap before the start for longer than claims do.
+func (s *Store) sweepTime() (claim.Time, error) {
+	now, suspect := s.clock.now()
+	if suspect {
+		return 0, storage.ErrClockSuspect
+	}
+	if stopped := s.clock.stopped.Load(); stopped != 0 && s.cfg.Monotonic()-s.clock.started < storetime.SteadyMin {
+		return min(now, claim.Time(stopped)), nil
+	}
+	return now, nil
+}
+
+// LastTime implements storetime.Keeper.
+func (s *Store) LastTime() storetime.Reading { return s.clock.read() }
+
+// ReadTime implements storetime.Keeper.
+func (s *Store) ReadTime(context.Context) (storetime.Reading, error) { return s.clock.read(), nil }
+
+// ConfirmClock is ConfirmTime for callers without a context. It logs a failure.
+func (s *Store) ConfirmClock() {
+	if err := s.ConfirmTime(context.Background()); err != nil {
+		s.cfg.Logger.Error("the clock was not confirmed", "error", err)
+	}
+}
+
+// ConfirmTime implements storetime.Keeper.
+func (s *Store) ConfirmTime(ctx context.Context) error { return s.acceptClock(ctx, false) }
+
+// RepairTime implements storetime.Keeper.
+func (s *Store) RepairTime(ctx context.Context) error {
+	if err := s.acceptClock(ctx, true); err != nil {
+		return err
+	}
+	return registry.EndLeases(ctx, s.Registry())
+}
+
+func (s *Store) acceptClock(ctx context.Context, back bool) error {
+	s.mu.Lock()
+	at := s.clock.read()
+	if at.Suspect() && back != (at.Offset < 0) {
+		s.mu.Unlock()
+		return storetime.ErrDirection
+	}
+	if at.Suspect() {
+		s.mu.floor = max(s.mu.floor, s.mu.last.ceil)
+		s.clock.Accept(at.Now.Add(at.Offset))
+		s.clock.stopped.Store(0)
+	}
+	s.mu.Unlock()
+	if err := s.beat(ctx); err != nil {
+		return errors.Join(storage.ErrUnknown, err)
+	}
+	return nil
+}
+
+// StoredTime returns the store time of the last commit in dir, which no server may
+// have open. It changes nothing.
+func StoredTime(dir string) (last claim.Time, err error) {
+	s := &Store{cfg: Config{Dir: dir, readOnly: true}.withDefaults()}
+	s.cfg.FS = unlocked{s.cfg.FS}
+	if err := s.openDB(true); err != nil {
+		return 0, err
+	}
+	m, err := s.readMeta()
+	if err = errors.Join(err, s.db.Close()); err != nil {
+		return 0, err
+	}
+	last = m.hwm
+	err = replay(s.cfg.FS, dir, m.segment, m.seq, func(_ uint64, c meta, _ []byte) error {
+		last = c.hwm
+		return nil
+	})
+	return last, err
+}

@@ -6,7 +6,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/internal/clocktest"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // host is a machine with an embedded store.
@@ -30,4 +32,51 @@ func (h *host) Start() clocktest.Store {
 func TestClockJumps(t *testing.T) {
 	t.Parallel()
 	clocktest.Run(t, func(t *testing.T) clocktest.Host { return newHost(t) })
+}
+
+func TestBriefStartWithClockAhead(t *testing.T) {
+	t.Parallel()
+	w := clocktest.New(t, newHost(t))
+	w.Expect("done", claim.Granted, clocktest.Recorded)
+	w.Expect("held", claim.Granted)
+	for _, jump := range []time.Duration{clocktest.Far, -clocktest.Far} {
+		w.Restart(jump)
+		w.Pass(time.Second)
+		w.SweepAll()
+		w.Expect("done", claim.Duplicate)
+		w.Expect("held", claim.HeldByOther)
+		w.Expect(jump.String(), claim.Granted, func(r *claim.Request) { r.InsertBefore = claim.FromTime(epoch.Add(clocktest.Retention)) })
+	}
+	w.Pass(clocktest.Lease)
+	w.Expect("held", claim.Granted)
+}
+
+func TestLongerStartWithClockAhead(t *testing.T) {
+	t.Parallel()
+	w := clocktest.New(t, newHost(t))
+	w.Expect("done", claim.Granted, clocktest.Recorded)
+	w.Restart(clocktest.Far)
+	w.Pass(storetime.SteadyMin - time.Second)
+	w.SweepAll()
+	w.Expect("new", claim.Granted)
+	w.Restart(-clocktest.Far)
+	w.Expect("done", claim.Undecided)
+	w.Must(w.RepairTime(t.Context()))
+	w.Expect("done", claim.Duplicate)
+}
+
+func TestStartAfterDowntime(t *testing.T) {
+	t.Parallel()
+	w := clocktest.New(t, newHost(t))
+	w.Expect("done", claim.Granted, clocktest.Recorded)
+	w.Expect("held", claim.Granted)
+	w.Restart(clocktest.Far)
+	w.Expect("new", claim.Granted)
+	w.Pass(storetime.StartSteadyMin)
+	w.Expect("new", claim.HeldByOther)
+	w.Expect("held", claim.Granted)
+	w.Pass(storetime.SteadyMin)
+	if n := w.SweepAll(); n != 1 {
+		t.Errorf("swept %d records, want 1", n)
+	}
 }

@@ -133,7 +133,7 @@ func commonPrefix(a, b []byte) int {
 // meta is what a commit says of the store.
 type meta struct {
 	seq  uint64
-	hwm  claim.Time  // the clock never runs behind it again
+	hwm  claim.Time  // store time; only a repair moves it back
 	ceil claim.Fence // no fence at or above it was ever given out
 }
 

@@ -152,7 +152,7 @@ func (s *Store) openExisting() error {
 	}
 	s.gate.claims, s.gate.bodies = s.cfg.FreeClaimsMin, s.cfg.FreeBodiesMin
 	s.gate.free.Store(s.freeBytes())
-	s.clock.Raise(last.hwm)
+	s.resumeClock(last.hwm)
 	s.mu.last = last
 	s.mu.floor = last.ceil
 	s.filter.init(s.cfg, last.seq == 0)

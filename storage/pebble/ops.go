@@ -99,7 +99,10 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	var c *commit
 	var at storetime.Reading
 	if err = s.lockAndLoad(ctx, ks, true); err == nil {
-		at = s.clock.read()
+		if at = s.clock.read(); at.Behind() {
+			s.mu.Unlock()
+			return nil, storage.ErrClockSuspect
+		}
 		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found, at))
 	}
 	for i := range found { // after a failure too, so that these keys count as seen
@@ -183,6 +186,9 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	defer ks.free()
 	found := make([]storage.Found, len(keys))
 	at := s.clock.read()
+	if at.Behind() {
+		return nil, storage.ErrClockSuspect
+	}
 	if err := s.readAll(ctx, ks, keys, found); err != nil {
 		return failedAfterReads(found, nil, err)
 	}
@@ -197,6 +203,9 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
 		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
 			next, changed, _ := ts[i].ApplyDated(cur, at.Now, at.Latest())
+			if at.Behind() && !changed && ts[i].Kind == claim.Extend { // the lease may only seem to have expired
+				return claim.Record{}, false, storage.ErrClockSuspect
+			}
 			return next, changed, nil
 		})
 }
@@ -205,7 +214,7 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return s.change(ctx, len(swaps), func(i int) *claim.Key { return &swaps[i].Key },
 		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
-			if at.Suspect() && storetime.TrustsClock(swaps[i].Kind, cur.State) {
+			if at.Behind() || at.Suspect() && storetime.TrustsClock(swaps[i].Kind, cur.State) {
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}
 			next, ok := swaps[i].ApplyDated(cur, at.Now, at.Latest(), s.mu.floor)

@@ -55,7 +55,7 @@ func (s *Store) recover() (meta, error) {
 			}
 			mem = newMemtable(s.seed)
 		}
-		last.seq, last.hwm, last.ceil = c.seq, max(last.hwm, c.hwm), max(last.ceil, c.ceil)
+		last.seq, last.hwm, last.ceil = c.seq, c.hwm, max(last.ceil, c.ceil)
 		mem.meta, segment = last, in
 		if !mem.add(ops) {
 			return fmt.Errorf("%w: commit %d cannot be read", errLog, c.seq)

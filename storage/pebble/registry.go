@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
 	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // adminStore is the registry of a Store. Its writes go where those of claims go,
@@ -219,9 +220,12 @@ func (s adminStore) world(p *registry.Prepared) (*registry.World, error) {
 	if err != nil {
 		return nil, err
 	}
-	now, _ := s.clock.now()
+	now := s.clock.read().Latest()
+	if s.cfg.Monotonic == nil || a.last.At.Sub(now) <= storetime.JumpMax { // a wrong clock must not date all later changes
+		now = max(now, a.last.At)
+	}
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}, LastTenant: a.lastTenant}
-	w.Next = registry.Applied{Revision: a.last.Revision + 1, At: max(a.last.At, now)}
+	w.Next = registry.Applied{Revision: a.last.Revision + 1, At: now}
 	for _, ref := range p.Reads() {
 		row, ok, err := s.row(ref)
 		if err != nil {

@@ -50,7 +50,7 @@ type Config struct {
 	// Clock is the wall clock. Required.
 	Clock func() time.Time
 	// Monotonic is time elapsed since any fixed moment of this process; with it
-	// a wall clock that jumps ahead is noticed. Nil turns that off.
+	// a wall clock that jumps is noticed. Nil turns that off.
 	Monotonic func() time.Duration
 	// Logger takes what an operator should know. Discarded when nil.
 	Logger *slog.Logger
@@ -295,9 +295,6 @@ func (s *Store) damaged(err error) error {
 	return err
 }
 
-// ConfirmClock makes a suspect clock trusted: an operator says it is right.
-func (s *Store) ConfirmClock() { s.clock.Confirm() }
-
 // Stats returns counters that cost no scan.
 func (s *Store) Stats(context.Context) (storage.Stats, error) {
 	s.life.RLock()
@@ -305,10 +302,10 @@ func (s *Store) Stats(context.Context) (storage.Stats, error) {
 	if s.isClosing() {
 		return storage.Stats{}, storage.ErrClosed
 	}
-	_, suspect := s.clock.now()
+	at := s.clock.read()
 	m, log := s.db.Metrics(), s.wal.bytes()
 	return storage.Stats{
-		Engine: "pebble", Shards: 1, SweepGrace: s.cfg.SweepGrace, ClockSuspect: suspect,
+		Engine: "pebble", Shards: 1, SweepGrace: s.cfg.SweepGrace, ClockSuspect: at.Suspect(), ClockBehind: at.Behind(),
 		RecordsEstimate: s.filter.stored(), DiskBytes: int64(m.DiskSpaceUsage()) + log, LogBytes: log,
 		FreeBytes: s.gate.known(), Filter: s.filter.stats(),
 	}, nil

@@ -53,9 +53,9 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 		return storage.Swept{}, err
 	}
 	defer s.life.RUnlock()
-	now, suspect := s.clock.now()
-	if suspect {
-		return storage.Swept{}, storage.ErrClockSuspect
+	now, err := s.sweepTime()
+	if err != nil {
+		return storage.Swept{}, err
 	}
 	if err := s.flushDue(ctx, bucketOf(now.Add(-s.cfg.SweepGrace))); err != nil {
 		return storage.Swept{}, err
@@ -247,9 +247,12 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 	if err := s.refreshCandidates(&cand); err != nil {
 		return nil, err
 	}
-	now, _ := s.clock.now()
+	now, err := s.sweepTime()
+	if err != nil {
+		return nil, err
+	}
 	out.Now = now
-	b := newBuilder(now)
+	b := newBuilder(s.clock.read().Now)
 	for i, key := range cand.keys {
 		s.sweepOne(b, key, &cand.records[i], cand.dry, out)
 	}

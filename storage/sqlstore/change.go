@@ -190,6 +190,7 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	if err := s.changeAll(ctx, k, f, groups, done); err != nil {
 		return nil, err
 	}
+	s.withhold(f, func(i int) bool { return f.items[i].Applied || ts[i].Kind != claim.Extend })
 	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
 	return f.items, nil
 }

@@ -54,7 +54,7 @@ func (s *Store) check(ctx context.Context) error {
 		return err
 	}
 	// The schema or a standby may be missing. Claims repeat this before they return.
-	if err := s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, false) }); err != nil {
+	if err := s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, follow) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
 	return nil

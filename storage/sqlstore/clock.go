@@ -3,10 +3,12 @@ package sqlstore
 import (
 	"context"
 	"encoding/json"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storetime"
@@ -31,7 +33,7 @@ const (
 // that the other sees as expired.
 type clockVerdict struct {
 	Reading claim.Time    `json:"reading_us"`         // the database's clock at the decision
-	Ahead   time.Duration `json:"ahead_ns,omitempty"` // the size of a suspect jump; 0: trusted
+	Ahead   time.Duration `json:"ahead_ns,omitempty"` // the size of a suspect jump, negative if back; 0: trusted
 	Host    claim.Time    `json:"host_us,omitempty"`  // the deciding server's wall clock
 }
 
@@ -44,14 +46,22 @@ func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
 // next returns the verdict to follow, given a server's own. A starting server
 // has no elapsed time to judge by, so it compares wall clocks.
 func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
+	age := own.Reading.Sub(v.Reading)
+	sinceStoreTime := age + v.Ahead
 	switch {
-	case v.Ahead == 0 && v.covers(own.Reading, verdictRefresh), v.Ahead > 0 && v.covers(own.Reading, storetime.SteadyMin):
+	case v.covers(own.Reading, verdictRefresh), v.Ahead > 0 && v.covers(own.Reading, storetime.SteadyMin):
 		return v
-	case v.covers(own.Reading, storetime.JumpMax):
+	case v.Ahead < 0 && v.covers(own.Reading, storetime.JumpMax) && (starting || own.Ahead < 0):
+		own.Ahead = v.Ahead // waiting does not prove an earlier clock right
+	case v.Ahead >= 0 && v.covers(own.Reading, storetime.JumpMax):
 		own.Ahead = 0
-	case starting && own.Ahead == 0 && v.Host != 0 && own.Host != 0:
-		if ahead := own.Reading.Sub(v.Reading) - max(own.Host.Sub(v.Host), 0); ahead > storetime.JumpMax {
-			own.Ahead = ahead + v.Ahead
+	case own.Ahead != 0: // this server measured the jump
+	case sinceStoreTime < -storetime.JumpMax:
+		own.Ahead = sinceStoreTime
+	case starting && v.Host != 0 && own.Host != 0:
+		jump := age - max(own.Host.Sub(v.Host), 0)
+		if (jump > storetime.JumpMax || age < 0) && jump+v.Ahead > storetime.JumpMax {
+			own.Ahead = jump + v.Ahead
 		}
 	}
 	return own
@@ -83,7 +93,7 @@ func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Du
 		return nil
 	}
 	if v := s.shared.verdict(); v.Ahead != 0 || s.time.Suspect() || !v.covers(claim.Time(s.shared.reading.Load()), ageMax) {
-		if err := t.syncClock(ctx, false); err != nil {
+		if err := t.syncClock(ctx, follow); err != nil {
 			return afterCommitError{err}
 		}
 	}
@@ -94,8 +104,8 @@ func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Du
 }
 
 // syncClock reads the shared verdict, replaces it if it is outdated, and
-// follows it. confirm declares the clock trusted.
-func (t *txn) syncClock(ctx context.Context, confirm bool) error {
+// follows it. An operator's action declares the clock trusted.
+func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 	s := t.s
 	var (
 		stored []byte
@@ -106,17 +116,30 @@ func (t *txn) syncClock(ctx context.Context, confirm bool) error {
 		own.Reading, stored = r.time(), r.note().Doc
 		return r.end()
 	}}
-	if err := t.run(ctx, peeks, read); err != nil {
+	var fences []byte
+	// After the verdict, so that a repair is never seen without its offset.
+	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
+	if err := t.run(ctx, peeks, read, readFences); err != nil {
 		return err
 	}
 	s.saw(own.Reading)
 	if s.cfg.WallClock != nil {
 		own.Host = claim.FromTime(s.cfg.WallClock())
 	}
-	next := own
-	if !confirm {
-		own.Ahead = s.time.Ahead()
-		next = parseVerdict(stored).next(own, s.shared.verdict() == clockVerdict{})
+	own.Ahead = s.time.Ahead()
+	next := parseVerdict(stored).next(own, s.shared.verdict() == clockVerdict{})
+	var repairs []query
+	if action == repair && next.Ahead < 0 {
+		offset, err := parseFenceOffset(fences)
+		if err != nil {
+			return err
+		}
+		// The margin covers small steps of the clock since the jump was measured.
+		offset += (storetime.JumpMax - next.Ahead).Microseconds()
+		repairs = append(repairs, lastingNote(fenceNote, strconv.AppendInt(nil, offset, 10)))
+	}
+	if repairs != nil || action == confirm && next.Ahead > 0 {
+		next = clockVerdict{Reading: own.Reading, Host: own.Host}
 	}
 	if next != parseVerdict(stored) {
 		doc, err := json.Marshal(next)
@@ -127,16 +150,22 @@ func (t *txn) syncClock(ctx context.Context, confirm bool) error {
 		if len(stored) == 0 {
 			write = query{sql: sqlRegistryNotePut, args: leaseArgs(unbounded, clockNote, doc, clockNoteTTL)}
 		}
-		if err := t.run(ctx, writes, write, read); err != nil {
+		if err := t.run(ctx, writes, append(repairs, write, read, readFences)...); err != nil {
 			return err
 		}
 		next = parseVerdict(stored) // another server may have won
 	}
 	s.shared.mu.Lock()
 	defer s.shared.mu.Unlock()
+	if err := s.raiseFenceOffset(fences); err != nil {
+		return err
+	}
 	if next != s.shared.mu.verdict || next.Ahead != s.time.Ahead() {
 		s.shared.mu.verdict = next
 		s.time.Adopt(own.Reading, next.Ahead, own.Reading.Sub(next.Reading))
+	}
+	if action != follow && next.Ahead != 0 {
+		return errClockChanged // another server's write won; try again
 	}
 	return nil
 }
@@ -150,43 +179,46 @@ func parseVerdict(doc []byte) (v clockVerdict) {
 	return v
 }
 
-// ConfirmClock makes a suspect clock trusted on all servers of the store: an
-// operator says it is right. If the database is unreachable, it logs an error
-// and the clock stays suspect.
-func (s *Store) ConfirmClock() {
-	if !s.sharesClock() {
-		s.time.Confirm()
-		return
-	}
-	err := s.try(context.Background(), s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, true) })
-	if err != nil {
-		s.cfg.Logger.Error("the clock was not confirmed; try again", "error", err)
-	}
+// readClock reads the store's time.
+func (s *Store) readClock(ctx context.Context) (claim.Time, error) {
+	at, err := s.readTime(ctx, s.sweeps)
+	return at.Now, err
 }
 
-// readClock reads the store's time.
-func (s *Store) readClock(ctx context.Context) (now claim.Time, err error) {
-	err = s.try(ctx, s.sweeps, peeks, func(ctx context.Context, t *txn) (err error) {
+// trustedNow is readClock for work that must stop while the clock is suspect.
+func (s *Store) trustedNow(ctx context.Context) (claim.Time, error) {
+	at, err := s.readTime(ctx, s.sweeps)
+	if err == nil && at.Suspect() {
+		err = storage.ErrClockSuspect
+	}
+	return at.Now, err
+}
+
+func (s *Store) readTime(ctx context.Context, p *pool) (at storetime.Reading, err error) {
+	err = s.try(ctx, p, peeks, func(ctx context.Context, t *txn) (err error) {
 		b := s.bounds()
-		if now, err = t.now(ctx, b); err != nil {
+		if at, err = t.now(ctx, b); err != nil {
 			return err
 		}
 		return t.checkClock(ctx, b, verdictRefresh)
 	})
-	return now, err
+	return at, err
 }
 
-func (t *txn) now(ctx context.Context, b storetime.Bounds) (now claim.Time, err error) {
+func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading, err error) {
 	err = t.run(ctx, peeks, query{sql: sqlClock, row: func(r row) error {
 		reading := r.time()
 		t.s.saw(reading)
-		now = b.Hold(reading)
+		at = storetime.Reading{Now: b.Hold(reading), Offset: t.s.time.Ahead()}
+		if t.s.cfg.Clock == nil {
+			at.Offset = reading.Sub(at.Now)
+		}
 		return r.end()
 	}})
-	return now, err
+	return at, err
 }
 
-// bounds are what a statement holds the database's time to. A clock that stepped
+// bounds are what a statement holds the database's time to. A small step
 // back is followed, not held at the high-water mark of this process: others that
 // were started after the step have none, and whoever is ahead of them would take
 // over their leases. Leases last longer by the step, and expire nothing early.

@@ -63,3 +63,24 @@ func TestClockJumps(t *testing.T) {
 	t.Parallel()
 	clocktest.Run(t, func(t *testing.T) clocktest.Host { return newHands(t) })
 }
+
+func TestRepairReachesOtherServers(t *testing.T) {
+	t.Parallel()
+	first := newJumped(t)
+	servers := map[string]*jumped{"noticed": first, "idle": {hands: first.hands, Store: first.open()}}
+	first.jump(-jumpFar)
+	if got := first.other(first.done); got != "SUSPECT" {
+		t.Fatalf("before the repair: %s", got)
+	}
+	if err := first.open().RepairTime(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for name, s := range servers {
+		if a, err := s.claim(jumpRequest(name, 1)); err != nil || a.Decision != claim.Granted || a.Fence <= first.fence || a.Lease > jumpLease {
+			t.Errorf("%s: %+v, %v; an earlier token was %d", name, a, err, first.fence)
+		}
+		if got := s.other(first.done); got != "DUPLICATE" {
+			t.Errorf("%s: a completed event is %s", name, got)
+		}
+	}
+}

@@ -22,6 +22,7 @@ const (
 	jumpLease  = 5 * time.Minute // less than it takes a jumped clock to be believed
 	jumpWindow = 2 * time.Minute
 	jumpGrace  = time.Minute
+	jumpNear   = 50 * time.Minute // followed without suspicion
 	jumpFar    = 3 * time.Hour
 )
 
@@ -250,10 +251,10 @@ func TestDatabaseClockJumps(t *testing.T) {
 		{"stays", func(*jumped) {}, inProgress, duplicate, taken, false},
 		{"goes on past the lease", func(j *jumped) { j.pass(jumpLease + time.Second) }, taken, duplicate, taken, false},
 		{"goes on past the retention", func(j *jumped) { j.pass(2 * time.Hour) }, anew, anew, anew, false},
-		{"steps back", func(j *jumped) { j.jump(-jumpFar) }, inProgress, duplicate, taken, false},
-		{"steps back, and some time passes", func(j *jumped) { j.jump(-jumpFar); j.look(); j.pass(2 * jumpLease) }, inProgress, duplicate, taken, false},
-		{"steps back, and catches up", func(j *jumped) { j.jump(-jumpFar); j.look(); j.pass(jumpFar) }, inProgress, duplicate, taken, false},
-		{"steps back, and goes past the lease", func(j *jumped) { j.jump(-jumpFar); j.look(); j.pass(jumpFar + jumpLease + time.Second) }, taken, duplicate, taken, false},
+		{"steps back", func(j *jumped) { j.jump(-jumpNear) }, inProgress, duplicate, taken, false},
+		{"steps back, and some time passes", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(2 * jumpLease) }, inProgress, duplicate, taken, false},
+		{"steps back, and catches up", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(jumpNear) }, inProgress, duplicate, taken, false},
+		{"steps back, and goes past the lease", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(jumpNear + jumpLease + time.Second) }, taken, duplicate, taken, false},
 		{"jumps ahead", func(j *jumped) { j.jump(jumpFar) }, inProgress, duplicate, taken, true},
 		{"jumps ahead, noticed before", func(j *jumped) { j.jump(jumpFar); j.look() }, inProgress, duplicate, taken, true},
 		{"jumps ahead by years", func(j *jumped) { j.jump(10_000 * time.Hour) }, inProgress, duplicate, taken, true},
@@ -381,7 +382,7 @@ func TestDatabaseClockStepsBackBetweenStores(t *testing.T) {
 	t.Parallel()
 	h := newHands(t)
 	old := h.open()
-	h.jump(-jumpFar)
+	h.jump(-jumpNear)
 	young := h.open()
 	ask := func(s storage.Store, r claim.Request) claim.Answer {
 		t.Helper()

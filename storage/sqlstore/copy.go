@@ -128,7 +128,7 @@ func lastingNote(name string, doc []byte) query {
 // Clock implements transfer.Store.
 func (s CopyStore) Clock(ctx context.Context) (transfer.Clock, error) {
 	now, err := s.readClock(ctx)
-	return transfer.Clock{Now: now, Fence: claim.Fence(int64(now) + s.fences.micros)}, err
+	return transfer.Clock{Now: now, Fence: claim.Fence(int64(now) + s.fences.Load().micros)}, err
 }
 
 // Advance implements transfer.Store by raising the fence offset, which stores

@@ -22,9 +22,10 @@ const (
 var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\)::INT8`)
 
 // fenceOffset is how far fences run ahead of the database's clock. It is zero
-// unless the store was copied from one whose fences were ahead of this clock.
+// unless the store was copied from one whose fences were ahead of this clock,
+// or its time was repaired.
 // A fixed floor would not do: a swept key would get the same fence again.
-// Only a copy changes it, so servers read it once.
+// Servers read it at the start and with each clock verdict.
 type fenceOffset struct {
 	micros     int64
 	statements map[string]string // those that make fences, with the offset added
@@ -63,13 +64,29 @@ func (s *Store) loadFenceOffset(ctx context.Context, t *txn) error {
 	if sqlState(err) == undefinedTable {
 		return nil // the schema check reports it
 	}
-	if err != nil || len(doc) == 0 {
+	if err != nil {
 		return err
+	}
+	return s.raiseFenceOffset(doc)
+}
+
+// raiseFenceOffset follows the note's document. Callers must not run concurrently.
+func (s *Store) raiseFenceOffset(doc []byte) error {
+	micros, err := parseFenceOffset(doc)
+	if micros > s.fences.Load().micros {
+		offset := newFenceOffset(micros, s.dialect)
+		s.fences.Store(&offset)
+	}
+	return err
+}
+
+func parseFenceOffset(doc []byte) (int64, error) {
+	if len(doc) == 0 {
+		return 0, nil
 	}
 	micros, err := strconv.ParseInt(string(doc), 10, 64)
 	if err != nil || micros < 0 {
-		return fmt.Errorf("%w: note %s is not a number of microseconds", errRow, fenceNote)
+		return 0, fmt.Errorf("%w: note %s is not a number of microseconds", errRow, fenceNote)
 	}
-	s.fences = newFenceOffset(micros, s.dialect)
-	return nil
+	return micros, nil
 }

@@ -112,12 +112,16 @@ func (s *Store) Get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 }
 
 func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, error) {
+	if err := s.checkNotBehind(ctx); err != nil {
+		return nil, err
+	}
 	key := func(i int) *claim.Key { return &ids[i] }
 	k, f := sorted(len(ids), key), newFound(len(ids))
 	err := s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(k, b, f)} })
 	if err != nil {
 		return nil, err
 	}
+	s.withhold(f, func(int) bool { return false })
 	s.finish(ctx, k, f, key, func(int) *claim.Completion { return nil }, storage.ErrUnavailable)
 	return f.items, nil
 }

@@ -17,6 +17,9 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 }
 
 func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	if err := s.checkNotBehind(ctx); err != nil {
+		return nil, err
+	}
 	key := func(i int) *claim.Key { return &reqs[i].Key }
 	k, f := sorted(len(reqs), key), newFound(len(reqs))
 	send := s.insert
@@ -39,6 +42,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		send = s.insert // which also sees what was committed while it waited
 	}
 	s.judge(f, reqs)
+	s.withhold(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
 	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return reqs[i].Record }, storage.ErrUnknown)
 	return f.items, nil
 }

@@ -28,12 +28,9 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	defer leave()
 	// Read first and not by the statement: a clock that jumped is found out before
 	// anything is said to have lapsed.
-	now, err := s.readClock(ctx)
+	now, err := s.trustedNow(ctx)
 	if err != nil {
 		return storage.Lapses{}, err
-	}
-	if s.time.Suspect() {
-		return storage.Lapses{}, storage.ErrClockSuspect
 	}
 	if step.After > now {
 		return storage.Lapses{Now: now}, nil

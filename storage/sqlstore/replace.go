@@ -22,6 +22,9 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 }
 
 func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	if err := s.checkNotBehind(ctx); err != nil {
+		return nil, err
+	}
 	key := func(i int) *claim.Key { return &swaps[i].Key }
 	k, f := sorted(len(swaps), key), newFound(len(swaps))
 	suspect := s.time.Suspect()
@@ -37,6 +40,7 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}
+	s.withhold(f, func(i int) bool { return f.items[i].Applied })
 	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return result(&swaps[i]) }, storage.ErrUnknown)
 	return f.items, nil
 }

@@ -66,7 +66,7 @@ func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
 	}
 	defer leave()
 	out := storage.Stats{
-		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(),
+		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(), ClockBehind: s.behind(),
 		RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1,
 	}
 	if s.dialect != Postgres {

@@ -163,7 +163,7 @@ type Store struct {
 	history  history
 	locked   lockedKeys
 	trust    trust
-	fences   fenceOffset
+	fences   atomic.Pointer[fenceOffset]
 	// listLeasesMax is the constant, except in tests.
 	listLeasesMax int64
 
@@ -191,6 +191,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", outcome(peeks, broken, false, err))
 	}
 	s := &Store{cfg: c, dialect: k.dialect, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
+	s.fences.Store(&fenceOffset{})
 	s.history.mu.xids = make([]int64, c.Conns+c.SweepConns+probeConns+activityConns)
 	for why, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
 		if *p, err = newPool(ctx, c, purpose(why), k.route); err != nil {

@@ -31,12 +31,9 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 		return storage.Swept{}, err
 	}
 	defer leave()
-	now, err := s.readClock(ctx)
+	now, err := s.trustedNow(ctx)
 	if err != nil {
 		return storage.Swept{}, err
-	}
-	if s.time.Suspect() {
-		return storage.Swept{}, storage.ErrClockSuspect
 	}
 	step := sweepStep{shard: int16(sw.Shard), limit: sw.Limit, after: after, cut: now.Add(-s.cfg.SweepGrace), out: storage.Swept{Now: now}}
 	switch {

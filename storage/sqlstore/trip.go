@@ -81,7 +81,7 @@ func (s *Store) send(ctx context.Context, to sender, queries []query) error {
 	teachArrays(to.Conn().TypeMap())
 	b := &pgx.Batch{}
 	for _, q := range queries {
-		b.Queue(s.fences.apply(q.sql.of(s.dialect)), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
+		b.Queue(s.fences.Load().apply(q.sql.of(s.dialect)), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
 	}
 	return to.SendBatch(ctx, b).Close()
 }

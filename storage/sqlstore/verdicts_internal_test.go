@@ -47,16 +47,21 @@ func TestNextClockVerdict(t *testing.T) {
 		starting    bool
 		ahead       time.Duration
 	}{
-		"first server":                    {clockVerdict{}, at(0, 0, 0), true, 0},
-		"start after a long downtime":     {at(0, 0, 0), at(9*h, 9*h, 0), true, 0},
-		"start after a jump":              {at(0, 0, 0), at(9*h, 6*h, 0), true, 3 * h},
-		"start with a wrong host clock":   {at(0, 0, 0), at(h/2, -5*h, 0), true, 0},
-		"running with a wrong host clock": {at(0, 0, 0), at(9*h, 6*h, 0), false, 0},
-		"first to see a jump":             {at(0, 0, 0), at(3*h, 0, 3*h), false, 3 * h},
-		"others suspect the jump":         {at(3*h, 0, 3*h), at(3*h, 3*h, 0), true, 3 * h},
-		"others trust the jump":           {at(3*h, 0, 0), at(3*h+h/2, 0, 3*h), false, 0},
-		"steady for long enough":          {at(3*h, 0, 3*h), at(3*h+h/4, 0, 3*h), false, 0},
-		"the jump was corrected":          {at(3*h, 0, 3*h), at(0, 0, 0), true, 0},
+		"first server":                     {clockVerdict{}, at(0, 0, 0), true, 0},
+		"start after a long downtime":      {at(0, 0, 0), at(9*h, 9*h, 0), true, 0},
+		"start after a jump":               {at(0, 0, 0), at(9*h, 6*h, 0), true, 3 * h},
+		"start with a wrong host clock":    {at(0, 0, 0), at(h/2, -5*h, 0), true, 0},
+		"running with a wrong host clock":  {at(0, 0, 0), at(9*h, 6*h, 0), false, 0},
+		"first to see a jump":              {at(0, 0, 0), at(3*h, 0, 3*h), false, 3 * h},
+		"others suspect the jump":          {at(3*h, 0, 3*h), at(3*h, 3*h, 0), true, 3 * h},
+		"others trust the jump":            {at(3*h, 0, 0), at(3*h+h/2, 0, 3*h), false, 0},
+		"steady for long enough":           {at(3*h, 0, 3*h), at(3*h+h/4, 0, 3*h), false, 0},
+		"start after a jump back":          {at(9*h, 9*h, 0), at(0, 0, 0), true, -9 * h},
+		"still behind":                     {at(0, 0, -9*h), at(h/2, h/2, -9*h), false, -9 * h},
+		"start after the clock came back":  {at(0, 0, -9*h), at(9*h, 0, 0), true, 0},
+		"others repaired the time":         {at(0, 0, 0), at(h/2, 0, -9*h), false, 0},
+		"start after a partial correction": {at(9*h, 0, 9*h), at(5*h, 0, 0), true, 5 * h},
+		"the jump was corrected":           {at(3*h, 0, 3*h), at(0, 0, 0), true, 0},
 	} {
 		if got := c.stored.next(c.own, c.starting); got.Ahead != c.ahead {
 			t.Errorf("%s: ahead %v, want %v", name, got.Ahead, c.ahead)

@@ -16,6 +16,10 @@ type Reading struct {
 // Suspect reports whether store time has stopped following the clock.
 func (r Reading) Suspect() bool { return r.Offset != 0 }
 
+// Behind reports whether the clock is so far behind store time that the store
+// decides no claims.
+func (r Reading) Behind() bool { return r.Offset < -JumpMax }
+
 // Latest is the later of store time and the clock. Writes are dated by it.
 func (r Reading) Latest() claim.Time { return r.Now.Add(max(r.Offset, 0)) }
 

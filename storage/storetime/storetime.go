@@ -1,6 +1,10 @@
-// Package storetime turns readings of a clock into store time, which never runs
-// backwards, and does not follow a clock that jumped ahead before somebody or
-// ten minutes of steady running have confirmed it.
+// Package storetime turns readings of a clock into store time, which does not
+// follow a large jump but continues at the pace of the monotonic clock.
+//
+// A clock that jumped ahead is accepted after it has run steadily, or when an
+// operator confirms it. Until then, guards use store time and writes are dated by
+// the clock. A clock that jumped back is accepted only by an operator's repair.
+// Until then, store time may be wrong, so stores decide no claims.
 //
 // The clock that is read belongs to the driver: that of the machine, or that of
 // the database.
@@ -14,16 +18,19 @@ import (
 )
 
 const (
-	// JumpMax is how far a clock may run ahead of elapsed monotonic time before
+	// JumpMax is how far a clock may differ from elapsed monotonic time before
 	// it is suspect.
 	JumpMax = time.Hour
 	// SteadyMin is how long a jumped clock must run steadily before it is
 	// believed without an operator.
 	SteadyMin = 10 * time.Minute
+	// StartSteadyMin replaces SteadyMin for a gap between two runs of a store.
+	// Such a gap is usually downtime, so the wait is short.
+	StartSteadyMin = time.Minute
 )
 
-// Clock is the store's time. It never runs backwards: a reading that does is
-// held at its high-water mark. While a clock that jumped ahead is suspect, time
+// Clock is the store's time. After a small step back it is
+// held at its high-water mark. While a clock that jumped is suspect, time
 // goes on at the pace of the monotonic clock from where it was, so that a jump
 // that turns out to be an error has harmed nobody. It is safe for concurrent
 // use.
@@ -39,6 +46,7 @@ type Clock struct {
 		since   time.Duration // monotonic time at which the jump was seen
 		jumped  time.Duration // size of the jump at that moment
 		started bool
+		credit  time.Duration // counts as steady running if the next reading is ahead
 	}
 }
 
@@ -62,7 +70,7 @@ func (c *Clock) Observe(reading claim.Time) Reading {
 		return Reading{Now: m.now}
 	}
 	m.now = max(m.now, c.check(reading, c.monotonic()))
-	if offset := reading.Sub(m.now); m.suspect {
+	if offset := reading.Sub(m.now); m.suspect || offset < -claim.SkewMax {
 		return Reading{Now: m.now, Offset: offset}
 	}
 	return Reading{Now: m.now}
@@ -77,16 +85,20 @@ func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 		return reading
 	}
 	expected := m.trusted.Add(mono - m.mono)
-	ahead := reading.Sub(expected)
-	if ahead <= JumpMax {
+	if m.now > expected && m.now.Sub(reading) > JumpMax { // small steps back add up
+		expected, m.trusted, m.mono = m.now, m.now, mono
+	}
+	ahead, credit := reading.Sub(expected), m.credit
+	m.credit = 0
+	if ahead.Abs() <= JumpMax {
 		m.suspect = false
 		m.trusted, m.mono = reading, mono
 		return reading
 	}
 	if !m.suspect || (ahead-m.jumped).Abs() > JumpMax { // a new jump
-		m.suspect, m.since, m.jumped = true, mono, ahead
+		m.suspect, m.since, m.jumped = true, mono-credit, ahead
 	}
-	if mono-m.since >= SteadyMin {
+	if ahead > 0 && mono-m.since >= SteadyMin {
 		m.suspect = false
 		m.trusted, m.mono = reading, mono
 		return reading
@@ -115,9 +127,9 @@ func (c *Clock) Bounds() Bounds {
 // Hold returns the store's time for a reading. A statement in SQL says the same
 // in its words:
 //
-//	greatest(low, CASE WHEN now() > expected + INTERVAL '1 hour' THEN expected ELSE now() END)
+//	greatest(low, CASE WHEN now() NOT BETWEEN expected - INTERVAL '1 hour' AND expected + INTERVAL '1 hour' THEN expected ELSE now() END)
 func (b Bounds) Hold(reading claim.Time) claim.Time {
-	if b.Expected != 0 && reading.Sub(b.Expected) > JumpMax {
+	if b.Expected != 0 && reading.Sub(b.Expected).Abs() > JumpMax {
 		reading = b.Expected
 	}
 	return max(b.Low, reading)
@@ -131,9 +143,32 @@ func (c *Clock) Confirm() {
 	c.mu.suspect = false
 }
 
+// Resume continues from the last store time of an earlier run. If the first
+// reading is far ahead of it, the clock must run for steady to be accepted.
+func (c *Clock) Resume(last claim.Time, steady time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := &c.mu
+	m.now = max(m.now, last)
+	if c.monotonic != nil && last != 0 {
+		m.started, m.trusted, m.mono, m.credit = true, last, c.monotonic(), SteadyMin-steady
+	}
+}
+
+// Accept sets store time to reading, even if that moves it back.
+func (c *Clock) Accept(reading claim.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := &c.mu
+	m.now, m.trusted, m.suspect = reading, reading, false
+	if c.monotonic != nil {
+		m.started, m.mono = true, c.monotonic()
+	}
+}
+
 // Adopt replaces the clock's own judgement of a reading with one that several
 // processes share: the reading has been suspect for steady, and is too late by
-// ahead. Zero ahead trusts it.
+// ahead, which is negative for a clock that is behind. Zero ahead trusts it.
 func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	if c.monotonic == nil {
 		return
@@ -141,15 +176,16 @@ func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m, mono := &c.mu, c.monotonic()
-	if ahead > 0 && !m.suspect {
-		m.now = 0 // it has followed the jump
+	if ahead > 0 && !m.suspect || m.now.Sub(reading.Add(-ahead)) > JumpMax {
+		m.now = 0 // it has followed a wrong clock
 	}
 	m.started, m.trusted, m.mono = true, reading.Add(-ahead), mono
-	m.suspect, m.since, m.jumped = ahead > 0, mono-steady, ahead
+	m.suspect, m.since, m.jumped = ahead != 0, mono-steady, ahead
 	m.now = max(m.now, m.trusted)
 }
 
 // Ahead returns the size of the jump while the clock is suspect, and else 0.
+// It is negative for a jump back.
 func (c *Clock) Ahead() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

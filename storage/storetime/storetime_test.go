@@ -46,7 +46,13 @@ func TestClock(t *testing.T) {
 		suspect bool
 	}{
 		{"follows the wall clock", func(h *hands, _ *clock) { h.pass(time.Minute) }, at(time.Minute), false},
-		{"is held when the wall clock runs backwards", func(h *hands, _ *clock) { h.wall.Advance(-time.Hour) }, at(0), false},
+		{"is held when the wall clock runs backwards", func(h *hands, _ *clock) { h.wall.Advance(-claim.SkewMax) }, at(0), false},
+		{"is suspect while held for longer", func(h *hands, _ *clock) { h.wall.Advance(-time.Hour) }, at(0), true},
+		{"never accepts a large jump back by waiting", func(h *hands, c *clock) {
+			h.wall.Advance(-2 * time.Hour)
+			c.now()
+			h.pass(3 * time.Hour)
+		}, at(3 * time.Hour), true},
 		{"goes on where it was once the wall clock has caught up", func(h *hands, _ *clock) {
 			h.wall.Advance(-time.Hour)
 			h.pass(time.Hour + time.Second)

@@ -1,6 +1,7 @@
 package clocktest
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -11,8 +12,12 @@ import (
 // Run runs each scenario on a new host.
 func Run(t *testing.T, host func(*testing.T) Host) {
 	for name, scenario := range map[string]func(*World){
-		"the jump is real":   func(w *World) { writesSurvive(w, func() { w.Pass(storetime.SteadyMin + time.Second) }) },
-		"the jump is undone": func(w *World) { writesSurvive(w, func() { w.Jump(-Far) }) },
+		"the jump is real":      func(w *World) { writesSurvive(w, func() { w.Pass(storetime.SteadyMin + time.Second) }) },
+		"the jump is undone":    func(w *World) { writesSurvive(w, func() { w.Jump(-Far) }) },
+		"the jump is confirmed": func(w *World) { writesSurvive(w, func() { w.Must(w.ConfirmTime(w.t.Context())) }) },
+		"repair while running":  func(w *World) { repair(w, w.Jump) },
+		"repair between starts": func(w *World) { repair(w, w.Restart) },
+		"a jump back is undone": backAndForth,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -63,4 +68,70 @@ func writesSurvive(w *World, end func()) {
 		w.Expect(event, claim.Duplicate)
 	}
 	w.Expect("released", claim.Mismatch, digest(2))
+}
+
+// repair corrects a clock whose jump ahead was accepted.
+func repair(w *World, jump func(time.Duration)) {
+	ctx := w.t.Context()
+	w.Expect("before", claim.Granted, Recorded, func(r *claim.Request) { r.Policy.Retention = 2 * Far })
+	w.Jump(Far)
+	w.expectWrongDirection(w.RepairTime(ctx))
+	w.Must(w.ConfirmTime(ctx))
+	w.Expect("swept", claim.Granted, Recorded)
+	w.Pass(Retention + 2*time.Hour)
+	if n := w.SweepAll(); n != 1 {
+		w.t.Fatalf("swept %d records", n)
+	}
+	w.Expect("during", claim.Granted, Recorded)
+	w.Expect("crashed", claim.Granted)
+	_, _, err := w.Registry().Lease(ctx, "shard", "stopped", time.Minute)
+	w.Must(err)
+
+	jump(-Far)
+	for range 2 {
+		w.Expect("before", claim.Undecided)
+		w.Expect("new", claim.Undecided)
+		w.Pass(2 * storetime.SteadyMin)
+	}
+	if stats, err := w.Stats(ctx); err != nil || !stats.ClockBehind || !stats.ClockSuspect {
+		w.t.Errorf("stats: %+v, %v", stats, err)
+	}
+	w.expectWrongDirection(w.ConfirmTime(ctx))
+	w.Must(w.RepairTime(ctx))
+	jump(0)
+
+	if _, held, err := w.Registry().Lease(ctx, "shard", "running", time.Minute); !held {
+		w.t.Errorf("a stopped server still holds its shard: %v", err)
+	}
+	w.Expect("before", claim.Duplicate)
+	w.Expect("during", claim.Duplicate)
+	w.Expect("swept", claim.Granted)
+	w.Expect("crashed", claim.HeldByOther)
+	w.Pass(Lease + time.Second)
+	w.Expect("crashed", claim.Granted)
+}
+
+func (w *World) expectWrongDirection(err error) {
+	w.t.Helper()
+	if !errors.Is(err, storetime.ErrDirection) {
+		w.t.Fatalf("got %v, want ErrDirection", err)
+	}
+}
+
+// backAndForth checks that running work survives a clock that is briefly behind.
+func backAndForth(w *World) {
+	w.Expect("completed", claim.Granted)
+	w.Expect("extended", claim.Granted)
+	w.Jump(-Far)
+	w.Move("completed", claim.Complete)
+	w.Pass(Lease * 2 / 3)
+	w.Move("extended", claim.Extend)
+	w.Expect("new", claim.Undecided)
+	w.Pass(Lease * 2 / 3)
+	w.Jump(Far)
+	w.Expect("new", claim.Granted)
+	w.Expect("completed", claim.Duplicate)
+	w.Expect("extended", claim.HeldByOther)
+	w.Pass(Lease / 2)
+	w.Expect("extended", claim.Granted)
 }

@@ -8,7 +8,9 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // The policy of every claim, and the size of a jump, which exceeds the retention.
@@ -21,6 +23,8 @@ const (
 // Store is the driver under test.
 type Store interface {
 	storage.Store
+	storetime.Keeper
+	Registry() registry.Registry
 }
 
 // Host controls a store's clocks.

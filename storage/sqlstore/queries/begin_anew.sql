@@ -11,8 +11,8 @@ SET
   outcome = i.outcome, omitted = i.omitted, content_type = i.content_type, metadata = i.metadata,
   result_sum = i.result_sum, result = i.result, aside_bytes = i.aside_bytes, history = i.history
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::INT8[], $9::INT8[], $10::UUID[], $11::BYTEA[], $12::TIMESTAMPTZ[], $13::TIMESTAMPTZ[], $14::INTERVAL[], $15::BOOL[], $16::INT8[], $17::INTERVAL[], $18::INTERVAL[], $19::INTERVAL[], $20::INT8[], $21::INT2[], $22::INT2[], $23::TEXT[], $24::BYTEA[], $25::BYTEA[], $26::BYTEA[], $27::INT8[], $28::BYTEA[]

@@ -8,8 +8,8 @@ SET
   outcome = i.outcome, omitted = i.omitted, content_type = i.content_type, metadata = i.metadata,
   result_sum = i.result_sum, result = i.result, aside_bytes = i.aside_bytes
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::INT8[], $10::INT2[], $11::INT2[], $12::TEXT[], $13::BYTEA[], $14::BYTEA[], $15::BYTEA[], $16::INT8[]

@@ -6,8 +6,8 @@ SET
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window),
   outcome = $10::INT2, omitted = $11::INT2, content_type = $12::TEXT, metadata = $13::BYTEA,
   result_sum = $14::BYTEA, result = $15::BYTEA, aside_bytes = $16::INT8
-FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-             coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t
+FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+             coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t
 WHERE c.shard = $4::INT2 AND c.tenant_id = $5::INT8 AND c.consumer = $6::TEXT AND c.event_id = $7::TEXT
   AND c.attempt_id = $8::UUID AND c.fence = $9::INT8 AND c.state IN (1, 2, 3)
 RETURNING

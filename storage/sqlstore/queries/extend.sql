@@ -9,8 +9,8 @@ SET
     greatest(c.lease_until, least(t.dated + i.lease, greatest(c.hold_until, CASE WHEN t.dated > t.at THEN t.dated + c.hold_max END))) + c.redelivery_window
   )
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::INT8[], $10::INTERVAL[]

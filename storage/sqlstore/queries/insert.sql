@@ -15,8 +15,8 @@ SELECT
   i.hold, i.attempts_max, i.redelivery_window, i.retention, i.hold_max, i.result_bytes_max,
   i.outcome, i.omitted, i.content_type, i.metadata, i.result_sum, i.result, i.aside_bytes, i.history
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-          coalesce($1::TIMESTAMPTZ, now()) AS dated) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+          coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::UUID[], $9::BYTEA[], $10::TIMESTAMPTZ[], $11::TIMESTAMPTZ[], $12::INTERVAL[], $13::BOOL[], $14::INT8[], $15::INTERVAL[], $16::INTERVAL[], $17::INTERVAL[], $18::INT8[],

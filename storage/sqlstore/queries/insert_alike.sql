@@ -13,8 +13,8 @@ WITH
       h.dated + $5::INTERVAL AS lease_until, h.dated + greatest($8::INTERVAL, $5::INTERVAL) AS hold_until,
       greatest(h.dated + $7::INTERVAL, h.dated + $5::INTERVAL + $6::INTERVAL) AS expires_at
     FROM
-      (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-              coalesce($1::TIMESTAMPTZ, now()) AS dated) AS h
+      (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
+              coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS h
   ),
   inserted AS (
     INSERT INTO claims (

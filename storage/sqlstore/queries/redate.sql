@@ -5,7 +5,7 @@ SET
   version = c.version + 1, hold_until = t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END),
   lease_until = t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END) - (c.hold_until - c.lease_until)
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::INT8[], $9::INT8[]

@@ -2,7 +2,7 @@
 -- of a live one keeps its fence; every other grant has a larger one.
 INSERT INTO registry_leases AS l (name, owner, fence, lease_until, cursor)
 SELECT $3::TEXT, $4::TEXT, (extract(epoch FROM t.at) * 1000000)::INT8, t.at + $5::INTERVAL, ''::BYTEA
-FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t
+FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t
 ON CONFLICT (name) DO UPDATE
 SET
   owner = excluded.owner,

@@ -4,7 +4,7 @@ FROM (SELECT now() AS at) AS c LEFT JOIN (
   SELECT o.name, o.doc, o.until_at
   FROM registry_notes AS o
   WHERE o.name >= $3::TEXT AND o.name < $4::TEXT
-    AND o.until_at > greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END)
+    AND o.until_at > greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END)
   ORDER BY o.name
   LIMIT $5::INT8
 ) AS n ON true

@@ -10,7 +10,7 @@ SET
     greatest(t.at, c.lease_until) + i.redelivery_window
   )
 FROM
-  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() > $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
+  (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
     $8::INT8[], $9::INT8[], $10::INTERVAL[], $11::INTERVAL[]

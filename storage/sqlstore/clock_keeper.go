@@ -1,0 +1,100 @@
+package sqlstore
+
+import (
+	"context"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+// clockAction is what syncClock does with a suspect clock.
+type clockAction uint8
+
+const (
+	follow  clockAction = iota
+	confirm             // accept it if it is ahead
+	repair              // accept it if it is behind
+)
+
+var _ storetime.Keeper = (*Store)(nil)
+
+// LastTime implements storetime.Keeper.
+func (s *Store) LastTime() storetime.Reading {
+	b := s.time.Bounds()
+	return storetime.Reading{Now: max(b.Low, b.Expected), Offset: s.time.Ahead()}
+}
+
+// ReadTime implements storetime.Keeper.
+func (s *Store) ReadTime(ctx context.Context) (storetime.Reading, error) {
+	leave, err := s.enter(ctx)
+	if err != nil {
+		return storetime.Reading{}, err
+	}
+	defer leave()
+	return s.readTime(ctx, s.traffic)
+}
+
+// ConfirmClock is ConfirmTime for callers without a context. It logs a failure.
+func (s *Store) ConfirmClock() {
+	if err := s.ConfirmTime(context.Background()); err != nil {
+		s.cfg.Logger.Error("the clock was not confirmed", "error", err)
+	}
+}
+
+// ConfirmTime implements storetime.Keeper.
+func (s *Store) ConfirmTime(ctx context.Context) error { return s.acceptClock(ctx, confirm) }
+
+// RepairTime implements storetime.Keeper.
+func (s *Store) RepairTime(ctx context.Context) error {
+	if err := s.acceptClock(ctx, repair); err != nil {
+		return err
+	}
+	return registry.EndLeases(ctx, s.Registry())
+}
+
+func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
+	leave, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	switch at, err := s.readTime(ctx, s.traffic); {
+	case err != nil, !at.Suspect():
+		return err
+	case (action == repair) != (at.Offset < 0):
+		return storetime.ErrDirection
+	case !s.sharesClock():
+		s.time.Accept(claim.FromTime(s.cfg.Clock()))
+		return nil
+	}
+	return s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, action) })
+}
+
+func (s *Store) behind() bool { return s.time.Ahead() < 0 }
+
+// checkNotBehind rejects a call while the clock is behind. It reads the clock again
+// first, because the clock may be back or another server may have repaired the time.
+func (s *Store) checkNotBehind(ctx context.Context) error {
+	if !s.behind() {
+		return nil
+	}
+	if at, err := s.readTime(ctx, s.traffic); err != nil || at.Behind() {
+		return storage.ErrClockSuspect
+	}
+	return nil
+}
+
+// withhold fails items if their call found the clock behind. Items that stand are
+// kept: the caller must learn of its own write.
+func (s *Store) withhold(f *found, stands func(item int) bool) {
+	if !s.behind() {
+		return
+	}
+	for i := range f.items {
+		if f.items[i].Err == nil && !stands(i) {
+			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
+		}
+	}
+}
