@@ -20,6 +20,7 @@ type clock struct {
 	// it, until an operator confirms the clock. started is monotonic time.
 	stopped atomic.Int64
 	started time.Duration
+	marker  jumpMarker
 }
 
 // now returns the store's time and whether it is suspect.
@@ -32,7 +33,11 @@ var _ storetime.Keeper = (*Store)(nil)
 // resumeClock continues from the last commit. Downtime and a wrong clock look the
 // same, so a long gap is suspect at first.
 func (s *Store) resumeClock(last claim.Time) {
-	s.clock.Resume(last, storetime.StartSteadyMin)
+	steady := storetime.StartSteadyMin
+	if s.loadJumpMarker() {
+		steady = storetime.SteadyMin
+	}
+	s.clock.Resume(last, steady)
 	if s.clock.read().Offset > 0 {
 		s.clock.started = s.cfg.Monotonic()
 		s.clock.stopped.Store(int64(last))

@@ -14,9 +14,8 @@ import (
 // host is a machine with an embedded store.
 type host struct {
 	*hands
-	t     *testing.T
-	fs    vfs.FS
-	store *Store
+	t  *testing.T
+	fs vfs.FS
 }
 
 func newHost(t *testing.T) *host { return &host{hands: newHands(), t: t, fs: vfs.NewMem()} }
@@ -25,8 +24,7 @@ func (h *host) Jump(d time.Duration) { h.wall.Advance(d) }
 func (h *host) Pass(d time.Duration) { h.pass(d) }
 
 func (h *host) Start() clocktest.Store {
-	h.store = mustOpen(h.t, Config{FS: h.fs, Clock: h.wall.Now, Monotonic: func() time.Duration { return h.mono }})
-	return h.store
+	return mustOpen(h.t, Config{FS: h.fs, Clock: h.wall.Now, Monotonic: func() time.Duration { return h.mono }})
 }
 
 func TestClockJumps(t *testing.T) {
@@ -71,6 +69,7 @@ func TestStartAfterDowntime(t *testing.T) {
 	w.Expect("done", claim.Granted, clocktest.Recorded)
 	w.Expect("held", claim.Granted)
 	w.Restart(clocktest.Far)
+	w.Restart(0)
 	w.Expect("new", claim.Granted)
 	w.Pass(storetime.StartSteadyMin)
 	w.Expect("new", claim.HeldByOther)

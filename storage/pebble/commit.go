@@ -219,6 +219,7 @@ func (s *Store) beat(ctx context.Context) error {
 	c := s.apply(b)
 	s.mu.Unlock()
 	<-c.done
+	s.saveJumpMarker()
 	return c.err
 }
 

@@ -322,6 +322,7 @@ func (s *Store) Close() error {
 		s.mu.Unlock()
 		s.life.Lock()
 		defer s.life.Unlock()
+		s.saveJumpMarker()
 		err = errors.Join(s.stop(), s.lock.Close())
 	})
 	return err

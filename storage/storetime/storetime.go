@@ -46,6 +46,7 @@ type Clock struct {
 		since   time.Duration // monotonic time at which the jump was seen
 		jumped  time.Duration // size of the jump at that moment
 		started bool
+		gap     bool          // the jump was credited
 		credit  time.Duration // counts as steady running if the next reading is ahead
 	}
 }
@@ -96,7 +97,7 @@ func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 		return reading
 	}
 	if !m.suspect || (ahead-m.jumped).Abs() > JumpMax { // a new jump
-		m.suspect, m.since, m.jumped = true, mono-credit, ahead
+		m.suspect, m.since, m.jumped, m.gap = true, mono-credit, ahead, credit > 0
 	}
 	if ahead > 0 && mono-m.since >= SteadyMin {
 		m.suspect = false
@@ -153,6 +154,14 @@ func (c *Clock) Resume(last claim.Time, steady time.Duration) {
 	if c.monotonic != nil && last != 0 {
 		m.started, m.trusted, m.mono, m.credit = true, last, c.monotonic(), SteadyMin-steady
 	}
+}
+
+// MayBeDowntime reports whether the suspect jump is the gap before a Resume with a
+// shortened wait.
+func (c *Clock) MayBeDowntime() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.suspect && c.mu.gap
 }
 
 // Accept sets store time to reading, even if that moves it back.

@@ -18,6 +18,7 @@ func Run(t *testing.T, host func(*testing.T) Host) {
 		"repair while running":  func(w *World) { repair(w, w.Jump) },
 		"repair between starts": func(w *World) { repair(w, w.Restart) },
 		"a jump back is undone": backAndForth,
+		"restart while suspect": restartWhileSuspect,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -134,4 +135,19 @@ func backAndForth(w *World) {
 	w.Expect("extended", claim.HeldByOther)
 	w.Pass(Lease / 2)
 	w.Expect("extended", claim.Granted)
+}
+
+func restartWhileSuspect(w *World) {
+	w.Expect("done", claim.Granted, Recorded)
+	w.Jump(Far)
+	w.Expect("done", claim.Duplicate)
+	for range 2 {
+		w.Restart(0)
+		w.Pass(storetime.SteadyMin / 3)
+		w.SweepAll()
+		w.Expect("done", claim.Duplicate)
+	}
+	w.Must(w.ConfirmTime(w.t.Context()))
+	w.Restart(0)
+	w.Expect("done", claim.Granted)
 }
