@@ -98,7 +98,7 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { writeHealth(w, 
 // readyz says whether claims should be sent here; ?verbose lists the checks.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	ok, all := s.ready(r.Context())
-	report(w, r, ok, all)
+	s.report(w, r, ok, all)
 }
 
 // startupz says whether the server was ready once.
@@ -107,10 +107,10 @@ func (s *Server) startupz(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		ok, all = s.ready(r.Context())
 	}
-	report(w, r, ok, all)
+	s.report(w, r, ok, all)
 }
 
-func report(w http.ResponseWriter, r *http.Request, ok bool, all []check) {
+func (s *Server) report(w http.ResponseWriter, r *http.Request, ok bool, all []check) {
 	var text strings.Builder
 	if r.URL.Query().Has("verbose") {
 		for i := range all {
@@ -120,6 +120,7 @@ func report(w http.ResponseWriter, r *http.Request, ok bool, all []check) {
 			}
 			fmt.Fprintf(&text, "[-] %s failed: the reason is in the log\n", all[i].name)
 		}
+		text.WriteString(s.clockLine())
 	}
 	if ok {
 		text.WriteString("ok\n")
@@ -127,6 +128,21 @@ func report(w http.ResponseWriter, r *http.Request, ok bool, all []check) {
 		text.WriteString("not ready\n")
 	}
 	writeHealth(w, ok, text.String())
+}
+
+// clockLine reports a suspect clock to `warifu doctor`. The server stays ready:
+// clients that could not reach it would fail open, and operators could not repair it.
+func (s *Server) clockLine() string {
+	if s.storeTime == nil {
+		return ""
+	}
+	switch at := s.storeTime.LastTime(); {
+	case at.Offset < 0:
+		return "[!] clock behind\n"
+	case at.Offset > 0:
+		return "[!] clock ahead\n"
+	}
+	return ""
 }
 
 func writeHealth(w http.ResponseWriter, ok bool, text string) {

@@ -46,7 +46,7 @@ func (s *Server) administer(cfg *Config) (err error) {
 	s.admin, err = adminapi.New(adminapi.Config{
 		Registry: p.Registry, Records: cfg.Store, Activity: s.activity, Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
 		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
-		Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
+		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
 	})
 	return err
 }

@@ -93,7 +93,7 @@ func (s *Server) register(cfg *Config) error {
 		Store: s.store, Directory: s.directory, Registry: s.registry, Journal: cfg.Journal, Clock: s.clock,
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
 		Metrics: s.metrics, Meter: s.meter, Redeliveries: s.redeliveries, Overview: s.overview, Repeats: s.repeats,
-		Traffic: s.traffic, Deliveries: s.deliveries,
+		Traffic: s.traffic, Deliveries: s.deliveries, StoreTime: s.storeTime,
 	})
 	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
 	s.registerServices(cfg)

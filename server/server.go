@@ -47,6 +47,7 @@ import (
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Bounds and their defaults.
@@ -64,6 +65,9 @@ const (
 type Config struct {
 	// Store keeps the claims. The server does not close it.
 	Store storage.Store
+	// StoreTime is the driver behind Store. Without it, ClockService fails, and event
+	// times are compared with Clock alone.
+	StoreTime storetime.Keeper
 	// Directory holds tenants, credentials and policies.
 	Directory *tenant.Directory
 	// Clock tells the time: for event times in the future, key expiry,
@@ -163,6 +167,7 @@ type Server struct {
 	admin     *adminapi.Admin   // nil: tenants are not administered here
 	sweeper   *sweep.Sweeper    // with admin
 	clock     func() time.Time
+	storeTime storetime.Keeper
 	arbiter   *arbiter.Arbiter
 	breaker   *breaker.Breaker
 	claims    *claimsvc.Service
@@ -213,7 +218,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Arbiter.Trace = interceptor.BatchTrace(cfg.Tracer)
 	}
 	s := &Server{
-		store: cfg.Store, clock: cfg.Clock, logger: cfg.Logger,
+		store: cfg.Store, storeTime: cfg.StoreTime, clock: cfg.Clock, logger: cfg.Logger,
 		tokens: pagetoken.New(cfg.PageTokenKey), directory: cfg.Directory,
 		throttle: interceptor.NewThrottle(0), synced: cfg.Synced, quotas: cfg.Quotas, quotaDefaults: cfg.QuotaDefaults,
 	}

@@ -130,6 +130,11 @@ func alerts() []alert {
 			description: "Expired leases are not taken over and no records are deleted until the new time is accepted.",
 		},
 		{
+			name: "WarifuClockBehind", expr: "warifu_store_clock_behind == 1", wait: "1m", severity: page, runbook: "clock",
+			summary:     "the store's clock is behind store time",
+			description: "All claims fail until the clock is corrected or an operator runs warifu clock repair.",
+		},
+		{
 			name: "WarifuFilterSaturated", severity: ticket, wait: "1h", runbook: "filter-saturated",
 			expr:        "rate(warifu_filter_false_positives_total[30m]) / (rate(warifu_filter_false_positives_total[30m]) + rate(warifu_filter_skipped_reads_total[30m]) > 1) > 0.05",
 			summary:     "the key filter is saturated",

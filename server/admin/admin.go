@@ -37,6 +37,7 @@ import (
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Config is what New needs.
@@ -45,6 +46,8 @@ type Config struct {
 	Registry registry.Registry
 	// Records are the claims' store.
 	Records Records
+	// StoreTime serves ClockService. It may be nil.
+	StoreTime storetime.Keeper
 	// Activity is purged with a tenant. It may be nil.
 	Activity activity.Store
 	// Refresh makes a change that was just applied known to this server. What
@@ -137,6 +140,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterPlatformAdminServiceHandler(s, &platform{a})
 	warifuv1connect.RegisterRetentionServiceHandler(s, &retention{a})
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweeps{a})
+	warifuv1connect.RegisterClockServiceHandler(s, &clocks{a})
 }
 
 // Methods says who may call what.
@@ -176,6 +180,9 @@ func Methods() interceptor.Methods {
 			warifuv1connect.PlatformAdminServiceGetRestoreProcedure:    "GetRestore",
 			warifuv1connect.PlatformAdminServiceMarkRestoredProcedure:  "MarkRestored",
 			warifuv1connect.PlatformAdminServiceAcceptRestoreProcedure: "AcceptRestore",
+			warifuv1connect.ClockServiceGetClockProcedure:              "GetClock",
+			warifuv1connect.ClockServiceConfirmClockProcedure:          "ConfirmClock",
+			warifuv1connect.ClockServiceRepairClockProcedure:           "RepairClock",
 			warifuv1connect.PlatformAdminServiceStartBackupProcedure:   "StartBackup",
 			warifuv1connect.PlatformAdminServiceListBackupsProcedure:   "ListBackups",
 			warifuv1connect.PlatformAdminServiceDeleteBackupProcedure:  "DeleteBackup",

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/warifu/warifu/storage"
@@ -23,7 +24,7 @@ var _ storetime.Keeper = (*Store)(nil)
 // LastTime implements storetime.Keeper.
 func (s *Store) LastTime() storetime.Reading {
 	b := s.time.Bounds()
-	return storetime.Reading{Now: max(b.Low, b.Expected), Offset: s.time.Ahead()}
+	return storetime.Reading{Now: cmp.Or(b.Expected, b.Low), Offset: s.time.Ahead()}
 }
 
 // ReadTime implements storetime.Keeper.

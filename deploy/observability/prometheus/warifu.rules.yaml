@@ -145,6 +145,15 @@ groups:
             description: Expired leases are not taken over and no records are deleted until the new time is accepted.
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/clock.md
             summary: the store's clock jumped
+        - alert: WarifuClockBehind
+          expr: warifu_store_clock_behind == 1
+          for: 1m
+          labels:
+            severity: page
+          annotations:
+            description: All claims fail until the clock is corrected or an operator runs warifu clock repair.
+            runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/clock.md
+            summary: the store's clock is behind store time
         - alert: WarifuFilterSaturated
           expr: rate(warifu_filter_false_positives_total[30m]) / (rate(warifu_filter_false_positives_total[30m]) + rate(warifu_filter_skipped_reads_total[30m]) > 1) > 0.05
           for: 1h

@@ -21,6 +21,7 @@ type conditions struct {
 	storeErr     error
 	restored     tenant.Restored
 	failover     *registry.Finding
+	clockBehind  bool
 	clockSuspect bool
 	failOpen     traffic.FailOpen
 	journal      journal.Stats
@@ -46,10 +47,14 @@ func (c *conditions) alerts() (alerts []*warifuv1.Alert) {
 			"The database failed over or restarted and may have lost commits, so completed events can be granted again. "+
 				"Follow docs/runbooks/failover.md, then run `warifu findings resolve %s`.", f.ID))
 	}
-	if c.clockSuspect {
+	if c.clockBehind {
 		add(warifuv1.AlertKind_ALERT_KIND_CLOCK_SUSPECT, time.Time{},
-			"The store's clock jumped ahead, so servers neither take over expired leases nor delete records. "+
-				"If the clock is wrong, correct it within ten minutes of the jump. See docs/runbooks/clock.md.")
+			"The store's clock is more than an hour behind store time, so all claims fail. "+
+				"Correct the clock, or run `warifu clock repair` if it is right. See docs/runbooks/clock.md.")
+	} else if c.clockSuspect {
+		add(warifuv1.AlertKind_ALERT_KIND_CLOCK_SUSPECT, time.Time{},
+			"The store's clock jumped, so servers neither take over expired leases nor delete records. "+
+				"This is normal for a minute after a long downtime. Run `warifu clock status`, and correct a wrong clock at once. See docs/runbooks/clock.md.")
 	}
 	if facts := c.failOpenFacts(); len(facts) > 0 {
 		at := c.failOpen.Last

@@ -38,7 +38,7 @@ func (s *Service) GetInstallationStatus(ctx context.Context, _ *warifuv1.GetInst
 	if err := errors.Join(statsErr, failoverErr, failOpenErr); err != nil && c.storeErr == nil {
 		s.cfg.Logger.WarnContext(ctx, "the installation status may be incomplete", "error", err)
 	}
-	c.clockSuspect = stats.ClockSuspect
+	c.clockSuspect, c.clockBehind = stats.ClockSuspect, stats.ClockBehind
 	return &warifuv1.GetInstallationStatusResponse{
 		Store: &warifuv1.StoreStatus{
 			Engine: stats.Engine, Ready: c.storeErr == nil,
@@ -66,7 +66,7 @@ func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 	if last := s.stats.Load(); last != nil && stats.Engine == "" {
 		stats = *last
 	}
-	return storage.Stats{Engine: stats.Engine, ClockSuspect: stats.ClockSuspect, RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1}, err
+	return storage.Stats{Engine: stats.Engine, ClockSuspect: stats.ClockSuspect, ClockBehind: stats.ClockBehind, RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1}, err
 }
 
 // failoverSearch is the result of a search for a history_lost finding.

@@ -21,7 +21,7 @@ import (
 // Claim answers one claim, waiting for another attempt to end if asked to.
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := newCallState(call)
+	cs := s.newCallState(call)
 	var r claim.Request
 	digests := make([]claim.Digest, 0, min(len(m.GetDigests()), claim.DigestsMax))
 	wait, f := cs.Claim(m, &r, &digests)
@@ -169,7 +169,7 @@ func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimReq
 		digests += min(len(m.GetDigests()), claim.DigestsMax)
 	}
 	w := &claimWork{
-		state: newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
+		state: s.newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
 		digests: make([]claim.Digest, 0, digests),
 		slab:    make([]batchItem, len(items)),
 		results: make([]*warifuv1.BatchClaimResult, len(items)),

@@ -14,7 +14,7 @@ import (
 // Lookup reads one record and changes nothing.
 func (s *Service) Lookup(ctx context.Context, m *warifuv1.LookupRequest) (*warifuv1.LookupResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := newCallState(call)
+	cs := s.newCallState(call)
 	cs.PostGrant = true
 	key, f := cs.Key(m.GetConsumer(), m.GetEventId())
 	if f != nil {

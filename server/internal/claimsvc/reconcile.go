@@ -47,7 +47,7 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	}
 	call.Items(len(items))
 	results := make([]*warifuv1.ReconcileResult, len(items))
-	cs := newCallState(call)
+	cs := s.newCallState(call)
 	cs.PostGrant = true
 	var digests []claim.Digest
 	b := batch[*warifuv1.ReconcileItem, wire.Run, *reconciled]{

@@ -13,7 +13,7 @@ import (
 // Release gives a grant back without an outcome.
 func (s *Service) Release(ctx context.Context, m *warifuv1.ReleaseRequest) (*warifuv1.ReleaseResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := newCallState(call)
+	cs := s.newCallState(call)
 	cs.PostGrant = true
 	ts := []claim.Transition{{Kind: claim.Release}}
 	if f := cs.Owner(&ts[0], m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Config holds the dependencies of a Service. Each is required unless marked.
@@ -29,6 +30,7 @@ type Config struct {
 	Directory *tenant.Directory
 	Registry  registry.Registry // optional: stores the findings of Reconcile
 	Journal   *journal.Journal  // optional: without it, every claim fails closed
+	StoreTime storetime.Keeper  // optional
 	Clock     func() time.Time
 
 	// Arbiter must reach the store through Breaker.Watch.
@@ -67,6 +69,6 @@ type callState struct {
 	seen map[claim.Key]bool
 }
 
-func newCallState(call *interceptor.Call) *callState {
-	return &callState{Validator: wire.Validator{Tenant: call.Principal.Tenant, Principal: call.Principal, Now: claim.FromTime(call.Began)}}
+func (s *Service) newCallState(call *interceptor.Call) *callState {
+	return &callState{Validator: wire.Validator{Tenant: call.Principal.Tenant, Principal: call.Principal, Now: claim.FromTime(call.Began), StoreTime: s.cfg.StoreTime}}
 }

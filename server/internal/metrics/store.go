@@ -7,6 +7,7 @@ func storeGauges() []gauge {
 		level("warifu_store_log_bytes", "Disk space used by the store's log, included in warifu_store_disk_bytes; 0 if there is no log.", func(s *snapshot) float64 { return float64(s.store.LogBytes) }),
 		level("warifu_store_free_bytes", "Free space on the store's disk; absent if the store does not report it. Below 1 GiB, new claims are rejected.", func(s *snapshot) float64 { return float64(s.store.FreeBytes) }),
 		level("warifu_store_clock_suspect", "1 if the store's clock jumped and the new time is not yet accepted.", func(s *snapshot) float64 { return flag(s.store.ClockSuspect) }),
+		level("warifu_store_clock_behind", "1 if all claims fail because the store's clock is more than an hour behind store time.", func(s *snapshot) float64 { return flag(s.store.ClockBehind) }),
 		level("warifu_filter_ready", "1 if the key filter is ready, so that new keys can skip the store read.", func(s *snapshot) float64 { return flag(s.store.Filter.Ready) }),
 		level("warifu_filter_keys", "Keys in the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Keys) }),
 		level("warifu_filter_bytes", "Memory used by the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Bytes) }),

@@ -133,8 +133,8 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 	if ts.CheckValid() != nil || made <= 0 {
 		return fault.Invalid("event_time", limitEventTime)
 	}
-	if made > v.Now.Add(v.consumer.Skew) {
-		return fault.Invalid("event_time", fmt.Sprintf("at most %v in the future", v.consumer.Skew))
+	if v.inFuture(made, v.consumer.Skew) {
+		return v.futureFault("event_time", fmt.Sprintf("at most %v in the future", v.consumer.Skew))
 	}
 	r.EventTime = made
 	if c := v.consumer; !c.GrantTooOld {
@@ -144,4 +144,18 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		}
 	}
 	return nil
+}
+
+// inFuture reports whether t is more than skew ahead of both this server and the store.
+func (v *Validator) inFuture(t claim.Time, skew time.Duration) bool {
+	return t > v.Now.Add(skew) && (v.StoreTime == nil || t > v.StoreTime.LastTime().Latest().Add(skew))
+}
+
+// futureFault rejects a time in the future. Clients dead-letter invalid events, so
+// the error is retryable while the clock may be to blame.
+func (v *Validator) futureFault(field, limit string) *fault.Fault {
+	if v.StoreTime != nil && v.StoreTime.LastTime().Suspect() {
+		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, field+" seems to be in the future, but the store's clock is not trusted; retry later")
+	}
+	return fault.Invalid(field, limit)
 }

@@ -38,8 +38,11 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 			return f
 		}
 	}
-	if r.At = claim.FromTime(m.GetRanAt().AsTime()); !m.GetRanAt().IsValid() || r.At <= 0 || r.At > v.Now.Add(claim.SkewMax) {
+	if r.At = claim.FromTime(m.GetRanAt().AsTime()); !m.GetRanAt().IsValid() || r.At <= 0 {
 		return fault.Invalid("ran_at", limitRanAt)
+	}
+	if v.inFuture(r.At, claim.SkewMax) {
+		return v.futureFault("ran_at", limitRanAt)
 	}
 	p := v.consumer
 	c.Caller.KeyID = v.Principal.KeyID

@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // ProtocolVersion is sent in every response. Clients reject any other value.
@@ -52,6 +53,8 @@ type Validator struct {
 	Principal *tenant.Principal
 	// Now is when the call started.
 	Now claim.Time
+	// StoreTime is consulted about times that are after Now. It may be nil.
+	StoreTime storetime.Keeper
 	// PostGrant marks a call about an earlier grant. It is accepted even for a
 	// consumer that a strict tenant no longer declares: rejecting it would only
 	// cause duplicates.

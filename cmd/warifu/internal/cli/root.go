@@ -110,6 +110,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		with(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
 		with(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
 		with(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),
+		admincmd.ClockCommand(sys),
 		with(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
 
 		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),

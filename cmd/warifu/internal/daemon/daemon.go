@@ -135,7 +135,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		return errors.Join(err, p.close())
 	}
 	srv, err := server.New(server.Config{
-		Store: p.store, Arbiter: store.Arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
+		Store: p.store, StoreTime: store.Time, Arbiter: store.Arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
 		Quotas: p.quotas, QuotaDefaults: d.config.Quotas(), Journal: p.journal, Synced: p.syncer,
 		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.Now, Version: d.sys.Build().Version, PageTokenKey: pageTokens, EventHashKey: hashKey,
 		Console: d.config.Console, Docs: d.config.Docs, Streams: true, PublicPath: d.config.PublicPath, SignOn: signOn,

@@ -6,11 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	engine "github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 )
 
 // freeBytesWarn is below what an operator has time to react; the store itself
@@ -18,7 +20,7 @@ import (
 const freeBytesWarn = 2 << 30
 
 // examineData looks at a store's folder from outside and changes nothing.
-func examineData(dir string) []finding {
+func examineData(dir string, now time.Time) []finding {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return []finding{{"data", statusFail, err.Error()}}
@@ -29,6 +31,9 @@ func examineData(dir string) []finding {
 	findings := []finding{examineStore(dir)}
 	if findings[0].Status == statusOK {
 		findings = append(findings, examineFormat(dir), examineLock(dir))
+		if !stores.Locked(dir) {
+			findings = append(findings, storedTime(dir, now))
+		}
 	}
 	return append(findings, examineMode(dir, info), examineSpace(dir))
 }

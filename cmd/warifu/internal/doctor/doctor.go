@@ -121,7 +121,7 @@ func (d *doctor) examine(ctx context.Context) ([]finding, error) {
 	case slices.ContainsFunc([]string{"store", "store-file", "config"}, d.flags.Changed):
 		return d.examineStore(ctx)
 	case d.data != "":
-		return examineData(d.data), nil
+		return examineData(d.data, d.sys.Now()), nil
 	}
 	findings, reachable := d.reach(ctx)
 	if reachable {
@@ -160,7 +160,7 @@ func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
 	default:
 		findings = append(findings, finding{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
 	}
-	return findings, true
+	return append(findings, servedTime(ready.body)...), true
 }
 
 func (d *doctor) get(ctx context.Context, path string) (page, error) {

@@ -26,7 +26,7 @@ func (d *doctor) examineStore(ctx context.Context) ([]finding, error) {
 		return nil, err
 	}
 	if !c.Target().IsSQL() {
-		return examineData(c.Target().Dir), nil
+		return examineData(c.Target().Dir, d.sys.Now()), nil
 	}
 	return d.examineDatabase(ctx, c), nil
 }

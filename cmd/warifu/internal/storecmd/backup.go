@@ -100,7 +100,8 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
-	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now})
+	// No time elapses for the store, so a backup never makes it accept a clock jump.
+	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }})
 	if err != nil {
 		return exit.With(exit.Precondition, err)
 	}

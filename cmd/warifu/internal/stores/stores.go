@@ -20,12 +20,14 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Store is an open store with its registry and its background work.
 type Store struct {
 	storage.Store
 	Registry  registry.Registry // in the same place
+	Time      storetime.Keeper
 	Activity  activity.Store
 	Consumers storage.ConsumerIndex
 	Run       func(context.Context) error // until its context ends
@@ -51,7 +53,7 @@ func Open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog
 	if err != nil {
 		return nil, fmt.Errorf("open the store in %s: %w", cfg.Data, err)
 	}
-	return &Store{Store: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store, Run: store.Run, Embedded: store}, nil
+	return &Store{Store: store, Time: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store, Run: store.Run, Embedded: store}, nil
 }
 
 // A database answers a batch after one or two round trips of the network: more
@@ -74,7 +76,7 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 		return nil, errors.Join(cfg.Target().WrapError("open", err), store.Close())
 	}
 	out := &Store{
-		Store: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store,
+		Store: store, Time: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store,
 		Run: untilDone, Database: store, Pools: store.PoolStats,
 		Arbiter: arbiter.Config{Senders: sqlSenders, SendersFull: sqlSendersFull, StoreTimeout: cfg.StoreTimeout},
 	}

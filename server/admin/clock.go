@@ -1,0 +1,114 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+var (
+	errNoClock        = fault.New(warifuv1.Reason_REASON_PRECONDITION, "this server's store does not detect clock jumps")
+	errClockDirection = fault.New(warifuv1.Reason_REASON_PRECONDITION, storetime.ErrDirection.Error())
+)
+
+// clocks implements ClockService.
+type clocks struct{ *Admin }
+
+// GetClock compares store time with the store's clock.
+func (a *clocks) GetClock(ctx context.Context, _ *warifuv1.GetClockRequest) (*warifuv1.GetClockResponse, error) {
+	at, err := a.read(ctx)
+	return &warifuv1.GetClockResponse{Clock: clockMessage(at)}, err
+}
+
+// ConfirmClock moves store time forward to the clock.
+func (a *clocks) ConfirmClock(ctx context.Context, m *warifuv1.ConfirmClockRequest) (*warifuv1.ConfirmClockResponse, error) {
+	before, after, err := a.accept(ctx, m, false)
+	return &warifuv1.ConfirmClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
+}
+
+// RepairClock moves store time back to the clock.
+func (a *clocks) RepairClock(ctx context.Context, m *warifuv1.RepairClockRequest) (*warifuv1.RepairClockResponse, error) {
+	before, after, err := a.accept(ctx, m, true)
+	return &warifuv1.RepairClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
+}
+
+func (a *clocks) read(ctx context.Context) (storetime.Reading, error) {
+	if a.cfg.StoreTime == nil {
+		return storetime.Reading{}, errNoClock
+	}
+	at, err := a.cfg.StoreTime.ReadTime(ctx)
+	if err != nil {
+		return at, readFault(err)
+	}
+	return at, nil
+}
+
+// accept sets store time to the clock. The audit entry is written first, so that
+// a failure cannot leave a change without one.
+func (a *clocks) accept(ctx context.Context, m changing, back bool) (before, after storetime.Reading, err error) {
+	c := m.GetChange()
+	if err = cmp.Or(why(c, false), holds(c, 0)); err != nil {
+		return before, before, err
+	}
+	w, err := a.maybeOf(ctx, "")
+	if err == nil {
+		before, err = a.read(ctx)
+	}
+	if before.Suspect() && back != (before.Offset < 0) {
+		err = errClockDirection
+	}
+	if err != nil || c.GetDryRun() {
+		return before, before, err
+	}
+	action, set := "clock.confirm", a.cfg.StoreTime.ConfirmTime
+	if back {
+		action, set = "clock.repair", a.cfg.StoreTime.RepairTime
+	}
+	if before.Suspect() {
+		err = a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.entry(action, "clock", c, clockMessage(before), nil)}})
+	}
+	if err == nil {
+		err = set(ctx) // on a trusted clock too, to finish an interrupted repair
+	}
+	switch {
+	case errors.Is(err, storetime.ErrDirection):
+		return before, before, errClockDirection
+	case err != nil:
+		return before, before, errUnknown.WithCause(err)
+	}
+	after, err = shown(a.read(ctx))
+	return before, after, err
+}
+
+func clockMessage(at storetime.Reading) *warifuv1.Clock {
+	state := warifuv1.ClockState_CLOCK_STATE_TRUSTED
+	switch {
+	case at.Offset > 0:
+		state = warifuv1.ClockState_CLOCK_STATE_AHEAD
+	case at.Offset < 0:
+		state = warifuv1.ClockState_CLOCK_STATE_BEHIND
+	}
+	return &warifuv1.Clock{State: state, StoreTime: instant(at.Now), ClockTime: instant(at.Now.Add(at.Offset))}
+}
+
+func clockConsequence(at storetime.Reading) *warifuv1.Consequence {
+	move := fmt.Sprintf("by %v, to %s", at.Offset.Abs().Round(time.Second), at.Now.Add(at.Offset).Std().Format(time.RFC3339))
+	notes := []string{"the clock is trusted, so store time does not change"}
+	switch {
+	case at.Offset > 0:
+		notes = []string{"store time moves forward " + move, "leases and records from before the jump age by that much, and may expire"}
+	case at.Offset < 0:
+		notes = []string{
+			"store time moves back " + move, "all stored records are kept, and fencing tokens keep increasing",
+			"events whose records were swept under the wrong time can run again; see docs/runbooks/clock.md",
+		}
+	}
+	return &warifuv1.Consequence{Notes: notes}
+}
