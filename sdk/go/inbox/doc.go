@@ -26,6 +26,7 @@
 //	writes, then rejects, with UndoRejected   only the rejection is committed
 //	writes, then rejects, otherwise           writes and rejection are committed once
 //	returns an error or panics                nothing is committed
+//	runs ROLLBACK, then writes                the event is in doubt; see Handler
 //	has an effect outside tx                  the effect can repeat
 //
 // For an outside effect, such as an email, an API call or a write to another

@@ -27,11 +27,11 @@ var (
 	// ErrNoDatabase means that the caller passed a zero [sqltx.Tx], which is also a bug.
 	ErrNoDatabase = sqltx.ErrNoDatabase
 	// ErrUnfinished means that the event's record has no outcome. Its transaction was
-	// committed while the handler ran, most likely by the handler itself, so the effect
+	// ended while the handler ran, most likely by the handler itself, so the effect
 	// may be incomplete. The error matches [warifu.ErrInDoubt]. Do not process the event.
 	// Inspect the effect, then delete the row or set its outcome column to 1 (succeeded)
 	// or 2 (rejected).
-	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction was committed while the handler ran: %w", warifu.ErrInDoubt)
+	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran: %w", warifu.ErrInDoubt)
 	errNoHandler  = invalid("handler", "a function")
 	// errMoved: the record went away whenever it was looked at.
 	errMoved = errors.New("the record was deleted concurrently; retry the transaction")
@@ -49,6 +49,11 @@ var (
 // The handler must not commit or roll back the transaction, and it must close any rows
 // that it opens. ctx is cancelled when it returns. A rejection that the handler passes
 // on from another event's Run or Do counts as an ordinary error.
+//
+// To undo a part of its work, the handler can use a savepoint, such as pgx's Tx.Begin. If it
+// runs a ROLLBACK statement instead, its later writes commit on their own. The inbox then
+// returns [ErrUnfinished] to this and all later deliveries. It can do so only once the handler
+// has returned, so a concurrent delivery or a crash can still repeat those writes.
 type Handler func(ctx context.Context) (warifu.Completion, error)
 
 // insertTries bounds how often Apply looks for a record that comes and goes.
@@ -123,7 +128,7 @@ func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result
 	a.statements, a.key = in.statements[tx.Dialect()], keyHash(in.tenant, e)
 	for range insertTries {
 		result, err := a.first(ctx, digests, handler)
-		if !errors.Is(err, sql.ErrNoRows) {
+		if !errors.Is(err, sql.ErrNoRows) || isHandled(err) {
 			return result, err
 		}
 		found, err := a.get(ctx)
@@ -155,15 +160,21 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	if err != nil {
 		return warifu.Result{}, err
 	}
-	kept := false
+	var now time.Time
+	kept, ran := false, false
 	defer func() {
-		if !kept {
-			err = errors.Join(err, g.undo(ctx))
+		if kept {
+			return
 		}
+		if ran {
+			if ended := a.markIfEnded(ctx, digests, now, err); ended != nil {
+				err = ended
+				return
+			}
+		}
+		err = errors.Join(err, g.undo(ctx))
 	}()
-	var now instant
-	err = a.tx.QueryRow(ctx, a.statements.insert,
-		a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()).Scan(&now, &a.synchronous)
+	now, err = a.insert(ctx, digests)
 	if errors.Is(err, sql.ErrNoRows) {
 		kept = true // there is nothing to undo, and the transaction can go on
 		return warifu.Result{}, errors.Join(sql.ErrNoRows, g.release(ctx))
@@ -171,14 +182,15 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("insert the record: %w", err)
 	}
-	if refused := checkTime(a.event.Time, time.Time(now), a.in.cfg.Retention+grace); refused != nil {
+	if refused := checkTime(a.event.Time, now, a.in.cfg.Retention+grace); refused != nil {
 		return warifu.Result{}, refused
 	}
+	ran = true
 	stored, err := a.run(ctx, handler)
 	if err != nil {
 		return warifu.Result{}, err
 	}
-	stored.CompletedAt = time.Time(now)
+	stored.CompletedAt = now
 	if err := g.release(ctx); err != nil {
 		return warifu.Result{}, err
 	}

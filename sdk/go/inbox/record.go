@@ -21,6 +21,14 @@ type record struct {
 	metadata string
 }
 
+// insert adds a record without an outcome and returns its time, or sql.ErrNoRows if one exists.
+func (a *application) insert(ctx context.Context, digests string) (time.Time, error) {
+	var now instant
+	err := a.tx.QueryRow(ctx, a.statements.insert,
+		a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()).Scan(&now, &a.synchronous)
+	return time.Time(now), err
+}
+
 func (a *application) get(ctx context.Context) (record, error) {
 	var r record
 	var at instant

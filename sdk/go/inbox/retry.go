@@ -52,14 +52,22 @@ func IsRetryable(err error) bool {
 	if state, ok := stateOf(err); ok {
 		return retryState(state)
 	}
-	if coded, ok := errors.AsType[interface {
-		error
-		Code() int
-	}](err); ok {
-		code := coded.Code() & 0xff
+	if code, ok := sqliteCode(err); ok {
 		return code == sqliteBusy || code == sqliteLocked
 	}
 	return errors.Is(err, errMoved) || connectionLost(err)
+}
+
+// sqliteCode returns SQLite's primary result code.
+func sqliteCode(err error) (int, bool) {
+	coded, ok := errors.AsType[interface {
+		error
+		Code() int
+	}](err)
+	if !ok {
+		return 0, false
+	}
+	return coded.Code() & 0xff, true
 }
 
 // stateOf is what PostgreSQL or CockroachDB answered, if they did.

@@ -1,0 +1,59 @@
+package inbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// sqliteRollbackCodes are NOMEM, INTERRUPT, IOERR and FULL, after which SQLite may roll back by itself.
+var sqliteRollbackCodes = []int{7, 9, 10, 13}
+
+// markIfEnded puts the event in doubt if its handler ended the transaction, and returns nil
+// otherwise. A ROLLBACK removes the record, and the handler's later statements commit on their
+// own, so every delivery would repeat them. The handler holds the driver's own transaction,
+// so the statement cannot be intercepted.
+func (a *application) markIfEnded(ctx context.Context, digests string, began time.Time, cause error) error {
+	if a.tx.Dialect() == sqltx.DialectSQLite && rolledBackBySQLite(ctx, cause) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
+	defer cancel()
+	// The inbox's own savepoint is missing. That error aborts the transaction, so it cannot be probed.
+	state, _ := stateOf(cause)
+	if lostSavepoint := state == "3B001" && !isHandled(cause); !lostSavepoint && !a.ended(ctx, began) {
+		return nil
+	}
+	_, _ = a.tx.Exec(ctx, "ROLLBACK") // fails unless the handler began another transaction
+	// The causes are not wrapped, because they must not make the transaction retryable.
+	if _, err := a.insert(ctx, digests); err != nil && !errors.Is(err, sql.ErrNoRows) {
+		return fmt.Errorf("the handler ended the transaction, and a redelivery may repeat its effect (%v): %w", err, ErrUnfinished) //nolint:errorlint // see above
+	}
+	return fmt.Errorf("the handler ran COMMIT or ROLLBACK; use a savepoint instead (%v): %w", cause, ErrUnfinished) //nolint:errorlint // see above
+}
+
+// ended reports whether statements now run outside the transaction that inserted the record.
+func (a *application) ended(ctx context.Context, began time.Time) bool {
+	if a.tx.Dialect() == sqltx.DialectSQLite {
+		return savepoint{a.tx, savepointEvent}.undo(ctx) != nil && a.unfinished(ctx)
+	}
+	var now instant // constant within a transaction
+	return a.tx.QueryRow(ctx, a.statements.clock).Scan(&now) == nil && !began.Equal(time.Time(now))
+}
+
+func (a *application) unfinished(ctx context.Context) bool {
+	found, err := a.get(ctx)
+	return errors.Is(err, sql.ErrNoRows) || err == nil && found.outcome == 0
+}
+
+// rolledBackBySQLite reports whether the failure explains a rollback. Cancellation interrupts a write.
+func rolledBackBySQLite(ctx context.Context, err error) bool {
+	code, _ := sqliteCode(err)
+	return slices.Contains(sqliteRollbackCodes, code) ||
+		ctx.Err() != nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}

@@ -1,0 +1,115 @@
+package inbox_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// scripted runs comma-separated steps, and ignores their errors as a careless handler would.
+func (s *shop) scripted(script string) handler {
+	return func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
+		for step := range strings.SplitSeq(script, ", ") {
+			switch step {
+			case "write":
+				_, _ = s.change(ctx, tx, "item", -1)
+			case "Rollback()":
+				_ = tx.Abort(ctx)
+			case "fail":
+				return warifu.Completion{}, errShort
+			case "reject":
+				return warifu.Completion{Outcome: warifu.Rejected}, nil
+			case "panic":
+				panic(errShort)
+			default:
+				_, _ = tx.Exec(ctx, step)
+			}
+		}
+		return warifu.Completion{}, nil
+	}
+}
+
+func TestTransactionControlInAHandlerDoesNotRepeatEffects(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
+		for script, inDoubt := range map[string]bool{
+			"BEGIN, invalid, ROLLBACK, write": true, "ROLLBACK, write, fail": true, "ROLLBACK, write, panic": true,
+			"ROLLBACK, write, reject": true, "ROLLBACK, write, BEGIN, write": true, "ROLLBACK, BEGIN, write, COMMIT": true,
+			"write, COMMIT, fail": true, "BEGIN, write, COMMIT": false, "invalid, COMMIT, write": false,
+			"SAVEPOINT s, write, ROLLBACK TO SAVEPOINT s, write": false,
+		} {
+			for _, undo := range []bool{false, true} {
+				t.Run(fmt.Sprint(script, "/", undo), func(t *testing.T) {
+					s.script(t, "DELETE FROM warifu_inbox; UPDATE stock SET quantity = 100")
+					in := s.inbox(t, func(c *inbox.Config) { c.UndoRejected = undo })
+					for range 3 {
+						func() {
+							defer func() { _ = recover() }()
+							if _, err := s.run(t.Context(), in, event("E1", -1), s.scripted(script)); inDoubt && !errors.Is(err, inbox.ErrUnfinished) {
+								t.Errorf("got %v", err)
+							}
+						}()
+					}
+					s.want(t, "item", 99, 1)
+				})
+			}
+		}
+	})
+}
+
+func TestRollbackInApply(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
+		// The driver rejects writes after its own Rollback, so that event can run again.
+		for effects, script := range []string{"Rollback(), write", "ROLLBACK, write"} {
+			tx := s.tx(t)
+			r, err := s.inbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -1), func(ctx context.Context) (warifu.Completion, error) {
+				return s.scripted(script)(ctx, tx.Tx)
+			})
+			if r.Accepted || errors.Is(err, inbox.ErrUnfinished) != (effects == 1) {
+				t.Errorf("%s: %+v, %v", script, r, err)
+			}
+			_ = tx.rollback(t.Context())
+			s.want(t, "item", int64(100-effects), int64(effects))
+		}
+	})
+}
+
+// SQLite rolls the whole transaction back when the disk is full.
+func TestAutomaticRollbackIsNotInDoubt(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "sqlite")
+	_, err := s.run(t.Context(), s.inbox(t, nil), event("E1", -1), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
+		_, err := tx.Exec(ctx, "PRAGMA max_page_count = 20; INSERT INTO stock VALUES (zeroblob(1000000), 1)")
+		return warifu.Completion{}, err
+	})
+	if err == nil {
+		t.Error("no error")
+	}
+	s.want(t, "item", 100, 0)
+}
+
+func TestHandlersErrNoRowsIsAnOrdinaryError(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
+		runs := 0
+		in := s.inbox(t, func(c *inbox.Config) { c.Attempts = 2 })
+		_, err := s.run(t.Context(), in, event("E1", -1), func(context.Context, sqltx.Tx) (warifu.Completion, error) {
+			runs++
+			return warifu.Completion{}, sql.ErrNoRows
+		})
+		if !errors.Is(err, sql.ErrNoRows) || runs != 1 {
+			t.Errorf("%v after %d runs", err, runs)
+		}
+	})
+}
