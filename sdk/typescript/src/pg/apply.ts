@@ -2,10 +2,13 @@
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../event.js";
 import { RejectError, RetryableError, spend, verdictOf } from "../verdict.js";
-import type { Ask, TransactionClient } from "./client.js";
+import type { Answer, Ask, TransactionClient } from "./client.js";
+import { bounded } from "./client.js";
 import type { Settings } from "./config.js";
 import { graceMs, microseconds } from "./config.js";
+import { TransactionControlError, withoutTransactionControl } from "./control.js";
 import { checkCompletion, checkEvent, encodeDigests, invalid, isTooOld, keyHash } from "./event.js";
+import { undoTimeoutMs } from "./guard.js";
 import { completionValues, dateOf, reader, refused, replay, storedOf } from "./record.js";
 import { stateOf } from "./retry.js";
 import { savepoint } from "./sql/savepoint.js";
@@ -17,7 +20,7 @@ import { savepoint } from "./sql/savepoint.js";
  * - DUPLICATE: an earlier transaction completed the event. `stored` is its result.
  * - MISMATCH: the event ID was already used for different content. Dead-letter the message.
  * - TOO_OLD: the event has no record, but is so old that its record may have expired. Send it for review.
- * - IN_DOUBT: the record has no outcome, because the transaction was committed while its handler ran, most likely by
+ * - IN_DOUBT: the record has no outcome, because the transaction was ended while its handler ran, most likely by
  *   the handler itself. The effect may be partial. Inspect it, then delete the row or set its outcome (1 for
  *   succeeded, 2 for rejected).
  */
@@ -33,6 +36,9 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
  *
  * The handler must await all of its queries, and must not end the transaction or release `tx`. `signal` aborts when
  * the caller's signal does.
+ *
+ * BEGIN, COMMIT or ROLLBACK on `tx` fails the delivery with an error whose `code` is "2D000", and nothing is
+ * committed. That includes an ORM's `transaction()`. Savepoints work.
  */
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
@@ -41,7 +47,7 @@ export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void 
 export interface Application<C> {
   readonly settings: Settings;
   readonly tenant: string;
-  readonly tx: C;
+  readonly tx: C & TransactionClient;
   /** Runs a statement in the transaction, and throws when the caller is gone. */
   readonly ask: Ask;
   /** The driver says that there is no transaction any more. */
@@ -114,14 +120,7 @@ export async function applyEvent<C>(a: Application<C>): Promise<InboxResult> {
 async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
   try {
     const { settings, event } = a;
-    const { rows } = await a.ask(settings.statements.insert, [
-      key,
-      a.tenant,
-      event.consumer,
-      event.id,
-      encodeDigests(event.digests ?? []),
-      microseconds(settings.retentionMs),
-    ]);
+    const { rows } = await insert(a, key, a.ask);
     if (rows.length === 0) return undefined;
     noteStandby(a, rows[0]);
     const now = dateOf(reader(rows[0])("recorded_ms"));
@@ -130,7 +129,10 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
       if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
       return { decision: "TOO_OLD", ...refused };
     }
-    return await run(a, key, now);
+    return await run(a, key, now).catch(async (error: unknown) => {
+      if (!(error instanceof TransactionControlError)) await markIfEnded(a, key, now);
+      throw error;
+    });
   } catch (error) {
     try {
       await a.undo();
@@ -141,11 +143,29 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
   }
 }
 
+function insert<C>({ settings, tenant, event }: Application<C>, key: Uint8Array, ask: Ask): Promise<Answer> {
+  const digests = encodeDigests(event.digests ?? []);
+  return ask(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, microseconds(settings.retentionMs)]);
+}
+
+/** Puts the event in doubt if its handler ended the transaction without `tx.query`, for example below a wrapper. */
+async function markIfEnded<C>(a: Application<C>, key: Uint8Array, began: Date): Promise<void> {
+  const ask: Ask = (text, values) => bounded(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
+  if (!a.ended()) {
+    if (a.tx.getTransactionStatus !== undefined || a.signal.aborted) return;
+    // The database's time is constant within a transaction.
+    const now = await ask(a.settings.statements.clock).then(({ rows }) => dateOf(reader(rows[0])("now_ms")), () => began);
+    if (now.getTime() === began.getTime()) return;
+    await ask("ROLLBACK"); // the handler may have begun another transaction
+  }
+  await insert(a, key, ask);
+}
+
 /** Runs the handler and completes the record. */
 async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.ask(savepoint.set);
-  const done = await verdict(a);
+  const done = await withoutTransactionControl(a.tx, () => verdict(a));
   if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {

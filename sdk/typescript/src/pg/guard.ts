@@ -5,7 +5,7 @@ import { bounded } from "./client.js";
 import { isLost, stateOf } from "./retry.js";
 
 /** Bounds making a failed handler's work impossible to commit. */
-const undoTimeoutMs = 5000;
+export const undoTimeoutMs = 5000;
 
 /**
  * Spoils the transaction, and throws when something of the event may still be committed. A

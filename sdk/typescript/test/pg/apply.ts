@@ -86,12 +86,13 @@ export function applyTests(open: OpenShop): void {
     }
   });
 
-  test("a handler that commits by itself leaves an event in doubt, which no sweep takes away", async () => {
+  test("a handler that commits without tx.query leaves an event in doubt, which no sweep takes away", async () => {
     const shop = await open();
     await shop.inTransaction(async (tx) => {
+      const query = tx.query.bind(tx);
       const apply = inbox().apply(tx, event("E1", -3), async () => {
         await change(tx, "item", -3);
-        await tx.query("COMMIT");
+        await query("COMMIT");
       });
       await expect(apply).rejects.toThrow("the handler ended the transaction");
     });

@@ -6,6 +6,7 @@
 import "./replication.js";
 import { afterAll, beforeAll, describe, onTestFinished } from "vitest";
 import { applyTests } from "./apply.js";
+import { controlTests } from "./control.js";
 import { cutTests } from "./cut.js";
 import { goTests } from "./go.js";
 import { killTests } from "./kill.js";
@@ -29,6 +30,9 @@ const open = async (): Promise<Shop> => {
 
 describe("apply and run", () => {
   applyTests(open);
+});
+describe("transaction control in a handler", () => {
+  controlTests(open);
 });
 describe("two at the same time", () => {
   waitTests(open);
