@@ -60,8 +60,7 @@ export function idempotent(options: IdempotencyOptions<Request>): RequestHandler
       } else if (found.found === "PASS") {
         begin();
       } else {
-        const { responseBytesMax } = settings;
-        await serveNode(exchange, { response, known: [request], before, responseBytesMax, begin });
+        await serveNode(exchange, { response, known: [request], before, limits: settings, begin });
       }
     };
     act().catch(next);

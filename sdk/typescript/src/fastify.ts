@@ -71,7 +71,7 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
       response: reply.raw,
       known: [request, request.raw],
       before: headersOf(reply),
-      responseBytesMax: settings.responseBytesMax,
+      limits: settings,
       begin: next,
       reply: (r) => {
         answer(reply, r, next);

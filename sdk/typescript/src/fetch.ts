@@ -42,7 +42,7 @@ export function idempotent<Rest extends readonly unknown[]>(
     return serveWeb(exchange, {
       client: request.signal,
       before: new Map(),
-      responseBytesMax: settings.responseBytesMax,
+      limits: settings,
       repeats: true,
       handle: (run) => {
         const fresh = requestWith(request, exchange, run.signal);

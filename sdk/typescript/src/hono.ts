@@ -54,7 +54,7 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
     const response = await serveWeb(exchange, {
       client: raw.signal,
       before,
-      responseBytesMax: settings.responseBytesMax,
+      limits: settings,
       repeats: false,
       handle: async (run) => {
         c.req.raw = requestWith(raw, exchange, run.signal);

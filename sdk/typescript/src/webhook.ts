@@ -10,7 +10,8 @@ import type { Grant, Result } from "./event.js";
 import { type BodyRead, unread } from "./http/unread.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
-import { clientOf, sendReply } from "./http/node-response.js";
+import { sendReply } from "./http/node-response.js";
+import { clientOf } from "./http/node-socket.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { hasMethod, type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";
 import { lookUp } from "./http/pointer.js";
@@ -136,7 +137,7 @@ class Taker {
     if (this.s.defaultFingerprint) digests.push(await digestOf(schemeIdOnly, "", "", new Uint8Array()));
     const first = { consumer: this.s.consumer, id: await eventId(d.sender, "", "", d.id), digests };
     try {
-      const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.backend.do(
+      const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.guarded.do(
         event,
         async (grant, signal) => {
           client.removeEventListener("abort", leave); // the client's leaving ends nothing that has begun

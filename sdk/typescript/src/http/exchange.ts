@@ -147,7 +147,7 @@ export class Exchange<R> {
     try {
       const options = { ...this.s.claim, signal: call.signal, traceId: traceIdOf(this.view.lines("traceparent")[0]) };
       const { result } = await doRelaxed(this.event, (event) =>
-        this.s.backend.do(event, (grant, signal) => this.handle(host, begin, grant, signal), options));
+        this.s.guarded.do(event, (grant, signal) => this.handle(host, begin, grant, signal), options));
       return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.answer(result);
     } catch (error) {
       return this.failed(error, host.client.aborted);

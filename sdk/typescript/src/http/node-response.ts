@@ -5,7 +5,9 @@ import type { Readable } from "node:stream";
 import { bodyAllowed, changed, fromNode, type HeaderLines, joined, set } from "./headers.js";
 import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
 import { type Done, doneIn, encodingIn, headerPairs, later, type Methods, methodsOf } from "./node-methods.js";
+import { NodeSender } from "./node-sender.js";
 import { deferDestroy } from "./node-socket.js";
+import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import type { Response } from "./stored.js";
 
@@ -15,18 +17,6 @@ export function sendReply(response: ServerResponse, reply: Reply): void {
   response.statusCode = reply.status;
   replaceHeaders(response, reply.headers);
   response.end(reply.body);
-}
-
-/** Aborted when the client leaves before its response is made, or something else has answered it. */
-export function clientOf(response: ServerResponse): AbortSignal {
-  const client = new AbortController();
-  const leave = (): void => {
-    client.abort(new Error("client disconnected"));
-  };
-  response.once("close", leave); // also behind its end
-  const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
-  if (response.destroyed || request.socket?.destroyed === true) leave();
-  return client.signal;
 }
 
 /**
@@ -54,6 +44,7 @@ export class NodeCapture {
   private head: Head | undefined;
   /** The headers when streaming began, before outer middleware such as compression changed them. */
   private streamed: HeaderLines | undefined;
+  private sender: NodeSender | undefined;
   private holdTimer: NodeJS.Timeout | undefined;
   private restoreSocket: () => void = () => undefined;
 
@@ -61,10 +52,10 @@ export class NodeCapture {
   constructor(
     private readonly response: ServerResponse,
     private readonly outer: HeaderLines,
-    max: number,
+    private readonly limits: ResponseLimits,
     private readonly own: (headers: HeaderLines, status: number) => void,
   ) {
-    this.held = new Held(max);
+    this.held = new Held(limits.responseBytesMax);
     this.made = new Promise((resolve, reject) => {
       this.resolve = resolve;
       this.reject = reject;
@@ -187,7 +178,8 @@ export class NodeCapture {
 
   private pass(bytes: Uint8Array, done: Done | undefined): boolean {
     if (this.gone || bytes.length === 0) return later(done); // the response is for the next try too
-    return this.server.write(bytes, done);
+    this.sender ??= new NodeSender(this.response, this.server, this.limits.slowClientTimeoutMs);
+    return this.sender.write(bytes, done);
   }
 
   private end(all: unknown[]): ServerResponse {
@@ -201,6 +193,7 @@ export class NodeCapture {
     if (chunk !== undefined && chunk !== null) this.write(chunk, encodingIn(rest), undefined);
     const head: Head = { status: this.status(), message: reasonOf(response), headers: this.streamed ?? this.now() };
     clearTimeout(this.holdTimer);
+    this.sender?.stop();
     this.restoreSocket = deferDestroy(response);
     this.begun = this.ended = true;
     this.whenEnded = done;
@@ -221,8 +214,9 @@ export class NodeCapture {
     this.gone = true;
     this.giveUp();
     const { socket, httpVersionMajor } = this.response.req;
-    if (httpVersionMajor < 2 && !socket.readableEnded && !socket.errored) this.breakOff(new Error("server closed the connection"));
-    else if (this.held.streaming) this.server.emit("drain"); // who waits for it would wait forever
+    const byServer = httpVersionMajor < 2 && !socket.readableEnded && !socket.errored && this.sender?.dropped !== true;
+    if (byServer) this.breakOff(new Error("server closed the connection"));
+    else this.sender?.wake();
     return false;
   }
 
@@ -233,6 +227,7 @@ export class NodeCapture {
   private breakOff(error: Error): void {
     if (this.ended) return;
     this.ended = true;
+    this.sender?.stop();
     this.reject(error);
   }
 

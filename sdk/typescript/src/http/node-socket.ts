@@ -23,3 +23,15 @@ export function deferDestroy(response: ServerResponse): () => void {
     response.once("finish", () => destroy());
   };
 }
+
+/** Aborted when the client leaves before its response is made, or something else has answered it. */
+export function clientOf(response: ServerResponse): AbortSignal {
+  const client = new AbortController();
+  const leave = (): void => {
+    client.abort(new Error("client disconnected"));
+  };
+  response.once("close", leave); // also behind its end
+  const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
+  if (response.destroyed || request.socket?.destroyed === true) leave();
+  return client.signal;
+}

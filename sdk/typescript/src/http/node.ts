@@ -7,7 +7,9 @@ import type { Answer } from "./host.js";
 import type { HeaderLines } from "./headers.js";
 import { runsUnder } from "./judge.js";
 import { hasBody } from "./node-request.js";
-import { clientOf, NodeCapture, sendReply } from "./node-response.js";
+import { NodeCapture, sendReply } from "./node-response.js";
+import { clientOf } from "./node-socket.js";
+import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 
 /** The largest status that Node sends. */
@@ -20,7 +22,7 @@ export interface NodeHost {
   readonly known: readonly object[];
   /** Headers that others set before the handler, sent or not. */
   readonly before: HeaderLines;
-  readonly responseBytesMax: number;
+  readonly limits: ResponseLimits;
   /** Runs the handler; its response comes by Node's. */
   readonly begin: () => void;
   /** Sends a reply where the handler did not run. Default: as it is. */
@@ -49,7 +51,7 @@ export async function serveNode<R>(exchange: Exchange<R>, host: NodeHost): Promi
     repeats: false,
     run: (run) => {
       runsUnder(run, ...host.known);
-      capture = new NodeCapture(host.response, host.before, host.responseBytesMax, (headers, status) => {
+      capture = new NodeCapture(host.response, host.before, host.limits, (headers, status) => {
         exchange.own(headers, status);
       });
       const { made } = capture;

@@ -4,6 +4,7 @@ import type { ClaimOptions, Doer } from "../call.js";
 import type { Logger } from "../options.js";
 import type { Policy } from "../policy.js";
 import { canonicalName, isToken } from "./headers.js";
+import { guardInFlight } from "./in-flight.js";
 import type { ServerErrors, StatusRules } from "./judge.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
@@ -91,6 +92,12 @@ export interface IdempotencyOptions<R> {
    * Maximum: 512 KiB.
    */
   readonly responseBytesMax?: number;
+  /**
+   * The total time that a handler waits for the client to read a streamed response. One wait may take 15 s or a
+   * tenth of this, whichever is longer. A slower client is disconnected, and the handler finishes without it.
+   * Default: 150 s.
+   */
+  readonly slowClientTimeoutMs?: number;
   /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */
   readonly serverErrors?: ServerErrors;
   /** Statuses (300-599) that are stored and replayed. They override the default and `serverErrors`. */
@@ -121,6 +128,8 @@ export interface IdempotencyOptions<R> {
 /** The options with their defaults, as far as they do not depend on the framework. */
 export interface Settings extends StatusRules {
   readonly backend: Backend;
+  /** Runs handlers on `backend`. */
+  readonly guarded: Doer;
   readonly consumer: string;
   readonly methods: readonly string[];
   readonly stripe: boolean;
@@ -128,6 +137,7 @@ export interface Settings extends StatusRules {
   readonly claim: ClaimOptions;
   readonly requestBytesMax: number;
   readonly responseBytesMax: number;
+  readonly slowClientTimeoutMs: number;
   readonly allow: readonly string[];
   readonly deny: readonly string[];
   readonly expose: readonly string[];
@@ -140,6 +150,9 @@ export interface Settings extends StatusRules {
   /** The largest status that the framework can send. */
   readonly statusMax: number;
 }
+
+/** What a capture of a response needs. */
+export type ResponseLimits = Pick<Settings, "responseBytesMax" | "slowClientTimeoutMs">;
 
 /** Settings with what reads a request. */
 export interface Reading<R> extends Settings {
@@ -164,6 +177,7 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who =
   const expose = [replayedHeader, headerExpires, headerOmitted, headerIdempotencyKey, "Retry-After", "Link"];
   const s: Reading<R> = {
     backend: o.backend,
+    guarded: guardInFlight(o.backend),
     consumer: o.consumer,
     principal: o.principal,
     key: o.key ?? headerKey(headerIdempotencyKey),
@@ -175,6 +189,7 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who =
     claim: { ...(o.waitMs ? { waitMs: o.waitMs } : {}), ...(o.leaseMs ? { leaseMs: o.leaseMs } : {}) },
     requestBytesMax: o.requestBytesMax ?? 1 << 20,
     responseBytesMax: o.responseBytesMax ?? 256 << 10, // as many as a consumer keeps by default
+    slowClientTimeoutMs: o.slowClientTimeoutMs ?? 150_000,
     serverErrors: o.serverErrors ?? (stripe ? "REPLAY" : "LEAVE"),
     finalStatuses: o.finalStatuses ?? [],
     retryStatuses: o.retryStatuses ?? [],
@@ -210,6 +225,7 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
     [!within(leaseMs, leaseMinMs, leaseMaxMs), "leaseMs must be 1000-86400000"],
     [!within(s.requestBytesMax, 0, Number.MAX_SAFE_INTEGER), "requestBytesMax must not be negative"],
     [!within(s.responseBytesMax, 0, responseBytesMax), `responseBytesMax must be 0-${String(responseBytesMax)}`],
+    [!within(s.slowClientTimeoutMs, 1, leaseMaxMs), "slowClientTimeoutMs must be 1-86400000"],
     [!["LEAVE", "RELEASE", "REPLAY"].includes(s.serverErrors), "serverErrors must be LEAVE, RELEASE or REPLAY"],
     [
       ![...s.finalStatuses, ...s.retryStatuses].every((status) => Number.isInteger(status) && within(status, 300, 599)),

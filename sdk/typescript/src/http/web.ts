@@ -9,8 +9,10 @@ import { changed, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed
 import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
 import type { Run } from "./judge.js";
 import type { RequestView } from "./key.js";
+import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { readStream } from "./read-stream.js";
+import { SlowClientTimer } from "./slow-client.js";
 import type { Response as Made } from "./stored.js";
 
 /** The largest status that a Response can have. */
@@ -59,7 +61,7 @@ export interface WebHost {
   readonly client: AbortSignal;
   /** Headers that others set before the handler, and that are in its response all the same. */
   readonly before: HeaderLines;
-  readonly responseBytesMax: number;
+  readonly limits: ResponseLimits;
   readonly repeats: boolean;
   readonly handle: (run: Run) => Response | Promise<Response>;
 }
@@ -112,6 +114,9 @@ class WebCapture {
   private readonly reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   private readonly headers: HeaderLines;
   private out: ReadableStreamDefaultController<Uint8Array> | undefined;
+  private readonly slowClient: SlowClientTimer;
+  /** The runtime may still be sending an earlier part. */
+  private largestPart = 0;
   private wanted: () => void = () => undefined;
 
   constructor(
@@ -120,7 +125,11 @@ class WebCapture {
     private readonly own: (headers: HeaderLines, status: number) => void,
   ) {
     if (response.status < 200) throw new RangeError(`status ${String(response.status)} cannot be replayed`);
-    this.held = new Held(host.responseBytesMax);
+    this.held = new Held(host.limits.responseBytesMax);
+    this.slowClient = new SlowClientTimer(host.limits.slowClientTimeoutMs, () => {
+      this.cut(new Error("the client reads too slowly"));
+      this.wanted();
+    });
     this.headers = fromFetch(response.headers);
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
   }
@@ -139,6 +148,7 @@ class WebCapture {
         if (part === undefined || part.done) break;
         const value: unknown = part.value; // whatever a stream's source puts there
         if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
+        this.largestPart = Math.max(this.largestPart, value.length);
         const taken = held.take(value);
         if (taken === "OVER") streamIfHeld();
         else if (typeof taken !== "string") await this.pass(taken);
@@ -179,9 +189,11 @@ class WebCapture {
   private async pass(part: Uint8Array): Promise<void> {
     if (part.length > 0) this.out?.enqueue(copyOf(part));
     while (this.out !== undefined && (this.out.desiredSize ?? 1) <= 0) {
+      this.slowClient.start(this.largestPart);
       await new Promise<void>((resolve) => {
         this.wanted = resolve;
       });
+      this.slowClient.stop();
     }
   }
 

@@ -1,0 +1,92 @@
+/**
+ * Keeps a retry from repeating a handler that has outlived its lease in this process. The server would grant the
+ * retry, and then reject the first run's completion.
+ */
+
+import type { Doer, Handler } from "../call.js";
+import type { Completion } from "../event.js";
+import { RejectError, retryable, verdictOf } from "../verdict.js";
+
+/** How long such a handler blocks retries, counted from the first one. After that it is presumed to hang. */
+const overdueMaxMs = 15 * 60_000;
+
+const inProgress = { decision: "IN_PROGRESS", accepted: false, local: true, expiresAt: undefined, retryAfterMs: 0 } as const;
+
+interface HandlerRun {
+  /** Once an HTTP handler has started, only a lost lease aborts it. */
+  readonly signal: AbortSignal;
+  readonly ended: Promise<void>;
+  finished?: true;
+  completion?: Completion;
+  deadlineMs?: number;
+}
+
+export function guardInFlight(backend: Doer): Doer {
+  // An entry lives as long as any call for its key, so that a delayed grant still finds the run.
+  const keys = new Map<string, { calls: number; last?: HandlerRun }>();
+  return {
+    async do(event, handler, options) {
+      const key = keys.get(event.id) ?? { calls: 0 };
+      if (key.last?.signal.aborted === true && blocksMs(key.last) > 0) return inProgress;
+      const call = { adopted: false, refused: false };
+      const guarded: Handler = (grant, signal) => {
+        const previous = key.last;
+        if (grant.unprotected || grant.fence === 0n) {
+          call.refused = previous !== undefined && (blocksMs(previous) > 0 || previous.completion !== undefined);
+          if (call.refused) throw retryable(new Error("in progress"));
+          return handler(grant, signal); // it has no lease to lose
+        }
+        const outcome = (async () => {
+          // If the lease expired while this claim was in flight, only this grant can store the result.
+          if (previous !== undefined && grant.takeover === "LEASE_LAPSED") {
+            await wait(previous);
+            call.adopted = previous.completion !== undefined;
+            if (call.adopted) return previous.completion;
+            if (signal.aborted) throw retryable(signal.reason);
+          }
+          return (await handler(grant, signal)) ?? {};
+        })();
+        key.last = track(outcome, signal);
+        return outcome;
+      };
+      keys.set(event.id, key);
+      key.calls++;
+      try {
+        const result = await backend.do(event, guarded, options);
+        return call.adopted && result.decision === "GRANTED" ? { ...result, decision: "DUPLICATE", local: true, ownAttempt: false } : result;
+      } catch (error) {
+        if (call.refused) return inProgress;
+        throw error;
+      } finally {
+        if (--key.calls === 0) keys.delete(event.id);
+      }
+    },
+  };
+}
+
+function track(outcome: Promise<Completion | undefined>, signal: AbortSignal): HandlerRun {
+  const rejection = (error: unknown): Completion | undefined => {
+    const verdict = verdictOf(error);
+    return verdict instanceof RejectError ? verdict.completion : undefined;
+  };
+  const run: HandlerRun = {
+    signal,
+    ended: outcome.catch(rejection).then((completion) => {
+      run.finished = true;
+      if (completion !== undefined) run.completion = completion;
+    }),
+  };
+  return run;
+}
+
+/** How much longer the run blocks retries. */
+function blocksMs(run: HandlerRun): number {
+  run.deadlineMs ??= performance.now() + overdueMaxMs;
+  return run.finished ? 0 : Math.max(0, run.deadlineMs - performance.now());
+}
+
+async function wait(run: HandlerRun): Promise<void> {
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  await Promise.race([run.ended, new Promise((resolve) => (timer = setTimeout(resolve, blocksMs(run))))]);
+  clearTimeout(timer);
+}

@@ -1,0 +1,33 @@
+/** One wait may take a tenth of the timeout, and at least `stallMinMs`, for every `stallBytes` in the queue. */
+const stallShare = 10;
+const stallMinMs = 15_000;
+const stallBytes = 256 << 10;
+
+/** Drops a client that holds a handler up for too long, so that the response can still be finished and stored. */
+export class SlowClientTimer {
+  readonly #stallMs: number;
+  readonly #drop: () => void;
+  #leftMs: number;
+  #sinceMs = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(timeoutMs: number, drop: () => void) {
+    this.#leftMs = timeoutMs;
+    this.#stallMs = Math.max(stallMinMs, timeoutMs / stallShare);
+    this.#drop = drop;
+  }
+
+  /** The handler waits until the client has read `bytes`. */
+  start(bytes: number): void {
+    this.stop();
+    this.#sinceMs = performance.now();
+    this.#timer = setTimeout(this.#drop, Math.min(this.#leftMs, this.#stallMs * Math.max(1, bytes / stallBytes)));
+  }
+
+  stop(): void {
+    if (this.#timer === undefined) return;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    this.#leftMs = Math.max(0, this.#leftMs - (performance.now() - this.#sinceMs));
+  }
+}
