@@ -154,6 +154,8 @@ export function customKey<R>(
       try {
         const key = await find(request, body);
         if (key === undefined || key === "") return missing(""); // never a key that all share
+        // JSON.parse returns `any`, and has already rounded a 64-bit ID.
+        if (typeof key === "number") return invalid(": the key function returned a number; use pointerKey");
         return wellFormed(key) ? { found: "KEY", key } : invalid(": it has an unpaired surrogate");
       } catch (error) {
         return { found: "INVALID", detail: messageOf(error) };

@@ -82,6 +82,7 @@ it("an empty key of a function would be everybody's", async () => {
   expect(await of(() => undefined)).toMatchObject({ found: "MISSING" });
   expect(await of(() => "\ud800")).toMatchObject({ found: "INVALID" });
   expect(await of(() => { throw new Error("no") })).toStrictEqual({ found: "INVALID", detail: "no" });
+  expect(await of(() => JSON.parse("9007199254740993") as string)).toMatchObject({ found: "INVALID" });
   expect(await of(() => "k")).toStrictEqual({ found: "KEY", key: "k" });
 });
 
