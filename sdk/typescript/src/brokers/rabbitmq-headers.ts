@@ -48,7 +48,8 @@ export function readExactly(connection: unknown): void {
 }
 
 function isHeaderFrame(bytes: unknown): bytes is Buffer {
-  return Buffer.isBuffer(bytes) && bytes[0] === headerFrame && bytes.length > frameOverhead && bytes.length >= frameOverhead + bytes.readUInt32BE(3);
+  if (!Buffer.isBuffer(bytes) || bytes[0] !== headerFrame) return false;
+  return bytes.length > frameOverhead && bytes.length >= frameOverhead + bytes.readUInt32BE(3);
 }
 
 function replaceHeaders(properties: Table, frame: Buffer): void {
@@ -74,7 +75,8 @@ export function headersOf(table: Table = {}): Headers {
 
 function isExact(value: unknown, depth: number): boolean {
   if (typeof value === "number") return Math.abs(value) <= Number.MAX_SAFE_INTEGER;
-  return !isTable(value) || Buffer.isBuffer(value) || (depth < depthMax && Object.values(value).every((inner) => isExact(inner, depth + 1)));
+  if (!isTable(value) || Buffer.isBuffer(value)) return true;
+  return depth < depthMax && Object.values(value).every((inner) => isExact(inner, depth + 1));
 }
 
 export function text(value: unknown): string {

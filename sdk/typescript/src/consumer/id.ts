@@ -29,7 +29,8 @@ export function header(name: string): IdSource {
 }
 
 export function headerOf({ headers }: Message, name: string): string {
-  const match = Object.hasOwn(headers, name) ? name : Object.keys(headers).sort().find((n) => n.toLowerCase() === name.toLowerCase());
+  if (Object.hasOwn(headers, name)) return headers[name] ?? "";
+  const match = Object.keys(headers).sort().find((n) => n.toLowerCase() === name.toLowerCase());
   return match === undefined ? "" : (headers[match] ?? "");
 }
 

@@ -1,4 +1,7 @@
-/** A message's event ID, digests and event time, and the header that keeps them on its copies. sdk/vectors/README.md defines the format. */
+/**
+ * A message's event ID, digests and event time, and the header that keeps them on its copies.
+ * sdk/vectors/README.md defines the format.
+ */
 
 import type { Digest } from "../event.js";
 import { hex, messageOf } from "../text.js";

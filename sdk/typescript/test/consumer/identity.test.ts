@@ -35,7 +35,8 @@ test("copies keep the original event", async () => {
   const digests: ConsumerOptions["digests"] = (m) => [{ scheme: "length", value: Uint8Array.of(sequence(m).length) }];
   r.broker.send(["a"], { raw: id, headers: forged });
   const warnings: string[] = [];
-  r.start({ logger: { warn: (text) => void warnings.push(text) }, id: sequence, digests, time: () => new Date(), maxAttempts: 1 });
+  const logger = { warn: (text: string) => void warnings.push(text) };
+  r.start({ logger, id: sequence, digests, time: () => new Date(), maxAttempts: 1 });
   await elapse(1);
   r.broker.push("parking", r.broker.queues.deadLetter[0]!);
   await elapse(300);

@@ -55,7 +55,7 @@ const position = {
 const idOptions = {
   "": { id: jsonField("/id") },
   header: { id: (m) => config.IDPrefix + header("id")(m) },
-  position: { id: (m) => config.IDPrefix + position(m), digests: async (m) => [await rawDigest(new TextEncoder().encode(position(m)))] },
+  position: { id: (m) => config.IDPrefix + position(m), digests: async (m) => [await rawDigest(Buffer.from(position(m)))] },
 }[config.IDSource];
 
 async function handle(message, effect) {
