@@ -64,8 +64,8 @@ class FailingOpen implements FailOpen {
     this.#policies = policies;
     this.#asker = asker;
     this.#pending = pending;
-    this.#own = new Own(core.config.memoryBytes);
     this.#unprotected = new Unprotected(new Runs(core.config.journal ?? memoryJournal()));
+    this.#own = new Own(core.config.memoryBytes, this.#unprotected.runs);
     this.#reconciler = new Reconciler(core, this.#unprotected);
     core.heard = () => {
       this.#reconciler.heard();
@@ -88,15 +88,12 @@ class FailingOpen implements FailOpen {
     const known = this.#policies.use(event.consumer);
     const key = keyOf(event.consumer, event.id);
     const policy = this.#policies.inForce(event.consumer, known);
+    const journaled = this.#journaled(key, event, asked, policy);
+    if (journaled !== undefined) return journaled;
     let closed = this.#policies.own === "FAIL_CLOSED";
     if (policy.onUnavailable === "FAIL_OPEN") {
-      const knows = this.#own.knows(key, asked.attemptId, policy);
-      // What ran unprotected is not known to the server until it is reconciled, and would
-      // be granted once more.
-      const answer = knows && this.#unprotected.waiting(key) ? this.#own.recall(key, event, asked.attemptId, policy) : undefined;
-      if (answer !== undefined) return answer;
       // Where there will be no run, the server is not to journal one either.
-      closed ||= knows || this.#barred(key, event, asked) || this.#unprotected.closed;
+      closed ||= this.#own.knows(key, asked.attemptId, policy) || this.#barred(key, event, asked) || this.#unprotected.closed;
     }
     const attempt = closed === asked.closed ? asked : { ...asked, closed };
     let answer = await this.#asker.ask(scope, event, attempt, record);
@@ -108,10 +105,24 @@ class FailingOpen implements FailOpen {
     }
     // The policy may have come with the answer, as with a consumer's first claim.
     const now = this.#policies.inForce(event.consumer, known);
+    // Another delivery may have failed open while this claim was in flight.
+    const meanwhile = this.#journaled(key, event, asked, now);
+    if (meanwhile !== undefined && answer.decision === "GRANTED") {
+      if (!answer.grant.recorded) await this.#asker.giveBack(answer.grant);
+      return meanwhile;
+    }
     if (now.onUnavailable === "FAIL_OPEN" || this.#policies.learning(known)) {
       this.#own.note(inHandOf(event, asked.attemptId, now), record?.stored, answer, now);
     }
     return answer;
+  }
+
+  /**
+   * Decides a claim for an event with an unreconciled run, which the server would grant again. The failure policy
+   * does not matter: it may have changed since the run, or not be known yet.
+   */
+  #journaled(key: string, event: WarifuEvent, asked: Attempt, policy: Policy): Claim | undefined {
+    return this.#unprotected.waiting(key) ? this.#own.recall(key, event, asked.attemptId, policy) : undefined;
   }
 
   /** The client knows that the event must not run unprotected. */

@@ -60,7 +60,10 @@ export interface JournalOptions {
   readonly bytesMax?: number;
 }
 
-/** Creates an in-memory journal, which is the client's default. Its entries are lost when the process exits. */
+/**
+ * Creates an in-memory journal, which is the client's default. Its entries are lost when the process exits, and their
+ * events can then run again without a finding.
+ */
 export function memoryJournal(options: JournalOptions = {}): Journal {
   // The client has all of it in memory anyway.
   const done = (): Promise<void> => Promise.resolve();

@@ -5,7 +5,9 @@ import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "./event
 import { Holding, keyOf } from "./holding.js";
 import { InHands } from "./inhand.js";
 import type { Policy } from "./policy.js";
-import { Recent, windowOf } from "./recent.js";
+import { Recent, agree, copyOf, textsOf, windowOf } from "./recent.js";
+import type { Runs } from "./runs.js";
+import { storedOf } from "./runs-entry.js";
 import type { InHand } from "./unprotected.js";
 
 /**
@@ -13,6 +15,8 @@ import type { InHand } from "./unprotected.js";
  * long before their lease does.
  */
 const heldRetryAfterMs = 5000;
+/** When to retry a claim whose decision needs the consumer's policy. */
+const policyRetryAfterMs = 1000;
 /** Stands in for the default lease where no policy was learned. */
 const leaseUnknownMs = 30_000;
 
@@ -23,8 +27,10 @@ export class Own {
   /** Keys that the server recently declined to grant. */
   readonly #denied = new Holding();
   readonly #inHands = new InHands();
+  readonly #runs: Runs;
 
-  constructor(memoryBytes: number) {
+  constructor(memoryBytes: number, runs: Runs) {
+    this.#runs = runs;
     this.#memory = new Recent(memoryBytes);
   }
 
@@ -35,8 +41,20 @@ export class Own {
 
   /** The answer to a claim, as far as it is known here. */
   recall(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
-    const memory = this.#memory.find(key, event.digests ?? [], policy);
+    const { digests = [] } = event;
     const answer = { local: true, expiresAt: undefined };
+    let memory = this.#memory.find(key, digests, policy);
+    const run = this.#runs.finished(key);
+    // The cache may have a body that the journal omitted.
+    if (run?.completion !== undefined && (memory.found !== "SAME" || memory.stored.omitted !== "NONE")) {
+      const ran = textsOf(run.digests);
+      const same = agree(ran, digests, policy.acceptNoCommonScheme);
+      if (!same && policy.version === "" && agree(ran, digests, true)) {
+        // MISMATCH would dead-letter an event that the policy may accept.
+        return { ...answer, decision: "IN_PROGRESS", accepted: false, retryAfterMs: policyRetryAfterMs };
+      }
+      memory = same ? { found: "SAME", stored: copyOf(storedOf(run.completion)), attemptId: run.attemptId } : { found: "OTHER" };
+    }
     if (memory.found === "OTHER") return { ...answer, decision: "MISMATCH", accepted: false };
     if (memory.found === "SAME") {
       const ownAttempt = memory.attemptId === attemptId;
@@ -48,7 +66,7 @@ export class Own {
     return { ...answer, decision: "IN_PROGRESS", accepted: false, retryAfterMs };
   }
 
-  /** Whether `recall` has an answer, for less. */
+  /** Whether the event is cached as completed, or held by another attempt. */
   knows(key: string, attemptId: string, policy: Policy): boolean {
     if (this.#memory.knows(key, policy)) return true;
     const hold = this.#holding.held(key);

@@ -96,7 +96,7 @@ export class Recent {
     const expiresMs = now + windowMs - ageMs;
     if (expiresMs <= now || this.#live(key, now) !== undefined) return; // what follows copies all of it
     const { contentType, metadata } = stored;
-    const texts = { key, attemptId, contentType, metadata, digests: digests.flatMap((d) => [d.scheme, textOf(d)]) };
+    const texts = { key, attemptId, contentType, metadata, digests: textsOf(digests) };
     const fits = stored.body.length <= bodyMax;
     const body = fits ? stored.body : none;
     const bytes = bytesOf(texts, body.length);
@@ -177,7 +177,7 @@ export class Recent {
  * Whether digests are of the same content: a difference in a common scheme is one,
  * whatever others say, and where neither side has any there is none.
  */
-function agree(kept: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
+export function agree(kept: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
   if (kept.length === 0 && given.length === 0) return true;
   let common = false;
   for (const d of given) {
@@ -188,6 +188,11 @@ function agree(kept: readonly string[], given: readonly Digest[], acceptNoCommon
     }
   }
   return common || acceptNoCommonScheme;
+}
+
+/** Digests in the form that `agree` takes first. */
+export function textsOf(digests: readonly Digest[]): string[] {
+  return digests.flatMap((d) => [d.scheme, textOf(d)]);
 }
 
 /** A short array takes several times the memory of a text. */
@@ -203,7 +208,7 @@ function own(texts: Texts): Texts {
 const none = new Uint8Array();
 
 /** Shares nothing with `s` that can change. */
-function copyOf(s: Stored): Stored {
+export function copyOf(s: Stored): Stored {
   return {
     ...s,
     body: s.body.length === 0 ? none : new Uint8Array(s.body),

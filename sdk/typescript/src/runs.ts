@@ -13,6 +13,7 @@
 import { WarifuError } from "./error.js";
 import { Evidence } from "./gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "./gen/warifu/v1/claim_wire.js";
+import { keyOf } from "./holding.js";
 import type { Journal } from "./journal.js";
 import { journalError } from "./journal.js";
 import { forms, kept, packed, runAt, unpacked, within } from "./runs-entry.js";
@@ -63,6 +64,8 @@ export interface RunsStats {
 
 export class Runs {
   readonly #held = new Map<number, Held>(); // in order of their IDs, which is the order of `begin`
+  /** The runs that have a completion, by event. */
+  readonly #finished = new Map<string, Set<Run>>();
   readonly #unforgotten = new Set<number>();
   #lastId = 0;
   #bytes = 0;
@@ -145,6 +148,7 @@ export class Runs {
       await timely(this.#put(held.id, data));
       this.#resize(held, size);
       held.item = item;
+      this.#index(held);
       held.state = "waiting";
     } catch (e) {
       this.#resize(held, reserved);
@@ -222,6 +226,11 @@ export class Runs {
     await timely(this.#tell());
   }
 
+  /** The first pending run of an event that has a completion. */
+  finished(key: string): ReconcileItem | undefined {
+    return this.#finished.get(key)?.values().next().value?.item;
+  }
+
   stats(): RunsStats {
     let open = 0;
     let waiting = 0;
@@ -255,6 +264,12 @@ export class Runs {
     this.#held.set(run.id, run);
     this.#lastId = run.id;
     this.#bytes += run.bytes;
+    this.#index(run);
+  }
+
+  #index(run: Run): void {
+    const key = keyOf(run.item.consumer, run.item.eventId);
+    if (run.item.completion !== undefined) this.#finished.set(key, (this.#finished.get(key) ?? new Set<Run>()).add(run));
   }
 
   #resize(run: Held, bytes: number): void {
@@ -263,6 +278,9 @@ export class Runs {
   }
 
   #drop(run: Held): void {
+    const key = keyOf(run.item.consumer, run.item.eventId);
+    const finished = this.#finished.get(key);
+    if (finished?.delete(run) === true && finished.size === 0) this.#finished.delete(key);
     this.#held.delete(run.id);
     this.#bytes -= run.bytes;
     this.#unforgotten.add(run.id);
