@@ -3,20 +3,14 @@
 import type * as nodeHTTP from "node:http";
 import type * as nodeHTTPS from "node:https";
 import { onAbort } from "./abort.js";
-import type { Post, Reply } from "./transport.js";
+import type { Pool, Reply } from "./transport.js";
 import { Parts } from "./transport.js";
 
 /** An idle connection is given up before a proxy or server does, which would lose a request. */
 const idleMs = 4000;
 
-/** Posts by connections of its own, and closes those. */
-export interface NodePost {
-  readonly post: Post;
-  readonly close: () => void;
-}
-
 /** Undefined anywhere but in Node, and in a Node before 20.16. */
-export function nodePost(): NodePost | undefined {
+export function nodePost(): Pool | undefined {
   const find = builtins();
   if (find === undefined) return undefined;
   // What Node has under this name, and the next one.
@@ -33,6 +27,9 @@ export function nodePost(): NodePost | undefined {
   };
   return {
     post: (url, headers, body, signal) => posted(begin(url, { ...headers, "content-length": body.length }), body, signal),
+    retire: () => {
+      for (const idle of Object.values((secure ?? plain)?.freeSockets ?? {}).flat()) idle?.destroy();
+    },
     close: () => {
       plain?.destroy();
       secure?.destroy();

@@ -31,6 +31,14 @@ export type Post = (
   signal: AbortSignal,
 ) => Promise<Reply>;
 
+/** The connections that a client posts on. */
+export interface Pool {
+  readonly post: Post;
+  /** Stops reusing the open connections. After a timeout, they may all lead to a frozen server. */
+  readonly retire: () => void;
+  readonly close: () => void;
+}
+
 /** A reply, whatever it says. */
 export interface Reply {
   readonly status: number;
@@ -64,7 +72,7 @@ export class Parts {
 }
 
 /** Calls of the server at `url`. */
-export function exchangeOf(url: string, post: Post): Exchange {
+export function exchangeOf(url: string, pool: Pool): Exchange {
   const base = url.replace(/\/+$/, "");
   return async (path, headers, body, { timeoutMs, signal }) => {
     const all = {
@@ -73,7 +81,7 @@ export function exchangeOf(url: string, post: Post): Exchange {
       "connect-protocol-version": "1",
       "connect-timeout-ms": String(Math.ceil(timeoutMs)),
     };
-    const reply = await posted(post, base + path, all, body, timeoutMs, signal);
+    const reply = await posted(pool, base + path, all, body, timeoutMs, signal);
     if (reply.status !== 200) throw refusal(reply);
     if (reply.type !== contentType) throw new RPCError(`unsupported content type ${reply.type ?? ""}`, "unknown");
     if (reply.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");
@@ -81,34 +89,12 @@ export function exchangeOf(url: string, post: Post): Exchange {
   };
 }
 
-/** Posts by fetch. */
-export function fetchPost(fetch: typeof globalThis.fetch): Post {
-  return async (url, headers, body, signal) => {
-    const response = await fetch(url, { method: "POST", headers, body, redirect: "manual", signal });
-    const { status } = response;
-    return { status, type: response.headers.get("content-type"), body: await bodyOf(response) };
-  };
-}
-
-async function bodyOf(response: Response): Promise<Uint8Array | undefined> {
-  // Not all that calls itself fetch has streams.
-  const reader = (response.body as Response["body"] | undefined)?.getReader();
-  if (reader === undefined) return new Uint8Array(await response.arrayBuffer());
-  const parts = new Parts();
-  for (let next = await reader.read(); !next.done; next = await reader.read()) {
-    if (parts.add(next.value)) continue;
-    reader.cancel().catch(() => undefined); // what becomes of the rest is nobody's business
-    return undefined;
-  }
-  return parts.joined();
-}
-
 /**
  * Posts, and tells a network that failed, before or within the reply, from a reply that is
  * wrong: the first may be asked again.
  */
 async function posted(
-  post: Post,
+  pool: Pool,
   url: string,
   headers: Readonly<Record<string, string>>,
   body: Uint8Array<ArrayBuffer>,
@@ -117,9 +103,12 @@ async function posted(
 ): Promise<Reply> {
   const bound = deadline(timeoutMs, outer);
   try {
-    return await post(url, headers, body, bound.signal);
+    return await pool.post(url, headers, body, bound.signal);
   } catch (error) {
-    if (bound.passed()) throw new RPCError("the operation timed out", "deadline_exceeded");
+    if (bound.passed()) {
+      pool.retire();
+      throw new RPCError("the operation timed out", "deadline_exceeded");
+    }
     if (bound.signal.aborted) throw new RPCError("the operation was aborted", "canceled");
     throw new LostError(error);
   } finally {

@@ -16,15 +16,42 @@ export interface HTTP2Options {
  * without TLS.
  */
 export function http2Transport(options: HTTP2Options): Transport {
-  const { url: baseUrl, ...rest } = options;
   // Loaded when it is used: who wants the journal alone need not have it.
   let made: Promise<Transport> | undefined;
-  const inner = (): Promise<Transport> =>
-    (made ??= import("@connectrpc/connect-node").then(({ createConnectTransport }) =>
-      createConnectTransport({ baseUrl, httpVersion: "2", useBinaryFormat: true, ...rest }),
-    ));
+  const inner = (): Promise<Transport> => (made ??= load(options));
   return {
     unary: async (...call) => (await inner()).unary(...call),
     stream: async (...call) => (await inner()).stream(...call),
+  };
+}
+
+/**
+ * Closes the connection when a request times out and the server was silent for half of that time. Connect's pings
+ * are not enough: it cancels their timeout whenever the last open request ends.
+ */
+async function load({ url: baseUrl, ...rest }: HTTP2Options): Promise<Transport> {
+  const { Http2SessionManager, createConnectTransport } = await import("@connectrpc/connect-node");
+  const { Code, ConnectError } = await import("@connectrpc/connect");
+  const { nodeOptions } = rest as { nodeOptions?: object }; // undeclared options, such as TLS settings, pass through
+  const sessionManager = new Http2SessionManager(baseUrl, rest, nodeOptions);
+  const transport = createConnectTransport({ baseUrl, httpVersion: "2", useBinaryFormat: true, sessionManager, ...rest });
+  let silentSinceMs = 0;
+  return {
+    ...transport,
+    unary: async (method, signal, timeoutMs, ...call) => {
+      const sentMs = performance.now();
+      try {
+        const response = await transport.unary(method, signal, timeoutMs, ...call);
+        silentSinceMs = performance.now();
+        return response;
+      } catch (error) {
+        const timedOut = signal?.aborted !== true && ConnectError.from(error).code === Code.DeadlineExceeded;
+        if (timedOut && performance.now() - Math.max(sentMs, silentSinceMs) >= (timeoutMs ?? Infinity) / 2) {
+          silentSinceMs = performance.now(); // requests that time out together must not close the next connection
+          sessionManager.abort(new ConnectError("the connection went silent", Code.Unavailable));
+        }
+        throw error;
+      }
+    },
   };
 }

@@ -1,9 +1,12 @@
 /** The built package in Bun, Deno and Chromium, against a real server. */
 
+import { execFile } from "node:child_process";
 import { join } from "node:path";
+import { promisify } from "node:util";
 import { chromium as browsers } from "playwright-core";
 import { rolldown } from "rolldown";
 import { expect, test } from "vitest";
+import { balance } from "../balancer.js";
 import { hangTimeoutMs } from "../time.js";
 import { bun, chromium, deno } from "./programs.js";
 import { here, lines, runCommand, settings } from "./scenario.js";
@@ -21,6 +24,17 @@ const commands: readonly (readonly [name: string, program: () => string, args: r
 
 test.concurrent.each(commands)("%s", async (name, program, args) => {
   expect(await runCommand(name, program(), args)).toEqual(lines);
+});
+
+test.each(commands)("%s leaves the connections of a frozen server", async (name, program, args) => {
+  const balancer = await balance(settings(name).url);
+  const given = JSON.stringify({ ...settings(name), url: balancer.url });
+  const running = promisify(execFile)(program(), [...args, join(here, "frozen.js"), given], { cwd: here });
+  running.child.stdout?.once("data", () => {
+    balancer.freeze();
+    running.child.stdin?.end();
+  });
+  expect((await running).stdout).toBe("connected\nABSENT\n");
 });
 
 test.concurrent("Chromium: a page, and a worker of it", async () => {

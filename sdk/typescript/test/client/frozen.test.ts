@@ -1,0 +1,44 @@
+/** A server freezes behind a TCP balancer. The clients have two tries, so it may cost only one. */
+
+import { afterAll, expect, test } from "vitest";
+import { type ClientOptions, createClient } from "../../src/index.js";
+import { http2Transport } from "../../src/node/http2.js";
+import { startDev } from "../../src/testing/dev.js";
+import { balance } from "../balancer.js";
+
+const server = await startDev();
+afterAll(() => server[Symbol.asyncDispose]());
+
+const common = { apiKey: server.apiKey, tryTimeoutMs: 1000, retry: { tries: 2 } };
+const transports: [string, (url: string) => ClientOptions][] = [
+  ["node:http", (url) => ({ url })],
+  ["fetch", (url) => ({ url, fetch, tryTimeoutMs: 5000 })], // the default, which outlasts Node's idle connections
+  ["HTTP/2", (url) => ({ transport: http2Transport({ url }) })],
+];
+
+test.each(transports)("%s leaves its open connections", async (id, options) => {
+  const balancer = await balance(server.url);
+  await using client = createClient({ ...common, ...options(balancer.url) });
+  await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
+  balancer.freeze();
+  expect(await client.lookup("frozen", id)).toMatchObject({ state: "ABSENT" });
+  expect(await client.do({ consumer: "frozen", id }, () => ({}))).toMatchObject({ decision: "GRANTED" });
+});
+
+test.each(transports)("%s leaves a TLS handshake", async (id, options) => {
+  const balancer = await balance(server.url);
+  balancer.freeze(Infinity);
+  await using client = createClient({ ...common, ...options(balancer.url.replace("http:", "https:")), tryTimeoutMs: 300 });
+  await expect(client.lookup("frozen", id)).rejects.toMatchObject({ kind: "UNAVAILABLE" });
+  await expect.poll(() => balancer.accepted()).toBeGreaterThanOrEqual(2);
+});
+
+test("an abandoned wait keeps its HTTP/2 connection", async () => {
+  const balancer = await balance(server.url);
+  await using client = createClient({ apiKey: server.apiKey, transport: http2Transport({ url: balancer.url }) });
+  const event = { consumer: "frozen", id: "held" };
+  await client.claim(event);
+  await expect(client.claim(event, { waitMs: 20_000, timeoutMs: 200 })).rejects.toMatchObject({ kind: "UNAVAILABLE" });
+  await client.claim(event);
+  expect(balancer.accepted()).toBe(1);
+});
