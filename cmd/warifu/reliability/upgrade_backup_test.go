@@ -10,7 +10,10 @@ import (
 // tenants, keys, audit log and encrypted results must all be there.
 func TestUpgradeBackup(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, buildReleased)
+	fromEach(t, sinceFirstRelease, upgradeBackup)
+}
+
+func upgradeBackup(t *testing.T, old *version) {
 	y := newYard(t, newSite(t, "", 1), old)
 	y.days(old.program, old.program)
 	y.servers[0].end()

@@ -15,10 +15,17 @@ import (
 // and the current version must read the last target.
 func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	t.Parallel()
-	old, home := mustBuild(t, buildReleased), t.TempDir()
+	fromEach(t, []string{firstRelease, latestRelease}, upgradeCopy)
+}
+
+func upgradeCopy(t *testing.T, old *version) {
+	home := t.TempDir()
 	released, current := terminal{t, old.program, nil, home}, terminal{t, program, nil, home}
 	wantRefusal := func(reason string, args ...string) {
 		t.Helper()
+		if old.commit != firstRelease {
+			reason = "warifu store copy" // later versions recognize the marker
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, old.program, args...)

@@ -1,44 +1,48 @@
 package reliability_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
 
-// TestUpgradeEmbedded upgrades the store of a killed server. The earlier version can
-// open it until the current one handles a claim, and must reject it afterwards.
+// TestUpgradeEmbedded upgrades the store of a killed server. A version with the same
+// format can always open it again. An older one can until the current version handles
+// a claim, and must reject it afterwards.
 func TestUpgradeEmbedded(t *testing.T) {
 	t.Parallel()
-	for name, old := range earlierVersions(t) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			y := newYard(t, newSite(t, "", 1), old)
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+		y := newYard(t, newSite(t, "", 1), old)
+		y.days(old.program)
+		y.crash(0, program)
+		y.replace(0, old.program)
+		y.days(old.program)
+		y.crash(0, program)
+		y.days(old.program, program)
+		y.crash(0, program)
+		y.days(old.program, program)
+		if !slices.Contains(beforeFormat3, old.commit) {
+			y.crash(0, old.program)
 			y.days(old.program)
-			y.crash(0, program)
-			y.replace(0, old.program)
-			y.days(old.program)
-			y.crash(0, program)
-			y.days(old.program, program)
-			y.crash(0, program)
-			y.days(old.program, program)
-			y.servers[0].end()
+			return
+		}
+		y.servers[0].end()
 
-			h := y.hosts[0]
-			h.program = old.program
-			refused := h.launch()
-			select {
-			case <-refused.ready:
-				t.Fatal("the earlier version serves the upgraded store")
-			case <-refused.ended:
-			}
-			if !strings.Contains(refused.output(), "format 3") {
-				t.Errorf("the earlier version does not name the format: %s", refused.output())
-			}
-			h.program = program
-			y.servers[0] = h.start()
-			y.days(program)
-		})
-	}
+		h := y.hosts[0]
+		h.program = old.program
+		refused := h.launch()
+		select {
+		case <-refused.ready:
+			t.Fatal("the earlier version serves the upgraded store")
+		case <-refused.ended:
+		}
+		if !strings.Contains(refused.output(), "format 3") {
+			t.Errorf("the earlier version does not name the format: %s", refused.output())
+		}
+		h.program = program
+		y.servers[0] = h.start()
+		y.days(program)
+	})
 }
 
 // crash kills a server and starts another version of it.

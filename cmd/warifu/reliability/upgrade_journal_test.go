@@ -12,7 +12,10 @@ import (
 // that was killed during a database outage.
 func TestUpgradeServerJournal(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, buildReleased)
+	fromEach(t, sinceFirstRelease, upgradeServerJournal)
+}
+
+func upgradeServerJournal(t *testing.T, old *version) {
 	c := newEmptyDatabase(t)
 	c.migrate(old.program)
 	h := journaledHost(t, c.url)

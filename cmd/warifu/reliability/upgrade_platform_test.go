@@ -26,23 +26,20 @@ import (
 // declares the other finds declared, and every server of either obeys it.
 func TestUpgradePlatform(t *testing.T) {
 	t.Parallel()
-	for name, old := range earlierVersions(t) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			database := newEmptyDatabase(t)
-			database.migrate(old.program)
-			y := newYard(t, newSite(t, database.url, upgradeServers), old)
-			y.days(old.program)
-			database.migrate(program)
-			y.days(old.program)
-			for _, next := range []string{program, old.program} {
-				for i := range y.servers {
-					y.replace(i, next)
-					y.days(old.program, program)
-				}
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+		database := newEmptyDatabase(t)
+		database.migrate(old.program)
+		y := newYard(t, newSite(t, database.url, upgradeServers), old)
+		y.days(old.program)
+		database.migrate(program)
+		y.days(old.program)
+		for _, next := range []string{program, old.program} {
+			for i := range y.servers {
+				y.replace(i, next)
+				y.days(old.program, program)
 			}
-		})
-	}
+		}
+	})
 }
 
 // yard is a site in the middle of an upgrade.

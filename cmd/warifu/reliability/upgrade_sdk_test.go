@@ -11,7 +11,10 @@ import (
 // tree. The second build must read everything that the first one stored.
 func TestUpgradeSDK(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, buildReleased)
+	fromEach(t, sinceFirstRelease, upgradeSDK)
+}
+
+func upgradeSDK(t *testing.T, old *version) {
 	apps := appBuilds{buildApp(t, old.dir), buildApp(t, repositoryRoot)}
 	database := newEmptyDatabase(t)
 	database.migrate(old.program)

@@ -33,30 +33,27 @@ const (
 // anything that one server of one version would not answer.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	for name, old := range earlierVersions(t) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			u := newUpgrade(t, old)
-			s := newShop(t, fork(u.fleet.rng), u.replicas)
-			defer s.wait()
-			u.fleet.play(upgradeSends, u.migrateUnderLoad)
-			for range times(1) {
-				u.replaceAll(program)
-				u.replaceAll(u.before.program)
-				if t.Failed() {
-					return
-				}
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+		u := newUpgrade(t, old)
+		s := newShop(t, fork(u.fleet.rng), u.replicas)
+		defer s.wait()
+		u.fleet.play(upgradeSends, u.migrateUnderLoad)
+		for range times(1) {
+			u.replaceAll(program)
+			u.replaceAll(u.before.program)
+			if t.Failed() {
+				return
 			}
-			u.fleet.encores(reachedSoon, noTrouble)
-			s.wait()
-			u.mustReplay()
-			u.fleet.history.add(u.stored(u.fleet.history)...)
-			u.fleet.history.mustBeLinear(t)
-			u.fleet.history.mustHave(t, reachedSoon)
-			u.fleet.history.mustNoticeSecondGrants(t)
-			s.mustKeepPromises(u.cluster)
-		})
-	}
+		}
+		u.fleet.encores(reachedSoon, noTrouble)
+		s.wait()
+		u.mustReplay()
+		u.fleet.history.add(u.stored(u.fleet.history)...)
+		u.fleet.history.mustBeLinear(t)
+		u.fleet.history.mustHave(t, reachedSoon)
+		u.fleet.history.mustNoticeSecondGrants(t)
+		s.mustKeepPromises(u.cluster)
+	})
 }
 
 // upgrade is a cluster of two versions of the program.

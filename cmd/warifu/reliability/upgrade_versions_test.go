@@ -16,52 +16,65 @@ const upgradeTests = "WARIFU_UPGRADE"
 
 const repositoryRoot = "../../.."
 
-// version is an earlier commit: its source tree and its binary.
-type version struct{ dir, program string }
-
-var (
-	buildReleased = sync.OnceValues(func() (*version, error) { return buildVersion(repositoryRoot + "/deploy/release/released") })
-	buildPrevious = sync.OnceValues(func() (*version, error) { return buildVersion("testdata/previous") })
+// Earlier commits whose data must open. Commits are in order of age.
+const (
+	schema3Commit = "68fd467" // predates backups
+	firstRelease  = "080d1e5"
+	schema5Commit = "fdc1aa1"
+	latestRelease = "released" // the commit in deploy/release/released
 )
 
-// buildVersion builds the commit that a file names on its last line.
-func buildVersion(file string) (*version, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
+var (
+	sinceFirstRelease = []string{firstRelease, schema5Commit, latestRelease}
+	earlierVersions   = append([]string{schema3Commit}, sinceFirstRelease...)
+	// beforeFormat3 cannot read the current format of the embedded store.
+	beforeFormat3 = []string{schema3Commit, firstRelease, schema5Commit}
+)
+
+// version is an earlier commit: its source tree and its binary.
+type version struct{ commit, dir, program string }
+
+// builds maps a commit to the function that builds it once.
+var builds sync.Map
+
+// fromEach runs a parallel subtest for each commit.
+func fromEach(t *testing.T, commits []string, test func(*testing.T, *version)) {
+	t.Helper()
+	for _, commit := range commits {
+		old := mustBuild(t, commit)
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			test(t, old)
+		})
 	}
-	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	var stderr bytes.Buffer
-	cmd := exec.Command(repositoryRoot+"/deploy/release/checkout.sh", lines[len(lines)-1])
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("build the commit in %s: %w\n%s", file, err, &stderr)
-	}
-	dir := strings.TrimSpace(string(out))
-	return &version{dir, filepath.Join(dir, "bin", "warifu")}, nil
 }
 
-func mustBuild(t *testing.T, build func() (*version, error)) *version {
+func mustBuild(t *testing.T, commit string) *version {
 	t.Helper()
 	if os.Getenv(upgradeTests) == "" && os.Getenv(soak) == "" {
 		t.Skip("deploy tier: builds earlier commits; run `make upgrade-check`")
 	}
-	v, err := build()
+	build, _ := builds.LoadOrStore(commit, sync.OnceValues(func() (*version, error) { return buildVersion(commit) }))
+	v, err := build.(func() (*version, error))()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return v
 }
 
-// earlierVersions returns the released commit and one with an older schema.
-func earlierVersions(t *testing.T) map[string]*version {
-	t.Helper()
-	released, previous := mustBuild(t, buildReleased), mustBuild(t, buildPrevious)
-	if !previous.needsMigration(t) {
-		t.Fatal("testdata/previous must name a commit with an older schema")
+func buildVersion(commit string) (*version, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command(repositoryRoot + "/deploy/release/checkout.sh")
+	if commit != latestRelease {
+		cmd.Args = append(cmd.Args, commit)
 	}
-	return map[string]*version{"released": released, "previous": previous}
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("build %s: %w\n%s", commit, err, &stderr)
+	}
+	dir := strings.TrimSpace(string(out))
+	return &version{commit, dir, filepath.Join(dir, "bin", "warifu")}, nil
 }
 
 // needsMigration reports whether the working tree has SQL migrations that v lacks.

@@ -18,6 +18,9 @@ var apiExceptions = map[string]string{}
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
 	breaks := apiBreaks(t, released.dir, current.dir)
+	for _, adapter := range released.adapters(t) {
+		breaks = append(breaks, apiBreaks(t, filepath.Join(released.dir, adapter), filepath.Join(current.dir, adapter))...)
+	}
 	for _, message := range breaks {
 		if apiExceptions[message] == "" {
 			t.Errorf("incompatible change: %s", message)
@@ -30,7 +33,7 @@ func TestGoAPI(t *testing.T) {
 	}
 }
 
-// apiBreaks lists the incompatible changes between two versions of the module.
+// apiBreaks lists the incompatible changes between two versions of a module.
 func apiBreaks(t *testing.T, oldDir, newDir string) []string {
 	t.Helper()
 	var breaks []string

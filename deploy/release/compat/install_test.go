@@ -43,11 +43,8 @@ func TestInstall(t *testing.T) {
 		dir := t.TempDir()
 		run(t, dir, env, "go", "mod", "init", "example.com/consumer")
 		get, build := []string{"get"}, []string{"build"}
-		for _, name := range []string{
-			"brokers/amqp10", "brokers/jetstream", "brokers/kafka", "brokers/rabbitmq", "brokers/redisstream", "brokers/sqs",
-			"idemhttp/idemecho", "idemhttp/idemecho5", "idemhttp/idemgin",
-		} {
-			adapter := module + "/sdk/go/" + name
+		for _, name := range current.adapters(t) {
+			adapter := module + "/" + name
 			get, build = append(get, adapter+"@"+commit), append(build, adapter)
 		}
 		run(t, dir, env, "go", get...)

@@ -3,6 +3,7 @@ package compat
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +16,22 @@ const module = "github.com/warifu/warifu"
 
 // tree is a source tree and the binary built from it.
 type tree struct{ dir, binary string }
+
+// adapters returns the relative directories of the broker and framework modules.
+func (tr tree) adapters(t *testing.T) []string {
+	t.Helper()
+	files, err := fs.Glob(os.DirFS(tr.dir), "sdk/go/*/*/go.mod")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no adapter modules in %s: %v", tr.dir, err)
+	}
+	var dirs []string
+	for _, file := range files {
+		if dir := filepath.Dir(file); filepath.Base(dir) != "conformance" { // test suites
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
 
 // TestMain sets these.
 var released, current tree
