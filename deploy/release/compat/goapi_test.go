@@ -62,7 +62,7 @@ func loadAPI(t *testing.T, dir string) *types.Package {
 	if packages.PrintErrors(loaded) > 0 || len(paths) == 0 {
 		t.Fatalf("cannot load the packages in %s", dir)
 	}
-	m := newMerger()
+	m := newMerger(run(t, dir, nil, "go", "list", "-m"))
 	for _, p := range loaded {
 		m.add(p.Types)
 	}

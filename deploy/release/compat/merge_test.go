@@ -14,17 +14,20 @@ import (
 // packages by name. In one package, a type that moved behind an alias is accepted,
 // and internal types that the API exposes are compared too.
 type merger struct {
+	module string // types of other modules are compared by name
 	merged *types.Package
 	copies map[types.Type]types.Type // named types and type parameters
 }
 
-func newMerger() *merger {
-	return &merger{types.NewPackage(module, "warifu"), map[types.Type]types.Type{}}
+func newMerger(path string) *merger {
+	return &merger{path, types.NewPackage(path, "warifu"), map[types.Type]types.Type{}}
 }
 
 func isInternal(path string) bool { return strings.Contains(path+"/", "/internal/") }
 
-func inModule(p *types.Package) bool { return p != nil && strings.HasPrefix(p.Path()+"/", module+"/") }
+func (m *merger) inModule(p *types.Package) bool {
+	return p != nil && strings.HasPrefix(p.Path()+"/", m.module+"/")
+}
 
 // mergedName is unique in the module. It starts with a capital letter, which apidiff
 // treats as exported, only if another module can refer to obj.
@@ -104,7 +107,7 @@ func (m *merger) named(t *types.Named) types.Type {
 		}
 		return instance
 	}
-	if !inModule(t.Obj().Pkg()) {
+	if !m.inModule(t.Obj().Pkg()) {
 		return t
 	}
 	if c, ok := m.copies[t]; ok {
