@@ -23,7 +23,7 @@ const peerOf: Readonly<Record<string, readonly string[]>> = {
 };
 const specifiers = subpaths.filter((subpath) => !(subpath in peerOf)).map((subpath) => `@warifu/client${subpath.slice(1)}`);
 /** What only servers can load. */
-const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./sqs", "./testing/dev"]);
+const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./rabbitmq", "./sqs", "./testing/dev"]);
 
 let project: Project;
 let server: DevServer;
