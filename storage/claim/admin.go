@@ -53,7 +53,7 @@ func (v *Verb) done(rec *Record) bool {
 		return rec.State == Released
 	case Forget:
 		return rec.State == Forgotten
-	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain:
+	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain, Redate:
 	}
 	return false
 }

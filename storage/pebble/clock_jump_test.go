@@ -18,7 +18,10 @@ type host struct {
 	fs vfs.FS
 }
 
-func newHost(t *testing.T) *host { return &host{hands: newHands(), t: t, fs: vfs.NewMem()} }
+func newHost(t *testing.T) *host {
+	t.Helper()
+	return &host{hands: newHands(), t: t, fs: vfs.NewMem()}
+}
 
 func (h *host) Jump(d time.Duration) { h.wall.Advance(d) }
 func (h *host) Pass(d time.Duration) { h.pass(d) }
@@ -29,7 +32,7 @@ func (h *host) Start() clocktest.Store {
 
 func TestClockJumps(t *testing.T) {
 	t.Parallel()
-	clocktest.Run(t, func(t *testing.T) clocktest.Host { return newHost(t) })
+	clocktest.Run(t, newHost)
 }
 
 func TestBriefStartWithClockAhead(t *testing.T) {

@@ -61,7 +61,7 @@ func (h *hands) Pass(d time.Duration)   { h.pass(d) }
 
 func TestClockJumps(t *testing.T) {
 	t.Parallel()
-	clocktest.Run(t, func(t *testing.T) clocktest.Host { return newHands(t) })
+	clocktest.Run(t, newHands)
 }
 
 func TestRepairReachesOtherServers(t *testing.T) {

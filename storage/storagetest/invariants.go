@@ -229,7 +229,7 @@ func (k *keyHistory) swapped(ev *Event) error {
 	case claim.ResolveRetry:
 	case claim.Forget:
 		k.done = nil
-	case claim.NoSwap, claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn:
+	case claim.NoSwap, claim.Redate, claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn:
 		return fmt.Errorf("kind %d is a claim's, not an operator's", ev.Swap.Kind)
 	}
 	k.until = 0

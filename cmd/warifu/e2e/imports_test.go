@@ -54,7 +54,7 @@ var rules = []rule{
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk"},
+		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// What the server takes from the client, and what knows no wire.

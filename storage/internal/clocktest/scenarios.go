@@ -10,7 +10,8 @@ import (
 )
 
 // Run runs each scenario on a new host.
-func Run(t *testing.T, host func(*testing.T) Host) {
+func Run[H Host](t *testing.T, host func(*testing.T) H) {
+	t.Helper()
 	for name, scenario := range map[string]func(*World){
 		"the jump is real":      func(w *World) { writesSurvive(w, func() { w.Pass(storetime.SteadyMin + time.Second) }) },
 		"the jump is undone":    func(w *World) { writesSurvive(w, func() { w.Jump(-Far) }) },

@@ -45,6 +45,7 @@ type World struct {
 
 // New starts a store on h.
 func New(t *testing.T, h Host) *World {
+	t.Helper()
 	return &World{Host: h, Store: h.Start(), t: t, grants: map[string]claim.Transition{}}
 }
 
