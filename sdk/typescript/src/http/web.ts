@@ -44,10 +44,19 @@ export async function readWebBody(request: Request, max: number): Promise<BodyRe
 export function requestWith<R>(request: Request, exchange: Exchange<R>, signal?: AbortSignal): Request {
   const body = exchange.bodyCopy();
   if (body === undefined) return request;
-  const copy = new Request(request, { ...(signal ? { signal } : {}), ...(request.body === null ? {} : { body }) });
+  const copy = copyRequest(request, { ...(signal ? { signal } : {}), ...(request.body === null ? {} : { body }) });
   const offered = copy.headers.get("accept-encoding");
   if (signal !== undefined && offered !== null) copy.headers.set("accept-encoding", restrictEncodings(offered));
   return copy;
+}
+
+function copyRequest(request: Request, init: RequestInit): Request {
+  try {
+    return new Request(request, init); // keeps a runtime's own fields, such as Cloudflare's `cf`
+  } catch {
+    // The native constructor rejects a look-alike, such as that of @hono/node-server.
+    return new Request(request.url, { method: request.method, headers: request.headers, signal: request.signal, ...init });
+  }
 }
 
 /** A reply as a fetch handler returns it. */
