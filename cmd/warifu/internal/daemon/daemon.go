@@ -94,6 +94,18 @@ func (d *daemon) run(ctx context.Context) error {
 	return err
 }
 
+// Serve runs a server on the caller's listener and store until ctx is done, and then
+// drains it. It handles no signals, so that one process can run several servers.
+func Serve(ctx context.Context, sys *system.System, c *config.Config, public net.Listener, store *stores.Store) error {
+	d, err := newDaemon(sys, c)
+	if err != nil {
+		return err
+	}
+	d.table = func() (*tenant.Table, error) { return config.TenantTable(c.Tenants) }
+	d.ready = func(net.Addr) error { return nil }
+	return d.serve(ctx, public, store)
+}
+
 // serve runs everything above an open store and returns when all of it ended.
 func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.Store) error {
 	table, err := d.table()

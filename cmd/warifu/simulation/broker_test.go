@@ -1,0 +1,214 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+const (
+	ackTimeout      = 30 * time.Second
+	messageBytesMax = 4096
+	// reasonDeliveryLimit marks a message that the broker itself dead-lettered.
+	reasonDeliveryLimit consumer.Reason = "DELIVERY_LIMIT"
+)
+
+var (
+	errBroker   = errors.New("the broker did not respond")
+	errTooLarge = errors.New("the message exceeds the broker's limit")
+)
+
+// broker is one service's source and parking queue. It redelivers after a visibility
+// timeout, and gives the messages of a key to one process at a time, in order.
+type broker struct {
+	random
+	world *world
+	lossy condition
+
+	mu       sync.Mutex
+	messages []*message
+	sequence int
+	changed  chan struct{}
+}
+
+type message struct {
+	consumer.Message
+	event      *event
+	parked     bool
+	deliveries int
+	holder     *process
+	visibleAt  time.Time
+}
+
+// metadata is what the broker assigns to every message, including a copy.
+type metadata struct{ sequence int }
+
+func (b *broker) publish(e *event) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	id, body := e.name, e.name
+	if e.service.brokerIDs {
+		id = strconv.Itoa(b.sequence + 1)
+	}
+	if e.large {
+		body = fmt.Sprintf("%*s", messageBytesMax-64, body)
+	}
+	headers := map[string]string{"time": b.world.ledger.sent(e, id).Format(time.RFC3339Nano)}
+	b.add(&message{event: e, Message: consumer.Message{Topic: e.service.name, ID: e.name, Key: e.key, Body: []byte(body), Headers: headers}})
+}
+
+func (b *broker) add(m *message) {
+	b.sequence++
+	m.Raw = metadata{b.sequence}
+	b.messages = append(b.messages, m)
+	b.notify()
+}
+
+func (b *broker) remove(m *message) {
+	if i := slices.Index(b.messages, m); i >= 0 {
+		b.messages = slices.Delete(b.messages, i, i+1)
+		b.world.ledger.settled(m.event)
+		b.notify()
+	}
+}
+
+func (b *broker) notify() {
+	close(b.changed)
+	b.changed = make(chan struct{})
+}
+
+// adapter implements consumer.Broker for one process.
+type adapter struct {
+	*broker
+	p *process
+}
+
+func (adapter) Inspect(context.Context) (consumer.Settings, error) { return consumer.Settings{}, nil }
+
+func (a adapter) Connect(_ context.Context, s consumer.Subscription) (consumer.Session, error) {
+	return session{a, s.Parked}, nil
+}
+
+// call applies one operation, unless its request is lost. Its response can be lost too.
+func (a adapter) call(apply func()) error {
+	time.Sleep(a.between(time.Millisecond, 20*time.Millisecond))
+	lost := a.lossy.active() && a.chance(0.7)
+	if !a.p.awake() || lost && a.chance(0.7) {
+		return errBroker
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if apply(); lost {
+		return errBroker
+	}
+	return nil
+}
+
+type session struct {
+	adapter
+	parked bool
+}
+
+func (session) Close(context.Context) error { return nil }
+
+func (s session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	time.Sleep(s.upTo(time.Millisecond)) // the seed decides which worker is first
+	if !s.p.awake() {
+		return errBroker
+	}
+	deliveries, wait, changed := s.take(limit)
+	for _, d := range deliveries {
+		deliver(d)
+	}
+	if len(deliveries) == 0 {
+		select {
+		case <-changed:
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Duration, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wait, heldElsewhere := time.Hour, map[string]bool{}
+	for _, m := range slices.Clone(s.messages) {
+		switch hidden := time.Until(m.visibleAt); {
+		case m.parked != s.parked, len(deliveries) == limit, heldElsewhere[m.Key]:
+		case hidden > 0:
+			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.p
+		case m.deliveries == m.event.service.deliveryLimit:
+			s.world.ledger.deadLettered(m.event, reasonDeliveryLimit, "")
+			s.remove(m)
+		default:
+			m.deliveries++
+			m.holder, m.visibleAt = s.p, time.Now().Add(ackTimeout)
+			s.world.ledger.note(m.event, "delivery %d of message %v to %s", m.deliveries, m.Raw, s.p.id)
+			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.deliveries}, AckTimeout: ackTimeout}
+			if d.Message.Headers = maps.Clone(m.Headers); !m.parked {
+				d.OrderKey = m.Key
+			}
+			deliveries = append(deliveries, d)
+		}
+	}
+	return deliveries, wait, s.changed
+}
+
+type receipt struct {
+	adapter
+	m        *message
+	delivery int
+}
+
+func (r receipt) KeepAlive(context.Context) error { return r.hide(ackTimeout) }
+func (r receipt) Release(context.Context) error   { return r.hide(0) }
+
+func (r receipt) hide(d time.Duration) error {
+	return r.call(func() {
+		if r.delivery == r.m.deliveries {
+			r.m.visibleAt = time.Now().Add(d)
+		}
+		if d == 0 {
+			r.notify()
+		}
+	})
+}
+
+func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
+	if result != nil {
+		r.world.checkResult(r.m.event, result.Body)
+	}
+	return r.call(func() { r.remove(r.m) })
+}
+
+func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
+	copied := &message{Message: r.m.Message, event: r.m.event, parked: true}
+	copied.Headers = maps.Clone(copied.Headers)
+	maps.Copy(copied.Headers, headers)
+	size := len(copied.Body)
+	for name, value := range copied.Headers {
+		size += len(name) + len(value)
+	}
+	if size > messageBytesMax {
+		r.world.ledger.copyRejected(copied.event)
+		return errTooLarge
+	}
+	return r.call(func() {
+		if to == consumer.DeadLetter {
+			r.world.ledger.deadLettered(copied.event, consumer.Reason(headers[consumer.HeaderReason]), headers[consumer.HeaderError])
+			return
+		}
+		r.world.ledger.parked(copied.event)
+		r.add(copied)
+	})
+}

@@ -1,0 +1,81 @@
+package simulation
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// A judge that allows too much would let every seed pass. Each case starts from two
+// successful runs of one event under REGRANT, at 100-110 s and 200-210 s.
+func TestJudge(t *testing.T) {
+	const s = time.Second
+	servers, otherWorker := []*host{{}}, []*host{{service: &service{}}}
+	type change func(*ledger, *history)
+	fault := func(from, to time.Duration, hosts []*host, level severity) change {
+		return func(l *ledger, _ *history) { l.faults = append(l.faults, &faultSpan{span{from, to}, hosts, level}) }
+	}
+	ends := func(o outcome) change { return func(_ *ledger, h *history) { h.runs[0].outcome = o } }
+	exits := func(at time.Duration) change { return func(l *ledger, h *history) { l.exits[h.runs[0].process] = at } }
+	under := func(p policy) change { return func(l *ledger, h *history) { l.policies[h.service][0].policy = p } }
+	dead := func(r consumer.Reason) change {
+		return func(_ *ledger, h *history) { h.runs, h.deadLetters = nil, []deadLetter{{reason: r}} }
+	}
+	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
+	unprotected := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
+	finding := func(_ *ledger, h *history) { h.finding = true }
+	fileJournal := func(_ *ledger, h *history) { h.service.fileJournal = true }
+	sameHost := func(_ *ledger, h *history) { h.runs[1].process.host = h.runs[0].process.host }
+	completed := func(_ *ledger, h *history) { h.records = []recordState{{fence: 1, state: claim.Completed}} }
+
+	for name, c := range map[string]struct {
+		want    rule // empty: allowed
+		changes []change
+	}{
+		"no cause":                    {noRepeat, nil},
+		"handler failure":             {"", []change{ends(failed)}},
+		"crash before the completion": {"", []change{exits(111 * s)}},
+		"crash long after the run":    {noRepeat, []change{exits(190 * s)}},
+		"outage until the takeover":   {"", []change{fault(105*s, 195*s, servers, outage)}},
+		"outage that ended in time":   {noRepeat, []change{fault(105*s, 150*s, servers, outage)}},
+		"outage of another worker":    {noRepeat, []change{fault(105*s, 195*s, otherWorker, outage)}},
+		"outage after the completion": {noRepeat, []change{completed, fault(105*s, 195*s, servers, outage)}},
+		"one frozen server":           {noRepeat, []change{ends(interrupted), fault(105*s, 195*s, servers, survivable)}},
+		"HOLD":                        {noRepeat, []change{hold, ends(failed)}},
+		"HOLD and a retry":            {"", []change{hold, func(_ *ledger, h *history) { h.retried = []int64{1} }}},
+		"unprotected, FAIL_CLOSED":    {noRepeat, []change{unprotected, finding}},
+		"unprotected with a finding":  {"", []change{failOpen, unprotected, finding}},
+		"unprotected without one":     {noRepeat, []change{failOpen, unprotected}},
+		"memory journal and a crash":  {"", []change{failOpen, unprotected, exits(150 * s)}},
+		"file journal and a crash":    {noRepeat, []change{failOpen, unprotected, fileJournal, exits(150 * s)}},
+		"ignored journal":             {noRepeat, []change{failOpen, unprotected, fileJournal, sameHost, finding}},
+		"falling tokens":              {fenceOrder, []change{func(_ *ledger, h *history) { h.runs, h.records = h.runs[:1], []recordState{{fence: 2}, {fence: 1}} }}},
+		"no effect":                   {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
+		"still queued":                {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
+		"healthy but dead-lettered":   {progress, []change{dead(consumer.ReasonHandlerFailed)}},
+		"new but too old":             {progress, []change{dead(consumer.ReasonTooOld)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			svc := &service{window: 24 * time.Hour}
+			l := newLedger(&plan{events: []*event{{service: svc, sentAt: []time.Duration{0}}}}, time.Now)
+			l.policies[svc] = []*policySpan{{span: span{0, never}}}
+			h := l.histories[0]
+			for i, from := range []time.Duration{100 * s, 200 * s} {
+				h.runs = append(h.runs, &run{
+					span: span{from, from + 10*s}, history: h, process: &process{host: &host{service: svc}},
+					fence: int64(i + 1), began: l.start, effect: true, outcome: succeeded, reconciled: never,
+				})
+			}
+			for _, apply := range c.changes {
+				apply(l, h)
+			}
+			got := l.judge().violations
+			if (c.want == "") != (len(got) == 0) || slices.ContainsFunc(got, func(v violation) bool { return v.rule != c.want }) {
+				t.Errorf("got %v, want %q", got, c.want)
+			}
+		})
+	}
+}

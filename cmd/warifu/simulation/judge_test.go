@@ -1,0 +1,260 @@
+package simulation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+const (
+	// recoveryBound is how long a client may take after an outage to store a completion.
+	recoveryBound = 20 * time.Second
+	// policyDelay is how long a changed policy may take to reach every server and client.
+	policyDelay = time.Minute
+	// clockTolerance is the largest clock error that a store follows.
+	clockTolerance = time.Hour
+)
+
+// Known violations of progress, which the judge counts instead of reporting.
+const (
+	exceptionOversizedCopy = "exception: a copy exceeds the broker's size limit"
+	exceptionDeliveryLimit = "exception: restarts and lost calls use up the delivery limit"
+)
+
+type rule string
+
+const (
+	noRepeat   rule = "repeated effect"
+	noLoss     rule = "lost event"
+	progress   rule = "no progress"
+	fenceOrder rule = "fencing tokens out of order"
+)
+
+type counts map[string]int
+
+type verdict struct {
+	violations []violation
+	counts     counts
+}
+
+type violation struct {
+	rule  rule
+	event *event
+	text  string
+}
+
+func (l *ledger) judge() verdict {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	v := verdict{counts: counts{"events": len(l.histories), "faults": len(l.faults)}}
+	for _, h := range l.histories {
+		l.judgeRepeats(&v, h)
+		l.judgeEnd(&v, h)
+		judgeFences(&v, h)
+	}
+	return v
+}
+
+func (v *verdict) add(r rule, h *history, text string) {
+	v.violations = append(v.violations, violation{r, h.event, text})
+}
+
+func (l *ledger) judgeRepeats(v *verdict, h *history) {
+	effects := h.effects()
+	for i, second := range effects {
+		for _, first := range effects[:i] {
+			cause, allowed := l.explain(first, second)
+			if !allowed {
+				v.add(noRepeat, h, fmt.Sprintf("%s (runs at %s and %s)", cause, first.from.Round(time.Millisecond), second.from.Round(time.Millisecond)))
+				return
+			}
+			v.counts["repeat: "+cause]++
+		}
+	}
+}
+
+// explain looks for one of the causes of a repeat that docs/guarantees.md allows.
+func (l *ledger) explain(first, second *run) (cause string, allowed bool) {
+	if first.unprotected || second.unprotected {
+		return l.explainUnprotected(first, second)
+	}
+	return l.explainGrants(first, second)
+}
+
+func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) {
+	if second.fence < first.fence { // a pause delayed the earlier grant
+		first, second = second, first
+	}
+	h := first.history
+	takeover := min(second.from, h.firstSeen(func(s recordState) bool { return s.fence > first.fence }))
+	switch {
+	case l.believedWrongClock(span{first.from, second.from}):
+		return "a wrong clock outlasted the jump detection", true
+	case second.began.Sub(first.began) >= h.service.window-clockTolerance && !h.service.eventTimes:
+		return "the record expired", true
+	case first.fence == second.fence:
+		return "one grant ran twice", false
+	case h.firstSeen(func(s recordState) bool { return s.fence == first.fence && s.state == claim.Completed }) != never:
+		return "the first run was completed", false
+	case slices.Contains(h.retried, first.fence):
+		return "an operator retried", true
+	case !l.policyAllows(first, func(p policy) bool { return !p.hold }):
+		return "the policy is HOLD, and no operator retried", false
+	case first.process == second.process && l.knownFinished(first, second.from) && takeover == second.granted():
+		return "the worker still held the first run's completion", false
+	}
+	return l.explainTakeover(first, takeover)
+}
+
+// explainTakeover decides whether a run may have lost its grant at the given time.
+func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowed bool) {
+	exit := cmp.Or(l.exits[r.process], never)
+	// A process that drains cancels its handlers in the end, and has little time to complete.
+	stopped := min(exit, cmp.Or(l.drains[r.process], never)+recoveryBound)
+	switch {
+	case r.outcome == failed && r.to <= at:
+		return "the handler failed after its effect", true
+	case r.outcome == succeeded && l.calmFor(recoveryBound, r.process.host, span{r.to, min(at, stopped)}):
+		return "the first run finished, and its worker had time to complete it", false
+	case stopped <= at && (r.outcome != interrupted || stopped <= r.to):
+		return "the worker stopped before the completion", true
+	case len(l.outages(r.process.host, span{r.granted() - recoveryBound, at})) > 0:
+		return "the lease expired during an outage, pause or clock step", true
+	}
+	return "the lease was lost although a server was reachable", false
+}
+
+func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed bool) {
+	s := first.history.service
+	// The store can compare the runs only when it has heard of both.
+	compared, age, journalLost := second.from, second.began.Sub(first.began), false
+	for _, r := range []*run{first, second} {
+		switch {
+		case !r.unprotected:
+		case !s.openAtStart && !l.policyAllows(r, func(p policy) bool { return p.failOpen }):
+			return "a run was unprotected under FAIL_CLOSED", false
+		case r.reconciled != never:
+			compared, age = max(compared, r.reconciled), max(age, r.reconciledTime.Sub(first.began))
+		case !s.fileJournal && l.exits[r.process] > 0:
+			journalLost = true
+		}
+	}
+	sameJournal := first.process == second.process || s.fileJournal && first.process.host == second.process.host
+	switch {
+	case first.unprotected && sameJournal && l.knownFinished(first, second.from) && second.from < first.reconciled:
+		return "the worker's journal lists the event as finished", false
+	case first.history.finding:
+		return "an unprotected run, with a finding", true
+	case first.fence != 0 && second.fence != 0:
+		return l.explainGrants(first, second)
+	case journalLost:
+		return "an unprotected run, lost with a memory journal", true
+	case age >= s.window-clockTolerance:
+		return "the record expired", true
+	case l.believedWrongClock(span{first.from, compared}):
+		return "a wrong clock outlasted the jump detection", true
+	}
+	return "an unprotected run has no finding", false
+}
+
+// judgeFences checks that tokens increase, also across a repair of the clock.
+func judgeFences(v *verdict, h *history) {
+	var seen []int64
+	for _, s := range h.records {
+		if !slices.Contains(seen, s.fence) {
+			seen = append(seen, s.fence)
+		}
+	}
+	if !slices.IsSorted(seen) {
+		v.add(fenceOrder, h, fmt.Sprint("the store granted ", seen))
+	}
+}
+
+func (l *ledger) judgeEnd(v *verdict, h *history) {
+	switch {
+	case h.unsettled > 0 && h.copyRejected:
+		v.counts[exceptionOversizedCopy]++
+	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):
+		v.add(progress, h, fmt.Sprintf("the event is unfinished %s after the last fault", progressBound))
+	case len(h.effects()) == 0 && len(h.deadLetters) == 0:
+		v.add(noLoss, h, "the event was acknowledged without an effect or a dead letter")
+	}
+	for _, d := range h.deadLetters {
+		switch {
+		case d.reason == reasonDeliveryLimit:
+			v.counts[exceptionDeliveryLimit]++
+		case d.reason == consumer.ReasonHandlerFailed && h.failures > 2:
+			v.counts["dead letter: poison"]++
+		case d.reason == consumer.ReasonTooOld && (d.age >= h.service.window || l.believedWrongClock(span{h.sentAt[0], d.at})):
+			v.counts["dead letter: too old"]++
+		default:
+			v.add(progress, h, "a healthy event was dead-lettered as "+string(d.reason))
+			return
+		}
+	}
+}
+
+func (l *ledger) believedWrongClock(s span) bool {
+	return slices.ContainsFunc(l.believed, s.overlaps)
+}
+
+func (h *history) firstSeen(match func(recordState) bool) time.Duration {
+	if i := slices.IndexFunc(h.records, match); i >= 0 {
+		return h.records[i].at
+	}
+	return never
+}
+
+func (r *run) granted() time.Duration {
+	return min(r.from, r.history.firstSeen(func(s recordState) bool { return s.fence == r.fence }))
+}
+
+// policyAllows reports whether a matching policy can have applied to the run.
+func (l *ledger) policyAllows(r *run, match func(policy) bool) bool {
+	return slices.ContainsFunc(l.policies[r.history.service], func(p *policySpan) bool {
+		return match(p.policy) && p.from <= r.from && !l.calmFor(policyDelay, r.process.host, span{p.to, r.granted()})
+	})
+}
+
+func (s span) overlaps(o span) bool { return s.from <= o.to && o.from <= s.to }
+
+// outages lists, in order, the faults during s that may have cut a worker off from Warifu.
+// Two survivable faults count if the second comes before the client has recovered.
+func (l *ledger) outages(worker *host, s span) (found []span) {
+	for _, f := range l.faults {
+		if f.severity == harmless || !f.overlaps(s) || f.hosts[0].service != nil && !slices.Contains(f.hosts, worker) {
+			continue
+		}
+		near := span{f.from - recoveryBound, f.to + recoveryBound}
+		if f.severity == outage || slices.ContainsFunc(l.faults, func(o *faultSpan) bool { return o != f && o.severity != harmless && o.overlaps(near) }) {
+			found = append(found, f.span)
+		}
+	}
+	return found
+}
+
+// calmFor reports whether s contains a period of d without an outage.
+func (l *ledger) calmFor(d time.Duration, worker *host, s span) bool {
+	for _, o := range l.outages(worker, s) {
+		if o.from-s.from >= d {
+			return true
+		}
+		s.from = max(s.from, o.to)
+	}
+	return s.to-s.from >= d
+}
+
+// knownFinished reports whether the client knew of a run's success by the given time. The
+// proxy learns of it only from the response, which a fault can still hold up.
+func (l *ledger) knownFinished(r *run, at time.Duration) bool {
+	known := r.to + time.Second
+	if r.history.large {
+		known += recoveryBound
+	}
+	return r.outcome == succeeded && known <= min(at, cmp.Or(l.exits[r.process], never), cmp.Or(l.drains[r.process], never)+recoveryBound) &&
+		!slices.ContainsFunc(l.faults, func(f *faultSpan) bool { return f.from >= r.to && f.from < known })
+}

@@ -1,0 +1,183 @@
+package simulation
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+const (
+	faultPeriod = 2 * time.Hour
+	// Faults and events cluster in incidents. Spread evenly, they would rarely overlap.
+	incidents         = 24
+	incidentSpan      = 40 * time.Second
+	eventsPerIncident = 16
+	// burstSize is enough concurrent events to make the SDK batch calls and open streams.
+	burstSize = 80
+)
+
+// entry is the way an event reaches its handler.
+type entry string
+
+const (
+	viaQueue      entry = "queue"
+	viaMiddleware entry = "middleware"
+	viaProxy      entry = "proxy"
+)
+
+// plan is everything that a seed selects before the run starts.
+type plan struct {
+	random
+	servers  int // one runs the embedded store; several share the model store
+	https    bool
+	services []*service
+	events   []*event
+	faults   []plannedFault
+}
+
+// service is one Warifu consumer and the configuration of its workers.
+type service struct {
+	name        string
+	entry       entry
+	policy      policy // at the start
+	window      time.Duration
+	wait        time.Duration // of a claim, for another attempt to end
+	workers     int
+	fileJournal bool
+	openAtStart bool // the client fails open until it has fetched the policy
+
+	brokerIDs     bool // the event ID is the broker's sequence number
+	eventTimes    bool
+	deliveryLimit int
+}
+
+type policy struct {
+	hold, failOpen bool
+	lease          time.Duration
+}
+
+// event is one business event, and the behaviour of its sender and its handler.
+type event struct {
+	random
+	name       string
+	service    *service
+	sentAt     []time.Duration // the first send, then the duplicates
+	key        string
+	work       time.Duration
+	failure    failure
+	failures   int  // how many runs fail
+	cancelable bool // the handler stops when its context ends
+	large      bool // a message near the broker's limit, or a response above the stored size
+	slowReader bool
+}
+
+type failure string
+
+const (
+	failsBeforeEffect failure = "fails before its effect"
+	failsAfterEffect  failure = "fails after its effect"
+	panicsAfterEffect failure = "panics after its effect"
+)
+
+type plannedFault struct {
+	random
+	kind         *faultKind
+	at, duration time.Duration
+}
+
+func newPlan(seed uint64) *plan {
+	p := &plan{random: newRandom(seed)}
+	p.servers, p.https = pick(p.random, 1, 1, 1, 2, 2, 3), p.chance(0.5)
+	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware)} {
+		p.services = append(p.services, newService(p.random, fmt.Sprintf("%s%d", e, i), e))
+	}
+	// A subset keeps frequent faults from hiding the bugs that rare ones expose.
+	var kinds []*faultKind
+	for share := pick(p.random, 0.15, 0.3, 0.6); len(kinds) < 2; {
+		for i := range faultKinds {
+			if p.chance(share) {
+				kinds = append(kinds, &faultKinds[i])
+			}
+		}
+	}
+	for range incidents {
+		p.addIncident(time.Minute+p.upTo(faultPeriod-10*time.Minute), kinds)
+	}
+	return p
+}
+
+func newService(r random, name string, e entry) *service {
+	s := &service{
+		name: name, entry: e, policy: newPolicy(r), window: pick(r, 4*time.Hour, 24*time.Hour),
+		workers: pick(r, 1, 2, 2, 3), fileJournal: r.chance(0.7), wait: pick(r, 0, 0, 10*time.Second),
+	}
+	s.openAtStart = s.policy.failOpen && r.chance(0.3)
+	if e == viaQueue {
+		s.brokerIDs, s.eventTimes, s.deliveryLimit = r.chance(0.4), r.chance(0.5), pick(r, 5, 20)
+	}
+	return s
+}
+
+func newPolicy(r random) policy {
+	p := pick(r, policy{}, policy{hold: true}, policy{failOpen: true})
+	p.lease = pick(r, 30*time.Second, 30*time.Second, 30*time.Second, time.Minute)
+	return p
+}
+
+func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
+	for range pick(p.random, 1, 2, 2, 3, 4) {
+		p.faults = append(p.faults, plannedFault{
+			p.fork(), pick(p.random, kinds...), at + p.upTo(incidentSpan), p.between(pick(p.random, time.Second, 20*time.Second), 3*time.Minute),
+		})
+	}
+	for range eventsPerIncident {
+		p.addEvent(pick(p.random, p.services...), at-incidentSpan/2+p.upTo(2*incidentSpan)).addTrouble()
+	}
+	if p.chance(0.1) {
+		s, start := pick(p.random, p.services...), p.faults[len(p.faults)-1].at-time.Second
+		for range burstSize {
+			p.addEvent(s, start+p.upTo(1200*time.Millisecond))
+		}
+	}
+}
+
+func (p *plan) addEvent(s *service, at time.Duration) *event {
+	e := &event{random: p.fork(), name: fmt.Sprint("e", len(p.events)), service: s, sentAt: []time.Duration{at}}
+	e.work = e.between(time.Millisecond, 100*time.Millisecond)
+	for !s.brokerIDs && len(e.sentAt) < 4 && e.chance(0.6) { // a resent message would get a new broker ID
+		after := e.between(pick(e.random, time.Millisecond, 10*time.Second, 10*time.Second), pick(e.random, 3*time.Minute, time.Hour))
+		e.sentAt = append(e.sentAt, min(at+after, faultPeriod))
+	}
+	p.events = append(p.events, e)
+	return e
+}
+
+func (e *event) addTrouble() {
+	e.cancelable = e.service.entry != viaProxy && e.chance(0.5)
+	if e.chance(0.4) {
+		e.work = e.between(5*time.Second, 90*time.Second)
+	}
+	if e.chance(0.1) {
+		e.failure, e.failures = pick(e.random, failsBeforeEffect, failsAfterEffect, panicsAfterEffect), pick(e.random, 1, 1, 2)
+	}
+	if e.service.entry != viaQueue {
+		e.large = e.chance(0.04)
+		e.slowReader = e.large && e.chance(0.5)
+		return
+	}
+	if e.failure == failsBeforeEffect && e.chance(0.3) {
+		e.failures = 1000 // a poison message
+	}
+	if e.large = e.chance(0.01); !e.large && e.chance(0.3) {
+		e.key = fmt.Sprint("k", e.IntN(8))
+	}
+}
+
+func (p *plan) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d servers, HTTPS %t, %d events, %d faults", p.servers, p.https, len(p.events), len(p.faults))
+	for _, s := range p.services {
+		fmt.Fprintf(&b, "\n%+v", *s)
+	}
+	return b.String()
+}

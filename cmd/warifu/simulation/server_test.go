@@ -1,0 +1,158 @@
+package simulation
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/config"
+	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+// serverMemory keeps the embedded store's files small, since each crash copies them.
+const serverMemory = 16 << 20
+
+// runServer is `warifu serve`.
+func runServer(p *process) (err error) {
+	w := p.world
+	p.storeDown.awaitClear(p.serving) // instead of a slow crash loop
+	sys := &system.System{
+		Now: p.now, Disk: fillableDisk{p.disk, &w.storeFull}, Stderr: logWriter{p},
+		Environ: []string{"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_LOG_LEVEL=warn", "WARIFU_LOG_FORMAT=text"},
+	}
+	cmd := &cobra.Command{}
+	config.BindFlags(cmd, config.ServeDefault)
+	cfg, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
+	w.check(err)
+	cfg.MemoryLimit, cfg.MetricsListen = serverMemory, ""
+
+	store := new(stores.Store)
+	if w.sharedStore != nil {
+		*store = *w.sharedStore
+	} else {
+		if store, err = stores.Open(p.life, sys, cfg, sys.Logger(cfg.LogFormat, slog.LevelWarn)); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, store.Close()) }()
+	}
+	p.storeTime = store.Time
+	w.operator.bootstrap(p.life, store.Registry)
+	store.Store = storagetest.NewFaulty(tracedStore{store.Store, p}, p.storeFault)
+	store.Registry = faultyRegistry{store.Registry, p}
+
+	var public net.Listener = p.listener
+	if w.network.tls != nil {
+		public = tls.NewListener(public, w.network.tls)
+	}
+	return daemon.Serve(p.serving, sys, cfg, public, store)
+}
+
+func newSharedStore(clock func() time.Time) *stores.Store {
+	model := storagetest.NewModel(clock, claim.SweepGrace)
+	return &stores.Store{
+		Store: model, Consumers: model, Time: trustedClock(clock), Registry: storagetest.NewRegistryModel(clock),
+		Run: func(ctx context.Context) error { <-ctx.Done(); return nil },
+	}
+}
+
+// trustedClock is the shared store's time. The model store detects no jumps, so its clock is never wrong.
+type trustedClock func() time.Time
+
+func (c trustedClock) LastTime() storetime.Reading {
+	return storetime.Reading{Now: claim.FromTime(c())}
+}
+func (c trustedClock) ReadTime(context.Context) (storetime.Reading, error) { return c.LastTime(), nil }
+func (trustedClock) ConfirmTime(context.Context) error                     { return nil }
+func (trustedClock) RepairTime(context.Context) error                      { return nil }
+
+func (p *process) storeFault(ctx context.Context, call storagetest.Call) storagetest.Fault {
+	w, slow := p.world, p.storeSlow.active()
+	if slow && w.network.chance(0.5) {
+		sleep(ctx, w.network.between(100*time.Millisecond, 10*time.Second))
+	}
+	switch {
+	case !p.awake(), p.storeDown.active(), ctx.Err() != nil:
+		return storagetest.Fault{Before: storage.ErrUnavailable}
+	case w.sharedStore != nil && w.storeFull.active() && call.Method == storagetest.InsertOrGet:
+		return storagetest.Fault{Before: storage.ErrFull}
+	case slow && w.network.chance(0.3): // the call times out after its commit
+		return storagetest.Fault{Then: func() { sleep(ctx, 10*time.Second) }, After: storage.ErrUnknown}
+	}
+	return storagetest.Fault{}
+}
+
+type fillableDisk struct {
+	vfs.FS
+	full *condition
+}
+
+func (d fillableDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	if d.full.active() {
+		return vfs.DiskUsage{TotalBytes: 1 << 40, UsedBytes: 1 << 40}, nil
+	}
+	return vfs.DiskUsage{TotalBytes: 1 << 40, AvailBytes: 1 << 40}, nil
+}
+
+// faultyRegistry makes policies, keys and findings unavailable together with the claims.
+type faultyRegistry struct {
+	registry.Registry
+	p *process
+}
+
+func (r faultyRegistry) down() bool {
+	return r.p.exited() || r.p.paused.active() || r.p.storeDown.active()
+}
+
+func (r faultyRegistry) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
+	if r.down() {
+		return registry.Changes{}, storage.ErrUnavailable
+	}
+	return r.Registry.Load(ctx, since)
+}
+
+func (r faultyRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+	if r.down() {
+		return registry.Applied{}, storage.ErrUnavailable
+	}
+	return r.Registry.Apply(ctx, c)
+}
+
+// tracedStore reports records to the ledger, which otherwise misses grants whose response was lost.
+type tracedStore struct {
+	storage.Store
+	p *process
+}
+
+func (s tracedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	return s.trace(s.Store.InsertOrGet(ctx, reqs))
+}
+
+func (s tracedStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+	return s.trace(s.Store.Transition(ctx, ts))
+}
+
+func (s tracedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	return s.trace(s.Store.Replace(ctx, swaps))
+}
+
+func (s tracedStore) trace(found []storage.Found, err error) ([]storage.Found, error) {
+	for i := range found {
+		if f := &found[i]; f.Err == nil && f.Record.State != claim.Absent && !s.p.exited() {
+			s.p.world.ledger.stored(&f.Record)
+		}
+	}
+	return found, err
+}

@@ -1,0 +1,77 @@
+package simulation
+
+import (
+	"fmt"
+	"os"
+	"runtime/debug"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/storage/storagetest/testseed"
+)
+
+const (
+	soakDefault = 5 * time.Minute
+	// hangTimeout is in real time. Virtual time stops while a goroutine spins or waits for a mutex.
+	hangTimeout     = 10 * time.Minute
+	violationsShown = 3
+)
+
+func TestSimulation(t *testing.T) {
+	switch {
+	case os.Getenv(testseed.Variable) != "":
+		runSeed(t, testseed.New(t))
+	case os.Getenv("WARIFU_SOAK") != "":
+		soak(t)
+	default:
+		for _, seed := range fixedSeeds {
+			runSeed(t, seed)
+		}
+	}
+}
+
+// soak runs new seeds for WARIFU_SIMULATE.
+func soak(t *testing.T) {
+	t.Helper()
+	duration := soakDefault
+	if text := os.Getenv("WARIFU_SIMULATE"); text != "" {
+		var err error
+		if duration, err = time.ParseDuration(text); err != nil || duration <= 0 {
+			t.Fatalf("WARIFU_SIMULATE must be a duration such as 30m, not %q", text)
+		}
+	}
+	total := counts{}
+	for seed, end := testseed.New(t), time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); seed++ {
+		total["seeds"]++
+		for name, n := range runSeed(t, seed) {
+			total[name] += n
+		}
+	}
+	t.Log(total)
+}
+
+func runSeed(t *testing.T, seed uint64) counts {
+	t.Helper()
+	watchdog := time.AfterFunc(hangTimeout, func() {
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("virtual time has stopped; replay with %s=%d", testseed.Variable, seed))
+	})
+	defer watchdog.Stop()
+	var v verdict
+	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, newPlan(seed))
+			defer w.close()
+			w.run()
+			v = w.ledger.judge()
+			for _, bad := range v.violations[:min(len(v.violations), violationsShown)] {
+				t.Errorf("%s: %s\n%s", bad.rule, bad.text, w.ledger.timeline(bad.event))
+			}
+			if t.Failed() {
+				t.Logf("%d violations; replay with %s=%d\n%s", len(v.violations), testseed.Variable, seed, w.plan)
+			}
+		})
+	})
+	return v.counts
+}

@@ -1,0 +1,95 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strconv"
+	"strings"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+var errHandler = errors.New("the handler failed")
+
+// runWorker is an application process with one Warifu client.
+func runWorker(p *process) (err error) {
+	w, s := p.world, p.service
+	log := slog.New(slog.NewTextHandler(logWriter{p}, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	opts := []warifu.Option{
+		warifu.WithAPIKey(w.operator.workerKey.Load().secret), warifu.WithLogger(log),
+		warifu.WithReconciled(func(r warifu.Reconciled) { w.ledger.reconciled(p, &r) }),
+	}
+	if s.fileJournal {
+		opts = append(opts, warifu.WithJournal(p.dir, 0))
+	}
+	if s.openAtStart {
+		opts = append(opts, warifu.WithFailurePolicy(warifu.FailOpen))
+	}
+	client, err := warifu.New(w.network.warifuURL(p), opts...)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, client.Close()) }()
+	return map[entry]func(*warifu.Client, *slog.Logger) error{
+		viaQueue: p.consume, viaMiddleware: p.serveMiddleware, viaProxy: p.serveProxy,
+	}[s.entry](client, log)
+}
+
+func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
+	cfg := consumer.Config{
+		Name: p.service.name, Broker: adapter{p.world.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
+		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			e := p.world.ledger.event(strings.TrimSpace(string(m.Body)))
+			acted, err := p.handle(ctx, e, g.Fence)
+			if !acted {
+				err = warifu.Retryable(err)
+			}
+			return warifu.Completion{Body: []byte(e.name)}, err
+		}, warifu.WithWait(p.service.wait)),
+	}
+	if p.service.brokerIDs {
+		cfg.ID = func(m *consumer.Message) (string, error) { return strconv.Itoa(m.Raw.(metadata).sequence), nil }
+	}
+	if p.service.eventTimes {
+		cfg.Time = func(m *consumer.Message) (time.Time, error) { return time.Parse(time.RFC3339Nano, m.Header("time")) }
+	}
+	return consumer.Run(p.serving, cfg)
+}
+
+// handle is the application's code. Its effect is an entry in the ledger, halfway through
+// the work. The fencing token is 0 in an unprotected run.
+func (p *process) handle(ctx context.Context, e *event, fence int64) (acted bool, err error) {
+	if p.exited() {
+		return false, context.Canceled
+	}
+	ledger := p.world.ledger
+	r, earlier := ledger.begin(e, p, fence)
+	result := interrupted
+	defer func() { ledger.end(r, result) }()
+	if !e.cancelable {
+		ctx = p.life
+	}
+	fails := earlier < e.failures
+	if !sleep(ctx, e.work/2) || !p.awake() {
+		return false, context.Canceled
+	}
+	if fails && e.failure == failsBeforeEffect {
+		result = failed
+		return false, errHandler
+	}
+	ledger.effect(r)
+	if !sleep(ctx, e.work/2) || !p.awake() {
+		return true, context.Canceled
+	}
+	if !fails {
+		result = succeeded
+		return true, nil
+	}
+	if result = failed; e.failure == panicsAfterEffect {
+		panic(errHandler)
+	}
+	return true, errHandler
+}

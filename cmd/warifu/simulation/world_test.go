@@ -1,0 +1,140 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+// progressBound is how soon after the last fault and the last send every event must have
+// ended. It covers ten minutes of clock suspicion, a stalled reader, and the operator's rounds.
+const progressBound = 30 * time.Minute
+
+// world is one run of a plan.
+type world struct {
+	t        *testing.T
+	plan     *plan
+	dir      string
+	ledger   *ledger
+	network  *network
+	operator *operator
+	brokers  map[*service]*broker
+
+	servers, workers []*host
+	sharedStore      *stores.Store // nil: the only server has an embedded store
+	storeFull        condition
+	slept            atomic.Int64
+
+	tasks sync.WaitGroup
+	stop  context.CancelFunc
+}
+
+func newWorld(t *testing.T, p *plan) *world {
+	t.Helper()
+	output := log.Writer()
+	t.Cleanup(func() { log.SetOutput(output) })
+	log.SetOutput(io.Discard) // net/http reports every broken handshake and panic there
+
+	w := &world{t: t, plan: p, dir: t.TempDir(), brokers: map[*service]*broker{}}
+	w.ledger = newLedger(p, w.now)
+	for i := range p.servers {
+		w.servers = append(w.servers, &host{random: p.fork(), world: w, name: fmt.Sprintf("server%c", 'a'+i)})
+	}
+	if p.servers > 1 {
+		w.sharedStore = newSharedStore(w.now)
+	}
+	for _, s := range p.services {
+		for i := range s.workers {
+			w.workers = append(w.workers, &host{random: p.fork(), world: w, name: fmt.Sprintf("%s%c", s.name, 'a'+i), service: s})
+		}
+		w.brokers[s] = &broker{random: p.fork(), world: w, changed: make(chan struct{})}
+	}
+	w.network = newNetwork(w)
+	w.operator = newOperator(w)
+	return w
+}
+
+// run returns when every event has ended, or at the progress bound.
+func (w *world) run() {
+	var ctx context.Context
+	ctx, w.stop = context.WithCancel(context.Background())
+	for _, h := range w.servers {
+		w.tasks.Go(func() { h.supervise(ctx, runServer) })
+	}
+	w.operator.setUp(ctx)
+	for _, h := range w.workers {
+		w.tasks.Go(func() { h.supervise(ctx, runWorker) })
+	}
+	w.tasks.Go(func() { w.operator.watch(ctx) })
+	w.sendEvents(ctx)
+
+	var faults sync.WaitGroup
+	for _, f := range w.plan.faults {
+		faults.Go(func() {
+			sleep(ctx, f.at-w.ledger.now())
+			f.kind.inject(ctx, fault{f, w})
+		})
+	}
+	faults.Wait()
+	sleep(ctx, faultPeriod-w.ledger.now())
+
+	for range progressBound / time.Minute {
+		sleep(ctx, time.Minute)
+		if w.operator.readFindings(ctx); len(w.ledger.judge().violations) == 0 {
+			return
+		}
+	}
+}
+
+func (w *world) sendEvents(ctx context.Context) {
+	for _, e := range w.plan.events {
+		for i, at := range e.sentAt {
+			r := e.fork()
+			w.tasks.Go(func() {
+				if sleep(ctx, at-w.ledger.now()); e.service.entry == viaQueue {
+					w.brokers[e.service].publish(e)
+				} else {
+					w.request(ctx, e, r, e.slowReader && i == 0)
+				}
+			})
+		}
+	}
+}
+
+// close stops every process. Package synctest then fails the test if a goroutine is left.
+func (w *world) close() {
+	w.stop()
+	w.tasks.Wait()
+	time.Sleep(10 * time.Minute) // for net/http's own timeouts
+}
+
+func (w *world) workersOf(s *service) []*host {
+	return slices.DeleteFunc(slices.Clone(w.workers), func(h *host) bool { return h.service != s })
+}
+
+// checkResult allows an empty result, because operators and large responses store none.
+func (w *world) checkResult(e *event, result []byte) {
+	if len(result) > 0 && string(result) != e.name && (!e.large || len(result) != len(largeResponse)) {
+		w.t.Errorf("wrong result: %.40q\n%s", result, w.ledger.timeline(e))
+	}
+}
+
+// check fails the test on an error that no fault explains.
+func (w *world) check(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Error(err)
+	}
+}
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool { return backoff.Sleep(ctx, d) == nil }
