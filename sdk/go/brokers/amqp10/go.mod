@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/Azure/go-amqp v1.7.0
-	github.com/warifu/warifu v0.0.0-20261226171014-4187a44e7f95
+	github.com/warifu/warifu v0.0.0-20261229032737-8e360bbab62b
 )
 
 require (
