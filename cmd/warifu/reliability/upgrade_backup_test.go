@@ -13,7 +13,7 @@ func TestUpgradeBackup(t *testing.T) {
 	fromEach(t, sinceFirstRelease, upgradeBackup)
 }
 
-func upgradeBackup(t *testing.T, old *version) {
+func upgradeBackup(t *testing.T, old *version) { //nolint:thelper // a subtest
 	y := newYard(t, newSite(t, "", 1), old)
 	y.days(old.program, old.program)
 	y.servers[0].end()

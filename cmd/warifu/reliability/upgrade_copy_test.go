@@ -18,7 +18,7 @@ func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	fromEach(t, []string{firstRelease, latestRelease}, upgradeCopy)
 }
 
-func upgradeCopy(t *testing.T, old *version) {
+func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
 	home := t.TempDir()
 	released, current := terminal{t, old.program, nil, home}, terminal{t, program, nil, home}
 	wantRefusal := func(reason string, args ...string) {

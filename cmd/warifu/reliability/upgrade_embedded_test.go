@@ -11,7 +11,7 @@ import (
 // a claim, and must reject it afterwards.
 func TestUpgradeEmbedded(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		y := newYard(t, newSite(t, "", 1), old)
 		y.days(old.program)
 		y.crash(0, program)

@@ -15,7 +15,7 @@ func TestUpgradeServerJournal(t *testing.T) {
 	fromEach(t, sinceFirstRelease, upgradeServerJournal)
 }
 
-func upgradeServerJournal(t *testing.T, old *version) {
+func upgradeServerJournal(t *testing.T, old *version) { //nolint:thelper // a subtest
 	c := newEmptyDatabase(t)
 	c.migrate(old.program)
 	h := journaledHost(t, c.url)

@@ -26,7 +26,7 @@ import (
 // declares the other finds declared, and every server of either obeys it.
 func TestUpgradePlatform(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		database := newEmptyDatabase(t)
 		database.migrate(old.program)
 		y := newYard(t, newSite(t, database.url, upgradeServers), old)

@@ -14,7 +14,7 @@ func TestUpgradeSDK(t *testing.T) {
 	fromEach(t, sinceFirstRelease, upgradeSDK)
 }
 
-func upgradeSDK(t *testing.T, old *version) {
+func upgradeSDK(t *testing.T, old *version) { //nolint:thelper // a subtest
 	apps := appBuilds{buildApp(t, old.dir), buildApp(t, repositoryRoot)}
 	database := newEmptyDatabase(t)
 	database.migrate(old.program)

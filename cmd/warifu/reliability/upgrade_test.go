@@ -33,7 +33,7 @@ const (
 // anything that one server of one version would not answer.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) {
+	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		u := newUpgrade(t, old)
 		s := newShop(t, fork(u.fleet.rng), u.replicas)
 		defer s.wait()
