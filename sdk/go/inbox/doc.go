@@ -88,6 +88,7 @@
 // The three values are also stored as plain text.
 //
 // A record stays until [Inbox.Sweep] or [Inbox.RunSweeper] deletes it. They delete it no
-// earlier than one hour after Config.Retention has passed, by the database's clock. If
+// earlier than one hour after Config.Retention has passed, by both the database's clock
+// and this process's. If
 // no sweep runs, the table keeps growing and expired events are still deduplicated.
 package inbox

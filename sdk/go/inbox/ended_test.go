@@ -113,3 +113,24 @@ func TestHandlersErrNoRowsIsAnOrdinaryError(t *testing.T) {
 		}
 	})
 }
+
+func TestTransactionIsUnusableAfterRun(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
+		var earlier []sqltx.Tx
+		for i, outcome := range []error{errShort, nil, nil} {
+			_, _ = s.run(t.Context(), s.inbox(t, nil), event(fmt.Sprint("E", i), 0), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
+				for _, stale := range earlier {
+					if _, err := s.change(ctx, stale, "item", -1); err == nil {
+						t.Error("a late write succeeded")
+					}
+					_ = stale.Abort(ctx)
+				}
+				earlier = append(earlier, tx)
+				return warifu.Completion{}, outcome
+			})
+		}
+		s.want(t, "item", 100, 2)
+	})
+}

@@ -48,7 +48,8 @@ var (
 //
 // The handler must not commit or roll back the transaction, and it must close any rows
 // that it opens. ctx is cancelled when it returns. A rejection that the handler passes
-// on from another event's Run or Do counts as an ordinary error.
+// on from another event's Run or Do counts as an ordinary error. The handler must
+// wait for every goroutine that uses the transaction.
 //
 // To undo a part of its work, the handler can use a savepoint, such as pgx's Tx.Begin. If it
 // runs a ROLLBACK statement instead, its later writes commit on their own. The inbox then
@@ -93,6 +94,8 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 //     record may have been deleted. Send the message for review.
 //   - [ErrUnfinished], which matches [warifu.ErrInDoubt].
 //   - [warifu.ErrInvalid] if the event or the handler's Completion is invalid.
+//   - [warifu.ErrUnavailable] if the database's clock and this process's disagree about
+//     the event's Time. Redeliver the message later.
 //   - An error for which [IsRetryable] is true. Retry the whole transaction, as
 //     [Run] does.
 //   - Any other error from the handler or the driver.
@@ -182,7 +185,7 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("insert the record: %w", err)
 	}
-	if refused := checkTime(a.event.Time, now, a.in.cfg.Retention+grace); refused != nil {
+	if refused := (clocks{now, time.Now()}).checkTime(a.event.Time, a.in.cfg.Retention+grace); refused != nil {
 		return warifu.Result{}, refused
 	}
 	ran = true

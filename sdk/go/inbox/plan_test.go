@@ -30,7 +30,7 @@ SELECT sha256(n::TEXT::BYTEA), '', 'c', n::TEXT, '{}', 1, 0, '', '', now(), now(
 	exec("ANALYZE warifu_inbox")
 	const key = `'\x00'`
 	for name, args := range map[string]string{
-		"insert": key + ", '', 'c', 'e', '{}', 1", "get": key, "complete": key + ", 1, 0, '', '', NULL",
+		"insert": key + ", '', 'c', 'e', '{}', 1, now()", "get": key, "complete": key + ", 1, 0, '', '', NULL",
 		"sweep_scan": "3600000000, 500", "sweep": "3600000000, '{a,b}'", "lock.postgres": key,
 	} {
 		exec("DEALLOCATE ALL")

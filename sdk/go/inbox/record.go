@@ -23,9 +23,12 @@ type record struct {
 
 // insert adds a record without an outcome and returns its time, or sql.ErrNoRows if one exists.
 func (a *application) insert(ctx context.Context, digests string) (time.Time, error) {
+	args := []any{a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()}
+	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite shares this process's clock
+		args = append(args, time.Now().Add(-clockTolerance))
+	}
 	var now instant
-	err := a.tx.QueryRow(ctx, a.statements.insert,
-		a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()).Scan(&now, &a.synchronous)
+	err := a.tx.QueryRow(ctx, a.statements.insert, args...).Scan(&now, &a.synchronous)
 	return time.Time(now), err
 }
 

@@ -26,19 +26,32 @@ const (
 	batchTimeout = 30 * time.Second
 )
 
-// Sweep deletes up to limit records that expired at least an hour ago, by the database's
-// clock, and returns how many it deleted. limit must be between 1 and 10,000, and db may
-// be a pool. Concurrent sweeps are safe. Records without an outcome are kept for an
+// Sweep deletes up to limit records that expired at least an hour ago, by both the database's
+// clock and this process's, and returns how many it deleted. limit must be between 1 and 10,000,
+// and db may be a pool. Concurrent sweeps are safe. Records without an outcome are kept for an
 // operator to inspect (see [ErrUnfinished]).
 func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, error) {
-	st, ok := in.statements[db.Dialect()]
-	if !ok {
+	if _, ok := in.statements[db.Dialect()]; !ok {
 		return 0, fmt.Errorf("inbox: sweep: %w", ErrNoDatabase)
 	}
 	if limit < 1 || limit > sweepBatchMax {
 		return 0, fmt.Errorf("inbox: sweep: %w", invalid("limit", "1-10000"))
 	}
-	n, err := tables.Sweep[[]byte](ctx, db, st.sweepScan, st.sweep, grace, limit)
+	now, err := in.readClocks(ctx, db)
+	if err != nil {
+		return 0, err
+	}
+	return in.sweep(ctx, db, now, limit)
+}
+
+// sweep deletes by the earlier of the two clocks.
+func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (int64, error) {
+	age := grace + max(0, now.ahead())
+	if age < grace { // overflow: the clocks are centuries apart
+		return 0, nil
+	}
+	st := in.statements[db.Dialect()]
+	n, err := tables.Sweep[[]byte](ctx, db, st.sweepScan, st.sweep, age, limit)
 	if err != nil {
 		return 0, fmt.Errorf("inbox: sweep: %w", err)
 	}
@@ -82,14 +95,17 @@ func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
 func (in *Inbox) batch(ctx context.Context, db sqltx.Tx, w *watch) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
-	var there instant
-	if err := db.QueryRow(ctx, in.statements[db.Dialect()].clock).Scan(&there); err != nil {
-		return 0, fmt.Errorf("inbox: read the database's clock: %w", err)
+	now, err := in.readClocks(ctx, db)
+	if err != nil {
+		return 0, err
 	}
-	if wait := w.look(time.Time(there), time.Now()); wait > 0 {
+	if wait := w.look(now.database, now.local); wait > 0 {
 		return 0, fmt.Errorf("inbox: the database's clock jumped ahead; sweeping is paused for %s", wait.Round(time.Second))
 	}
-	return in.Sweep(ctx, db, in.cfg.SweepBatch)
+	if now.ahead() > grace {
+		in.cfg.Logger.WarnContext(ctx, "inbox: the database's clock is ahead of this process's; sweeping by the earlier one", slog.Duration("ahead", now.ahead()))
+	}
+	return in.sweep(ctx, db, now, in.cfg.SweepBatch)
 }
 
 // watch compares the database's clock with this process's, which does not jump.

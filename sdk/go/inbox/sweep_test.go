@@ -155,7 +155,7 @@ func TestRunSweeper(t *testing.T) {
 		set(0, false, 2*time.Hour)
 		after(time.Minute, 105, "jumped ahead")
 		after(8*time.Minute, 105, "jumped ahead")
-		after(2*time.Minute, 106, "")
+		after(2*time.Minute, 106, "earlier one")
 		set(0, false, 0) // back again
 		after(time.Minute, 107, "")
 		cancel()

@@ -1,2 +1,2 @@
--- The only clock that decides is the database's.
+-- The database's time.
 SELECT now()

@@ -1,10 +1,11 @@
 -- Who is first is decided here: another transaction with the same key makes this
 -- one wait until it has ended. No row comes back when the other one has committed.
+-- $7 is the application's time, so that a database clock that is behind cannot shorten the retention.
 INSERT INTO warifu_inbox (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
 VALUES (
   $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
-  0, 0, '', '', now(), now() + $6::INT8 * INTERVAL '1 microsecond')
+  0, 0, '', '', now(), greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
 ON CONFLICT (key_hash) DO NOTHING
 RETURNING recorded_at, coalesce(current_setting('synchronous_standby_names', true), '') <> ''

@@ -1,0 +1,40 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// clockTolerance is how far the two clocks can differ before the local one counts.
+const clockTolerance = time.Minute
+
+// clocks is the time in the database and in this process. Either can be wrong.
+type clocks struct{ database, local time.Time }
+
+func (in *Inbox) readClocks(ctx context.Context, db sqltx.Tx) (clocks, error) {
+	var now instant
+	if err := db.QueryRow(ctx, in.statements[db.Dialect()].clock).Scan(&now); err != nil {
+		return clocks{}, fmt.Errorf("inbox: read the database's clock: %w", err)
+	}
+	return clocks{time.Time(now), time.Now()}, nil
+}
+
+// ahead is how far the database's clock is ahead of the local one.
+func (c clocks) ahead() time.Duration { return c.database.Sub(c.local) }
+
+// checkTime postpones an event that only one clock refuses, because a refusal dead-letters it.
+// An event that is in the future only by the local clock cannot have lost its record, so it runs.
+func (c clocks) checkTime(made time.Time, kept time.Duration) error {
+	database, local := checkTime(made, c.database, kept), checkTime(made, c.local, kept)
+	disputed := database != nil && local == nil || database == nil && errors.Is(local, warifu.ErrTooOld)
+	if disputed && c.ahead().Abs() > clockTolerance {
+		return fmt.Errorf("cannot check the event time: the database's clock shows %s and this process's shows %s; correct the wrong clock: %w",
+			c.database.UTC().Format(time.RFC3339), c.local.UTC().Format(time.RFC3339), warifu.ErrUnavailable)
+	}
+	return database
+}
