@@ -4,10 +4,11 @@ import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuE
 import { RejectError, RetryableError, spend, verdictOf } from "../verdict.js";
 import type { Answer, Ask, TransactionClient } from "./client.js";
 import { bounded } from "./client.js";
+import { clockToleranceMs, isTooOldByBoth } from "./clocks.js";
 import type { Settings } from "./config.js";
 import { graceMs, microseconds } from "./config.js";
 import { TransactionControlError, withoutTransactionControl } from "./control.js";
-import { checkCompletion, checkEvent, encodeDigests, invalid, isTooOld, keyHash } from "./event.js";
+import { checkCompletion, checkEvent, encodeDigests, invalid, keyHash } from "./event.js";
 import { undoTimeoutMs } from "./guard.js";
 import { completionValues, dateOf, reader, refused, replay, storedOf } from "./record.js";
 import { stateOf } from "./retry.js";
@@ -34,10 +35,10 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
  *   also stored and replayed. The handler must not have changed anything, unless `undoRejected` is set.
  * - Any other error discards the handler's changes and the record.
  *
- * The handler must await all of its queries, and must not end the transaction or release `tx`. `signal` aborts when
- * the caller's signal does.
+ * The handler must await all of its queries. `tx` is a proxy for the connection, and its queries fail once the
+ * handler has ended. `tx.release()` does nothing. `signal` aborts when the caller's signal does.
  *
- * BEGIN, COMMIT or ROLLBACK on `tx` fails the delivery with an error whose `code` is "2D000", and nothing is
+ * BEGIN, COMMIT, ROLLBACK or `end()` on `tx` fails the delivery with an error whose `code` is "2D000", and nothing is
  * committed. That includes an ORM's `transaction()`. Savepoints work.
  */
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
@@ -124,7 +125,7 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
     if (rows.length === 0) return undefined;
     noteStandby(a, rows[0]);
     const now = dateOf(reader(rows[0])("recorded_ms"));
-    if (isTooOld(event.time, now.getTime(), settings.retentionMs + graceMs)) {
+    if (isTooOldByBoth(event.time, now, new Date(), settings.retentionMs + graceMs)) {
       const { rowCount } = await a.ask(settings.statements.forget, [key]);
       if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
       return { decision: "TOO_OLD", ...refused };
@@ -145,7 +146,9 @@ async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | T
 
 function insert<C>({ settings, tenant, event }: Application<C>, key: Uint8Array, ask: Ask): Promise<Answer> {
   const digests = encodeDigests(event.digests ?? []);
-  return ask(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, microseconds(settings.retentionMs)]);
+  const earliest = new Date(Date.now() - clockToleranceMs).toISOString();
+  const retention = microseconds(settings.retentionMs);
+  return ask(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
 }
 
 /** Puts the event in doubt if its handler ended the transaction without `tx.query`, for example below a wrapper. */
@@ -165,7 +168,7 @@ async function markIfEnded<C>(a: Application<C>, key: Uint8Array, began: Date): 
 async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.ask(savepoint.set);
-  const done = await withoutTransactionControl(a.tx, () => verdict(a));
+  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => verdict(a, tx));
   if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {
@@ -174,6 +177,7 @@ async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Ap
   }
   const stored = storedOf(done, maxBody, now);
   const { rowCount } = await a.ask(statements.complete, [key, ...completionValues(stored)]);
+  check(); // a query that the handler did not await has ended by now, and may have led to another
   if (rowCount !== 1) {
     throw new Error(
       "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
@@ -183,9 +187,9 @@ async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Ap
 }
 
 /** What the handler says of the event. Its own error says nothing of this event's calls, whatever it is. */
-async function verdict<C>(a: Application<C>): Promise<Completion> {
+async function verdict<C>(a: Application<C>, tx: C): Promise<Completion> {
   try {
-    return (await a.handler(a.tx, a.signal)) ?? {};
+    return (await a.handler(tx, a.signal)) ?? {};
   } catch (error) {
     const said = verdictOf(error);
     if (said instanceof RejectError) return said.completion;

@@ -1,6 +1,6 @@
 /**
- * Keeps a handler from ending the inbox's transaction. After a ROLLBACK the record would be gone, and the handler's
- * later writes would commit on their own at every delivery.
+ * Keeps a handler's writes inside the inbox's transaction. After the transaction ends they would commit without a
+ * record at every delivery, or join the transaction of the connection's next user.
  */
 
 import type { Queryable } from "./client.js";
@@ -14,25 +14,75 @@ interface Interception {
 }
 
 const interceptions = new WeakMap<Queryable, Interception>();
+/** The proxies that handlers received, which a nested `apply` passes back. */
+const handles = new WeakMap<Queryable, Interception>();
 
-/** The handler used transaction control, and none of its writes were committed. */
+/** Methods that cannot reach the database, and that cleanup code may call late. */
+const harmless: ReadonlySet<PropertyKey> = new Set(["getTransactionStatus", "off", "removeListener"]);
+
+/** The handler tried to end its transaction or to outlive it. */
 export class TransactionControlError extends Error {
   /** SQLSTATE invalid_transaction_termination. */
   readonly code = "2D000";
 
-  constructor(statement: string) {
-    super(`inbox: the handler must not run ${statement}, as an ORM's transaction() does; run its queries directly on tx, or use SAVEPOINT`);
+  constructor(rule: string) {
+    super(`inbox: the handler must not ${rule}`);
   }
 }
 
-/** Runs a handler. A violation fails it even if it catches the error, because a part of its work would be missing. */
-export async function withoutTransactionControl<T>(tx: Queryable, handler: () => Promise<T>): Promise<T> {
-  const state = interceptions.get(tx) ?? intercept(tx);
-  state.handlers++;
-  return handler().finally(() => {
-    if (--state.handlers === 0) state.restore();
+/**
+ * Runs a handler. A violation fails it even if it catches the error, because a part of its work would be missing.
+ * `check` throws if there has been a violation since.
+ */
+export async function withoutTransactionControl<C extends Queryable, T>(
+  tx: C,
+  handler: (tx: C) => Promise<T>,
+): Promise<{ readonly result: T; readonly check: () => void }> {
+  // A nested handler is not counted: the connection must be restored when the outer one ends.
+  const outer = handles.get(tx);
+  const state = outer ?? interceptions.get(tx) ?? intercept(tx);
+  if (outer === undefined) state.handlers++;
+  const check = (): void => {
     if (state.violation !== undefined) throw state.violation;
+  };
+  let ended = false;
+  const result = await handler(handleOf(tx, state, () => ended)).finally(() => {
+    ended = true;
+    if (outer === undefined && --state.handlers === 0) state.restore();
+    check();
   });
+  return { result, check };
+}
+
+/** Gives each handler its own proxy, because the connection cannot tell a late caller from its next user. */
+function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => boolean): C {
+  const call = (name: PropertyKey, args: unknown[], forward: () => unknown): unknown => {
+    if (name === "release") return undefined; // the transaction's owner releases the connection
+    if (harmless.has(name) || (!ended() && name !== "end")) {
+      const result = forward();
+      return result === tx ? handle : result;
+    }
+    const error = new TransactionControlError(
+      ended() ? "use tx after it has returned or thrown; await every query" : "call tx.end(); leave the connection open",
+    );
+    state.violation ??= error;
+    if (name === "query" || name === "end") return refuse(args, error);
+    throw error;
+  };
+  // A proxy cannot replace a frozen object's own methods.
+  const handle: C = new Proxy(Object.isFrozen(tx) ? (Object.create(tx) as C) : tx, {
+    get: (_, name) => {
+      const value: unknown = Reflect.get(tx, name);
+      if (typeof value !== "function" || name in Object.prototype) return value;
+      return new Proxy(value, {
+        apply: (method, _this, args: unknown[]) => call(name, args, () => Reflect.apply(method, tx, args)),
+      });
+    },
+    // A patch built on this proxy's methods must not reach the connection's owner or its next user.
+    set: (_, name, value) => ended() || name === "release" || name === "end" || Reflect.set(tx, name, value),
+  });
+  handles.set(handle, state);
+  return handle;
 }
 
 /** Replaces `query` on the connection itself, because a handler of `apply` can use the caller's reference. */
@@ -52,7 +102,11 @@ function intercept(tx: Queryable): Interception {
     if (state.handlers > 0) {
       const sql = typeof text === "string" ? text : "";
       const statement = controlStatement(sql);
-      if (statement !== undefined) state.violation ??= new TransactionControlError(statement);
+      if (statement !== undefined) {
+        state.violation ??= new TransactionControlError(
+          `run ${statement}, as an ORM's transaction() does; run its queries directly on tx, or use SAVEPOINT`,
+        );
+      }
       // The transaction's owner can still roll back, for example after a timeout.
       if (state.violation !== undefined && !/^\s*rollback[\s;]*$/i.test(sql)) return refuse(args, state.violation);
     }

@@ -61,9 +61,16 @@ function characters(text: string): number {
  * long as `keptMs`; throws INVALID for one from the future.
  */
 export function isTooOld(made: Date | undefined, nowMs: number, keptMs: number): boolean {
-  if (made === undefined) return false;
-  if (made.getTime() > nowMs + skewMs) throw invalid("event_time", "at most 5 minutes in the future");
-  return made.getTime() <= nowMs - keptMs + skewMs;
+  const age = ageOf(made, nowMs, keptMs);
+  if (age === "future") throw invalid("event_time", "at most 5 minutes in the future");
+  return age === "old";
+}
+
+/** Classifies an event time by one clock. */
+export function ageOf(made: Date | undefined, nowMs: number, keptMs: number): "old" | "current" | "future" {
+  if (made === undefined) return "current";
+  if (made.getTime() > nowMs + skewMs) return "future";
+  return made.getTime() <= nowMs - keptMs + skewMs ? "old" : "current";
 }
 
 /** Throws INVALID. */

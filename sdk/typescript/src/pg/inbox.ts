@@ -49,6 +49,7 @@ export interface Inbox {
    * event's handler. With `undoRejected`, concurrent calls would undo each other's changes.
    *
    * @throws WarifuError of kind INVALID if the event or the completion breaks a limit.
+   * @throws WarifuError of kind UNAVAILABLE if the database's clock and this process's disagree about the event time.
    * @throws TypeError if `client` has no open transaction.
    * @throws The handler's or the driver's own error. If `isRetryable` returns true for it, retry the whole
    *   transaction, as `run` does.
@@ -93,9 +94,9 @@ export interface Inbox {
   ddl(dialect?: Dialect): string;
 
   /**
-   * Deletes up to `limit` records (1-10,000; default: `sweepBatch`) that expired at least an hour ago by the
-   * database's clock, and returns the number deleted. Concurrent sweeps are safe. Records without an outcome
-   * (IN_DOUBT) are kept for an operator.
+   * Deletes up to `limit` records (1-10,000; default: `sweepBatch`) that expired at least an hour ago by both the
+   * database's clock and this process's, and returns the number deleted. Concurrent sweeps are safe. Records without
+   * an outcome (IN_DOUBT) are kept for an operator.
    */
   sweep(db: Queryable, limit?: number): Promise<number>;
 

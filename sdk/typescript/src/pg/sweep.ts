@@ -22,10 +22,21 @@ const batchTimeoutMs = 30_000;
 /** Deletes at most `limit` records that have been expired for an hour. */
 export async function sweepOnce(s: Settings, db: Queryable, limit: number): Promise<number> {
   if (!within(limit, sweepBatchMax)) throw invalid("limit", "1-10000");
-  const { rows } = await db.query(s.statements.sweepScan, [microseconds(graceMs), String(limit)]);
+  return sweepBatch(s, db, limit, (await databaseMs(s, db)) - Date.now());
+}
+
+async function databaseMs(s: Settings, db: Queryable): Promise<number> {
+  const { rows } = await db.query(s.statements.clock);
+  return dateOf(reader(rows[0])("now_ms")).getTime();
+}
+
+/** Deletes by the earlier clock. `aheadMs` is how far the database's is ahead of this process's. */
+async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<number> {
+  const age = microseconds(graceMs + Math.max(0, aheadMs));
+  const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
   if (rows.length === 0) return 0;
   const keys = rows.map((row) => `\\x${reader(row)("key_hex")}`);
-  const { rowCount } = await db.query(s.statements.sweep, [microseconds(graceMs), keys]);
+  const { rowCount } = await db.query(s.statements.sweep, [age, keys]);
   return rowCount ?? 0;
 }
 
@@ -70,13 +81,15 @@ function oneAtATime(sweep: Sweep): Sweep {
 function sweeperOf(s: Settings, db: Queryable): Sweep {
   const watch = new Watch();
   return async () => {
-    const { rows } = await db.query(s.statements.clock);
+    const nowMs = await databaseMs(s, db);
     // Not leaseClock, which follows the wall clock when that jumps, as the database's may with it.
-    const waitMs = watch.look(dateOf(reader(rows[0])("now_ms")).getTime(), performance.now());
+    const waitMs = watch.look(nowMs, performance.now());
     if (waitMs > 0) {
       throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);
     }
-    return sweepOnce(s, db, s.sweepBatch);
+    const aheadMs = nowMs - Date.now();
+    if (aheadMs > graceMs) s.logger.warn("inbox: the database's clock is ahead of this process's; sweeping by the earlier one", { aheadMs });
+    return sweepBatch(s, db, s.sweepBatch, aheadMs);
   };
 }
 

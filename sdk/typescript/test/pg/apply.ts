@@ -226,8 +226,7 @@ export function applyTests(open: OpenShop): void {
     await shop.inTransaction(async (tx) => {
       const wrapper = { query: (text: string, values?: unknown[]) => tx.query(text, values) };
       const result = await inbox().apply(wrapper, event("E1", -3), async (same) => {
-        expect(same).toBe(wrapper);
-        return change(tx, "item", -3);
+        return change(same, "item", -3);
       });
       expect(result.decision).toBe("GRANTED");
       await tx.query("COMMIT");

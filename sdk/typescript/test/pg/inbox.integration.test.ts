@@ -6,9 +6,11 @@
 import "./replication.js";
 import { afterAll, beforeAll, describe, onTestFinished } from "vitest";
 import { applyTests } from "./apply.js";
+import { clockTests } from "./clock.js";
 import { controlTests } from "./control.js";
 import { cutTests } from "./cut.js";
 import { goTests } from "./go.js";
+import { handleTests } from "./handle.js";
 import { killTests } from "./kill.js";
 import type { Database } from "./postgres.js";
 import { openDatabase } from "./postgres.js";
@@ -33,6 +35,12 @@ describe("apply and run", () => {
 });
 describe("transaction control in a handler", () => {
   controlTests(open);
+});
+describe("the lifetime of tx", () => {
+  handleTests(open);
+});
+describe("a wrong database clock", () => {
+  clockTests(open);
 });
 describe("two at the same time", () => {
   waitTests(open);

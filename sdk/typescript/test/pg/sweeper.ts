@@ -58,7 +58,7 @@ test("bounded batches and rounds, pauses, failures that are logged, a clock that
   db.jumpMs = 2 * 3_600_000;
   await after(60_000, 105, "jumped ahead");
   await after(8 * 60_000, 105, "jumped ahead");
-  await after(2 * 60_000, 106, "");
+  await after(2 * 60_000, 106, "earlier one");
   db.jumpMs = 0; // back again
   await after(60_000, 107, "");
   db.hangs = true;

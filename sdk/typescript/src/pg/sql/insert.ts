@@ -3,6 +3,7 @@
  * wait until it has ended. No row comes back when the other one has committed. The time
  * comes as text: what a timestamp becomes depends on settings of the driver and of the
  * session, and milliseconds rounded down decide as the microseconds would.
+ * $7 is the application's time, so that a database clock that is behind cannot shorten the retention.
  */
 export const insert = `\
 INSERT INTO warifu_inbox (
@@ -10,7 +11,7 @@ INSERT INTO warifu_inbox (
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
 VALUES (
   $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
-  0, 0, '', '', now(), now() + $6::INT8 * INTERVAL '1 microsecond')
+  0, 0, '', '', now(), greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
 ON CONFLICT (key_hash) DO NOTHING
 RETURNING floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
   (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous`;

@@ -1,0 +1,21 @@
+/** Compares the database's clock with this process's. Either can be wrong. */
+
+import { WarifuError } from "../error.js";
+import { ageOf, isTooOld } from "./event.js";
+
+/** How far the two clocks can differ before the local one counts. */
+export const clockToleranceMs = 60_000;
+
+/**
+ * Like `isTooOld`, but throws UNAVAILABLE if only one clock refuses the event, because a refusal dead-letters it.
+ * An event that is in the future only by the local clock cannot have lost its record, so it runs.
+ */
+export function isTooOldByBoth(made: Date | undefined, database: Date, local: Date, keptMs: number): boolean {
+  const localAge = ageOf(made, local.getTime(), keptMs);
+  const disputed = ageOf(made, database.getTime(), keptMs) === "current" ? localAge === "old" : localAge === "current";
+  if (disputed && Math.abs(database.getTime() - local.getTime()) > clockToleranceMs) {
+    const detail = `cannot check the event time: the database's clock shows ${database.toISOString()} and this process's shows ${local.toISOString()}; correct the wrong clock`;
+    throw new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: true });
+  }
+  return isTooOld(made, database.getTime(), keptMs);
+}
