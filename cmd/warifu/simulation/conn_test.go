@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// windowBytes bounds unread data, so that a peer that stops reading blocks the writer.
+// windowBytes bounds unread data, so that a peer that stops reading blocks the writer. Links to
+// Warifu have no bound, because a blocked HTTP/2 writer holds a mutex and stops virtual time.
 const windowBytes = 128 << 10
 
 var address = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} // only reported; no socket is opened
@@ -126,7 +127,7 @@ func (c *conn) Write(b []byte) (sent int, err error) {
 			return sent, err
 		case c.peer.closed && !c.stalled():
 			return sent, &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
-		case c.peer.unread >= windowBytes:
+		case c.peer.unread >= windowBytes && !c.toWarifu():
 			c.changed.Broadcast()
 			c.wait(c.writeBy)
 		default:

@@ -180,7 +180,8 @@ func (f fault) withWrongClock(during func(*host)) {
 
 // wakeFromSleep moves the true time, and every wall clock with it.
 func wakeFromSleep(_ context.Context, f fault) {
-	if f.servers[0].clockError.Load() != 0 { // see withWrongClock
+	// Frequent sleeps would expire every record, which excuses every repeat.
+	if f.slept.Load() > int64(time.Hour) && f.chance(0.9) || f.servers[0].clockError.Load() != 0 {
 		return
 	}
 	step := f.clockStep()

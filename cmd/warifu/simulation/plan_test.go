@@ -100,8 +100,9 @@ func newPlan(seed uint64) *plan {
 			}
 		}
 	}
-	for range incidents {
-		p.addIncident(time.Minute+p.upTo(faultPeriod-10*time.Minute), kinds)
+	const slot = (faultPeriod - 10*time.Minute) / incidents
+	for i := range incidents {
+		p.addIncident(time.Minute+time.Duration(i)*slot+p.upTo(slot), kinds)
 	}
 	return p
 }
@@ -125,6 +126,7 @@ func newPolicy(r random) policy {
 }
 
 func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
+	first := len(p.faults)
 	for range pick(p.random, 1, 2, 2, 3, 4) {
 		p.faults = append(p.faults, plannedFault{
 			p.fork(), pick(p.random, kinds...), at + p.upTo(incidentSpan), p.between(pick(p.random, time.Second, 20*time.Second), 3*time.Minute),
@@ -132,6 +134,12 @@ func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
 	}
 	for range eventsPerIncident {
 		p.addEvent(pick(p.random, p.services...), at-incidentSpan/2+p.upTo(2*incidentSpan)).addTrouble()
+	}
+	// Senders repeat old events during an incident, and recent ones when a fault ends.
+	for range eventsPerIncident {
+		pick(p.random, p.events...).resend(at + p.upTo(2*incidentSpan))
+		f := pick(p.random, p.faults[first:]...)
+		pick(p.random, p.events[len(p.events)-eventsPerIncident:]...).resend(f.at + f.duration + p.upTo(5*time.Second))
 	}
 	if p.chance(0.1) {
 		s, start := pick(p.random, p.services...), p.faults[len(p.faults)-1].at-time.Second
@@ -144,12 +152,18 @@ func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
 func (p *plan) addEvent(s *service, at time.Duration) *event {
 	e := &event{random: p.fork(), name: fmt.Sprint("e", len(p.events)), service: s, sentAt: []time.Duration{at}}
 	e.work = e.between(time.Millisecond, 100*time.Millisecond)
-	for !s.brokerIDs && len(e.sentAt) < 4 && e.chance(0.6) { // a resent message would get a new broker ID
+	for range pick(e.random, 0, 0, 1, 2) {
 		after := e.between(pick(e.random, time.Millisecond, 10*time.Second, 10*time.Second), pick(e.random, 3*time.Minute, time.Hour))
-		e.sentAt = append(e.sentAt, min(at+after, faultPeriod))
+		e.resend(at + after)
 	}
 	p.events = append(p.events, e)
 	return e
+}
+
+func (e *event) resend(at time.Duration) {
+	if !e.service.brokerIDs && at > e.sentAt[0] { // a resent message would get a new broker ID
+		e.sentAt = append(e.sentAt, min(at, faultPeriod))
+	}
 }
 
 func (e *event) addTrouble() {
