@@ -1,3 +1,4 @@
+import { brand } from "./dual-package.js";
 import type { State } from "./event.js";
 import { durationText, messageOf } from "./text.js";
 
@@ -155,6 +156,7 @@ export class WarifuError extends Error {
     return !this.notApplied;
   }
 }
+brand(WarifuError, "WarifuError");
 
 function textOf(f: ErrorFacts): string {
   let text = `warifu: ${f.op}`;
@@ -168,7 +170,7 @@ function textOf(f: ErrorFacts): string {
   if (f.state !== undefined && f.state !== "UNKNOWN") text += `: state is ${f.state}`;
   if (f.cause !== undefined && !f.detail) text += `: ${messageOf(f.cause)}`;
   if (!f.notApplied && f.kind !== "REPLY") text += "; outcome unknown";
-  if (f.retryAfterMs !== undefined && f.retryAfterMs > 0) text += `; retry after ${durationText(f.retryAfterMs)}`;
+  if (f.retryAfterMs !== undefined && f.retryAfterMs > 0) text += `; retry after ${durationText(Math.ceil(f.retryAfterMs))}`;
   if (f.requestId) text += `; request ${f.requestId}`;
   return text;
 }

@@ -4,6 +4,7 @@
  * by a handler around it, it is any other error, because that one may have acted already.
  */
 
+import { brand, isDirectInstance, sharedMap } from "./dual-package.js";
 import { WarifuError } from "./error.js";
 import type { Completion } from "./event.js";
 import { messageOf } from "./text.js";
@@ -19,6 +20,7 @@ export class RejectError extends Error {
     super("warifu: the event was rejected permanently");
   }
 }
+brand(RejectError, "RejectError");
 
 /** Reports that a handler failed without any effect. See `retryable`. */
 export class RetryableError extends Error {
@@ -28,6 +30,7 @@ export class RetryableError extends Error {
     super(messageOf(cause), { cause });
   }
 }
+brand(RetryableError, "RetryableError");
 
 /**
  * Creates the error that a handler throws to reject its event permanently. The completion is stored as REJECTED and
@@ -54,7 +57,7 @@ export function isRetryable(error: unknown): boolean {
 }
 
 /** Handlers' errors that a `do` threw, and whether their verdict was that nothing has happened. */
-const spent = new WeakMap<object, boolean>();
+const spent = sharedMap<boolean>("spent");
 
 /**
  * Spends the verdict of a handler's error, and returns what `do` throws. A mark may be a
@@ -62,7 +65,7 @@ const spent = new WeakMap<object, boolean>();
  */
 export function settle(error: unknown, nothingHappened: boolean): unknown {
   let own = error;
-  if (error instanceof RetryableError && Object.getPrototypeOf(error) === RetryableError.prototype) {
+  if (error instanceof RetryableError && isDirectInstance(error, "RetryableError")) {
     own = Object.assign(new RetryableError(error.cause), { stack: error.stack });
   }
   spend(own, nothingHappened);

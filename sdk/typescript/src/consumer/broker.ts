@@ -1,5 +1,7 @@
 /** What a broker adapter implements. It contains no retry or deduplication policy. */
 
+import { brand } from "../dual-package.js";
+
 /** One delivery from a broker. */
 export interface Message {
   /** The topic, subject, routing key or queue that the message first arrived on. */
@@ -27,6 +29,7 @@ export const copyHeaders = {
 export class ConfigError extends Error {
   override readonly name = "ConfigError";
 }
+brand(ConfigError, "ConfigError");
 
 /** A broker adapter. */
 export interface Broker {

@@ -1,5 +1,6 @@
 /** Deduplicates messages with the service or with the transactional inbox. */
 
+import { brand } from "../dual-package.js";
 import type { ClaimOptions, Handler } from "../call.js";
 import type { Client } from "../client.js";
 import { WarifuError } from "../error.js";
@@ -50,6 +51,7 @@ export class IdentityLostError extends Error {
 class PermanentError extends Error {
   override readonly name = "PermanentError";
 }
+brand(PermanentError, "PermanentError");
 
 /**
  * Marks a handler error that no retry can fix, such as an unparsable body. The handler must

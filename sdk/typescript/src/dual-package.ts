@@ -1,0 +1,26 @@
+/**
+ * An application can load two copies of this package, such as the ES module and the CommonJS build.
+ * A handler's verdict must still reach the client, or its event runs again.
+ */
+
+/** Makes `instanceof` accept instances from every copy. Subclasses keep the usual check. */
+export function brand(type: { readonly prototype: object }, name: string): void {
+  const mark = Symbol.for(`warifu.${name}`);
+  Object.defineProperty(type.prototype, mark, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
+/** Reports whether the value is an instance of the branded class itself, and not of a subclass. */
+export function isDirectInstance(value: object, name: string): boolean {
+  return Object.hasOwn(Object.getPrototypeOf(value) as object, Symbol.for(`warifu.${name}`));
+}
+
+/** Returns a map that all copies share. Change the name when the type of its values changes. */
+export function sharedMap<V>(name: string): WeakMap<object, V> {
+  const maps = globalThis as unknown as Record<symbol, WeakMap<object, V> | undefined>;
+  return (maps[Symbol.for(`warifu.${name}`)] ??= new WeakMap());
+}

@@ -1,0 +1,38 @@
+import { expect, it, vi } from "vitest";
+import { isPermanent } from "../../src/consumer/handler.js";
+import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
+import { settle, verdictOf } from "../../src/verdict.js";
+
+// A second copy, as in an application that both imports and requires the package.
+vi.resetModules();
+const other = {
+  ...(await import("../../src/index.js")),
+  ...(await import("../../src/verdict.js")),
+  ...(await import("../../src/consumer/handler.js")),
+};
+
+it("recognizes the errors of another copy of the package", () => {
+  expect(other.RejectError).not.toBe(RejectError);
+  expect(verdictOf(other.reject())).toBeInstanceOf(RejectError);
+  expect(verdictOf(other.retryable("busy"))).toBeInstanceOf(RetryableError);
+  expect(isPermanent(other.permanent("unparsable"))).toBe(true);
+  expect(new other.WarifuError({ op: "claim", kind: "UNAVAILABLE" })).toBeInstanceOf(WarifuError);
+});
+
+it("ignores a verdict that a nested call through another copy has used", () => {
+  expect(verdictOf(other.settle(other.retryable("busy"), true))).toBeUndefined();
+});
+
+it("lets handlers throw another copy's constant error again", () => {
+  const busy = other.retryable("busy");
+  settle(busy, true);
+  expect(verdictOf(busy)).toBe(busy);
+});
+
+it("keeps subclasses and look-alikes apart", () => {
+  class Busy extends RetryableError {}
+  expect(new Busy("busy")).toBeInstanceOf(Busy);
+  expect(new Busy("busy")).toBeInstanceOf(other.RetryableError);
+  expect(other.retryable("busy")).not.toBeInstanceOf(Busy);
+  expect(verdictOf(Object.assign(new Error("busy"), { name: "RetryableError" }))).toBeUndefined();
+});
