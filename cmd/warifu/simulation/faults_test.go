@@ -136,7 +136,7 @@ func (f fault) clockStep() time.Duration {
 }
 
 func wrongClock(ctx context.Context, f fault) {
-	f.withWrongClock(func(*host) { sleep(ctx, pick[time.Duration](f.random, 1, 1, 1, 5)*f.duration) })
+	f.withWrongClock(func(*host) { sleep(ctx, pick(f.random, f.duration, f.duration, f.duration, 5*f.duration)) })
 }
 
 func startWithWrongClock(ctx context.Context, f fault) {
@@ -156,7 +156,8 @@ const (
 )
 
 func (f fault) withWrongClock(during func(*host)) {
-	h, step := pick(f.random, f.servers...), pick[time.Duration](f.random, 1, 1, -1)*f.clockStep()
+	h, step := pick(f.random, f.servers...), f.clockStep()
+	step = pick(f.random, step, step, -step)
 	// A store can only be right if its clock or its own time is.
 	p := h.current.Load()
 	if !p.listening() || p.storeTime.LastTime().Suspect() || !h.clockError.CompareAndSwap(0, int64(step)) {

@@ -33,7 +33,7 @@ type network struct {
 func newNetwork(w *world) *network {
 	n := &network{random: w.plan.fork()}
 	original := http.DefaultTransport
-	w.t.Cleanup(func() { http.DefaultTransport = original }) //nolint:reassign // see above
+	w.t.Cleanup(func() { http.DefaultTransport = original })
 	transport := &http.Transport{ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 10 * time.Second}
 	transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		id, _, _ := strings.Cut(addr, ".")
@@ -49,7 +49,7 @@ func newNetwork(w *world) *network {
 	if w.plan.https {
 		n.tls, transport.TLSClientConfig = selfSigned(w)
 	}
-	http.DefaultTransport = transport //nolint:reassign // see above
+	http.DefaultTransport = transport
 	return n
 }
 
