@@ -229,6 +229,23 @@ func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
 	}
 }
 
+func TestShutdownNamesUnstoredResponses(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, fences, proceed := gatedApp(t)
+	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "1s")
+	_, response := begin(t, p, fences)
+	must(t, in.server.cmd.Process.Kill())
+	in.server.exitCode()
+	close(proceed)
+	<-response
+	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
+	in.await(p, `"event_id":"(http/v1/[^"]+)"`)
+	if p.exitCode() == 0 {
+		t.Error("the proxy reported a clean exit")
+	}
+}
+
 func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
