@@ -3,6 +3,7 @@ package idemhttp
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash"
 	"maps"
@@ -29,6 +30,7 @@ type capture struct {
 	own    func(h http.Header, status int) // adds the middleware's headers
 	max    int
 	gin    ginWriter // w, if it is Gin's
+	watch  *watchdog
 
 	mu struct {
 		sync.Mutex
@@ -47,8 +49,8 @@ type capture struct {
 	}
 }
 
-func newCapture(out *sender, before http.Header, limit int, own func(http.Header, int)) *capture {
-	c := &capture{w: out.w, out: out, before: before, max: limit, own: own}
+func newCapture(out *sender, watch *watchdog, before http.Header, limit int, own func(http.Header, int)) *capture {
+	c := &capture{w: out.w, out: out, watch: watch, before: before, max: limit, own: own}
 	c.gin, _ = out.w.(ginWriter)
 	c.mu.header, c.mu.sum, c.mu.declared = before.Clone(), sha256.New(), -1
 	return c
@@ -84,8 +86,8 @@ func (c *capture) WriteHeader(status int) {
 	}
 }
 
-// Write takes a part of the body. It fails only as net/http fails: a client that
-// is gone stops nothing, because its response is stored for when it comes back.
+// Write takes a part of the body. A client that is gone stops nothing until the
+// watchdog fires, because its response is stored for when it comes back.
 func (c *capture) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,6 +97,9 @@ func (c *capture) Write(p []byte) (int, error) {
 	}
 	if c.mu.closed {
 		return 0, http.ErrHandlerTimeout
+	}
+	if c.watch.fired.Load() {
+		return 0, errInterrupted
 	}
 	c.followGin()
 	if c.mu.status == 0 {
@@ -135,6 +140,7 @@ func (c *capture) stream() {
 		c.mu.header.Del("Content-Length")
 	}
 	c.mu.streaming = true
+	c.watch.start(c.out.onDrop)
 	if c.out.dropped {
 		return
 	}
@@ -177,11 +183,14 @@ func (c *capture) FlushError() error {
 	if !c.mu.streaming {
 		c.stream()
 	}
+	if c.watch.fired.Load() {
+		return errInterrupted
+	}
 	var err error
-	if c.out.do(func() { err = http.NewResponseController(c.w).Flush() }) {
+	if c.out.do(func() { err = http.NewResponseController(c.w).Flush() }) && errors.Is(err, http.ErrNotSupported) {
 		return err //nolint:wrapcheck // as if it were the server's own
 	}
-	return nil // a dropped client must not stop the handler
+	return nil // a lost client must not stop the handler
 }
 
 // Flush is FlushError for those who ask for an http.Flusher.
@@ -226,6 +235,9 @@ func (c *capture) close() response {
 	r := response{
 		status: c.mu.status, written: c.mu.status != 0, body: c.mu.body, tooLarge: c.mu.tooLarge,
 		size: c.mu.size, sum: c.mu.sum.Sum(nil), streaming: c.mu.streaming || c.out.dropped,
+	}
+	if c.watch.fired.Load() { // a partial body must not be replayed as if it were whole
+		r.tooLarge, r.body = true, nil
 	}
 	if !r.written {
 		r.status = http.StatusOK

@@ -98,7 +98,9 @@ type Config struct {
 	ResponseBytesMax int
 	// SlowClientTimeout limits the total time that a handler waits for the client to read a
 	// streamed response. One wait may take 15 s or a tenth of this, whichever is longer. A
-	// slower client is disconnected, and the handler finishes without it. Default: 150 s.
+	// slower client is disconnected, and the handler finishes without it. A stream that
+	// outlasts its client by twice this time is stopped, and stored without its body.
+	// Default: 150 s.
 	SlowClientTimeout time.Duration
 	// ServerErrors selects what happens to the key when the handler responds with 5xx.
 	ServerErrors ServerErrors

@@ -49,8 +49,9 @@
 // # Handlers
 //
 // A running handler is not cancelled when its client disconnects, so that a retry can
-// get the response. Its context is cancelled at the request context's deadline, or when
-// the lease is lost. The handler reads the body from memory. It can call [Release] to
+// get the response. Its context is cancelled at the request context's deadline, when
+// the lease is lost, or when a stream outlasts its client by twice SlowClientTimeout.
+// The handler reads the body from memory. It can call [Release] to
 // report that it had no effect, whatever its status.
 //
 // A handler that responds after its lease is lost still completes the request, unless

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"runtime/debug"
 	"slices"
@@ -50,6 +51,10 @@ func (x *exchange) serve() {
 	switch {
 	case x.awaitWrites():
 		x.m.c.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",
+			"consumer", x.m.c.Consumer, "stored", result.Accepted, "error", err)
+		x.abort()
+	case x.capture != nil && x.capture.watch.fired.Load():
+		x.m.c.Logger.WarnContext(ctx, "idemhttp: stopped a stream whose client had gone",
 			"consumer", x.m.c.Consumer, "stored", result.Accepted, "error", err)
 		x.abort()
 	case result.Replayed:
@@ -126,7 +131,14 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	if !g.Unprotected { // nothing is remembered yet
 		x.expires = x.m.expiry(ctx)
 	}
-	x.capture = newCapture(newSender(ctx, x.w, x.m.c.SlowClientTimeout), x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watch := &watchdog{
+		limit: 2 * min(x.m.c.SlowClientTimeout, math.MaxInt64/2), cancel: cancel,
+		disconnected: x.r.Context().Done(), stopped: make(chan struct{}),
+	}
+	defer watch.stop()
+	x.capture = newCapture(newSender(ctx, x.w, x.m.c.SlowClientTimeout), watch, x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
 	ctx = context.WithValue(ctx, scopeKey{}, x.scope)
 	x.run(ctx)
 	x.response = x.capture.close()
@@ -157,6 +169,13 @@ func (x *exchange) run(ctx context.Context) {
 	returned := false
 	defer func() {
 		if returned {
+			return
+		}
+		if x.capture.watch.fired.Load() { // a panic is a usual reaction to a failed write
+			panicked := recover()
+			if err, _ := panicked.(error); !errors.Is(err, http.ErrAbortHandler) {
+				panic(panicked)
+			}
 			return
 		}
 		// A transaction may be incomplete even if the response is not.
@@ -191,6 +210,8 @@ func (x *exchange) judge(ctx context.Context) verdict {
 	case x.scope.released.Load():
 		return released
 	case x.scope.failed.Load() != nil, !x.response.written && ctx.Err() != nil, x.awaitsEcho:
+		return left
+	case x.capture.watch.fired.Load() && ctx.Value(txKey{}) != nil: // half of the work must not commit
 		return left
 	}
 	return x.m.c.judge(x.response.status)

@@ -26,12 +26,13 @@ type sender struct {
 	deadline time.Time     // of the handler, if it has one
 	chunk    []byte        // an abandoned write must not use the handler's memory
 	dropped  bool
+	onDrop   chan struct{} // closed when dropped is set
 	writing  sync.WaitGroup
 }
 
 func newSender(ctx context.Context, w http.ResponseWriter, timeout time.Duration) *sender {
 	deadline, _ := ctx.Deadline()
-	return &sender{w: w, left: timeout, stall: max(stallMin, timeout/stallShare), deadline: deadline}
+	return &sender{w: w, left: timeout, stall: max(stallMin, timeout/stallShare), deadline: deadline, onDrop: make(chan struct{})}
 }
 
 // write ignores errors, because the response is also for the client's retry.
@@ -67,6 +68,7 @@ func (s *sender) do(send func()) bool {
 		s.left -= time.Since(start)
 	case <-time.After(min(s.stall, s.left)):
 		s.dropped = true
+		close(s.onDrop)
 		failWrites(s.w)
 		if _, shared := s.w.(ginWriter); shared { // the handler can use that writer directly
 			s.writing.Wait()

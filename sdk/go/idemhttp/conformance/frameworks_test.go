@@ -262,6 +262,28 @@ func TestStalledClient(t *testing.T) {
 	}
 }
 
+func TestEndlessGinStream(t *testing.T) {
+	t.Parallel()
+	m, err := idemhttp.New(idemhttp.Config{
+		Backend: warifutest.NewServer(t).Client(), Consumer: "orders", SlowClientTimeout: 250 * time.Millisecond, Wait: 30 * time.Second,
+		Principal: func(*http.Request) (string, error) { return "acme", nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	url := serve(t, ginWith(m, true, (*gin.Context).Next, func(c *gin.Context) {
+		c.Stream(func(io.Writer) bool { c.SSEvent("tick", 1); time.Sleep(10 * time.Millisecond); return true })
+	}))
+	request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, url+"/orders", strings.NewReader("x"))
+	request.Header.Set("Idempotency-Key", t.Name())
+	if events, err := new(http.Transport).RoundTrip(request); err == nil { // a busy machine may drop the client first
+		_ = events.Body.Close()
+	}
+	if got, wasReplayed := post(t, url); !wasReplayed {
+		t.Errorf("the retry got %d, and no replay", got.status)
+	}
+}
+
 func ginWith(m *idemhttp.Middleware, native bool, outer, handler gin.HandlerFunc) http.Handler {
 	app := gin.New()
 	app.Use(gin.RecoveryWithWriter(io.Discard), outer)

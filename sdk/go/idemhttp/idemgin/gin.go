@@ -4,6 +4,8 @@
 package idemgin
 
 import (
+	"context"
+	"errors"
 	"maps"
 	"net/http"
 
@@ -41,7 +43,12 @@ func Middleware(m *idemhttp.Middleware) gin.HandlerFunc {
 
 func runCaptured(c *gin.Context, w *captured, out *output) {
 	ctx, errorsBefore := c.Request.Context(), len(c.Errors)
-	c.Writer = w
+	c.Writer, w.stopped = w, make(chan bool)
+	defer context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), http.ErrAbortHandler) {
+			close(w.stopped)
+		}
+	})()
 	c.Next()
 	failed := len(c.Errors) > errorsBefore
 	if failed && w.status == 0 && !w.Written() {

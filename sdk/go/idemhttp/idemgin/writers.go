@@ -15,8 +15,9 @@ type captured struct {
 	gin.ResponseWriter // the outer writer, for Pusher and the initial status
 
 	capture http.ResponseWriter
-	status  int // 0 until set
-	size    int // -1 until the status is committed
+	stopped chan bool // closed when idemhttp stops the stream
+	status  int       // 0 until set
+	size    int       // -1 until the status is committed
 }
 
 func (w *captured) Header() http.Header { return w.capture.Header() }
@@ -65,9 +66,9 @@ func (w *captured) Flush() {
 	_ = http.NewResponseController(w.capture).Flush() // a disconnected client must not stop the handler
 }
 
-// CloseNotify never fires. Context.Stream would otherwise stop when the client
-// disconnects, and the partial response would be stored.
-func (w *captured) CloseNotify() <-chan bool { return nil }
+// CloseNotify does not fire on a disconnect. Context.Stream would otherwise stop, and the
+// partial response would be stored.
+func (w *captured) CloseNotify() <-chan bool { return w.stopped }
 
 // Hijack fails, because a hijacked connection has no response to replay.
 func (w *captured) Hijack() (net.Conn, *bufio.ReadWriter, error) {

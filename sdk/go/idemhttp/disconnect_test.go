@@ -1,0 +1,140 @@
+package idemhttp
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/rand"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+var lostClients = []string{"leaves early", "leaves midway", "stalls"}
+
+// loseClient serves one request on a socket, and waits until the middleware has returned.
+func loseClient(t *testing.T, m *Middleware, client string, respond http.HandlerFunc) {
+	t.Helper()
+	started, done := make(chan struct{}), make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, outer *http.Request) {
+		defer close(done)
+		m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			close(started)
+			if client == "leaves early" {
+				<-outer.Context().Done()
+			}
+			respond(w, r)
+		})).ServeHTTP(w, outer)
+	}))
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nX-Account: acme\r\nIdempotency-Key: k1\r\n\r\n")
+	receive(t, started)
+	if client == "leaves midway" {
+		_, _ = conn.Read(make([]byte, 1))
+	}
+	if client != "stalls" {
+		_ = conn.Close()
+	}
+	receive(t, done)
+	server.Close() // not deferred, because it would wait for a handler that hangs
+}
+
+func abortOn(err error) {
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
+}
+
+func TestLostClientCannotPreventTheCompletion(t *testing.T) {
+	t.Parallel()
+	body, file := make([]byte, 8<<20), filepath.Join(t.TempDir(), "export")
+	if err := os.WriteFile(file, body, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, respond := range map[string]http.HandlerFunc{
+		"ServeFile": func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, file) },
+		"ServeContent": func(w http.ResponseWriter, r *http.Request) {
+			http.ServeContent(w, r, "export", time.Time{}, bytes.NewReader(body))
+		},
+		"Copy and Flush": func(w http.ResponseWriter, _ *http.Request) {
+			_, err := io.Copy(w, bytes.NewReader(body))
+			abortOn(err)
+			abortOn(http.NewResponseController(w).Flush())
+		},
+		"gzip": func(w http.ResponseWriter, _ *http.Request) {
+			z, _ := gzip.NewWriterLevel(w, gzip.NoCompression)
+			_, _ = z.Write(body)
+			abortOn(z.Close())
+		},
+	} {
+		for _, client := range lostClients {
+			t.Run(name+"/"+client, func(t *testing.T) {
+				t.Parallel()
+				m, _ := setup(t, func(c *Config) {
+					if client == "stalls" {
+						c.SlowClientTimeout = 200 * time.Millisecond
+					}
+				})
+				loseClient(t, m, client, respond)
+				wantReplay(t, post(m.Wrap(created()), "/", ""), true)
+			})
+		}
+	}
+}
+
+func idleEvents(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.WriteString(w, "data: 1\n\n")
+	_ = http.NewResponseController(w).Flush()
+	<-r.Context().Done()
+}
+
+func endlessCopy(w http.ResponseWriter, _ *http.Request) {
+	_, err := io.Copy(w, rand.Reader)
+	abortOn(err)
+}
+
+func impatient(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
+
+func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
+	t.Parallel()
+	for name, respond := range map[string]http.HandlerFunc{"idle": idleEvents, "busy": endlessCopy} {
+		for _, client := range lostClients {
+			if name == "idle" && client == "stalls" {
+				continue // that client keeps up
+			}
+			t.Run(name+"/"+client, func(t *testing.T) {
+				t.Parallel()
+				m, _ := setup(t, impatient)
+				loseClient(t, m, client, respond)
+				retry := post(m.Wrap(created()), "/", "")
+				wantReplay(t, retry, true)
+				if retry.Body.Len() > 0 {
+					t.Errorf("replayed a partial body: %q", retry.Body)
+				}
+			})
+		}
+	}
+}
+
+func TestInterruptedStreamRollsBack(t *testing.T) {
+	t.Parallel()
+	backend := backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
+		_, err := handler(context.WithValue(ctx, txKey{}, true), warifu.Grant{})
+		if err == nil {
+			t.Error("the transaction would commit")
+		}
+		return warifu.Result{}, err
+	})
+	loseClient(t, over(t, backend, impatient), "leaves early", idleEvents)
+}
