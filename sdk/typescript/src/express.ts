@@ -19,8 +19,8 @@
  * the fix. Also mount client-specific middleware earlier, such as authentication, CORS and compression.
  *
  * A running handler continues if its client disconnects, and can still read the body. Body parsers skip the body if
- * the client disconnects before they start, so mount them directly after this middleware. Functions that stop on a
- * disconnect, such as `res.sendFile` and `pipeline`, leave the key in the same state as an error does.
+ * the client disconnects before they start, so mount them directly after this middleware. `res.sendFile` and
+ * `pipeline` also continue, because the response emits "close" only after it is stored.
  *
  * An error that the handler passes to `next` goes to your error handlers, and their response is treated like any
  * other. If the handler takes over the connection (`res.socket`), the middleware cannot store the response.
@@ -33,7 +33,7 @@ import { Exchange } from "./http/exchange.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node.js";
 import { keepReadable, nodeView, readNodeBody } from "./http/node-request.js";
-import { sendReply } from "./http/node-response.js";
+import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 
 export * from "./http/shared.js";

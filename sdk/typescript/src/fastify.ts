@@ -29,7 +29,7 @@ import type { Found } from "./http/host.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
-import { sendReply } from "./http/node-response.js";
+import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";
 import type { Reply } from "./http/problem.js";
 

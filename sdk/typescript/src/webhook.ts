@@ -10,7 +10,7 @@ import type { Grant, Result } from "./event.js";
 import { type BodyRead, unread } from "./http/unread.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
-import { sendReply } from "./http/node-response.js";
+import { sendReply } from "./http/node-reply.js";
 import { clientOf } from "./http/node-socket.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { hasMethod, type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";

@@ -54,35 +54,35 @@ export class Exchange<R> {
     const inBody = source.needsBody;
     const perhaps = inBody && optional; // whose it is matters only where there is a key
     let key = inBody ? undefined : await source.extract(this.view, this.request, new Uint8Array());
-    if (key !== undefined && key.found !== "KEY") return this.withoutKey(key);
+    if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
     let principal = perhaps ? "" : await this.principal();
-    if (!perhaps && principal === "") return this.refused(problems.callerUnknown);
+    if (!perhaps && principal === "") return this.#refused(problems.callerUnknown);
     const body = await readBody(requestBytesMax);
     if (body.read === "READ_BEFORE" && key !== undefined) {
-      this.event = await this.eventOf(principal, key.key);
+      this.event = await this.#eventOf(principal, key.key);
       if (this.alreadyHeld(known)) return { found: "PASS" }; // the outer middleware has compared the body
     }
-    if (body.read !== "BODY") return this.withoutBody(body.read);
+    if (body.read !== "BODY") return this.#withoutBody(body.read);
     this.body = body.body;
     key ??= await source.extract(this.view, this.request, body.body);
-    if (key.found !== "KEY") return this.withoutKey(key);
+    if (key.found !== "KEY") return this.#withoutKey(key);
     if (perhaps) principal = await this.principal();
-    if (principal === "") return this.refused(problems.callerUnknown);
-    return this.identify(principal, key.key, body.body, known);
+    if (principal === "") return this.#refused(problems.callerUnknown);
+    return this.#identify(principal, key.key, body.body, known);
   }
 
-  private withoutKey(key: Exclude<KeyFound, { found: "KEY" }>): Found {
+  #withoutKey(key: Exclude<KeyFound, { found: "KEY" }>): Found {
     if (key.found === "MISSING" && this.s.optional) return { found: "PASS" };
-    return this.refused(key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, key.detail);
+    return this.#refused(key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, key.detail);
   }
 
-  private withoutBody(why: Unread): Found {
+  #withoutBody(why: Unread): Found {
     const { problem, detail } = unread(this.s, why);
-    return this.refused(problem, detail);
+    return this.#refused(problem, detail);
   }
 
-  private refused(p: Problem, detail = ""): Found {
-    return { found: "REFUSED", reply: this.refuse(p, detail) };
+  #refused(p: Problem, detail = ""): Found {
+    return { found: "REFUSED", reply: this.#refuse(p, detail) };
   }
 
   /** Empty when nobody knows. */
@@ -99,20 +99,20 @@ export class Exchange<R> {
   }
 
   /** Makes the event of the key. */
-  private async identify(principal: string, key: string, body: Uint8Array, known: readonly object[]): Promise<Found> {
+  async #identify(principal: string, key: string, body: Uint8Array, known: readonly object[]): Promise<Found> {
     const { s, view } = this;
     const path = this.path();
     let content: Uint8Array;
     try {
       content = await s.fingerprint.content(body, queryOf(view), this.request);
     } catch (error) {
-      return this.refused(problems.bodyInvalid, messageOf(error));
+      return this.#refused(problems.bodyInvalid, messageOf(error));
     }
     const form = s.defaultFingerprint ? canonicalForm(view, body) : undefined;
     const digests = [await digestOf(s.fingerprint.scheme, view.method, path, content)];
     if (form !== undefined) digests.push(await digestOf(schemeForm, view.method, path, form));
     const time = s.time?.(this.request, key);
-    this.event = { ...(await this.eventOf(principal, key, path)), digests, ...(time === undefined ? {} : { time }) };
+    this.event = { ...(await this.#eventOf(principal, key, path)), digests, ...(time === undefined ? {} : { time }) };
     return this.alreadyHeld(known) ? { found: "PASS" } : { found: "EVENT" };
   }
 
@@ -120,7 +120,7 @@ export class Exchange<R> {
     return this.s.path?.(this.request) ?? pathOf(this.view);
   }
 
-  private async eventOf(principal: string, key: string, path = this.path()): Promise<WarifuEvent> {
+  async #eventOf(principal: string, key: string, path = this.path()): Promise<WarifuEvent> {
     const { consumer, stripe } = this.s;
     return { consumer, id: await (stripe ? eventId(principal, "", "", key) : eventId(principal, this.view.method, path, key)) };
   }
@@ -148,7 +148,7 @@ export class Exchange<R> {
       const options = { ...this.s.claim, signal: call.signal, traceId: traceIdOf(this.view.lines("traceparent")[0]) };
       const { result } = await doRelaxed(this.event, (event) =>
         this.s.guarded.do(event, (grant, signal) => this.handle(host, begin, grant, signal), options));
-      return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.answer(result);
+      return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.#answer(result);
     } catch (error) {
       return this.failed(error, host.client.aborted);
     } finally {
@@ -167,7 +167,7 @@ export class Exchange<R> {
     const run = new Run(grant, signal);
     const last: LastRun = { run, judgement: "LEFT" };
     this.last = last;
-    this.expires = grant.unprotected ? undefined : await this.expiry(); // else nothing is remembered yet
+    this.expires = grant.unprotected ? undefined : await this.#expiry(); // else nothing is remembered yet
     let response: Response;
     try {
       response = await host.run(run);
@@ -176,6 +176,8 @@ export class Exchange<R> {
       throw left(error);
     }
     last.response = response;
+    // A transaction, which has no attempt ID, must not commit half of the handler's work.
+    if (response.interrupted === true && grant.attemptId === "" && !grant.unprotected) run.failed ??= { error: undefined };
     last.judgement = run.judge(response.status, this.s);
     if (last.judgement === "RELEASED") throw retryable(new Error("warifu: the key was released"));
     if (last.judgement === "LEFT") throw left(run.failed?.error);
@@ -188,7 +190,7 @@ export class Exchange<R> {
   }
 
   /** Until when a request that is granted now is remembered at least; undefined when the backend does not know. */
-  private async expiry(): Promise<Date | undefined> {
+  async #expiry(): Promise<Date | undefined> {
     try {
       const policy = await this.s.backend.policy?.(this.s.consumer, { timeoutMs: expiryWaitMs });
       return policy !== undefined && policy.retentionMs > 0 ? new Date(Date.now() + policy.retentionMs) : undefined;
@@ -197,15 +199,15 @@ export class Exchange<R> {
     }
   }
 
-  private answer(result: Exclude<Result, { decision: "DUPLICATE" }>): Answer {
+  #answer(result: Exclude<Result, { decision: "DUPLICATE" }>): Answer {
     if (result.decision !== "GRANTED" && result.decision !== "UNPROTECTED") {
       const { problem, afterMs } = refusalOf(result);
-      return { send: "REPLY", reply: this.refuse(problem, "", afterMs) };
+      return { send: "REPLY", reply: this.#refuse(problem, "", afterMs) };
     }
     // What is not to be stored was thrown, and a backend that swallows that has stored something else.
     const outcome = this.last?.judgement === "STORED" ? "SUCCEEDED" : this.last?.judgement === "REJECTED" ? "REJECTED" : "";
     if (result.stored.outcome === outcome) return { send: "OWN" };
-    return this.unknown(undefined);
+    return this.#unknown(undefined);
   }
 
   private failed(error: unknown, clientLeft: boolean): Answer {
@@ -213,19 +215,19 @@ export class Exchange<R> {
     if (last === undefined) {
       const { problem, afterMs } = failureOf(error);
       if (!clientLeft) this.log(problem, error); // else it is the client that ended it
-      return { send: "REPLY", reply: this.refuse(problem, "", afterMs) };
+      return { send: "REPLY", reply: this.#refuse(problem, "", afterMs) };
     }
     if (last.thrown !== undefined) return { send: "THROW", error: last.thrown.error };
     const { judgement, response } = last;
     const told = judgement === "RELEASED" || (judgement === "LEFT" && (response?.status ?? 0) >= 400);
-    return told ? { send: "OWN" } : this.unknown(error);
+    return told ? { send: "OWN" } : this.#unknown(error);
   }
 
   /** No success is told that is not stored. */
-  private unknown(error: unknown): Answer {
+  #unknown(error: unknown): Answer {
     this.log(problems.outcomeUnknown, error);
     if (this.last?.response?.streaming === true) return { send: "CUT" };
-    return { send: "REPLY", reply: this.refuse(problems.outcomeUnknown, "", failureOf(error).afterMs) };
+    return { send: "REPLY", reply: this.#refuse(problems.outcomeUnknown, "", failureOf(error).afterMs) };
   }
 
   /** What an earlier try left. */
@@ -238,21 +240,21 @@ export class Exchange<R> {
     if (p.status === 0) {
       // Done, without a word of how it was answered.
       if (stored.outcome !== "SUCCEEDED" || p.fault !== "" || stored.omitted === "UNPROTECTED") {
-        return { send: "REPLY", reply: this.refuse(problems.responseGone, "", 0, headers) };
+        return { send: "REPLY", reply: this.#refuse(problems.responseGone, "", 0, headers) };
       }
       const type: HeaderLines = new Map(stored.contentType === "" ? [] : [["Content-Type", [stored.contentType]]]);
       p = { ...p, status: 200, headers: type };
     }
     if (this.s.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // it would be the same again
     const reply = replayReply(await decodeFor(this.view, p), headers, (h) => {
-      this.address(h);
+      this.#address(h);
       setExpires(h, p.expires);
     });
     return { send: "REPLY", reply };
   }
 
-  private refuse(p: Problem, detail = "", afterMs = 0, headers = this.head()): Reply {
-    this.address(headers);
+  #refuse(p: Problem, detail = "", afterMs = 0, headers = this.head()): Reply {
+    this.#address(headers);
     return problemReply(p, { base: this.s.problemBase, stripe: this.s.stripe, detail, afterMs }, headers);
   }
 
@@ -263,13 +265,13 @@ export class Exchange<R> {
   /** Adds the middleware's headers to a handler's response. */
   own(headers: HeaderLines, status: number): void {
     headers.delete(this.s.replayedHeader); // on replays only, whoever set it
-    this.address(headers);
+    this.#address(headers);
     const judgement = this.last?.run.judge(status, this.s) ?? judge(status, this.s);
     if (judgement === "STORED" || judgement === "REJECTED") setExpires(headers, this.expires);
   }
 
   /** Adds what every response has: which key it is for, and that scripts of other origins may read the headers. */
-  private address(headers: HeaderLines): void {
+  #address(headers: HeaderLines): void {
     const { header } = this.s.key;
     const [line, ...more] = header === "" ? [] : this.view.lines(header);
     if (line !== undefined && more.length === 0) set(headers, header, line.trim());

@@ -20,14 +20,15 @@ export type Taken =
   | Uint8Array;
 
 export class Held {
-  private parts: Bytes[] = [];
+  #parts: Bytes[] = [];
   private size = 0;
-  private sum: Sha256 | undefined;
+  #sum: Sha256 | undefined;
   /** The length that was declared to the client, or -1. */
   private declared = -1;
   /** The last byte of a declared length. */
   last: Bytes | undefined;
   streaming = false;
+  #interrupted = false;
 
   constructor(private readonly max: number) {}
 
@@ -35,20 +36,20 @@ export class Held {
   take(part: Uint8Array): Taken {
     if (this.declared >= 0 && this.size + part.length > this.declared) return "EXCESS";
     this.size += part.length;
-    if (this.sum !== undefined) this.sum.update(part);
-    else this.parts.push(copyOf(part));
+    if (this.#sum !== undefined) this.#sum.update(part);
+    else this.#parts.push(copyOf(part));
     if (!this.streaming) return this.size > this.max ? "OVER" : "HELD";
-    this.shed();
-    return this.pass(part);
+    this.#shed();
+    return this.#pass(part);
   }
 
   /** Begins to stream, with the length that the head declares or -1, and returns what is to be sent first. */
   stream(declared: number): { readonly first: Uint8Array; readonly declared: number } {
-    const first = concat(this.parts);
+    const first = concat(this.#parts);
     this.declared = declared < this.size ? -1 : declared; // a lie already
     this.streaming = true;
-    this.shed();
-    return { first: this.pass(first), declared: this.declared };
+    this.#shed();
+    return { first: this.#pass(first), declared: this.declared };
   }
 
   /** The body that was declared is all there, or none was declared. */
@@ -58,20 +59,26 @@ export class Held {
 
   /** The response, when the handler has ended it. */
   response(status: number, headers: Response["headers"]): Response {
-    const tooLarge = this.sum === undefined ? undefined : { size: this.size, sha256: this.sum.end() };
-    return { status, headers, body: concat(this.parts), tooLarge, streaming: this.streaming };
+    const tooLarge = this.#sum === undefined ? undefined : { size: this.size, sha256: this.#sum.end() };
+    return { status, headers, body: concat(this.#parts), tooLarge, streaming: this.streaming, interrupted: this.#interrupted };
+  }
+
+  /** Drops the body, because a partial one must not be replayed as if it were whole. */
+  interrupt(): void {
+    this.#interrupted = true;
+    this.#shed();
   }
 
   /** Only the hash remains of what is too large to be kept. */
-  private shed(): void {
-    if (this.sum !== undefined || this.size <= this.max) return;
-    this.sum = new Sha256();
-    for (const part of this.parts) this.sum.update(part);
-    this.parts = [];
+  #shed(): void {
+    if (this.#sum !== undefined || (this.size <= this.max && !this.#interrupted)) return;
+    this.#sum = new Sha256();
+    for (const part of this.#parts) this.#sum.update(part);
+    this.#parts = [];
   }
 
   /** Keeps the last byte of a declared length. */
-  private pass(part: Uint8Array): Uint8Array {
+  #pass(part: Uint8Array): Uint8Array {
     if (this.declared < 0 || this.size !== this.declared || part.length === 0) return part;
     this.last = copyOf(part.subarray(-1));
     return part.subarray(0, -1);

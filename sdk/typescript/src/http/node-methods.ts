@@ -1,5 +1,6 @@
 /** The methods of Node's response, and their arguments. */
 
+import type { EventEmitter } from "node:events";
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 
 export type Done = (error?: Error | null) => void;
@@ -12,6 +13,7 @@ export interface Methods {
   readonly flushHeaders: Method<unknown>;
   readonly addTrailers: Method<unknown>;
   readonly destroy: Method<ServerResponse>;
+  readonly on: Method<EventEmitter>;
   readonly emit: Method<boolean>;
 }
 
@@ -32,6 +34,7 @@ export function methodsOf(response: ServerResponse): Methods {
     flushHeaders: method("flushHeaders"),
     addTrailers: method("addTrailers"),
     destroy: method("destroy") as Method<ServerResponse>, // cast: as above
+    on: method("on") as Method<EventEmitter>, // cast: as above
     emit: method("emit") as Method<boolean>,
   };
 }

@@ -4,20 +4,15 @@ import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
 import { bodyAllowed, changed, fromNode, type HeaderLines, joined, set } from "./headers.js";
 import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
+import { hideDisconnect, shadow } from "./node-disconnect.js";
 import { type Done, doneIn, encodingIn, headerPairs, later, type Methods, methodsOf } from "./node-methods.js";
+import { reasonOf, replaceHeaders } from "./node-reply.js";
 import { NodeSender } from "./node-sender.js";
-import { deferDestroy } from "./node-socket.js";
+import { deferDestroy, onLateDestroy } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
+import { abandonedStreamMs } from "./slow-client.js";
 import type { Response } from "./stored.js";
-
-/** Sends a response that is all there. */
-export function sendReply(response: ServerResponse, reply: Reply): void {
-  if (response.headersSent) return; // something around this one has answered already, a time limit for one
-  response.statusCode = reply.status;
-  replaceHeaders(response, reply.headers);
-  response.end(reply.body);
-}
 
 /**
  * Stands between a handler and its response from the moment it is made. A client that is
@@ -46,11 +41,15 @@ export class NodeCapture {
   private streamed: HeaderLines | undefined;
   private sender: NodeSender | undefined;
   private holdTimer: NodeJS.Timeout | undefined;
+  private abandonTimer: NodeJS.Timeout | undefined;
+  private finishDeferred = false;
+  private readonly showDisconnect: () => void;
   private restoreSocket: () => void = () => undefined;
 
   /** `outer` are headers that others set; `own` adds the middleware's. */
   constructor(
     private readonly response: ServerResponse,
+    requests: readonly object[],
     private readonly outer: HeaderLines,
     private readonly limits: ResponseLimits,
     private readonly own: (headers: HeaderLines, status: number) => void,
@@ -61,6 +60,7 @@ export class NodeCapture {
       this.reject = reject;
     });
     this.server = methodsOf(response);
+    this.showDisconnect = hideDisconnect(response, requests);
     this.stand();
   }
 
@@ -85,8 +85,12 @@ export class NodeCapture {
       if (!this.settled) this.breakOff(error ?? new Error("the handler destroyed its response"));
       return server.destroy(error);
     };
-    response.emit = (event: string, ...args: unknown[]) =>
-      event === "close" && !this.settled ? this.leave() : server.emit(event, ...args);
+    response.emit = (event: string, ...args: unknown[]) => {
+      if (this.settled) return server.emit(event, ...args);
+      // HTTP/2 emits "finish" on a disconnect too.
+      if (event === "finish" && response.req.httpVersionMajor >= 2) return (this.finishDeferred = true);
+      return event === "close" ? this.leave() : server.emit(event, ...args);
+    };
     // What is piped by something that gives up when the client is gone never ends otherwise.
     response.on("pipe", (source: Readable) => {
       source.once("close", () => {
@@ -94,19 +98,11 @@ export class NodeCapture {
         if (this.gone) this.giveUp();
       });
     });
-    this.shadow("headersSent", () => this.begun);
-    this.shadow("writableEnded", () => this.ended);
-  }
-
-  /**
-   * Has a property say what the handler has done, where the server would not know yet.
-   * Whatever stands around this one, and sends in its turn, is to know what was sent.
-   */
-  private shadow(name: "headersSent" | "writableEnded", own: () => boolean): void {
-    const { response } = this;
-    const prototype: object = Object.getPrototypeOf(response) as object; // cast: it has one
-    const get = (): boolean => ((!this.settled || this.gone) && own()) || Reflect.get(prototype, name, response) === true;
-    Object.defineProperty(response, name, { configurable: true, get });
+    // The handler sees what it has done. Outer middleware, which sends in its turn, sees what was sent.
+    const unsent = (): boolean => !this.settled || this.gone;
+    shadow(response, "headersSent", (actual) => actual || (unsent() && this.begun));
+    shadow(response, "writableEnded", (actual) => actual || (unsent() && this.ended));
+    shadow(response, "writableNeedDrain", (actual) => actual && !this.gone);
   }
 
   private writeHead(status: number, rest: unknown[]): ServerResponse {
@@ -169,17 +165,29 @@ export class NodeCapture {
     const { first, declared } = held.stream(declaredLength(joined(headers, "Content-Length")));
     headers.delete(declared < 0 ? "Content-Length" : "Transfer-Encoding");
     this.begun = true;
-    if (this.gone) return;
     this.own(headers, response.statusCode);
     replaceHeaders(response, headers);
-    server.flushHeaders();
+    server.flushHeaders(); // without a client too, because outer compression attaches "drain" listeners only then
+    this.sender = new NodeSender(response, server, this.limits.slowClientTimeoutMs);
+    if (this.gone) this.continueAlone();
     this.pass(first, undefined);
   }
 
   private pass(bytes: Uint8Array, done: Done | undefined): boolean {
-    if (this.gone || bytes.length === 0) return later(done); // the response is for the next try too
-    this.sender ??= new NodeSender(this.response, this.server, this.limits.slowClientTimeoutMs);
-    return this.sender.write(bytes, done);
+    return this.sender === undefined || bytes.length === 0 ? later(done) : this.sender.write(bytes, done);
+  }
+
+  /** Lets a stream finish for the client's retry, within a limit. */
+  private continueAlone(): void {
+    if (this.sender === undefined) return;
+    if (!this.ended) {
+      this.abandonTimer ??= setTimeout(() => {
+        this.ended = true;
+        this.held.interrupt();
+        this.resolve(this.held.response(this.response.statusCode, changed(this.outer, this.streamed ?? this.now())));
+      }, abandonedStreamMs(this.limits.slowClientTimeoutMs));
+    }
+    this.sender.disconnect();
   }
 
   private end(all: unknown[]): ServerResponse {
@@ -192,9 +200,8 @@ export class NodeCapture {
     }
     if (chunk !== undefined && chunk !== null) this.write(chunk, encodingIn(rest), undefined);
     const head: Head = { status: this.status(), message: reasonOf(response), headers: this.streamed ?? this.now() };
-    clearTimeout(this.holdTimer);
-    this.sender?.stop();
-    this.restoreSocket = deferDestroy(response);
+    this.stopTimers();
+    if (!this.gone) this.restoreSocket = deferDestroy(response);
     this.begun = this.ended = true;
     this.whenEnded = done;
     this.head = head;
@@ -215,8 +222,10 @@ export class NodeCapture {
     this.giveUp();
     const { socket, httpVersionMajor } = this.response.req;
     const byServer = httpVersionMajor < 2 && !socket.readableEnded && !socket.errored && this.sender?.dropped !== true;
-    if (byServer) this.breakOff(new Error("server closed the connection"));
-    else this.sender?.wake();
+    const closedByServer = (): void => { this.breakOff(new Error("server closed the connection")); };
+    if (byServer) closedByServer();
+    else if (httpVersionMajor < 2) onLateDestroy(socket, closedByServer);
+    this.continueAlone();
     return false;
   }
 
@@ -227,8 +236,15 @@ export class NodeCapture {
   private breakOff(error: Error): void {
     if (this.ended) return;
     this.ended = true;
-    this.sender?.stop();
+    this.stopTimers();
+    this.showDisconnect();
     this.reject(error);
+  }
+
+  private stopTimers(): void {
+    clearTimeout(this.holdTimer);
+    clearTimeout(this.abandonTimer);
+    this.sender?.stop();
   }
 
   private now(): HeaderLines {
@@ -280,6 +296,8 @@ export class NodeCapture {
   /** Tells what was held back of a client that is gone. */
   private closed(): boolean {
     this.restoreSocket();
+    this.showDisconnect();
+    if (this.finishDeferred) this.server.emit("finish");
     if (this.gone) {
       later(this.whenEnded);
       this.server.emit("close");
@@ -288,23 +306,9 @@ export class NodeCapture {
   }
 }
 
-/** What is behind the status, which HTTP/2 has not and warns of. */
-function reasonOf(response: ServerResponse): string | undefined {
-  if (response.req.httpVersionMajor >= 2) return undefined;
-  const reason: unknown = response.statusMessage; // none until one is set, whatever its type says
-  return typeof reason === "string" ? reason : "";
-}
-
 /** What comes before the body. */
 interface Head {
   readonly status: number;
   readonly message: string | undefined;
   readonly headers: HeaderLines;
 }
-
-/** Makes the response's headers these. */
-function replaceHeaders(response: ServerResponse, headers: HeaderLines): void {
-  for (const name of response.getHeaderNames()) response.removeHeader(name);
-  for (const [name, values] of headers) response.setHeader(name, values.length === 1 ? (values[0] ?? "") : values);
-}
-

@@ -1,12 +1,16 @@
 import type { EventEmitter } from "node:events";
 import type { ServerResponse } from "node:http";
 import type { Done, Methods } from "./node-methods.js";
-import { SlowClientTimer } from "./slow-client.js";
+import { Pacer, SlowClientTimer } from "./slow-client.js";
 
 /** Writes a streamed body while the handler runs, and disconnects a client that is too slow. */
 export class NodeSender {
   dropped = false;
   private full = false;
+  private gone = false;
+  private readonly pacer = new Pacer();
+  /** Write callbacks, which Node may never call after a disconnect. */
+  private readonly pending = new Set<() => void>();
   private readonly timer: SlowClientTimer;
   /** Outer compression moves "drain" listeners to its own stream, which its `on` returns. */
   private readonly drains: EventEmitter;
@@ -25,23 +29,37 @@ export class NodeSender {
       this.full = false;
       this.stop();
     };
-    // It must run before a listener that writes again.
-    this.drains = response.on("drain", drained).off("drain", drained).prependListener("drain", drained);
+    // It must run before a listener that writes again. `response.on` could be that of inner compression.
+    this.drains = server.on("drain", drained).off("drain", drained).prependListener("drain", drained);
   }
 
   write(bytes: Uint8Array, done: Done | undefined): boolean {
+    if (this.gone) return this.discard(bytes, done);
     const written = (): void => {
+      if (!this.pending.delete(written)) return;
       if (!this.full) this.stop();
       done?.(); // without an error, because a lost client must not stop the handler
     };
+    if (done !== undefined) this.pending.add(written);
     this.full = !this.server.write(bytes, done && written);
     if (this.full || done !== undefined) this.timer.start(Math.max(bytes.length, this.response.writableLength || 0));
     return !this.full;
   }
 
-  /** Wakes a handler that waits for a client that is gone. */
-  wake(): void {
+  private discard(bytes: Uint8Array, done: Done | undefined): boolean {
+    if (done !== undefined) setImmediate(done);
+    if (!this.full && this.pacer.due(bytes.length)) {
+      this.full = true;
+      setImmediate(() => this.drains.emit("drain"));
+    }
+    return !this.full;
+  }
+
+  /** Wakes a handler that waits for a client that is gone, and discards later writes. */
+  disconnect(): void {
+    this.gone = true;
     this.stop();
+    for (const written of this.pending) written();
     this.drains.emit("drain");
   }
 

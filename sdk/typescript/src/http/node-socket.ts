@@ -1,4 +1,5 @@
 import type { ServerResponse } from "node:http";
+import type { Socket } from "node:net";
 
 /**
  * Postpones the app's `socket.destroy()` until an ended response has been sent. Express calls it
@@ -21,6 +22,15 @@ export function deferDestroy(response: ServerResponse): () => void {
     if (!requested) return;
     response.shouldKeepAlive = false;
     response.once("finish", () => destroy());
+  };
+}
+
+/** Express destroys the socket when a handler fails midway. A socket that is already closed emits no event for that. */
+export function onLateDestroy(socket: Socket, listener: () => void): void {
+  const destroy = socket.destroy.bind(socket);
+  socket.destroy = (error) => {
+    if (error === undefined) listener();
+    return destroy(error);
   };
 }
 

@@ -7,7 +7,8 @@ import type { Answer } from "./host.js";
 import type { HeaderLines } from "./headers.js";
 import { runsUnder } from "./judge.js";
 import { hasBody } from "./node-request.js";
-import { NodeCapture, sendReply } from "./node-response.js";
+import { sendReply } from "./node-reply.js";
+import { NodeCapture } from "./node-response.js";
 import { clientOf } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
@@ -51,7 +52,7 @@ export async function serveNode<R>(exchange: Exchange<R>, host: NodeHost): Promi
     repeats: false,
     run: (run) => {
       runsUnder(run, ...host.known);
-      capture = new NodeCapture(host.response, host.before, host.limits, (headers, status) => {
+      capture = new NodeCapture(host.response, host.known, host.before, host.limits, (headers, status) => {
         exchange.own(headers, status);
       });
       const { made } = capture;

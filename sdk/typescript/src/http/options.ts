@@ -95,7 +95,7 @@ export interface IdempotencyOptions<R> {
   /**
    * The total time that a handler waits for the client to read a streamed response. One wait may take 15 s or a
    * tenth of this, whichever is longer. A slower client is disconnected, and the handler finishes without it.
-   * Default: 150 s.
+   * A stream that outlasts its client by twice this time is stopped, and stored without its body. Default: 150 s.
    */
   readonly slowClientTimeoutMs?: number;
   /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */

@@ -1,7 +1,7 @@
 /** One wait may take a tenth of the timeout, and at least `stallMinMs`, for every `stallBytes` in the queue. */
 const stallShare = 10;
 const stallMinMs = 15_000;
-const stallBytes = 256 << 10;
+const stallBytes = 262_144;
 
 /** Drops a client that holds a handler up for too long, so that the response can still be finished and stored. */
 export class SlowClientTimer {
@@ -29,5 +29,26 @@ export class SlowClientTimer {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#leftMs = Math.max(0, this.#leftMs - (performance.now() - this.#sinceMs));
+  }
+}
+
+/** How long a stream may continue without its client. It may be endless. */
+export function abandonedStreamMs(slowClientTimeoutMs: number): number {
+  return 2 * slowClientTimeoutMs;
+}
+
+const burstBytes = 262_144;
+const partBytesMin = 256;
+
+/** Without a client there is no backpressure, and a source that never waits would block the event loop. */
+export class Pacer {
+  #bytes = 0;
+
+  /** Counts a part, and reports whether to yield to the event loop. */
+  due(bytes: number): boolean {
+    this.#bytes += Math.max(bytes, partBytesMin);
+    if (this.#bytes < burstBytes) return false;
+    this.#bytes = 0;
+    return true;
   }
 }

@@ -35,6 +35,8 @@ export interface Response {
   readonly tooLarge: { readonly size: number; readonly sha256: string } | undefined;
   /** Its head has been sent. */
   readonly streaming: boolean;
+  /** It was stopped, because it did not end after its client had gone. */
+  readonly interrupted?: boolean;
 }
 
 /** The stored form of a response, and which headers found no room. */

@@ -12,7 +12,7 @@ import type { RequestView } from "./key.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { readStream } from "./read-stream.js";
-import { SlowClientTimer } from "./slow-client.js";
+import { abandonedStreamMs, Pacer, SlowClientTimer } from "./slow-client.js";
 import type { Response as Made } from "./stored.js";
 
 /** The largest status that a Response can have. */
@@ -123,10 +123,13 @@ class WebCapture {
   private readonly reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   private readonly headers: HeaderLines;
   private out: ReadableStreamDefaultController<Uint8Array> | undefined;
-  private readonly slowClient: SlowClientTimer;
+  readonly #slowClient: SlowClientTimer;
   /** The runtime may still be sending an earlier part. */
-  private largestPart = 0;
-  private wanted: () => void = () => undefined;
+  #largestPart = 0;
+  readonly #pacer = new Pacer();
+  #reading = true;
+  #abandonTimer: ReturnType<typeof setTimeout> | undefined;
+  #wanted: () => void = () => undefined;
 
   constructor(
     private readonly response: Response,
@@ -135,9 +138,8 @@ class WebCapture {
   ) {
     if (response.status < 200) throw new RangeError(`status ${String(response.status)} cannot be replayed`);
     this.held = new Held(host.limits.responseBytesMax);
-    this.slowClient = new SlowClientTimer(host.limits.slowClientTimeoutMs, () => {
+    this.#slowClient = new SlowClientTimer(host.limits.slowClientTimeoutMs, () => {
       this.cut(new Error("the client reads too slowly"));
-      this.wanted();
     });
     this.headers = fromFetch(response.headers);
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
@@ -146,9 +148,9 @@ class WebCapture {
   /** Reads the response to its end. Where that is more than is held, `send` gets what goes out meanwhile. */
   async made(send: (response: Response) => void): Promise<Made> {
     const { reader, held } = this;
-    if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.stream());
+    if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.#stream());
     const streamIfHeld = (): void => {
-      if (!held.streaming) send(this.stream());
+      if (!held.streaming) send(this.#stream());
     };
     let holdTimer: ReturnType<typeof setTimeout> | undefined;
     try {
@@ -157,20 +159,22 @@ class WebCapture {
         if (part === undefined || part.done) break;
         const value: unknown = part.value; // whatever a stream's source puts there
         if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
-        this.largestPart = Math.max(this.largestPart, value.length);
+        this.#largestPart = Math.max(this.#largestPart, value.length);
         const taken = held.take(value);
         if (taken === "OVER") streamIfHeld();
-        else if (typeof taken !== "string") await this.pass(taken);
+        else if (typeof taken !== "string") await this.#pass(taken);
         else if (!this.headers.has("Content-Length")) holdTimer ??= setTimeout(streamIfHeld, holdMs);
       }
     } finally {
+      this.#reading = false;
       clearTimeout(holdTimer);
+      clearTimeout(this.#abandonTimer);
     }
     return held.response(this.response.status, changed(this.host.before, this.headers));
   }
 
   /** The response that goes out while it is made. Its end comes with `send`. */
-  private stream(): Response {
+  #stream(): Response {
     const headers: HeaderLines = new Map(this.headers);
     const { first, declared } = this.held.stream(declaredLength(joined(headers, "Content-Length")));
     headers.delete(declared < 0 ? "Content-Length" : "Transfer-Encoding");
@@ -182,27 +186,39 @@ class WebCapture {
           if (first.length > 0) out.enqueue(copyOf(first));
         },
         pull: () => {
-          this.wanted();
+          this.#wanted();
         },
         cancel: () => {
-          this.out = undefined; // the client is gone, and the response is for its next try
-          this.wanted();
+          this.#continueAlone();
         },
       },
       { highWaterMark: 1 },
     );
-    return new Response(body, { ...this.line(), headers: toFetch(headers) });
+    if (this.host.client.aborted) this.cut(this.host.client.reason); // the runtime may neither read nor cancel the body
+    return new Response(body, { ...this.#line(), headers: toFetch(headers) });
+  }
+
+  /** Lets the stream finish for the client's retry, within a limit. */
+  #continueAlone(): void {
+    this.out = undefined;
+    this.#wanted();
+    if (!this.#reading) return;
+    this.#abandonTimer ??= setTimeout(() => {
+      this.held.interrupt();
+      this.reader?.cancel().catch(() => undefined);
+    }, abandonedStreamMs(this.host.limits.slowClientTimeoutMs));
   }
 
   /** Passes a part on, and waits until the client has room. */
-  private async pass(part: Uint8Array): Promise<void> {
+  async #pass(part: Uint8Array): Promise<void> {
     if (part.length > 0) this.out?.enqueue(copyOf(part));
+    if (this.out === undefined && this.#pacer.due(part.length)) await new Promise((resolve) => setTimeout(resolve));
     while (this.out !== undefined && (this.out.desiredSize ?? 1) <= 0) {
-      this.slowClient.start(this.largestPart);
+      this.#slowClient.start(this.#largestPart);
       await new Promise<void>((resolve) => {
-        this.wanted = resolve;
+        this.#wanted = resolve;
       });
-      this.slowClient.stop();
+      this.#slowClient.stop();
     }
   }
 
@@ -220,18 +236,18 @@ class WebCapture {
     this.own(headers, this.response.status);
     headers.delete("Content-Length");
     headers.delete("Transfer-Encoding");
-    if (!bodyAllowed(this.response.status)) return new Response(null, { ...this.line(), headers: toFetch(headers) });
+    if (!bodyAllowed(this.response.status)) return new Response(null, { ...this.#line(), headers: toFetch(headers) });
     set(headers, "Content-Length", String(body.length));
-    return new Response(body, { ...this.line(), headers: toFetch(headers) });
+    return new Response(body, { ...this.#line(), headers: toFetch(headers) });
   }
 
   /** Breaks off what is being sent, so that nobody takes it for whole. */
   cut(error: unknown): void {
     this.out?.error(error);
-    this.out = undefined;
+    this.#continueAlone();
   }
 
-  private line(): { status: number; statusText: string } {
+  #line(): { status: number; statusText: string } {
     return { status: this.response.status, statusText: this.response.statusText };
   }
 }

@@ -142,9 +142,9 @@ describe("a client that leaves before the handler has read the body", () => {
     expect([got.status, got.text, backend.left.length]).toStrictEqual([200, "seen", 1]);
   });
 
-  it("ends a run whose file is given up", async () => {
+  it("does not stop a file from being stored", async () => {
     const got = await leave((_req, res) => { res.sendFile(import.meta.filename); });
-    expect([got.status, got.headers.get("idempotent-replayed"), backend.left.length]).toStrictEqual([200, null, 1]);
+    expect([got.status, got.headers.get("idempotent-replayed"), backend.left.length]).toStrictEqual([200, "true", 0]);
   });
 
   it("ends a run whose source had no end before", async () => {

@@ -1,0 +1,62 @@
+/** Hides a client's disconnect from code that would stop producing the response. */
+
+import type { ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+
+/** Passes every read of a property through `view`. Writes work as before. */
+export function shadow<T extends object, K extends keyof T>(target: T, name: K, view: (actual: T[K]) => T[K]): void {
+  const original = Object.create(Reflect.getPrototypeOf(target)) as T; // cast: only `name` is used
+  const own = Object.getOwnPropertyDescriptor(target, name);
+  if (own !== undefined) Object.defineProperty(original, name, own);
+  let holder: object | null = original;
+  while (holder !== null && !Object.hasOwn(holder, name)) holder = Reflect.getPrototypeOf(holder);
+  const receiver = "get" in (Object.getOwnPropertyDescriptor(holder ?? {}, name) ?? {}) ? target : original;
+  Object.defineProperty(target, name, {
+    configurable: true,
+    get: () => view(Reflect.get(original, name, receiver)),
+    set: (value) => { Reflect.set(original, name, value, receiver); },
+  });
+}
+
+/** Makes the response look connected until the returned function is called. `requests` are what handlers know the request by. */
+export function hideDisconnect(response: ServerResponse, requests: readonly object[]): () => void {
+  let hidden = true;
+  const flag = (actual: boolean): boolean => actual && !hidden;
+  const socket = (actual?: Socket | null): Socket | null =>
+    (hidden && actual?.destroyed !== undefined && !actual.writable ? asOpen(actual) : actual ?? null);
+  shadow(response, "destroyed", flag);
+  shadow(response, "closed", flag);
+  shadow(response.req, "aborted", flag);
+  if (response.req.httpVersionMajor < 2) {
+    shadow(response, "socket", socket);
+    // Fastify checks its own request's socket before it sends an empty response.
+    for (const request of requests) if (request !== response.req) shadow<{ socket?: Socket | null }, "socket">(request, "socket", socket);
+  }
+  deferOnFinished(response);
+  return () => { hidden = false; };
+}
+
+function asOpen(socket: Socket): Socket {
+  // Node writes only to a socket whose `_httpMessage` is the response.
+  const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["_httpMessage", null]]);
+  return new Proxy(socket, {
+    get: (_, name): unknown => {
+      const value: unknown = open.has(name) ? open.get(name) : Reflect.get(socket, name);
+      return typeof value === "function" ? value.bind(socket) : value;
+    },
+  });
+}
+
+/**
+ * `res.sendFile` stops when the on-finished package sees the socket close. That package adds
+ * listeners to the response's queue if there is one, so this queue follows the response's events.
+ */
+function deferOnFinished(response: ServerResponse): void {
+  const queue: ((error: null, response: ServerResponse) => void)[] = [];
+  const finish = (): void => {
+    Reflect.set(response, "__onFinished", null);
+    for (const listener of queue.splice(0)) listener(null, response);
+  };
+  Reflect.set(response, "__onFinished", { queue });
+  response.once("finish", finish).once("close", finish);
+}
