@@ -18,7 +18,7 @@ func (c *Client) returnOrphan(call *call[claimItem, *warifuv1.BatchClaimResult])
 	}
 	answer, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	if err == nil && answer.Decision == Granted && !answer.Grant.Recorded {
-		c.senders.Go(func() { _ = c.giveBack(context.Background(), &answer.Grant) }) // logged there
+		c.senders.Go(func() { _ = c.giveBack(context.Background(), &answer.Grant, true) }) // logged there
 	}
 }
 

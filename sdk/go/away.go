@@ -14,6 +14,11 @@ import (
 // nobody answers.
 const awayRetryAfter = time.Second
 
+const (
+	notSent   = "the circuit breaker is open, so the claim was not sent"
+	notResent = "the claim failed and was not retried because the circuit breaker is open"
+)
+
 // admit refuses a claim while nobody answers.
 func (c *Client) admit() *Error {
 	if pass := c.breaker.Admit(1); pass.Refused {
@@ -25,7 +30,7 @@ func (c *Client) admit() *Error {
 func away(after time.Duration) *Error {
 	return &Error{
 		Op: opClaim, kind: ErrUnavailable, NotApplied: true, RetryAfter: after,
-		Message: "the circuit breaker is open, so the claim was not sent",
+		Message: notSent,
 	}
 }
 

@@ -217,7 +217,16 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	if s.worker = c.worker; s.traceID == "" {
 		s.traceID = traceText(trace.SpanContextFromContext(ctx).TraceID())
 	}
-	err := c.pending.claim(ctx, e, s, record, answer)
+	var err *Error
+	if abandoned := c.abandoned.find(e); abandoned != nil {
+		err = c.reclaim(ctx, e, s, record, abandoned, answer)
+	} else {
+		err = c.pending.claim(ctx, e, s, record, answer)
+	}
+	// After an error of another operation, the attempt may carry a pending completion.
+	if err != nil && err.Op == opClaim && !err.NotApplied && s.ours && record == nil {
+		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
+	}
 	span.claimed(answer, err)
 	return err
 }

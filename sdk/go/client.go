@@ -51,7 +51,10 @@ type Client struct {
 
 	policies *policies
 	breaker  *breaker.Breaker
-	pending  *resender
+	pending  *resender // of completions
+	releases *resender
+
+	abandoned abandonedTable
 
 	// What only claims of FAIL_OPEN consumers use.
 	memory      *recent
@@ -93,7 +96,8 @@ func New(url string, opts ...Option) (*Client, error) {
 	}
 	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.transport(&cfg), interceptors(&cfg)...))
 	c.policies = newPolicies(c, &cfg)
-	c.pending = newResender(c)
+	c.pending, c.releases = newResender(c), newResender(c)
+	c.releases.releasing = true
 	c.claims = newBatcher(c, &cfg, opClaim, c.sendClaims)
 	c.claims.orphan = c.returnOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
@@ -129,8 +133,8 @@ func (c *Client) prepare(cfg *config) (err error) {
 // Close waits for calls in flight, including handlers run by Do. New calls return
 // [ErrClosed]. To close sooner, cancel the contexts of those calls first.
 //
-// Close then resends pending completions and reconciles unprotected runs, each for
-// up to the [WithCloseTimeout] duration. It returns an [*UnrecordedError] if
+// Close then resends pending completions and releases and reconciles unprotected runs,
+// each for up to the [WithCloseTimeout] duration. It returns an [*UnrecordedError] if
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
 func (c *Client) Close() error {
@@ -141,6 +145,10 @@ func (c *Client) Close() error {
 		c.policies.stop()
 		c.reconciler.stop()
 		c.senders.Wait() // of callers that left early, who keeps policies, and who reconciles
+		// Releases come after the senders, which may add some. Losing one repeats no effect.
+		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.patience)); ok {
+			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
+		}
 		c.closed = c.closeUnprotected(c.patience)
 		if unrecorded != nil {
 			c.closed = errors.Join(unrecorded, c.closed)

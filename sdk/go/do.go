@@ -147,7 +147,7 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 	}
 	switch answer.Decision {
 	case Granted:
-		return c.run(ctx, &answer.Grant, s.lease, handler)
+		return c.run(ctx, &answer.Grant, &s, handler)
 	case Duplicate:
 		return Result{Stored: answer.Stored, Replayed: true, Accepted: answer.Accepted, ExpiresAt: answer.ExpiresAt}, answer.Err()
 	case Unprotected:
@@ -158,13 +158,13 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 }
 
 // run has the handler act under the grant and settles what it returns.
-func (c *Client) run(ctx context.Context, g *Grant, lease time.Duration, handler Handler) (Result, error) {
-	k := c.keep(ctx, g, lease)
+func (c *Client) run(ctx context.Context, g *Grant, s *claimSettings, handler Handler) (Result, error) {
+	k := c.keep(ctx, g, s.lease)
 	defer k.free() // also when the handler panics: then the lease is left
 	if cause := context.Cause(k.ctx); cause != nil {
 		// The answer came too late to begin, so nothing has happened.
 		k.stop()
-		return Result{}, settled(errors.Join(cause, c.giveBack(ctx, g)), false)
+		return Result{}, settled(errors.Join(cause, c.giveBack(ctx, g, s.ours)), false)
 	}
 	done, err := handler(k.ctx, *g)
 	until := k.stop() // no extension may overtake what follows
@@ -175,7 +175,7 @@ func (c *Client) run(ctx context.Context, g *Grant, lease time.Duration, handler
 		return c.finish(ctx, g, &done, until)
 	}
 	if _, ok := verdict[*retryableError](err); ok {
-		return Result{}, settled(errors.Join(err, c.giveBack(ctx, g)), true)
+		return Result{}, settled(errors.Join(err, c.giveBack(ctx, g, s.ours)), true)
 	}
 	if lost := k.lost(); lost != nil {
 		err = fmt.Errorf("%w (%w)", err, lost)
@@ -304,14 +304,18 @@ func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, unti
 	}
 }
 
-// giveBack releases a grant under which nothing happened. When that fails, the
-// lease ends by itself.
-func (c *Client) giveBack(ctx context.Context, g *Grant) error {
+// giveBack releases a grant under which nothing happened. A failed release is resent
+// only if the attempt ID is ours: a caller may run a handler under its own ID again.
+func (c *Client) giveBack(ctx context.Context, g *Grant, ours bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	err := c.release(ctx, g)
 	if err != nil {
 		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+	}
+	if ours && !conclusive(err) {
+		c.abandoned.add(g)
+		c.releases.keep(&pendingCompletion{grant: *g})
 	}
 	return err.std()
 }

@@ -355,7 +355,7 @@ func TestDisconnectBeforeTheHandlerGivesTheGrantBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		if _, err := c.run(ctx, &answer.Grant, 0, mustNotRun(t)); !errors.Is(err, context.Canceled) {
+		if _, err := c.run(ctx, &answer.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
 			t.Errorf("error: %v", err)
 		}
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {

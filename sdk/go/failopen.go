@@ -51,7 +51,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	if answer.Decision == Granted && c.unprotected.unsettled.Load() > 0 {
 		if unused := answer.Grant; c.journaled(e, s.attemptID, policy, answer) {
 			if !unused.Recorded {
-				_ = c.giveBack(ctx, &unused) // logged there
+				_ = c.giveBack(ctx, &unused, s.ours) // logged there
 			}
 			return nil
 		}

@@ -20,16 +20,21 @@ const (
 	resendPause = time.Second
 	// resendBatch bounds the completions of one round. During an outage a round has one.
 	resendBatch = 256
+	// releaseBatch is smaller because each release is a request of its own.
+	releaseBatch = 16
 )
 
 // resender delivers pending completions: in the background, ahead of a redelivery,
-// and on Close. The server accepts a late completion until the next grant.
+// and on Close. The server accepts a late completion until the next grant. A second
+// resender delivers failed releases, whose entries have an empty completion.
 type resender struct {
 	pendingTable
 	client *Client
 	life   context.Context //nolint:containedctx // of the background loop; ended by close
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
+
+	releasing bool
 }
 
 func newResender(c *Client) *resender {
@@ -49,7 +54,7 @@ func conclusive(err *Error) bool {
 func (r *resender) keep(p *pendingCompletion) {
 	ok, start := r.retain(&p.grant, p.done)
 	if !ok {
-		r.drop(p, "too many completions are pending")
+		r.drop(p, "too many are pending")
 	}
 	if start {
 		r.loop.Go(func() {
@@ -62,6 +67,10 @@ func (r *resender) keep(p *pendingCompletion) {
 
 func (r *resender) drop(p *pendingCompletion, why string) {
 	r.remove(p)
+	if r.releasing {
+		r.client.log.Warn("warifu: a release was not recorded", "consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", why)
+		return
+	}
 	r.client.log.Error("warifu: a completion was not recorded; its event may run twice",
 		"consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", why)
 }
@@ -69,10 +78,10 @@ func (r *resender) drop(p *pendingCompletion, why string) {
 // deliver sends a completion. It returns an error if the completion is still pending.
 func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
 	if p.retained() && !time.Now().Before(p.expires) {
-		r.drop(p, "the completion was pending for too long")
+		r.drop(p, "it was pending for too long")
 		return nil
 	}
-	switch _, err := r.client.complete(ctx, &p.grant, &p.done); {
+	switch err := r.send(ctx, p); {
 	case err == nil:
 		r.remove(p)
 	case conclusive(err):
@@ -83,15 +92,27 @@ func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
 	return nil
 }
 
+func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
+	if r.releasing {
+		return r.client.release(ctx, &p.grant)
+	}
+	_, err := r.client.complete(ctx, &p.grant, &p.done)
+	return err
+}
+
 // resend delivers retained completions until none is left or ctx ends. When
 // closing, it does not wait for an operator to correct a rejection.
 func (r *resender) resend(ctx context.Context, closing bool) *Error {
-	for n := resendBatch; ; {
+	n, batch := resendBatch, resendBatch
+	if r.releasing {
+		n, batch = 1, releaseBatch
+	}
+	for {
 		some := r.sample(n)
 		if len(some) == 0 {
 			return nil
 		}
-		n = resendBatch
+		n = batch
 		err := r.round(ctx, some)
 		if err == nil {
 			continue

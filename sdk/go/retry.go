@@ -20,6 +20,9 @@ func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Erro
 		if err == nil {
 			return nil
 		}
+		if try > 1 && err.Message == notSent {
+			err.Message = notResent
+		}
 		unknown = unknown || !err.NotApplied
 		if err.Reason != "" || !unasked(err) {
 			received = err

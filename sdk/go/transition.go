@@ -237,6 +237,11 @@ func (c *Client) Lookup(ctx context.Context, consumer, eventID string) (Record, 
 		return Record{}, closed(opLookup)
 	}
 	defer c.open.exit()
+	record, err := c.lookup(ctx, consumer, eventID)
+	return record, err.std()
+}
+
+func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, *Error) {
 	var reply *warifuv1.LookupResponse
 	if err := checkText(opLookup, "consumer", consumer, "event_id", eventID); err != nil {
 		return Record{}, err
@@ -254,7 +259,7 @@ func (c *Client) Lookup(ctx context.Context, consumer, eventID string) (Record, 
 		record, err = readLookup(consumer, eventID, reply)
 	}
 	span.ended(err)
-	return record, err.std()
+	return record, err
 }
 
 func checkGrant(op string, g *Grant) *Error {

@@ -1,0 +1,156 @@
+package warifu
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"github.com/google/uuid"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+// loseClaim makes a claim of event "e" that the server applies but does not answer.
+func loseClaim(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
+	t.Helper()
+	f.after = func(string) error { return connect.NewError(connect.CodeUnavailable, "lost") }
+	if _, err := c.Claim(t.Context(), event("e"), opts...); !errors.Is(err, ErrOutcomeUnknown) {
+		t.Fatal(err)
+	}
+	f.after, f.record("e").hold = nil, true
+}
+
+// loseRelease has a handler of event "e" return Retryable as an outage begins.
+func loseRelease(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
+	t.Helper()
+	_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
+		f.record("e").hold = true
+		f.down()
+		return Completion{}, Retryable(errors.New("busy"))
+	}, opts...)
+	if !errors.Is(err, ErrUnavailable) {
+		t.Fatal(err)
+	}
+}
+
+func TestAbandonedClaimDoesNotBlockRedelivery(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{time.Second, 2 * fakeLease} {
+		for _, wait := range []time.Duration{0, time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+				loseClaim(t, c, f)
+				abandoned := f.record("e").attempt
+				time.Sleep(delay)
+				claims := make(chan Claim)
+				for range 4 {
+					go func() {
+						claim, _ := c.Claim(t.Context(), event("e"), WithWait(wait))
+						claims <- claim
+					}()
+				}
+				var granted []string
+				for range 4 {
+					if claim := <-claims; claim.Decision == Granted {
+						granted = append(granted, claim.Grant.AttemptID)
+					}
+				}
+				if len(granted) != 1 || slices.Contains(granted, abandoned) {
+					t.Errorf("delay %s, wait %s: granted %v after %s", delay, wait, granted, abandoned)
+				}
+			})
+		}
+	}
+}
+
+func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*testing.T, *Client, *fake){
+		"claim with the caller's ID": func(t *testing.T, c *Client, f *fake) {
+			t.Helper()
+			loseClaim(t, c, f, WithAttemptID(uuid.NewString()))
+		},
+		"release with the caller's ID": func(t *testing.T, c *Client, f *fake) {
+			t.Helper()
+			loseRelease(t, c, f, WithAttemptID(uuid.NewString()))
+		},
+		"another attempt": func(t *testing.T, c *Client, f *fake) {
+			t.Helper()
+			loseClaim(t, c, f)
+			f.record("e").attempt = uuid.NewString()
+		},
+	} {
+		for delay, want := range map[time.Duration]Decision{5 * time.Second: InProgress, 2 * fakeLease: InDoubt} {
+			synctest.Test(t, func(t *testing.T) {
+				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+				prepare(t, c, f)
+				f.up()
+				time.Sleep(delay)
+				if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != want {
+					t.Errorf("%s: got %v, %v; want %v", name, claim.Decision, err, want)
+				}
+			})
+		}
+	}
+}
+
+func TestFailedReleaseIsResent(t *testing.T) {
+	t.Parallel()
+	for _, when := range []string{"background", "redelivery", "close"} {
+		synctest.Test(t, func(t *testing.T) {
+			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+			loseRelease(t, c, f)
+			switch when {
+			case "background":
+				time.Sleep(time.Minute)
+				f.up()
+				time.Sleep(2 * resendPause)
+			case "redelivery":
+				f.up()
+				if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != Granted {
+					t.Errorf("redelivery: %v, %v", claim.Decision, err)
+				}
+				return
+			case "close":
+				f.up()
+				_ = c.Close() // checked by setup
+			}
+			if state := f.record("e").state; state != warifuv1.State_STATE_RELEASED || f.rpcs("Release") > 122 {
+				t.Errorf("%s: %s after %d sends", when, state, f.rpcs("Release"))
+			}
+		})
+	}
+}
+
+func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := setup(t)
+		tries := []*Error{{Op: opClaim, kind: ErrUnavailable, again: true}, away(0)}
+		err := c.persist(t.Context(), func(bool) (err *Error) {
+			err, tries = tries[0], tries[1:]
+			return err
+		})
+		if err.NotApplied || err.Message == away(0).Message {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAbandonedAttemptsAreBounded(t *testing.T) {
+	t.Parallel()
+	var a abandonedTable
+	for range abandonedEventsMax + 1 {
+		a.add(&Grant{EventID: uuid.NewString()})
+	}
+	for range abandonedAttemptsMax + 1 {
+		a.add(&Grant{EventID: "e", AttemptID: uuid.NewString()})
+	}
+	if n := len(a.find(&Event{ID: "e"})); n != abandonedAttemptsMax || len(a.mu.events) != abandonedEventsMax {
+		t.Errorf("%d attempts, %d events", n, len(a.mu.events))
+	}
+}
