@@ -57,12 +57,19 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
 	r := &ran{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
 	cmd.Args[0] = c.argv[0]
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.sys.Stdin, &r.stdout, &r.stderr
+	var pipes outputPipes
+	defer pipes.close()
+	stdout, outErr := pipes.open(&r.stdout)
+	stderr, errErr := pipes.open(&r.stderr)
+	if err := errors.Join(outErr, errErr); err != nil {
+		return nil, fmt.Errorf("create the output pipes: %w", err)
+	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.sys.Stdin, stdout, stderr
 	cmd.Env = append(cmd.Environ(),
 		"WARIFU_CONSUMER="+g.Consumer, "WARIFU_EVENT_ID="+g.EventID,
 		fmt.Sprintf("WARIFU_ATTEMPT=%d", g.Attempt), "WARIFU_ATTEMPT_ID="+g.AttemptID,
 		fmt.Sprintf("WARIFU_FENCE=%d", g.Fence))
-	cmd.Cancel = func() error { c.stop(syscall.SIGTERM); return nil }
+	cmd.Cancel = func() error { pipes.expire(); c.stop(syscall.SIGTERM); return nil }
 	cmd.WaitDelay = killDelay
 	// The kernel ties the death signal to the thread that started the child.
 	runtime.LockOSThread()
@@ -74,6 +81,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
 	// What Wait says beyond the state is about pipes that a grandchild still
 	// holds; the command's answer stands all the same.
 	err := cmd.Wait()
+	pipes.close()
 	r.state, r.told = cmd.ProcessState, c.ended()
 	if r.state == nil {
 		return nil, fmt.Errorf("wait for the command: %w", err)

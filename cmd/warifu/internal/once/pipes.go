@@ -1,0 +1,60 @@
+package once
+
+import (
+	"errors"
+	"io"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// pipeBytesMax is Linux's default limit for a pipe's capacity.
+	pipeBytesMax = 1 << 20
+	lastReadWait = 250 * time.Millisecond
+)
+
+// outputPipes copies a command's output. Package os/exec would discard what is still in
+// its pipes after WaitDelay, which cuts the output for a slow reader.
+type outputPipes struct {
+	readers, writers []*os.File
+	copying          sync.WaitGroup
+	expiring         sync.Once
+}
+
+// open returns a file for the command, and copies what it receives to w.
+func (p *outputPipes) open(w io.Writer) (*os.File, error) {
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	p.readers, p.writers = append(p.readers, reader), append(p.writers, writer)
+	p.copying.Go(func() {
+		defer func() { _ = reader.Close() }()
+		if _, err := io.Copy(w, reader); errors.Is(err, os.ErrDeadlineExceeded) {
+			_ = reader.SetReadDeadline(time.Now().Add(lastReadWait))
+			rest, _ := io.ReadAll(io.LimitReader(reader, pipeBytesMax))
+			_, _ = w.Write(rest)
+		}
+	})
+	return writer, nil
+}
+
+// expire stops waiting for new output after killDelay, since a background process can
+// keep a pipe open. Only the first call counts.
+func (p *outputPipes) expire() {
+	p.expiring.Do(func() {
+		for _, r := range p.readers {
+			_ = r.SetReadDeadline(time.Now().Add(killDelay))
+		}
+	})
+}
+
+// close waits for the rest of the output. Repeated calls do nothing.
+func (p *outputPipes) close() {
+	p.expire()
+	for _, w := range p.writers {
+		_ = w.Close()
+	}
+	p.copying.Wait()
+}
