@@ -1,5 +1,6 @@
 /** What a response means for its key, and what a handler may say of it. */
 
+import { sharedMap } from "../dual-package.js";
 import type { Grant, WarifuEvent } from "../event.js";
 
 /**
@@ -53,7 +54,7 @@ export class Run {
   }
 }
 
-const runs = new WeakMap<object, Run>();
+const runs = sharedMap<Run>("runs");
 
 /** Lets the handler of these objects speak of its run. */
 export function runsUnder(run: Run, ...requests: readonly object[]): void {

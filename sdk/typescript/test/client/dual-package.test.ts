@@ -1,7 +1,9 @@
 import { expect, it, vi } from "vitest";
 import { isPermanent } from "../../src/consumer/handler.js";
+import { Run, runsUnder } from "../../src/http/judge.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
 import { settle, verdictOf } from "../../src/verdict.js";
+import { grantFor } from "../http/memory.js";
 
 // A second copy, as in an application that both imports and requires the package.
 vi.resetModules();
@@ -9,6 +11,7 @@ const other = {
   ...(await import("../../src/index.js")),
   ...(await import("../../src/verdict.js")),
   ...(await import("../../src/consumer/handler.js")),
+  ...(await import("../../src/http/judge.js")),
 };
 
 it("recognizes the errors of another copy of the package", () => {
@@ -27,6 +30,12 @@ it("lets handlers throw another copy's constant error again", () => {
   const busy = other.retryable("busy");
   settle(busy, true);
   expect(verdictOf(busy)).toBe(busy);
+});
+
+it("lets another copy release an HTTP request", () => {
+  const [run, request] = [new Run(grantFor({ consumer: "orders", id: "1" }), new AbortController().signal), {}];
+  runsUnder(run, request);
+  expect([other.release(request), run.released]).toEqual([true, true]);
 });
 
 it("keeps subclasses and look-alikes apart", () => {
