@@ -1,8 +1,10 @@
 package idemhttp
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +20,7 @@ const overdueMax = 15 * time.Minute
 // run's completion.
 type inFlightGuard struct {
 	next Backend
+	wait time.Duration // Config.Wait
 	mu   struct {
 		sync.Mutex
 		keys map[string]*activeKey
@@ -31,6 +34,8 @@ type activeKey struct {
 }
 
 type handlerRun struct {
+	digests   []warifu.Digest
+	returned  <-chan struct{} // closed when the run's Do call has ended
 	leaseLost func() bool
 	deadline  func() time.Time // fixed by its first call
 	done      chan struct{}
@@ -40,8 +45,8 @@ type handlerRun struct {
 	err        error
 }
 
-func newInFlightGuard(next Backend) *inFlightGuard {
-	f := &inFlightGuard{next: next}
+func newInFlightGuard(next Backend, wait time.Duration) *inFlightGuard {
+	f := &inFlightGuard{next: next, wait: wait}
 	f.mu.keys = map[string]*activeKey{}
 	return f
 }
@@ -49,10 +54,22 @@ func newInFlightGuard(next Backend) *inFlightGuard {
 func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error) {
 	key := f.enter(e.ID)
 	defer f.exit(e.ID, key)
-	if last := f.last(key); last != nil && last.leaseLost() && last.blocks() {
-		return warifu.Result{}, warifu.ErrInProgress
+	switch last := f.last(key); {
+	case last == nil:
+	case last.leaseLost():
+		if last.blocks() {
+			return warifu.Result{}, warifu.ErrInProgress
+		}
+	case last.sharesDigest(&e):
+		// The retry waits here. A frozen server could grant its claim after we had given up on it.
+		start := time.Now()
+		if !last.awaitReturn(ctx, f.wait) {
+			return warifu.Result{}, warifu.ErrInProgress
+		}
+		opts = append(slices.Clip(opts), warifu.WithWait(max(0, f.wait-time.Since(start))))
 	}
-	adopted := false
+	adopted, returned := false, make(chan struct{})
+	defer close(returned)
 	result, err := f.next.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if g.Fence == 0 { // a transaction or an unprotected run, which has no lease
 			if last := f.last(key); last != nil && (last.blocks() || last.wait()) {
@@ -60,7 +77,7 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 			}
 			return handler(ctx, g)
 		}
-		run, previous := f.start(ctx, key)
+		run, previous := f.start(ctx, key, e.Digests, returned)
 		defer close(run.done)
 		// If the lease expired while this claim was in flight, only this grant can store the result.
 		switch tookOver := previous != nil && g.Takeover == warifu.LeaseLapsed; {
@@ -106,8 +123,9 @@ func (f *inFlightGuard) last(key *activeKey) *handlerRun {
 	return key.last
 }
 
-func (f *inFlightGuard) start(ctx context.Context, key *activeKey) (run, previous *handlerRun) {
+func (f *inFlightGuard) start(ctx context.Context, key *activeKey, digests []warifu.Digest, returned <-chan struct{}) (run, previous *handlerRun) {
 	run = &handlerRun{
+		digests: digests, returned: returned,
 		leaseLost: func() bool { return errors.Is(context.Cause(ctx), warifu.ErrLeaseLost) },
 		deadline:  sync.OnceValue(func() time.Time { return time.Now().Add(overdueMax) }),
 		done:      make(chan struct{}),
@@ -118,9 +136,27 @@ func (f *inFlightGuard) start(ctx context.Context, key *activeKey) (run, previou
 	return run, previous
 }
 
-func (r *handlerRun) finished() bool {
+// sharesDigest is false for other content, which the server rejects as a mismatch.
+func (r *handlerRun) sharesDigest(e *warifu.Event) bool {
+	return len(e.Digests) == 0 || slices.ContainsFunc(r.digests, func(d warifu.Digest) bool {
+		return d.Scheme == e.Digests[0].Scheme && bytes.Equal(d.Value, e.Digests[0].Value)
+	})
+}
+
+func (r *handlerRun) awaitReturn(ctx context.Context, limit time.Duration) bool {
 	select {
-	case <-r.done:
+	case <-r.returned:
+	case <-ctx.Done():
+	case <-time.After(limit):
+	}
+	return isClosed(r.returned)
+}
+
+func (r *handlerRun) finished() bool { return isClosed(r.done) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
 		return true
 	default:
 		return false

@@ -31,9 +31,10 @@ func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
 		runs         int32
 	}{
 		"after the loss":            {40 * time.Second, 201, 409, 1},
-		"takes over a success":      {20 * time.Second, 201, 201, 1},
-		"takes over a rejection":    {20 * time.Second, 402, 402, 1},
-		"takes over a server error": {20 * time.Second, 500, 200, 2},
+		"waits for the response":    {25 * time.Second, 201, 201, 1},
+		"takes over a success":      {time.Second, 201, 201, 1},
+		"takes over a rejection":    {time.Second, 402, 402, 1},
+		"takes over a server error": {time.Second, 500, 200, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -41,6 +42,7 @@ func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
 				m, srv := setup(t, func(c *Config) { c.Wait = waitMax })
 				srv.Clock.Run()
 				srv.Unavailable(1000, warifutest.CallExtend)
+				srv.Slow(1, 2*time.Second, warifutest.CallClaim) // an early retry is sent before the handler starts
 				h := slowOnce(50*time.Second, c.first)
 				var first sync.WaitGroup
 				defer first.Wait()
@@ -82,4 +84,25 @@ func TestHungHandlerBlocksRetriesForALimitedTime(t *testing.T) {
 		wantStatus(t, post(v, "/", ""), http.StatusOK)
 		wantRuns(t, h, 2)
 	})
+}
+
+// A frozen server grants an abandoned claim when it resumes, which would supersede the first run.
+func TestRetryOfARunningRequestSendsNoClaim(t *testing.T) {
+	t.Parallel()
+	for _, wait := range []time.Duration{0, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			m, srv := setup(t, func(c *Config) { c.Wait = wait })
+			h := slowOnce(20*time.Second, http.StatusCreated)
+			var first sync.WaitGroup
+			defer first.Wait()
+			first.Go(func() { post(m.Wrap(h), "/", "") })
+			time.Sleep(time.Second)
+			start := time.Now()
+			wantStatus(t, post(m.Wrap(h), "/", ""), http.StatusConflict)
+			if n, took := srv.Requests(warifutest.CallClaim), time.Since(start); n != 1 || took != wait {
+				t.Errorf("got %d claims and a wait of %s, want 1 and %s", n, took, wait)
+			}
+			wantStatus(t, post(m.Wrap(h), "/", "other content"), http.StatusUnprocessableEntity)
+		})
+	}
 }

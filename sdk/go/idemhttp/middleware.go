@@ -36,7 +36,7 @@ func New(c Config) (*Middleware, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
-	m.backend = newInFlightGuard(c.Backend)
+	m.backend = newInFlightGuard(c.Backend, c.Wait)
 	m.c, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))

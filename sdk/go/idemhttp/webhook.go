@@ -108,7 +108,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("idemhttp: receiver: %w", err)
 	}
-	c.Backend = newInFlightGuard(c.Backend)
+	c.Backend = newInFlightGuard(c.Backend, 0)
 	v.c = c
 	return v, nil
 }

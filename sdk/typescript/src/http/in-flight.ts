@@ -4,7 +4,8 @@
  */
 
 import type { Doer, Handler } from "../call.js";
-import type { Completion } from "../event.js";
+import { sleep } from "../clock.js";
+import type { Completion, WarifuEvent } from "../event.js";
 import { RejectError, retryable, verdictOf } from "../verdict.js";
 
 /** How long such a handler blocks retries, counted from the first one. After that it is presumed to hang. */
@@ -15,6 +16,9 @@ const inProgress = { decision: "IN_PROGRESS", accepted: false, local: true, expi
 interface HandlerRun {
   /** Once an HTTP handler has started, only a lost lease aborts it. */
   readonly signal: AbortSignal;
+  readonly event: WarifuEvent;
+  /** Aborted when the run's `do` call has ended. */
+  readonly returned: AbortSignal;
   readonly ended: Promise<void>;
   finished?: true;
   completion?: Completion;
@@ -26,6 +30,14 @@ export function guardInFlight(backend: Doer): Doer {
   const keys = new Map<string, { calls: number; last?: HandlerRun }>();
   return {
     async do(event, handler, options) {
+      const running = keys.get(event.id)?.last;
+      if (running?.signal.aborted === false && sharesDigest(running.event, event)) {
+        // The retry waits here. A frozen server could grant its claim after we had given up on it.
+        const endMs = performance.now() + (options?.waitMs ?? 0);
+        if (await sleep(options?.waitMs ?? 0, running.returned)) return inProgress;
+        options = { ...options, waitMs: Math.max(0, Math.floor(endMs - performance.now())) };
+      }
+      const returned = new AbortController();
       const key = keys.get(event.id) ?? { calls: 0 };
       if (key.last?.signal.aborted === true && blocksMs(key.last) > 0) return inProgress;
       const call = { adopted: false, refused: false };
@@ -46,7 +58,7 @@ export function guardInFlight(backend: Doer): Doer {
           }
           return (await handler(grant, signal)) ?? {};
         })();
-        key.last = track(outcome, signal);
+        key.last = track(outcome, { event, signal, returned: returned.signal });
         return outcome;
       };
       keys.set(event.id, key);
@@ -58,19 +70,26 @@ export function guardInFlight(backend: Doer): Doer {
         if (call.refused) return inProgress;
         throw error;
       } finally {
+        returned.abort(null);
         if (--key.calls === 0) keys.delete(event.id);
       }
     },
   };
 }
 
-function track(outcome: Promise<Completion | undefined>, signal: AbortSignal): HandlerRun {
+/** False for other content, which the server rejects as a mismatch. */
+function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
+  const given = retry.digests?.[0];
+  return given === undefined || (first.digests ?? []).some((d) => d.scheme === given.scheme && d.value.join() === given.value.join());
+}
+
+function track(outcome: Promise<Completion | undefined>, call: Pick<HandlerRun, "event" | "signal" | "returned">): HandlerRun {
   const rejection = (error: unknown): Completion | undefined => {
     const verdict = verdictOf(error);
     return verdict instanceof RejectError ? verdict.completion : undefined;
   };
   const run: HandlerRun = {
-    signal,
+    ...call,
     ended: outcome.catch(rejection).then((completion) => {
       run.finished = true;
       if (completion !== undefined) run.completion = completion;
