@@ -29,11 +29,11 @@ export class Asker {
 
   readonly #core: Core;
   /** Gives a grant back; what fails is logged there. */
-  readonly giveBack: (grant: ProtectedGrant) => Promise<unknown>;
+  readonly giveBack: (grant: ProtectedGrant, ours: boolean) => Promise<unknown>;
 
   constructor(
     core: Core,
-    giveBack: (grant: ProtectedGrant) => Promise<unknown>,
+    giveBack: (grant: ProtectedGrant, ours: boolean) => Promise<unknown>,
   ) {
     this.#core = core;
     this.giveBack = giveBack;
@@ -128,7 +128,7 @@ export class Asker {
   #returnOrphan(item: Item, claim: Try<Claim>): void {
     if (!item.attempt.ours) return;
     if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return;
-    this.#core.background(this.giveBack(claim.grant));
+    this.#core.background(this.giveBack(claim.grant, true));
   }
 }
 

@@ -1,5 +1,6 @@
 /** The client: all calls, and their life. */
 
+import { Abandoned } from "./abandoned.js";
 import { Asker } from "./ask.js";
 import type { FailOpen } from "./away.js";
 import { Breaker } from "./breaker.js";
@@ -16,7 +17,7 @@ import type { Attempt, Draft } from "./message.js";
 import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./message.js";
 import type { ClientOptions } from "./options.js";
 import { configOf } from "./options.js";
-import { Pending } from "./pending.js";
+import { Pending, conclusive } from "./pending.js";
 import { Policies } from "./policies.js";
 import type { Policy } from "./policy.js";
 import type { Scope } from "./scope.js";
@@ -44,6 +45,7 @@ export class Client implements Doer, AsyncDisposable {
   readonly #asker: Asker;
   readonly #transitions: Transitions;
   readonly #pending: Pending;
+  readonly #abandoned: Abandoned;
   readonly #open: FailOpen;
   readonly #way: Way;
   readonly #gate = new Gate();
@@ -56,9 +58,10 @@ export class Client implements Doer, AsyncDisposable {
     this.#core = new Core(config, this.#way.rpc, new Budget(config.delayMaxMs), new Breaker());
     this.#policies = new Policies(this.#core);
     this.#transitions = new Transitions(this.#core);
-    this.#asker = new Asker(this.#core, (grant) => this.#giveBack(grant, null));
+    this.#asker = new Asker(this.#core, (grant, ours) => this.#giveBack(grant, null, ours));
     this.#pending = new Pending(this.#core, (scope, grant, draft) => this.#completeProtected(scope, grant, draft));
-    this.#open = failOpenOf(this.#core, this.#policies, this.#asker, this.#pending);
+    this.#abandoned = new Abandoned(this.#core, this.#asker, this.#transitions, this.#releaseAny.bind(this));
+    this.#open = failOpenOf(this.#core, this.#policies, this.#asker, this.#pending, this.#abandoned);
   }
 
   /**
@@ -119,12 +122,13 @@ export class Client implements Doer, AsyncDisposable {
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const act = async (scope: Scope): Promise<Try<Result>> => {
-      const claim = await this.#decide(scope, event, attemptOf(options), undefined);
+      const attempt = attemptOf(options);
+      const claim = await this.#decide(scope, event, attempt, undefined);
       if (claim instanceof Failure) return claim;
       const acts = handlerOf(scope, handler);
-      if (claim.decision === "GRANTED") return run(this.#hands(scope), scope, claim.grant, options, acts);
+      if (claim.decision === "GRANTED") return run(this.#hands(scope, attempt.ours), scope, claim.grant, options, acts);
       if (claim.decision !== "UNPROTECTED") return claim;
-      if (claim.grant !== undefined) return runAlone(this.#hands(scope), scope, claim.grant, acts);
+      if (claim.grant !== undefined) return runAlone(this.#hands(scope, attempt.ours), scope, claim.grant, acts);
       return answered("do", "UNAVAILABLE");
     };
     // Said by JavaScript's callers; a claim would wait for its lease to end.
@@ -212,8 +216,8 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort
-   * the calls' signals first. It then resends pending completions and reconciles unprotected runs, each for up to
-   * `closeTimeoutMs`. Repeated calls have the same result.
+   * the calls' signals first. It then resends pending completions and releases and reconciles unprotected runs, each
+   * for up to `closeTimeoutMs`. Repeated calls have the same result.
    *
    * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
    */
@@ -226,7 +230,7 @@ export class Client implements Doer, AsyncDisposable {
     await this.#gate.close();
     this.#core.life.abort();
     const unrecorded = await this.#pending.close();
-    await this.#core.backgroundEnds();
+    await this.#core.backgroundEnds(() => this.#abandoned.close());
     try {
       await this.#open.close();
     } catch (error) {
@@ -250,10 +254,15 @@ export class Client implements Doer, AsyncDisposable {
     const asked = frozen(event);
     return this.#core.traced(scope, "claim", asked.consumer, (own) => {
       const sent = withTrace(attempt, spanOf(own));
-      return this.#pending.claim(own, asked, (closed) =>
-        this.#open.decide(own, asked, closed ? { ...sent, closed } : sent, record),
-      );
+      if (!this.#abandoned.has(asked)) return this.#decideOnce(own, asked, sent, record);
+      return this.#abandoned.claim(own, asked, sent, (next) => this.#decideOnce(own, asked, next, record));
     });
+  }
+
+  #decideOnce(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
+    return this.#pending.claim(scope, event, (closed) =>
+      this.#open.decide(scope, event, closed ? { ...attempt, closed } : attempt, record),
+    );
   }
 
   async #completeProtected(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
@@ -286,19 +295,22 @@ export class Client implements Doer, AsyncDisposable {
     return f;
   }
 
-  #giveBack(grant: Grant, span: ReturnType<typeof spanOf>): Promise<Failure | undefined> {
-    return this.#transitions.giveBack(grant, (scope) => this.#releaseAny(within(span, scope), grant));
+  /** A failed release is resent only if the attempt ID is ours: a caller may run a handler under its own ID again. */
+  async #giveBack(grant: Grant, span: ReturnType<typeof spanOf>, ours: boolean): Promise<Failure | undefined> {
+    const f = await this.#transitions.giveBack(grant, (scope) => this.#releaseAny(within(span, scope), grant));
+    if (ours && !grant.unprotected && f !== undefined && !conclusive(f)) await this.#abandoned.resend(grant);
+    return f;
   }
 
   /** What `do` needs, which also has scopes of its own: all of it is its call's. */
-  #hands(call: Scope): Parameters<typeof run>[0] {
+  #hands(call: Scope, ours: boolean): Parameters<typeof run>[0] {
     const span = spanOf(call);
     return {
       core: this.#core,
       pending: this.#pending,
       complete: (scope, grant, draft) => this.#completeProtected(within(span, scope), grant, draft),
       extend: (scope, grant, leaseMs) => this.#extendProtected(within(span, scope), grant, leaseMs),
-      giveBack: (grant) => this.#giveBack(grant, span),
+      giveBack: (grant) => this.#giveBack(grant, span, ours),
       completeAlone: (grant, draft) => this.#completeAlone(call, grant, draft),
       endUnknown: (grant) => {
         this.#open.endUnknown(grant);

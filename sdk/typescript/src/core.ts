@@ -41,8 +41,10 @@ export class Core {
     void work.finally(() => this.#behind.delete(work));
   }
 
-  async backgroundEnds(): Promise<void> {
+  /** `last` runs after the background work, which may add to it, and while retries still back off. */
+  async backgroundEnds(last?: () => Promise<void>): Promise<void> {
     while (this.#behind.size > 0) await Promise.all(this.#behind);
+    await last?.();
     this.#end.abort();
   }
 
@@ -171,6 +173,6 @@ function reported(scope: Scope, last: Failure, received: Failure | undefined): F
 export function away(afterMs = awayRetryAfterMs): Failure {
   const f = answered("claim", "UNAVAILABLE");
   f.retryAfterMs = afterMs;
-  f.detail = "the circuit breaker is open; no request was sent";
+  f.detail = "the circuit breaker is open";
   return f;
 }

@@ -4,6 +4,7 @@
  * what it holds itself, or with a run that is journaled and nobody protects.
  */
 
+import type { Abandoned } from "./abandoned.js";
 import type { Asker } from "./ask.js";
 import { isShort } from "./ask.js";
 import type { FailOpen } from "./away.js";
@@ -29,8 +30,8 @@ import type { InHand, OpenRun } from "./unprotected.js";
 import { Unprotected, grantOf, inHandOf, runKeyOf } from "./unprotected.js";
 
 /** Makes it of a client's parts. It throws a `WarifuError` for a journal that cannot be read. */
-export function failOpenOf(core: Core, policies: Policies, asker: Asker, pending: Pending): FailOpen {
-  return new FailingOpen(core, policies, asker, pending);
+export function failOpenOf(core: Core, policies: Policies, asker: Asker, pending: Pending, abandoned: Abandoned): FailOpen {
+  return new FailingOpen(core, policies, asker, pending, abandoned);
 }
 
 /** What is not asked of one claim. */
@@ -53,17 +54,20 @@ class FailingOpen implements FailOpen {
   readonly #policies: Policies;
   readonly #asker: Asker;
   readonly #pending: Pending;
+  readonly #abandoned: Abandoned;
 
   constructor(
     core: Core,
     policies: Policies,
     asker: Asker,
     pending: Pending,
+    abandoned: Abandoned,
   ) {
     this.#core = core;
     this.#policies = policies;
     this.#asker = asker;
     this.#pending = pending;
+    this.#abandoned = abandoned;
     this.#unprotected = new Unprotected(new Runs(core.config.journal ?? memoryJournal()));
     this.#own = new Own(core.config.memoryBytes, this.#unprotected.runs);
     this.#reconciler = new Reconciler(core, this.#unprotected);
@@ -108,7 +112,7 @@ class FailingOpen implements FailOpen {
     // Another delivery may have failed open while this claim was in flight.
     const meanwhile = this.#journaled(key, event, asked, now);
     if (meanwhile !== undefined && answer.decision === "GRANTED") {
-      if (!answer.grant.recorded) await this.#asker.giveBack(answer.grant);
+      if (!answer.grant.recorded) await this.#asker.giveBack(answer.grant, asked.ours);
       return meanwhile;
     }
     if (now.onUnavailable === "FAIL_OPEN" || this.#policies.learning(known)) {
@@ -150,6 +154,7 @@ class FailingOpen implements FailOpen {
   #failClosed(q: Question, policy: Policy, f: Failure): Failure {
     if (f.kind === "UNAVAILABLE") f.onUnavailable ??= f.unasked ? policy.onUnavailable : "FAIL_CLOSED";
     if (q.attempt.waitMs !== undefined) this.#asker.leave(q.event, q.attempt, q.record, f);
+    if (q.attempt.ours && q.record === undefined && !f.notApplied) this.#abandoned.add(q.key, q.attempt.attemptId);
     return f;
   }
 

@@ -1,7 +1,7 @@
 /**
  * Finished work that the server has not acknowledged. It is delivered in the background,
  * ahead of a redelivery, and on `close`. The server accepts a late completion until the
- * next grant.
+ * next grant. A second instance delivers failed releases, whose entries have an empty completion.
  */
 
 import { leaseClock, sleep } from "./clock.js";
@@ -23,6 +23,8 @@ const pauseMs = 500;
 const pauseMaxMs = 8000;
 /** Bounds the completions of one round. During an outage a round has one. */
 const batchMax = 256;
+/** Smaller, because each release is a request of its own. */
+const releaseBatchMax = 16;
 
 interface Entry {
   readonly grant: ProtectedGrant;
@@ -32,7 +34,7 @@ interface Entry {
   readonly bytes: number;
 }
 
-type Send = (scope: Scope, grant: ProtectedGrant, draft: Draft) => Promise<Try<object>>;
+type Send = (scope: Scope, grant: ProtectedGrant, draft: Draft) => Promise<Try<object | undefined>>;
 
 /** Resending is pointless after this failure. An authorization error is not conclusive: an operator can correct it. */
 export function conclusive(f: Failure): boolean {
@@ -47,8 +49,10 @@ export class Pending {
 
   readonly #core: Core;
   readonly #send: Send;
+  readonly #releasing: boolean;
 
-  constructor(core: Core, send: Send) {
+  constructor(core: Core, send: Send, releasing = false) {
+    this.#releasing = releasing;
     this.#core = core;
     this.#send = send;
   }
@@ -79,7 +83,7 @@ export class Pending {
     const draft = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // frees an omitted body
     const bytes = entryBytes + sizeOfTexts(grant.consumer, grant.eventId) + draft.bytes;
     if (this.#bytes + bytes > bytesMax) {
-      this.#drop(grant, "too many completions are pending");
+      this.#drop(grant, "too many are pending");
       return;
     }
     this.#put({ grant, draft, expiresMs: leaseClock() + ageMaxMs, bytes });
@@ -128,10 +132,11 @@ export class Pending {
 
   /** Delivers until nothing is left or the scope ends. When closing, it does not wait for an operator to correct a rejection. */
   async #resend(scope: Scope, closing: boolean): Promise<Failure | undefined> {
-    for (let n = batchMax; this.#bytes > 0; ) {
+    const [first, most] = this.#releasing ? [1, releaseBatchMax] : [batchMax, batchMax];
+    for (let n = first; this.#bytes > 0; ) {
       const failures = await Promise.all(this.#next(n).map((entry) => this.#deliver(scope, entry)));
       const [f] = failures;
-      n = batchMax;
+      n = most;
       if (f === undefined || failures.includes(undefined)) continue;
       if (f.unasked || f.kind === "OVERLOADED") n = 1;
       const ms = f.open ? Math.min(Math.max(f.retryAfterMs, pauseMs), pauseMaxMs) : pauseMaxMs;
@@ -172,6 +177,7 @@ export class Pending {
 
   #drop(grant: ProtectedGrant, error: unknown): void {
     this.remove(grant);
-    this.#core.config.logger.warn("warifu: a completion was not recorded; its event may run twice", { consumer: grant.consumer, error });
+    const message = this.#releasing ? "warifu: cannot release a grant" : "warifu: a completion was not recorded; its event may run twice";
+    this.#core.config.logger.warn(message, { consumer: grant.consumer, error });
   }
 }

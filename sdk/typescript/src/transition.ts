@@ -93,7 +93,7 @@ export class Transitions {
     });
   }
 
-  /** Releases a grant under which nothing happened. When that fails, the lease ends by itself. */
+  /** Releases a grant under which nothing happened. */
   async giveBack(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
     const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
     const f = await release(scope);
