@@ -16,11 +16,13 @@ export function brand(type: { readonly prototype: object }, name: string): void 
 
 /** Reports whether the value is an instance of the branded class itself, and not of a subclass. */
 export function isDirectInstance(value: object, name: string): boolean {
+  // Callers pass instances, which have a prototype.
   return Object.hasOwn(Object.getPrototypeOf(value) as object, Symbol.for(`warifu.${name}`));
 }
 
 /** Returns a map that all copies share. Change the name when the type of its values changes. */
 export function sharedMap<V>(name: string): WeakMap<object, V> {
+  // Only this function writes these symbols, and each name has one value type.
   const maps = globalThis as unknown as Record<symbol, WeakMap<object, V> | undefined>;
   return (maps[Symbol.for(`warifu.${name}`)] ??= new WeakMap());
 }
