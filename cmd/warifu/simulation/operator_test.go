@@ -109,7 +109,7 @@ func (o *operator) putPolicy(ctx context.Context, s *service, p policy) {
 }
 
 func (o *operator) createKey(ctx context.Context, c *warifuv1.Change) error {
-	res, err := o.tenants.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: tenantName, Scopes: []string{"claim"}, Change: c})
+	res, err := o.tenants.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: tenantName, Scopes: []string{"claim", "read"}, Change: c})
 	if err == nil {
 		o.workerKey.Store(&apiKey{res.GetKey().GetId(), res.GetSecret()})
 	}

@@ -2,5 +2,5 @@
 
 package simulation
 
-// The race detector is slow, so it gets one seed for each store.
-var fixedSeeds = []uint64{1, 2}
+// The race detector is slow, so it gets only one of the fixed seeds.
+var fixedSeeds = []uint64{48}

@@ -2,4 +2,24 @@
 
 package simulation
 
-var fixedSeeds = []uint64{1, 2, 3, 4}
+import "testing"
+
+var fixedSeeds = []uint64{48, 315, 342}
+
+// A change to the plan changes what each seed selects.
+func TestFixedSeedsCoverEveryFault(t *testing.T) {
+	kinds, entries, embedded, https := map[*faultKind]bool{}, map[entry]bool{}, map[bool]bool{}, map[bool]bool{}
+	for _, seed := range fixedSeeds {
+		p := newPlan(seed)
+		embedded[p.servers == 1], https[p.https] = true, true
+		for _, f := range p.faults {
+			kinds[f.kind] = true
+		}
+		for _, s := range p.services {
+			entries[s.entry] = true
+		}
+	}
+	if len(kinds) != len(faultKinds) || len(entries) != 3 || len(embedded) != 2 || len(https) != 2 {
+		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), len(faultKinds), entries, embedded, https)
+	}
+}
