@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/rabbitmq/amqp091-go v1.17.0
-	github.com/warifu/warifu v0.0.0-20261229032737-8e360bbab62b
+	github.com/warifu/warifu v0.0.0-20261229042059-822a3d107f27
 )
 
 require (
