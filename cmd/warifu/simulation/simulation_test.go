@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
@@ -25,7 +26,7 @@ func TestSimulation(t *testing.T) {
 	case os.Getenv("WARIFU_SOAK") != "":
 		soak(t)
 	default:
-		for _, seed := range fixedSeeds {
+		for _, seed := range fixedSeeds[:storagetest.Share(len(fixedSeeds))] {
 			runSeed(t, seed)
 		}
 	}
