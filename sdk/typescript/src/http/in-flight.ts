@@ -50,13 +50,9 @@ export function guardInFlight(backend: Doer): Doer {
         }
         const outcome = (async () => {
           // If the lease expired while this claim was in flight, only this grant can store the result.
-          if (previous !== undefined && grant.takeover === "LEASE_LAPSED") {
-            await wait(previous);
-            call.adopted = previous.completion !== undefined;
-            if (call.adopted) return previous.completion;
-            if (signal.aborted) throw retryable(signal.reason);
-          }
-          return (await handler(grant, signal)) ?? {};
+          const adopted = previous && grant.takeover === "LEASE_LAPSED" ? await completionOf(previous, signal) : undefined;
+          call.adopted = adopted !== undefined;
+          return adopted ?? (await handler(grant, signal)) ?? {};
         })();
         key.last = track(outcome, { event, signal, returned: returned.signal });
         return outcome;
@@ -80,7 +76,8 @@ export function guardInFlight(backend: Doer): Doer {
 /** False for other content, which the server rejects as a mismatch. */
 function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
   const given = retry.digests?.[0];
-  return given === undefined || (first.digests ?? []).some((d) => d.scheme === given.scheme && d.value.join() === given.value.join());
+  if (given === undefined) return true;
+  return (first.digests ?? []).some((d) => d.scheme === given.scheme && d.value.join() === given.value.join());
 }
 
 function track(outcome: Promise<Completion | undefined>, call: Pick<HandlerRun, "event" | "signal" | "returned">): HandlerRun {
@@ -104,8 +101,11 @@ function blocksMs(run: HandlerRun): number {
   return run.finished ? 0 : Math.max(0, run.deadlineMs - performance.now());
 }
 
-async function wait(run: HandlerRun): Promise<void> {
+/** Waits for the run that a grant took over. `signal` belongs to that grant. */
+async function completionOf(run: HandlerRun, signal: AbortSignal): Promise<Completion | undefined> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   await Promise.race([run.ended, new Promise((resolve) => (timer = setTimeout(resolve, blocksMs(run))))]);
   clearTimeout(timer);
+  if (run.completion === undefined && signal.aborted) throw retryable(signal.reason);
+  return run.completion;
 }
