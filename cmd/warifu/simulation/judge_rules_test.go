@@ -24,6 +24,12 @@ func TestJudge(t *testing.T) {
 	dead := func(r consumer.Reason) change {
 		return func(_ *ledger, h *history) { h.runs, h.deadLetters = nil, []deadLetter{{reason: r}} }
 	}
+	switchedToHold := func(firstClaim time.Duration) change {
+		return func(l *ledger, h *history) {
+			l.policies[h.service] = []*policySpan{{span{-never, -50 * s}, policy{}}, {span{-50 * s, never}, policy{hold: true}}}
+			h.records = []recordState{{at: firstClaim, first: true}}
+		}
+	}
 	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
 	unprotected := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
 	finding := func(_ *ledger, h *history) { h.finding = true }
@@ -45,6 +51,8 @@ func TestJudge(t *testing.T) {
 		"outage after the completion": {noRepeat, []change{completed, fault(105*s, 195*s, servers, outage)}},
 		"one frozen server":           {noRepeat, []change{ends(interrupted), fault(105*s, 195*s, servers, survivable)}},
 		"HOLD":                        {noRepeat, []change{hold, ends(failed)}},
+		"HOLD before the first claim": {noRepeat, []change{switchedToHold(50 * s), ends(failed)}},
+		"HOLD after the first claim":  {"", []change{switchedToHold(-100 * s), ends(failed)}},
 		"HOLD and a retry":            {"", []change{hold, func(_ *ledger, h *history) { h.retried = []int64{1} }}},
 		"unprotected, FAIL_CLOSED":    {noRepeat, []change{unprotected, finding}},
 		"unprotected with a finding":  {"", []change{failOpen, unprotected, finding}},

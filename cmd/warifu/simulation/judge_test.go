@@ -102,7 +102,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 		return "the first run was completed", false
 	case slices.Contains(h.retried, first.fence):
 		return "an operator retried", true
-	case !l.policyAllows(first, func(p policy) bool { return !p.hold }):
+	case !l.policyAllows(first, first.recordCreated(), func(p policy) bool { return !p.hold }):
 		return "the policy is HOLD, and no operator retried", false
 	case first.process == second.process && l.knownFinished(first, second.from) && takeover == second.granted():
 		return "the worker still held the first run's completion", false
@@ -135,7 +135,7 @@ func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed b
 	for _, r := range []*run{first, second} {
 		switch {
 		case !r.unprotected:
-		case !s.openAtStart && !l.policyAllows(r, func(p policy) bool { return p.failOpen }):
+		case !s.openAtStart && !l.policyAllows(r, r.granted(), func(p policy) bool { return p.failOpen }):
 			return "a run was unprotected under FAIL_CLOSED", false
 		case r.reconciled != never:
 			compared, age = max(compared, r.reconciled), max(age, r.reconciledTime.Sub(first.began))
@@ -213,10 +213,20 @@ func (r *run) granted() time.Duration {
 	return min(r.from, r.history.firstSeen(func(s recordState) bool { return s.fence == r.fence }))
 }
 
-// policyAllows reports whether a matching policy can have applied to the run.
-func (l *ledger) policyAllows(r *run, match func(policy) bool) bool {
+// recordCreated is when the run's record got its lease policy, which takeovers keep.
+func (r *run) recordCreated() time.Duration {
+	for _, s := range slices.Backward(r.history.records) {
+		if s.first && s.fence <= r.fence {
+			return r.history.firstSeen(func(o recordState) bool { return o.fence == s.fence })
+		}
+	}
+	return r.granted()
+}
+
+// policyAllows reports whether a matching policy can have applied to the run since the given time.
+func (l *ledger) policyAllows(r *run, since time.Duration, match func(policy) bool) bool {
 	return slices.ContainsFunc(l.policies[r.history.service], func(p *policySpan) bool {
-		return match(p.policy) && p.from <= r.from && !l.calmFor(policyDelay, r.process.host, span{p.to, r.granted()})
+		return match(p.policy) && p.from <= r.from && !l.calmFor(policyDelay, r.process.host, span{p.to, since})
 	})
 }
 

@@ -101,6 +101,7 @@ type recordState struct {
 	fence   int64
 	state   claim.State
 	attempt string
+	first   bool // the record's first attempt
 }
 
 type deadLetter struct {
@@ -199,7 +200,7 @@ func (h *history) effects() []*run {
 
 func (l *ledger) stored(rec *claim.Record) {
 	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
-		next := recordState{l.now(), int64(rec.Fence), rec.State, uuid.UUID(rec.AttemptID).String()}
+		next := recordState{l.now(), int64(rec.Fence), rec.State, uuid.UUID(rec.AttemptID).String(), rec.Attempt == 1}
 		if !slices.ContainsFunc(h.records, func(s recordState) bool { return s.fence == next.fence && s.state == next.state }) {
 			h.records = append(h.records, next)
 			l.addLine(line{event: h.event, text: fmt.Sprintf("the record is %s with token %d", rec.State, rec.Fence)})
