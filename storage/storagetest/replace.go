@@ -34,6 +34,20 @@ var replaceCases = []testCase{
 			e.Fatalf("taken over as %s", show(second))
 		}
 	}},
+	{"replace/redate-shortens-only-a-postdated-lease", func(e *env) {
+		if f := e.replace(swapOf(claim.Redate, e.granted(request("a", 1)), nil))[0]; f.Applied {
+			e.Fatalf("an ordinary lease was redated: %s", show(f.Record))
+		}
+		// A server grants such a lease only under a clock that is ahead.
+		req := request("b", 1)
+		req.Lease = 2 * claim.LeaseMax
+		want := e.granted(req)
+		got := e.must(e.replace(swapOf(claim.Redate, want, nil)))
+		end := e.now().Add(claim.LeaseMax)
+		want.Version, want.LeaseUntil, want.HoldUntil = want.Version+1, end, end
+		e.wantRecord(got, want)
+		e.wantStored(want)
+	}},
 	{"replace/stale-version", func(e *env) {
 		rec := e.granted(request("a", 1))
 		longer := e.must(e.transition(extend(rec, time.Minute)))
