@@ -3,7 +3,6 @@ package simulation
 import (
 	"fmt"
 	"os"
-	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,9 +12,7 @@ import (
 )
 
 const (
-	soakDefault = 5 * time.Minute
-	// hangTimeout is in real time. Virtual time stops while a goroutine spins or waits for a mutex.
-	hangTimeout     = 10 * time.Minute
+	soakDefault     = 5 * time.Minute
 	violationsShown = 3
 )
 
@@ -54,11 +51,6 @@ func soak(t *testing.T) {
 
 func runSeed(t *testing.T, seed uint64) counts {
 	t.Helper()
-	watchdog := time.AfterFunc(hangTimeout, func() {
-		debug.SetTraceback("all")
-		panic(fmt.Sprintf("virtual time has stopped; replay with %s=%d", testseed.Variable, seed))
-	})
-	defer watchdog.Stop()
 	var v verdict
 	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
