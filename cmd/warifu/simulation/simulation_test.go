@@ -3,6 +3,8 @@ package simulation
 import (
 	"fmt"
 	"os"
+	"runtime"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +19,9 @@ const (
 )
 
 func TestSimulation(t *testing.T) {
+	// Few goroutines run at each instant, so more threads only add wake-ups.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	switch {
 	case os.Getenv(testseed.Variable) != "":
 		runSeed(t, testseed.New(t))
