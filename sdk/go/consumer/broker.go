@@ -18,6 +18,10 @@ func ConfigError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 }
 
+// ErrTooLarge marks a Receipt.Forward error for a copy that exceeds a limit of the broker on
+// size or headers. The loop then tries again with fewer headers.
+var ErrTooLarge = errors.New("the copy exceeds a limit of the broker")
+
 // Broker is the interface that an adapter implements. It contains no retry or deduplication policy.
 type Broker interface {
 	// Inspect reads the broker's settings without consuming. It returns [ErrConfig]
@@ -35,6 +39,11 @@ type Settings struct {
 	// WindowBasis names the settings that Window comes from.
 	WindowBasis string
 	Warnings    []Warning
+	// Topic is the Message.Topic of every source message, or "" if it can vary. It lets the
+	// loop park a message that has no room for [HeaderTopic].
+	Topic string
+	// Replay means that the adapter supports Subscription.DeadLetters.
+	Replay bool
 }
 
 // Subscription selects what a session consumes.
@@ -42,8 +51,12 @@ type Subscription struct {
 	// Parked selects the parking destination instead of the source. Parked copies must
 	// arrive only here, and producers' messages never, because the loop trusts [HeaderIdentity] here.
 	Parked bool
-	// MaxInFlight is the maximum number of messages that the loop holds at once.
+	// MaxInFlight is the number of messages that the loop works on at once, and so the most
+	// to prefetch. While messages wait for a retry, the loop calls Fetch for more.
 	MaxInFlight int
+	// DeadLetters selects the dead-letter destination instead of the source. The session delivers
+	// the dead letters that existed at Connect, and then Fetch returns [io.EOF].
+	DeadLetters bool
 }
 
 // Session is one connection to a broker. After a Fetch error, the loop closes the
@@ -67,6 +80,14 @@ type Delivery struct {
 	// Revoked is closed when the broker takes the message back, for example in a
 	// rebalance. It may be nil.
 	Revoked <-chan struct{}
+	// Count is the number of this delivery, starting at 1, or 0 if it is unknown. A broker
+	// that only flags redeliveries reports 2 for them.
+	Count int
+	// Limit is the number of deliveries after which the broker removes the message, or 0 if
+	// it has no limit. The loop parks a message before that, because a copy starts a new count.
+	Limit int
+	// Position locates the message in the broker, for logs. It may be empty.
+	Position string
 }
 
 // Receipt acknowledges, releases or forwards one delivery. The loop never calls KeepAlive
@@ -79,8 +100,8 @@ type Receipt interface {
 	// Release returns the message to the broker when the loop stops.
 	Release(ctx context.Context) error
 	// Forward publishes a copy with these extra headers, which replace any of the same name.
-	// Once it returns nil, a later Ack must not remove the original unless the broker has
-	// stored the copy.
+	// It drops the original's other headers that match [IsCopyHeader], and adds none of its own
+	// if headers is empty. It returns nil once the broker has stored the copy.
 	Forward(ctx context.Context, to Destination, headers map[string]string) error
 }
 

@@ -22,6 +22,8 @@ const (
 	WarnParkingTooLong    = "PARKING_TOO_LONG"    // a resolved event can expire before its parked message is due
 	WarnUnboundedWindow   = "UNBOUNDED_WINDOW"    // the broker can redeliver without a time limit
 	WarnDeliveryLimit     = "DELIVERY_LIMIT"      // the broker abandons a message after some deliveries
+	WarnDeadLettersExpire = "DEAD_LETTERS_EXPIRE" // the broker deletes dead letters after some time
+	WarnFewerReplicas     = "FEWER_REPLICAS"      // copies are stored less safely than the source's messages
 )
 
 const checkTimeout = 30 * time.Second

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -57,6 +58,10 @@ func (m *Message) Header(name string) string {
 const (
 	// HeaderEventID is the event ID, set by the outbox publishers.
 	HeaderEventID = "warifu-event-id"
+	// HeaderOrderKey is the event's order key, set by the outbox publishers.
+	HeaderOrderKey = "warifu-order-key"
+	// HeaderEventTime is the event's time in RFC 3339 format, set by the outbox publishers.
+	HeaderEventTime = "warifu-event-time"
 	// HeaderReason is the [Reason] on a parked or dead-lettered copy.
 	HeaderReason = "warifu-reason"
 	// HeaderError is the error text on a copy, at most 1 KiB.
@@ -69,6 +74,13 @@ const (
 	// reads it only in the parking destination.
 	HeaderIdentity = "warifu-identity"
 )
+
+var copyHeaders = []string{HeaderReason, HeaderError, HeaderTopic, HeaderRetryAt, HeaderIdentity}
+
+// IsCopyHeader reports whether the loop sets this header on copies. It ignores case.
+func IsCopyHeader(name string) bool {
+	return slices.ContainsFunc(copyHeaders, func(h string) bool { return strings.EqualFold(h, name) })
+}
 
 // IDSource returns a message's event ID: 1-512 bytes of UTF-8 without NUL. The ID
 // must be the same on every delivery and every resend of the event. A parked copy keeps

@@ -16,7 +16,10 @@ type Names struct{ Source, DeadLetter, Parking string }
 
 // From returns the name that a subscription reads.
 func (n Names) From(s consumer.Subscription) string {
-	if s.Parked {
+	switch {
+	case s.DeadLetters:
+		return n.DeadLetter
+	case s.Parked:
 		return n.Parking
 	}
 	return n.Source
@@ -75,6 +78,9 @@ func Text(value any) string {
 	}
 	return fmt.Sprint(value)
 }
+
+// TooLarge marks a forwarding error that fewer headers can fix.
+func TooLarge(err error) error { return fmt.Errorf("%w: %w", consumer.ErrTooLarge, err) }
 
 // Unavailable marks a publishing error as the broker's, so the relay counts no attempt.
 func Unavailable(err error) error { return fmt.Errorf("%w: %w", outbox.ErrUnavailable, err) }
