@@ -18,6 +18,7 @@ import (
 
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/attempts"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -44,6 +45,7 @@ type shop struct {
 	read  sqltx.Tx // a pool
 	run   func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
 	conn  func(ctx context.Context) (tx sqltx.Tx, giveBack func(), err error)
+	count func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error)
 	close func()
 	other *shop // with connections of its own, to look from outside
 }
@@ -144,6 +146,9 @@ func bind[T any](s *shop, db sqltx.DB[T]) {
 	s.begin = func(ctx context.Context) (begun, error) {
 		tx, err := db.Begin(ctx)
 		return begun{tx.Tx, tx.Commit, tx.Rollback}, err
+	}
+	s.count = func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error) {
+		return attempts.Add(ctx, in, db, "stock", id, delta)
 	}
 	s.run = func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error) {
 		if h == nil {

@@ -1,8 +1,6 @@
 package inbox
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -87,18 +85,6 @@ func checkCompletion(c *warifu.Completion) error {
 		return invalid("metadata", "at most 16 entries and 4 KiB in total")
 	}
 	return nil
-}
-
-// keyHash is the primary key. Each part comes after its length, so that no two
-// keys are the same bytes one after the other.
-func keyHash(tenant string, e *warifu.Event) []byte {
-	var joined []byte
-	for _, part := range []string{tenant, e.Consumer, e.ID} {
-		joined = binary.BigEndian.AppendUint32(joined, uint32(len(part))) //nolint:gosec // at most 512 bytes
-		joined = append(joined, part...)
-	}
-	sum := sha256.Sum256(joined)
-	return sum[:]
 }
 
 // encodeDigests writes a JSON object from scheme to hex, which people can read.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -62,6 +63,9 @@ const insertTries = 3
 
 // Config returns the inbox's configuration, with the defaults filled in.
 func (in *Inbox) Config() Config { return in.cfg }
+
+// Tenant returns the name that was passed to [Inbox.ForTenant], or "".
+func (in *Inbox) Tenant() string { return in.tenant }
 
 // ForTenant returns an inbox that uses the same table but deduplicates the tenant's
 // events separately. The name must be 1-128 characters of [A-Za-z0-9._/-]. The inbox
@@ -128,7 +132,7 @@ func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("encode the digests: %w", err)
 	}
-	a.statements, a.key = in.statements[tx.Dialect()], keyHash(in.tenant, e)
+	a.statements, a.key = in.statements[tx.Dialect()], tables.InboxKey(in.tenant, e.Consumer, e.ID)
 	for range insertTries {
 		result, err := a.first(ctx, digests, handler)
 		if !errors.Is(err, sql.ErrNoRows) || isHandled(err) {

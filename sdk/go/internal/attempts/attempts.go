@@ -1,0 +1,68 @@
+// Package attempts counts the unfinished runs of an inbox event. A crash rolls back the
+// event's own record, so the count is a separate row of the inbox table.
+package attempts
+
+import (
+	"context"
+	"embed"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/tables"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// suffix is appended to the consumer name. No event's consumer can contain "#".
+const suffix = "#attempts"
+
+//go:embed queries
+var files embed.FS
+
+// Add adds delta to an event's count in a transaction of its own, and returns the new
+// count. At 0 or below it deletes the row and returns 0. It never adds twice, so it does
+// not retry a failed commit. After an error, delta may or may not have been added.
+func Add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, delta int) (int, error) {
+	for try := 1; ; try++ {
+		count, retry, err := add(ctx, in, db, consumer+suffix, id, delta)
+		if err == nil {
+			return count, nil
+		}
+		pause := backoff.Jitter(0, backoff.Exponential(4*time.Millisecond, 500*time.Millisecond, try), rand.Float64())
+		if !retry || try >= in.Config().Attempts || backoff.Sleep(ctx, pause) != nil {
+			return 0, fmt.Errorf("inbox: update the attempt count: %w", err)
+		}
+	}
+}
+
+func add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, delta int) (count int, retry bool, err error) {
+	begun, err := db.Begin(ctx)
+	if err != nil {
+		return 0, inbox.IsRetryable(err), err
+	}
+	defer func() { _ = begun.Rollback(ctx) }() // does nothing after the commit
+	tx, cfg, key := begun.Tx, in.Config(), tables.InboxKey(in.Tenant(), consumer, id)
+	// The inbox rejects an ID that is not text, but only after it has been counted.
+	text := strings.ToValidUTF8(strings.ReplaceAll(id, "\x00", "\uFFFD"), "\uFFFD")
+	err = tx.QueryRow(ctx, statement("add", tx.Dialect(), cfg.Table),
+		key, in.Tenant(), consumer, text, strconv.Itoa(delta), cfg.Retention.Microseconds()).Scan(&count)
+	if err == nil && count <= 0 {
+		_, err = tx.Exec(ctx, statement("delete", tx.Dialect(), cfg.Table), key)
+	}
+	if err != nil {
+		return 0, inbox.IsRetryable(err), err
+	}
+	return max(count, 0), false, begun.Commit(ctx)
+}
+
+func statement(name string, dialect sqltx.Dialect, table string) string {
+	if dialect == sqltx.DialectSQLite {
+		name += ".sqlite"
+	}
+	queries := tables.Set{Files: files}
+	return strings.Replace(queries.Bare("queries/"+name+".sql"), inbox.DefaultTable, table, 1)
+}
