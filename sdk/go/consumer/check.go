@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -31,23 +32,29 @@ const checkTimeout = 30 * time.Second
 // Check compares the broker's settings with the consumer's policy, without consuming.
 // Run does the same at start and logs the warnings.
 func (c *Consumer) Check(ctx context.Context) ([]Warning, error) {
+	settings, err := c.check(ctx)
+	return settings.Warnings, err
+}
+
+func (c *Consumer) check(ctx context.Context) (Settings, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	settings, err := c.cfg.Broker.Inspect(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("inspect the broker: %w", err)
+		return Settings{}, fmt.Errorf("inspect the broker: %w", err)
 	}
 	policy, err := c.cfg.Handler.Policy(ctx, c.cfg.Name)
 	switch {
 	case err == nil:
-		return append(settings.Warnings, compare(&settings, &policy, c.cfg.ParkDelay)...), nil
+		settings.Warnings = slices.Concat(settings.Warnings, compare(&settings, &policy, c.cfg.ParkDelay))
+		return settings, nil
 	case errors.Is(err, warifu.ErrUnauthenticated), errors.Is(err, warifu.ErrPermissionDenied),
 		errors.Is(err, warifu.ErrUnknownConsumer), errors.Is(err, warifu.ErrClosed):
-		return nil, ConfigError("read the policy: %w", err)
+		return Settings{}, ConfigError("read the policy: %w", err)
 	case policy.OnUnavailable == warifu.FailOpen:
-		return settings.Warnings, nil
+		return settings, nil
 	}
-	return nil, fmt.Errorf("read the policy: %w", err)
+	return Settings{}, fmt.Errorf("read the policy: %w", err)
 }
 
 func compare(s *Settings, p *warifu.Policy, parkDelay time.Duration) (warnings []Warning) {

@@ -26,8 +26,14 @@ type Config struct {
 	// Time returns when the event was created, so that Warifu can detect events older
 	// than its retention. Default: no event time.
 	Time func(*Message) (time.Time, error)
+	// Skip selects messages to acknowledge without handling them. They need no ID.
+	Skip func(*Message) bool
+	// OrderKey groups messages that this worker must handle one at a time, in order. An empty
+	// key means no order. Default: the Kafka key or SQS FIFO group, or else [HeaderOrderKey].
+	OrderKey func(*Message) string
 
-	// Concurrency bounds both running handlers and held messages. Default: 16.
+	// Concurrency bounds running handlers. Up to 4,096 more messages can wait for a retry,
+	// unless Concurrency is 1. Default: 16.
 	Concurrency int
 	// MaxAttempts is the number of handler failures after which a message is
 	// dead-lettered. Default: 5.
@@ -35,11 +41,19 @@ type Config struct {
 	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
 	// Default: 1 s.
 	RetryDelay time.Duration
+	// MaxPause is how long the loop pauses when every event fails, before failures count
+	// towards MaxAttempts again. A negative value pauses only for [Unavailable] errors.
+	// Default: 60 times RetryDelay for each event that has failed.
+	MaxPause time.Duration
+	// HandlerTimeout limits one run of a [Service] or [Inbox] handler, and counts as a failure.
+	// The loop cancels the handler's context, and abandons a handler that ignores it.
+	// Default: no limit.
+	HandlerTimeout time.Duration
 	// ParkDelay is the interval between checks of an in-doubt event, at most 15
 	// minutes. Default: 1 minute.
 	ParkDelay time.Duration
 	// DrainTimeout is how long running handlers may continue after Run's context
-	// is done. Then their contexts are cancelled. Default: 25 s.
+	// is done. Then the loop cancels them, and abandons them 3 s later. Default: 25 s.
 	DrainTimeout time.Duration
 	// MaxMissingIDs is the number of consecutive messages without a usable ID after which
 	// Run fails. A negative value disables the limit. Default: 3 until a usable ID has been
@@ -47,6 +61,8 @@ type Config struct {
 	MaxMissingIDs int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+	// HideEventIDs keeps event IDs out of the loop's log attributes.
+	HideEventIDs bool
 }
 
 const (
@@ -85,6 +101,7 @@ func (c *Config) validate() error {
 	require(c.MaxAttempts >= 1, "MaxAttempts must be positive")
 	require(c.RetryDelay > 0, "RetryDelay must be positive")
 	require(c.ParkDelay >= 100*time.Millisecond && c.ParkDelay <= parkDelayMax, "ParkDelay must be 100ms-%s", parkDelayMax)
+	require(c.HandlerTimeout >= 0, "HandlerTimeout must not be negative")
 	require(c.DrainTimeout > 0, "DrainTimeout must be positive")
 	return errors.Join(errs...)
 }

@@ -17,7 +17,7 @@ const parkedInFlightMax = 16
 // Consumer is a consumer loop.
 type Consumer struct {
 	cfg     Config
-	running atomic.Bool
+	running atomic.Pointer[loop]
 	stats   counters
 }
 
@@ -39,17 +39,19 @@ func Run(ctx context.Context, cfg Config) error {
 	return c.Run(ctx)
 }
 
-// Run consumes until ctx is done. It then waits for running handlers, returns the other
+// Run consumes until ctx is done. It then drains running handlers, returns the other
 // messages to the broker and returns nil. It retries outages of Warifu and the broker
 // for as long as they last, and stops early only with [ErrConfig].
 func (c *Consumer) Run(ctx context.Context) error {
-	if !c.running.CompareAndSwap(false, true) {
-		return fmt.Errorf("consumer: %w", ConfigError("Run is already running"))
-	}
-	defer c.running.Store(false)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	l := &loop{Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency), guard: newIDGuard(c.cfg.MaxMissingIDs)}
+	l := newLoop(c, stop,
+		Subscription{MaxInFlight: c.cfg.Concurrency},
+		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
+	if !c.running.CompareAndSwap(nil, l) {
+		return fmt.Errorf("consumer: %w", ConfigError("Run is already running"))
+	}
+	defer c.running.Store(nil)
 	if l.start(ctx) {
 		l.consume(ctx)
 	}
@@ -59,21 +61,40 @@ func (c *Consumer) Run(ctx context.Context) error {
 	return nil
 }
 
-// loop is the state that the subscriptions of one Run share.
+// loop is the state that the subscriptions of one Run or Replay share.
 type loop struct {
 	*Consumer
-	stop     context.CancelCauseFunc
-	handlers chan struct{} // semaphore
-	guard    *idGuard
+	stop        context.CancelCauseFunc
+	handlers    chan struct{} // semaphore
+	guard       *idGuard
+	circuit     *circuit
+	gate        *gate
+	subscribers []*subscriber
+	settings    Settings
+	replay      *replay // nil in Run
+
+	accepted, handlerRuns atomic.Int64
+}
+
+func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscription) *loop {
+	l := &loop{
+		Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
+		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), gate: newGate(),
+	}
+	for _, s := range subscriptions {
+		l.subscribers = append(l.subscribers, newSubscriber(l, s))
+	}
+	return l
 }
 
 // start repeats the checks until they pass, so that a restart during an outage
 // fetches nothing.
 func (l *loop) start(ctx context.Context) bool {
 	for n := 0; ; n++ {
-		warnings, err := l.Check(ctx)
+		settings, err := l.check(ctx)
 		if err == nil {
-			for _, w := range warnings {
+			l.settings = settings
+			for _, w := range settings.Warnings {
 				l.cfg.Logger.WarnContext(ctx, "warifu: unsafe consumer setting", "code", w.Code, "problem", w.Message)
 			}
 			return true
@@ -87,21 +108,19 @@ func (l *loop) start(ctx context.Context) bool {
 func (l *loop) consume(ctx context.Context) {
 	work, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	var subscriptions, timeout sync.WaitGroup
-	for _, s := range []Subscription{
-		{MaxInFlight: l.cfg.Concurrency},
-		{MaxInFlight: min(l.cfg.Concurrency, parkedInFlightMax), Parked: true},
-	} {
-		subscriptions.Go(func() { newSubscriber(l, s).run(ctx, work) })
+	var subscriptions, background sync.WaitGroup
+	for _, s := range l.subscribers {
+		subscriptions.Go(func() { s.run(ctx, work) })
 	}
+	background.Go(func() { l.watch(work) })
 	<-ctx.Done()
-	timeout.Go(func() {
+	background.Go(func() {
 		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once drained
 		abort()
 	})
 	subscriptions.Wait()
 	abort()
-	timeout.Wait()
+	background.Wait()
 }
 
 // awaitRetry backs off after failure n of an operation. It returns false if the

@@ -20,6 +20,8 @@ const (
 	ReasonTooOld        Reason = "TOO_OLD"        // it is older than the retention
 	ReasonHandlerFailed Reason = "HANDLER_FAILED" // MaxAttempts failures, or a Permanent error
 	ReasonInDoubt       Reason = "IN_DOUBT"       // parked until an operator resolves the event
+	ReasonCrashed       Reason = "CRASHED"        // its handler keeps killing the worker
+	ReasonDeliveryLimit Reason = "DELIVERY_LIMIT" // parked before the broker could remove it
 )
 
 type action uint8
@@ -28,10 +30,11 @@ const (
 	actionAck action = iota
 	actionDeadLetter
 	actionPark
-	actionRetry // after a handler failure
-	actionWait  // another attempt holds the lease
-	actionPause // Warifu or the inbox database cannot decide
-	actionStop  // every message would fail in the same way
+	actionRetry   // after a handler failure
+	actionWait    // another attempt holds the lease
+	actionPause   // Warifu or the inbox database cannot decide
+	actionStop    // every message would fail in the same way
+	actionIsolate // try again while no other handler runs
 )
 
 // decide maps an attempt to the next action. last reports whether a handler failure
@@ -43,7 +46,7 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 	case errors.Is(a.Err, errIdentityLost):
 		return actionDeadLetter, ReasonNoID
 	case a.Failed: // first: a handler's error can wrap a decision about another event
-		if _, permanent := errors.AsType[permanentError](a.Err); permanent || last {
+		if isPermanent(a.Err) || last {
 			return actionDeadLetter, ReasonHandlerFailed
 		}
 		return actionRetry, ""
@@ -67,6 +70,18 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 		return actionDeadLetter, ReasonInvalid
 	}
 	return actionPause, ""
+}
+
+// decideSuspect returns the action for a message whose handler was not admitted.
+func decideSuspect(s suspicion) (action, Reason) {
+	switch s {
+	case crashedParked:
+		return actionDeadLetter, ReasonCrashed
+	case crashedOften:
+		return actionPark, ReasonCrashed
+	case unsuspected, crashedOnce, crashedAgain:
+	}
+	return actionIsolate, ""
 }
 
 // Bounds of the backoff.

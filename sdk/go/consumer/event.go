@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,13 +13,16 @@ import (
 // versions rewrite only the latter, so a producer's header that they copied does not match.
 const dueField = "&due="
 
-var errIdentityLost = errors.New("the parked copy does not have its original event ID, so the handler did not run; " +
+var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
 	"publish the message again only if its effect did not happen")
 
 // identify sets j.identity. A copy has a new sequence, offset and timestamp, so it takes
 // the identity from its header. Producers can write to the source, so the header counts
 // only in the parking destination.
 func (j *job) identify() (Reason, error) {
+	if j.DeadLetters {
+		return j.identifyDeadLetter()
+	}
 	if !j.Parked {
 		return j.readIdentity()
 	}
@@ -40,14 +44,37 @@ func (j *job) identify() (Reason, error) {
 	return j.readIdentity()
 }
 
-// readIdentity fills in what j.identity lacks with the configured functions.
-func (j *job) readIdentity() (reason Reason, err error) {
-	defer func() { j.guard.observe(err == nil) }()
+// identifyDeadLetter prefers the configured functions, which may have been corrected since.
+// The broker also adds dead letters, and those have a producer's headers.
+func (j *job) identifyDeadLetter() (Reason, error) {
+	reason, err := j.readIdentity()
+	if err == nil && j.portable() {
+		return "", nil
+	}
+	header, _, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField)
+	original, invalid := identity.Decode(header)
+	if invalid != nil {
+		j.Message.needsRecord = err == nil && dependsOnRaw(j.cfg.ID, j.Message, j.identity.ID)
+		return reason, err
+	}
+	if j.identity = original; original.Complete {
+		return "", nil
+	}
+	return j.readIdentity()
+}
+
+func (j *job) readIdentity() (Reason, error) {
+	reason, err := j.cfg.complete(&j.identity, &j.Message)
+	j.guard.observe(err == nil)
+	return reason, err
+}
+
+// complete fills in what i lacks with the configured functions.
+func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err error) {
 	defer recoverTo(&err)
-	i := &j.identity
 	reason = ReasonNoID
 	if i.ID == "" {
-		id, err := j.cfg.ID(&j.Message)
+		id, err := c.ID(m)
 		if err == nil {
 			err = identity.CheckID(id)
 		}
@@ -57,28 +84,41 @@ func (j *job) readIdentity() (reason Reason, err error) {
 		i.ID = id
 	}
 	reason = ReasonInvalid
-	if i.Digests, err = j.cfg.Digests(&j.Message); err == nil && j.cfg.Time != nil {
-		i.Time, err = j.cfg.Time(&j.Message)
+	if i.Digests, err = c.Digests(m); err == nil && c.Time != nil {
+		i.Time, err = c.Time(m)
 	}
 	i.Complete = err == nil
 	return reason, err
 }
 
+// portable reports whether a copy without the loop's headers has the same identity.
+func (j *job) portable() bool {
+	var copied identity.Identity
+	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error shows in the result
+	return copied.Encode() == j.identity.Encode()
+}
+
+// withoutOrigin changes what a copy does not keep: the broker-assigned values in Raw, and
+// a topic that is already lost.
+func withoutOrigin(m Message) *Message {
+	m.Raw, m.Topic = nil, cmp.Or(m.Topic, "unknown")
+	return &m
+}
+
 // warnIfRenamed reports a copy that has returned to the source and has another ID there.
 func (j *job) warnIfRenamed() {
 	header := j.Message.Headers[HeaderIdentity]
-	if j.Parked || header == "" {
+	if j.Parked || j.DeadLetters || header == "" {
 		return
 	}
 	if original, err := identity.Decode(header); err == nil && original.ID != "" && original.ID != j.identity.ID {
-		j.cfg.Logger.Warn("warifu: a copy in the source has a new event ID", "fix", "move copies to the parking destination")
+		j.log().Warn("warifu: a copy in the source has a new event ID", "fix", "replay dead letters with Consumer.Replay")
 	}
 }
 
 // dependsOnRaw reports whether source needs Message.Raw, which has the broker-assigned values, to return id.
 func dependsOnRaw(source IDSource, m Message, id string) (depends bool) {
 	defer func() { depends = recover() != nil || depends }()
-	m.Raw = nil
-	without, err := source(&m)
+	without, err := source(withoutOrigin(m))
 	return err != nil || without != id
 }

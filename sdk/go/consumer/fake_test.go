@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -25,6 +27,8 @@ type fakeBroker struct {
 	fetchErrors     chan error
 	settings        consumer.Settings
 	keepAliveTime   time.Duration
+	limit           int // of deliveries; with it, a released message returns
+	headerRoom      int // for a copy, in bytes; 0 is no limit
 
 	mu sync.Mutex
 	brokerState
@@ -52,6 +56,14 @@ func (b *fakeBroker) state() (s brokerState) {
 func (b *fakeBroker) Inspect(context.Context) (consumer.Settings, error) { return b.settings, nil }
 
 func (b *fakeBroker) Connect(_ context.Context, s consumer.Subscription) (consumer.Session, error) {
+	if s.DeadLetters {
+		existing := make(chan consumer.Message, 1000)
+		for _, m := range b.state().dead {
+			existing <- m
+		}
+		close(existing)
+		return &fakeSession{b, existing}, nil
+	}
 	if s.Parked {
 		return &fakeSession{b, b.parking}, nil
 	}
@@ -67,11 +79,20 @@ func (s *fakeSession) Close(context.Context) error { return nil }
 
 func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.Delivery)) error {
 	select {
-	case m := <-s.queue:
+	case m, ok := <-s.queue:
+		if !ok {
+			return io.EOF
+		}
+		var count int
+		if s.limit > 0 {
+			count, _ = m.Raw.(int)
+			count++
+			m.Raw = count
+		}
 		s.update(func(s *brokerState) { s.delivered++ })
 		deliver(consumer.Delivery{
 			Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
-			Receipt: &fakeReceipt{s.fakeBroker, m, time.Now()},
+			Receipt: &fakeReceipt{s, m, time.Now()}, Count: count, Limit: s.limit, Position: "at-" + m.Key,
 		})
 		return nil
 	case err := <-s.fetchErrors:
@@ -82,7 +103,7 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 }
 
 type fakeReceipt struct {
-	*fakeBroker
+	*fakeSession
 	message consumer.Message
 	alive   time.Time
 }
@@ -104,16 +125,32 @@ func (r *fakeReceipt) KeepAlive(context.Context) error {
 }
 
 func (r *fakeReceipt) Ack(context.Context, *warifu.Stored) error {
-	return r.touch(func(s *brokerState) { s.acked++ })
+	return r.touch(func(s *brokerState) {
+		s.acked++
+		if r.queue != r.source && r.queue != r.parking {
+			i := slices.IndexFunc(s.dead, func(m consumer.Message) bool { return m.ID == r.message.ID })
+			s.dead = slices.Concat(s.dead[:i], s.dead[i+1:])
+		}
+	})
 }
 
 func (r *fakeReceipt) Release(context.Context) error {
+	if count, ok := r.message.Raw.(int); ok && count < r.limit {
+		r.queue <- r.message
+	}
 	return r.touch(func(s *brokerState) { s.released++ })
 }
 
 func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
 	if err := r.state().forwardErr; err != nil {
 		return err
+	}
+	size := 0
+	for name, value := range headers {
+		size += len(name) + len(value)
+	}
+	if r.headerRoom != 0 && size > r.headerRoom {
+		return consumer.ErrTooLarge
 	}
 	m := r.message
 	m.Topic, m.Headers = "copies", maps.Clone(headers)
@@ -141,6 +178,44 @@ type rig struct {
 
 	mu      sync.Mutex
 	effects []string
+	lines   []string
+}
+
+func (r *rig) Write(line []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lines = append(r.lines, string(line))
+	return len(line), nil
+}
+
+// logged counts the log lines that contain all parts.
+func (r *rig) logged(parts ...string) (n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, line := range r.lines {
+		if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) }) {
+			n++
+		}
+	}
+	return n
+}
+
+func numbered(prefix string, n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, fmt.Sprintf("%s%04d", prefix, i))
+	}
+	return ids
+}
+
+// failing makes the handler fail for IDs with this prefix until d has passed.
+func (r *rig) failing(prefix string, d time.Duration, err error) {
+	end := time.Now().Add(d)
+	r.before = func(_ context.Context, m *consumer.Message) error {
+		if strings.HasPrefix(m.ID, prefix) && time.Now().Before(end) {
+			return err
+		}
+		return nil
+	}
 }
 
 func run(t *testing.T, test func(*rig)) {
@@ -148,13 +223,13 @@ func run(t *testing.T, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, server: warifutest.NewServer(t), broker: &fakeBroker{
-			source: make(chan consumer.Message, 1000), parking: make(chan consumer.Message, 1000), fetchErrors: make(chan error, 1),
+			source: make(chan consumer.Message, 5000), parking: make(chan consumer.Message, 5000), fetchErrors: make(chan error, 1),
 		}}
 		r.server.Clock.Run()
 		r.client = r.server.Client()
 		r.cfg = consumer.Config{
 			Name: "orders", Broker: r.broker, ID: consumer.MessageID(), Handler: consumer.Service(r.client, r.handle),
-			Logger: slog.New(slog.DiscardHandler),
+			Logger: slog.New(slog.NewTextHandler(r, nil)),
 		}
 		test(r)
 	})
@@ -182,7 +257,11 @@ func (r *rig) start() {
 	result := make(chan error, 1)
 	go func() { result <- r.consumer.Run(ctx) }()
 	r.stop = sync.OnceValue(func() error { cancel(); return <-result })
-	r.Cleanup(func() { _ = r.stop() })
+	r.Cleanup(func() {
+		for _ = r.stop(); r.consumer.Stats().Abandoned > 0; {
+			time.Sleep(time.Second)
+		}
+	})
 }
 
 func (r *rig) send(ids ...string) {

@@ -59,6 +59,6 @@ func (g *idGuard) check(cause error) error {
 	if limit < 0 || g.mu.consecutive < limit {
 		return nil
 	}
-	return ConfigError("%d consecutive messages have no usable event ID or content (%w); correct the ID source, or set MaxMissingIDs to -1 to dead-letter them",
+	return ConfigError("%d consecutive messages have no usable event ID or content (%w); correct the ID source, Skip them, or set MaxMissingIDs to -1 to dead-letter them",
 		g.mu.consecutive, cause)
 }

@@ -5,17 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync/atomic"
+	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/attempts"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
+
+// bookkeepingTimeout bounds a late completion or a change to an attempt count.
+const bookkeepingTimeout = 5 * time.Second
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it.
 type Handler interface {
 	// Policy returns the consumer's policy. The loop does not connect to the broker
 	// while it returns an error, unless the returned policy fails open.
 	Policy(ctx context.Context, name string) (warifu.Policy, error)
+	// Handle must return soon after ctx ends.
 	Handle(ctx context.Context, e warifu.Event, m *Message) Attempt
 }
 
@@ -40,6 +47,30 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
+func isPermanent(err error) bool {
+	_, ok := errors.AsType[permanentError](err)
+	return ok
+}
+
+// Unavailable marks a handler error as an outage of something that the handler needs, such as
+// its database. The handler must have had no effect. The failure never counts towards
+// MaxAttempts, so the loop retries the message for as long as the outage lasts.
+func Unavailable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return warifu.Retryable(unavailableError{err})
+}
+
+type unavailableError struct{ error }
+
+func (e unavailableError) Unwrap() error { return e.error }
+
+func isUnavailable(err error) bool {
+	_, ok := errors.AsType[unavailableError](err)
+	return ok
+}
+
 // Service returns a handler that deduplicates with [warifu.Client.Do]. fn follows the rules
 // of [warifu.Handler]. Wrap an error in [warifu.Retryable] if fn had no effect. Otherwise the
 // next attempt waits for the lease to expire or, if the consumer's policy is HOLD, for an
@@ -62,24 +93,41 @@ func (h *serviceHandler) Policy(ctx context.Context, name string) (warifu.Policy
 }
 
 func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
+	a := attemptOf(m)
 	var ran bool
 	var cancelled error
-	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (_ warifu.Completion, err error) {
-		defer func() { ran, cancelled = true, context.Cause(ctx) }()
-		defer recoverTo(&err)
-		m.granted()
+	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
 			// Not Retryable: after a release, a redelivery would pass as the second attempt.
 			return warifu.Completion{}, errIdentityLost
 		}
-		return h.fn(ctx, m, g)
+		if !a.admitGrant(ctx, &g) {
+			return warifu.Completion{}, warifu.Retryable(errCrashed)
+		}
+		defer func() { ran, cancelled = true, context.Cause(ctx) }()
+		return h.run(ctx, a, m, &g)
 	}, h.opts...)
 	failed := ran && !result.Applied
+	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
 	if failed && errors.Is(cancelled, warifu.ErrLeaseLost) {
 		// An outage interrupted the handler; the message is not at fault.
 		return Attempt{Err: cancelled}
 	}
 	return Attempt{Result: result, Err: err, Failed: failed}
+}
+
+func (h *serviceHandler) run(ctx context.Context, a *attempt, m *Message, g *warifu.Grant) (warifu.Completion, error) {
+	return supervise(ctx, a, func(ctx context.Context, started func()) (_ warifu.Completion, err error) {
+		defer recoverTo(&err)
+		started()
+		return h.fn(ctx, m, *g)
+	}, func(done warifu.Completion) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)
+		defer cancel()
+		if err := h.client.Complete(ctx, *g, done); err != nil {
+			a.job.log().ErrorContext(ctx, "warifu: an abandoned handler finished, and its effect may repeat", "error", err)
+		}
+	})
 }
 
 // Inbox returns a handler that deduplicates with [inbox.Run]. It commits fn's writes and
@@ -108,15 +156,45 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 }
 
 func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
-	ran := false
-	result, err := inbox.Run(ctx, h.inbox, h.db, e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
-		ran = true
-		defer recoverTo(&err)
-		m.granted()
-		return h.fn(ctx, m, tx)
-	})
+	a := attemptOf(m)
+	if !a.mayHaveCrashed() {
+		return h.run(ctx, a, &e, m)
+	}
+	// A crash rolls back the event's record, so the count has its own transaction.
+	count, err := h.addAttempts(ctx, &e, 1)
+	if err != nil {
+		return h.run(ctx, a, &e, m) // which reports the database's trouble
+	}
+	result := Attempt{Err: errCrashed}
+	if a.admitCount(count - 1) {
+		result = h.run(ctx, a, &e, m)
+	}
+	finished := 1
+	if result.Failed || result.Result.Accepted || a.job.suspicion == crashedParked {
+		finished = count
+	}
+	_, _ = h.addAttempts(context.WithoutCancel(ctx), &e, -finished) // a count that stays expires
+	return result
+}
+
+func (h *inboxHandler[T]) addAttempts(ctx context.Context, e *warifu.Event, delta int) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
+	defer cancel()
+	return attempts.Add(ctx, h.inbox, h.db, e.Consumer, e.ID, delta)
+}
+
+func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
+	var ran atomic.Bool
+	result, err := supervise(ctx, a, func(ctx context.Context, started func()) (warifu.Result, error) {
+		return inbox.Run(ctx, h.inbox, h.db, *e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
+			ran.Store(true)
+			defer recoverTo(&err)
+			started()
+			return h.fn(ctx, m, tx)
+		})
+	}, nil)
 	// A failed commit counts too: a deferred constraint would otherwise retry forever.
-	return Attempt{Result: result, Err: err, Failed: ran && !result.Accepted}
+	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}
 }
 
 func recoverTo(err *error) {

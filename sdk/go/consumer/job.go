@@ -3,11 +3,9 @@ package consumer
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
-	"strconv"
-	"strings"
+	"log/slog"
+	"sync/atomic"
 	"time"
-	"unicode"
 
 	"go.opentelemetry.io/otel/propagation"
 
@@ -15,28 +13,45 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
+// stopGrace delays a configuration error, so that the loop sees its prefetched messages and
+// can park those near the delivery limit.
+const stopGrace = 500 * time.Millisecond
+
 // job takes one delivery from fetch to settlement.
 type job struct {
 	*subscriber
 	*Delivery
-	previous <-chan struct{} // closed when the preceding job of the order key ends
-	done     chan struct{}
-	paused   bool
+	dueAt    time.Time // when it arrived, or when a parked copy is due
+	place    place
+	history  history
 	identity identity.Identity
 	result   *warifu.Stored
+
+	paused    bool
+	granted   bool // it has had a grant
+	lapsed    bool // an attempt before this delivery may have had an effect
+	ran       bool // its handler has run
+	suspicion suspicion
+
+	// The watchdog reads these.
+	identified, inHandler atomic.Bool
 }
 
 func (j *job) run(ctx, work context.Context) {
-	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { j.call(work, "keep alive", j.Receipt.KeepAlive) })
+	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.process(ctx, j.traced(work))
+	if !settled && !j.DeadLetters && !j.Message.needsRecord && atLimit(j.Count, j.Limit) {
+		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
+	}
 	j.setPaused(nil)
 	stopHeartbeat()
+	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {
 	case j.revoked():
 	case settled:
-		j.call(identity.NewContext(work, &j.identity), "acknowledge", func(ctx context.Context) error { return j.Receipt.Ack(ctx, j.result) })
+		_ = j.call(identity.NewContext(work, &j.identity), "acknowledge", func(ctx context.Context) error { return j.Receipt.Ack(ctx, j.result) })
 	default:
-		j.call(work, "release", j.Receipt.Release)
+		_ = j.call(work, "release", j.Receipt.Release)
 	}
 }
 
@@ -44,129 +59,80 @@ func (j *job) run(ctx, work context.Context) {
 // ctx ends or the delivery is revoked. Both also stop the jobs queued behind it, so
 // none of them overtakes this one.
 func (j *job) process(ctx, work context.Context) bool {
-	var due time.Duration
-	if j.Parked {
-		j.Message.Topic = j.Message.Header(HeaderTopic)
-		due = untilDue(j.Message.Header(HeaderRetryAt), time.Now(), j.cfg.ParkDelay)
+	if j.DeadLetters && !j.replay.selects(&j.Message) {
+		j.awaitTurn()
+		return j.keep(ctx, work)
+	}
+	if callOr(j.cfg.Skip, &j.Message, false) {
+		j.stats.skipped.Add(1)
+		return true
 	}
 	reason, err := j.identify()
-	if errors.Is(err, ErrConfig) {
-		j.stop(err)
+	j.identified.Store(true)
+	if j.needsNewCopy(err) {
+		if j.place.turn != nil { // copies keep their order, unless the key is stuck
+			j.wait(work, blockAfter, j.place.turn)
+		}
+		if atLimit(j.Count, j.Limit) {
+			return j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
+		}
+		if err := j.tryPark(ctx, work, ReasonDeliveryLimit, errDeliveryLimit); !errors.Is(err, ErrTooLarge) {
+			return err == nil
+		}
 	}
-	if j.previous != nil {
-		<-j.previous
-	}
+	j.awaitTurn()
 	if err != nil {
 		return j.deadLetterUnusable(ctx, work, reason, err)
 	}
 	j.warnIfRenamed()
-	event := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
-	return j.wait(ctx, due, nil) && j.handle(ctx, work, &event)
+	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
+}
+
+// needsNewCopy excludes a copy whose event ID is uncertain, because a new copy would vouch for it.
+func (j *job) needsNewCopy(unusable error) bool {
+	return nearLimit(j.Count, j.Limit) && !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
+}
+
+func (j *job) awaitTurn() {
+	if j.place.turn != nil {
+		<-j.place.turn
+		j.history.start = j.circuit.now()
+	}
 }
 
 func (j *job) deadLetterUnusable(ctx, work context.Context, reason Reason, cause error) bool {
+	if errors.Is(cause, ErrConfig) {
+		return j.stopLoop(ctx, cause)
+	}
 	if !j.wait(ctx, guardGrace, j.guard.seen) {
 		return false
 	}
 	if err := j.guard.check(cause); err != nil {
-		j.stop(err)
-		return false
+		return j.stopLoop(ctx, err)
 	}
-	return j.forward(ctx, work, DeadLetter, reason, cause)
+	return j.deadLetter(ctx, work, reason, cause)
 }
 
-func (j *job) handle(ctx, work context.Context, e *warifu.Event) bool {
-	for failures, waits := 0, 0; ; {
-		attempt, ok := j.attempt(ctx, work, e)
-		if !ok {
-			return false
-		}
-		next, reason := decide(e, &attempt, failures+1 >= j.cfg.MaxAttempts)
-		j.stats.count(&attempt)
-		if next != actionPause {
-			j.setPaused(nil)
-		}
-		var d time.Duration
-		switch next {
-		case actionAck:
-			j.result = &attempt.Result.Stored
-			return true
-		case actionDeadLetter:
-			// A handler that failed because the drain timed out gets another delivery.
-			return work.Err() == nil && j.forward(ctx, work, DeadLetter, reason, attempt.Err)
-		case actionPark:
-			return j.forward(ctx, work, Parking, reason, attempt.Err)
-		case actionStop:
-			j.stop(ConfigError("%w", attempt.Err))
-		case actionRetry:
-			j.cfg.Logger.WarnContext(work, "warifu: handler failed", "attempt", failures+1, "error", attempt.Err)
-			d = delay(j.cfg.RetryDelay, retryDelayMax, failures, rand.Float64())
-			failures, waits = failures+1, 0
-		case actionWait:
-			d = delay(pollDelayMin, pollDelayMax, waits, rand.Float64())
-			waits++
-		case actionPause:
-			j.setPaused(&attempt)
-			j.Message.onGrant = func() { j.setPaused(nil) }
-			d = max(retryAfter(attempt.Err), delay(pauseDelayMin, pauseDelayMax, waits, rand.Float64()))
-			waits++
-		}
-		if !j.wait(ctx, d, nil) {
-			return false
-		}
-	}
+func (j *job) stopLoop(ctx context.Context, cause error) (settled bool) {
+	j.wait(ctx, stopGrace, nil)
+	j.stop(cause)
+	return false
 }
 
-// attempt calls the handler. Revocation does not cancel a running handler: its lease
-// protects the event, and interrupting it would leave the effect in doubt.
-func (j *job) attempt(ctx, work context.Context, e *warifu.Event) (Attempt, bool) {
-	j.handlers <- struct{}{}
-	defer func() { <-j.handlers }()
-	if ctx.Err() != nil || j.revoked() {
-		return Attempt{}, false
+// log returns a logger whose lines lead to the message and its event.
+func (j *job) log() *slog.Logger {
+	attrs := []any{"topic", j.Message.Topic}
+	if j.identified.Load() && j.identity.ID != "" && !j.cfg.HideEventIDs {
+		attrs = append(attrs, "event_id", j.identity.ID)
 	}
-	return j.cfg.Handler.Handle(work, *e, &j.Message), true
+	if j.Position != "" {
+		attrs = append(attrs, "position", j.Position)
+	}
+	return j.cfg.Logger.With(attrs...)
 }
 
-// forward publishes a copy of the message, and retries until the broker confirms it.
-func (j *job) forward(ctx, work context.Context, to Destination, reason Reason, cause error) bool {
-	headers := map[string]string{
-		HeaderReason: string(reason), HeaderError: headerText(cause.Error()), HeaderTopic: j.Message.Topic, HeaderIdentity: j.identity.Encode(),
-	}
-	if to == Parking {
-		headers[HeaderRetryAt] = strconv.FormatInt(time.Now().Add(j.cfg.ParkDelay).UnixMilli(), 10)
-		headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
-	}
-	send := func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, headers) }
-	if j.revoked() {
-		return false
-	}
-	for n := 0; !j.call(work, "forward", send); n++ {
-		if !j.wait(ctx, delay(pauseDelayMin, pauseDelayMax, n, rand.Float64()), nil) {
-			return false
-		}
-	}
-	switch {
-	case to == DeadLetter:
-		j.stats.deadLettered.Add(1)
-		j.cfg.Logger.ErrorContext(work, "warifu: message dead-lettered", "reason", reason, "error", cause)
-	case !j.Parked:
-		j.stats.parked.Add(1)
-		j.cfg.Logger.WarnContext(work, "warifu: message parked until its event is resolved")
-	}
-	return true
-}
-
-// setPaused stops fetching because of this attempt, or lifts the pause if it is nil.
-func (j *job) setPaused(cause *Attempt) {
-	switch {
-	case j.paused == (cause != nil):
-	case cause == nil:
-		j.addPaused(-1)
-	case j.addPaused(1) == 1:
-		j.cfg.Logger.Warn("warifu: fetching paused until claims succeed", "error", cause.Err)
-	}
-	j.paused = cause != nil
+func (j *job) call(ctx context.Context, operation string, fn func(context.Context) error) error {
+	return j.callBroker(ctx, j.log, operation, fn)
 }
 
 // wait sleeps for d or until early is closed. It returns false if the job must give up.
@@ -204,24 +170,12 @@ func (j *job) traced(ctx context.Context) context.Context {
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent, "tracestate": j.Message.Header("tracestate")})
 }
 
-// untilDue is capped at limit, because another machine's clock wrote retryAt.
-func untilDue(retryAt string, now time.Time, limit time.Duration) time.Duration {
-	ms, err := strconv.ParseInt(retryAt, 10, 64)
-	if err != nil {
-		return 0
+// callOr calls an optional function of the configuration. It returns fallback after a
+// panic, so that the message is handled normally.
+func callOr[T any](fn func(*Message) T, m *Message, fallback T) (result T) {
+	if result = fallback; fn == nil {
+		return result
 	}
-	return min(time.UnixMilli(ms).Sub(now), limit)
-}
-
-const headerBytesMax = 1 << 10
-
-// headerText makes text valid as a header value on every broker.
-func headerText(text string) string {
-	text = strings.ToValidUTF8(text[:min(len(text), headerBytesMax)], "")
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, text)
+	defer func() { _ = recover() }()
+	return fn(m)
 }

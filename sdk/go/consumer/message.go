@@ -26,16 +26,10 @@ type Message struct {
 	// Raw is the broker client's message. Each adapter documents its type.
 	Raw any
 
-	onGrant func() // lets the loop resume fetching before a long handler has returned
+	attempt *attempt
 	// needsRecord marks a parked copy whose ID may differ from the original's. A parked event
 	// has a record, so a first grant shows that it does.
 	needsRecord bool
-}
-
-func (m *Message) granted() {
-	if m.onGrant != nil {
-		m.onGrant()
-	}
 }
 
 // Header returns a header's value. An exact match of the name takes precedence
@@ -71,7 +65,7 @@ const (
 	// HeaderRetryAt is when a parked copy is due, in Unix milliseconds.
 	HeaderRetryAt = "warifu-retry-at"
 	// HeaderIdentity is the original's event ID, digests and event time on a copy. The loop
-	// reads it only in the parking destination.
+	// reads it only on copies.
 	HeaderIdentity = "warifu-identity"
 )
 

@@ -1,9 +1,12 @@
 package consumer
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
-// Stats is a snapshot of a consumer's metrics. InFlight and Paused are gauges; the
-// other fields count since New.
+// Stats is a snapshot of a consumer's metrics. The fields from InFlight on are gauges; the
+// others count since New.
 type Stats struct {
 	Received     int64 // deliveries, including each check of a parked message
 	Applied      int64 // handler runs that finished
@@ -13,12 +16,17 @@ type Stats struct {
 	Parked       int64 // messages moved from the source to the parking destination
 	Reconnects   int64
 	BrokerErrors int64 // failed keep-alives, acknowledgements, releases and copies
+	Skipped      int64
 	InFlight     int64 // messages held now
-	Paused       int64 // held messages that wait for Warifu or the inbox database
+	Paused       int64 // held messages that wait for an outage to end
+	Waiting      int64 // held messages that have been delayed, and do not count towards Concurrency
+	Abandoned    int64 // handlers that ignored their cancellation and are still running
+	// OldestMessageAge is the longest time that the loop has held a current message.
+	OldestMessageAge time.Duration
 }
 
 type counters struct {
-	received, applied, duplicates, failures, deadLettered, parked, reconnects, brokerErrors, inFlight, paused atomic.Int64
+	received, applied, duplicates, failures, deadLettered, parked, reconnects, brokerErrors, skipped, paused, abandoned atomic.Int64
 }
 
 func (c *counters) count(a *Attempt) {
@@ -35,9 +43,15 @@ func (c *counters) count(a *Attempt) {
 // Stats returns the current metrics. It is safe to call during Run.
 func (c *Consumer) Stats() Stats {
 	s := &c.stats
-	return Stats{
+	stats := Stats{
 		Received: s.received.Load(), Applied: s.applied.Load(), Duplicates: s.duplicates.Load(), Failures: s.failures.Load(),
 		DeadLettered: s.deadLettered.Load(), Parked: s.parked.Load(), Reconnects: s.reconnects.Load(),
-		BrokerErrors: s.brokerErrors.Load(), InFlight: s.inFlight.Load(), Paused: s.paused.Load(),
+		BrokerErrors: s.brokerErrors.Load(), Skipped: s.skipped.Load(), Paused: s.paused.Load(), Abandoned: s.abandoned.Load(),
 	}
+	if l := c.running.Load(); l != nil {
+		for _, sub := range l.subscribers {
+			sub.window.addGauges(&stats)
+		}
+	}
+	return stats
 }

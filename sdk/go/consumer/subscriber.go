@@ -1,7 +1,11 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io"
+	"log/slog"
 	"sync"
 	"time"
 )
@@ -9,7 +13,7 @@ import (
 // brokerTimeout bounds one keep-alive, acknowledgement, release, copy or close.
 const brokerTimeout = 15 * time.Second
 
-// subscriber fetches from the source or the parking destination and starts a job
+// subscriber fetches from one subscription and starts a job
 // for each message.
 type subscriber struct {
 	*loop
@@ -17,20 +21,11 @@ type subscriber struct {
 	jobs, workers sync.WaitGroup
 	workerCount   int
 	queue         chan *job
-	wake          chan struct{} // capacity may have changed
-
-	mu struct {
-		sync.Mutex
-		held   int
-		paused int                      // jobs that wait for Warifu
-		last   map[string]chan struct{} // closed when the order key's latest job ends
-	}
+	window        *window
 }
 
 func newSubscriber(l *loop, sub Subscription) *subscriber {
-	s := &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), wake: make(chan struct{}, 1)}
-	s.mu.last = map[string]chan struct{}{}
-	return s
+	return &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight)}
 }
 
 // run fetches until ctx ends. Handlers run under work, which outlives ctx for draining.
@@ -41,13 +36,18 @@ func (s *subscriber) run(ctx, work context.Context) {
 		session, err := s.cfg.Broker.Connect(ctx, s.Subscription)
 		if err == nil {
 			connected := time.Now()
-			if err = s.fetch(ctx, work, session); ctx.Err() != nil {
+			if err = s.fetch(ctx, work, session); ctx.Err() != nil || errors.Is(err, errReplayEnded) {
 				s.jobs.Wait() // they settle through the session
 			}
-			s.call(work, "close", session.Close)
+			if closeErr := s.callBroker(work, func() *slog.Logger { return s.cfg.Logger }, "close", session.Close); errors.Is(err, errReplayEnded) {
+				err = cmp.Or(closeErr, err)
+			}
 			if time.Since(connected) > pauseDelayMax {
 				failures = 0
 			}
+		}
+		if s.DeadLetters { // another session would see the dead letters that this one put back
+			s.stop(err)
 		}
 		if !s.awaitRetry(ctx, "fetch", err, failures) {
 			return
@@ -59,41 +59,58 @@ func (s *subscriber) run(ctx, work context.Context) {
 func (s *subscriber) fetch(ctx, work context.Context, session Session) error {
 	deliver := func(d Delivery) { s.dispatch(ctx, work, &d) }
 	for ctx.Err() == nil {
-		if free := s.capacity(); free > 0 {
-			if err := session.Fetch(ctx, free, deliver); err != nil {
-				return err
+		state := s.circuit.state()
+		free, after := s.window.capacity(state)
+		if s.DeadLetters {
+			if s.replay.left <= 0 {
+				return errReplayEnded
 			}
-			continue
+			free = min(free, s.replay.left)
 		}
-		select {
-		case <-s.wake:
-		case <-ctx.Done():
+		if free == 0 {
+			s.awaitCapacity(ctx, state, after)
+		} else if err := session.Fetch(ctx, free, deliver); err == io.EOF && s.DeadLetters { //nolint:errorlint // a wrapped EOF is a broken connection
+			return errReplayEnded
+		} else if err != nil {
+			return err
 		}
 	}
 	return ctx.Err()
 }
 
-func (s *subscriber) capacity() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.paused > 0 {
-		return 0
+func (s *subscriber) awaitCapacity(ctx context.Context, state circuitState, nextProbe time.Duration) {
+	var probe <-chan time.Time
+	if nextProbe > 0 {
+		probe = time.After(nextProbe)
 	}
-	return s.MaxInFlight - s.mu.held
+	select {
+	case <-s.window.changed:
+	case <-state.resumed:
+	case <-probe:
+	case <-ctx.Done():
+	}
+}
+
+func (s *subscriber) newJob(d *Delivery) *job {
+	j := &job{subscriber: s, Delivery: d, dueAt: time.Now(), history: history{start: s.circuit.now()}}
+	m := &d.Message
+	if s.Parked || s.DeadLetters {
+		m.Topic = cmp.Or(m.Header(HeaderTopic), s.settings.Topic)
+	}
+	if s.Parked {
+		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
+	}
+	d.OrderKey = callOr(s.cfg.OrderKey, m, cmp.Or(d.OrderKey, m.Header(HeaderOrderKey)))
+	return j
 }
 
 func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	s.stats.received.Add(1)
-	s.stats.inFlight.Add(1)
-	j := &job{subscriber: s, Delivery: d}
-	s.mu.Lock()
-	s.mu.held++
-	held := s.mu.held
-	if d.OrderKey != "" {
-		j.done = make(chan struct{})
-		j.previous, s.mu.last[d.OrderKey] = s.mu.last[d.OrderKey], j.done
+	if s.DeadLetters && s.replay.selects(&d.Message) {
+		s.replay.left--
 	}
-	s.mu.Unlock()
+	j := s.newJob(d)
+	held := s.window.add(j)
 
 	// Every held message has a goroutine. They are reused, because a claim needs a deep stack.
 	if held > s.workerCount {
@@ -101,7 +118,8 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 		s.workers.Go(func() {
 			for j := range s.queue {
 				j.run(ctx, work)
-				s.finish(j)
+				s.window.remove(j)
+				s.jobs.Done()
 			}
 		})
 	}
@@ -109,47 +127,14 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	s.queue <- j
 }
 
-func (s *subscriber) finish(j *job) {
-	defer s.jobs.Done()
-	defer s.notify()
-	s.stats.inFlight.Add(-1)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.held--
-	if j.done != nil {
-		close(j.done)
-		if s.mu.last[j.OrderKey] == j.done {
-			delete(s.mu.last, j.OrderKey)
-		}
-	}
-}
-
-// addPaused changes the number of paused jobs and returns the new number.
-func (s *subscriber) addPaused(delta int) int {
-	defer s.notify()
-	s.stats.paused.Add(int64(delta))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.paused += delta
-	return s.mu.paused
-}
-
-func (s *subscriber) notify() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-// call runs one broker operation, even during shutdown. A failure is only logged:
-// the broker redelivers the message, and deduplication absorbs that.
-func (s *subscriber) call(ctx context.Context, operation string, fn func(context.Context) error) bool {
+// callBroker runs one broker operation, even during shutdown, and logs a failure.
+func (s *subscriber) callBroker(ctx context.Context, log func() *slog.Logger, operation string, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), brokerTimeout)
 	defer cancel()
 	err := fn(ctx)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrTooLarge) {
 		s.stats.brokerErrors.Add(1)
-		s.cfg.Logger.WarnContext(ctx, "warifu: broker operation failed", "operation", operation, "error", err)
+		log().WarnContext(ctx, "warifu: broker operation failed", "operation", operation, "error", err)
 	}
-	return err == nil
+	return err
 }

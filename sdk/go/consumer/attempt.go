@@ -1,0 +1,132 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// ErrHandlerTimeout is the [context.Cause] of a handler's context after Config.HandlerTimeout.
+var ErrHandlerTimeout = errors.New("the handler timed out")
+
+const (
+	// cancelGrace is how long a cancelled handler has to return before the loop abandons it.
+	cancelGrace = 3 * time.Second
+	// abandonedMax bounds leaked goroutines. Further hung handlers keep their slots.
+	abandonedMax = 1024
+)
+
+// attempt links one Handler.Handle call to the loop. Its zero value serves a call from elsewhere.
+type attempt struct {
+	Attempt
+	job            *job
+	message        Message // a copy, because an abandoned handler may still read it
+	alone          bool
+	leave          func() // leaves the gate
+	declined       bool   // the handler did not run, because of job.suspicion
+	outcomeUnknown bool
+	aborted        <-chan struct{} // the drain has timed out
+}
+
+func attemptOf(m *Message) *attempt {
+	if m == nil || m.attempt == nil {
+		return &attempt{}
+	}
+	return m.attempt
+}
+
+// attempt calls the handler, or returns nil if the job must give up. Revocation does not cancel a
+// running handler: its lease protects the event, and interrupting it would leave the effect in doubt.
+func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *attempt {
+	select {
+	case j.handlers <- struct{}{}:
+	case <-j.Revoked:
+		return nil
+	case <-ctx.Done():
+		return nil
+	}
+	defer func() { <-j.handlers }()
+	a := &attempt{job: j, message: j.Message, alone: alone, aborted: work.Done()}
+	a.message.attempt = a
+	if alone {
+		a.leave = j.gate.enterAlone(ctx, fullIsolation)
+	} else {
+		a.leave = j.gate.enter(ctx)
+	}
+	defer func() { a.leave() }()
+	if ctx.Err() != nil || j.revoked() {
+		return nil
+	}
+	a.Attempt = j.cfg.Handler.Handle(work, *e, &a.message)
+	return a
+}
+
+// supervise runs fn, which calls started just before the user's function. If fn outlasts the
+// timeout or the drain and ignores its context, supervise returns without it. Go cannot stop a
+// goroutine, so nothing waits for that one. It passes a successful result to late.
+func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), late func(T)) (T, error) {
+	j := a.job
+	if j == nil {
+		return fn(ctx, func() {})
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var result T
+	var decided atomic.Bool // set by whichever comes first: the return or the abandonment
+	err := errors.New("the handler's goroutine exited")
+	started, done := make(chan struct{}, 1), make(chan struct{})
+	go func() {
+		defer func() {
+			if close(done); decided.Swap(true) {
+				defer j.stats.abandoned.Add(-1)
+				if err == nil && late != nil {
+					late(result)
+				}
+			}
+		}()
+		result, err = fn(ctx, func() { notify(started) })
+	}()
+	if !a.await(started, done, cancel) && !decided.Swap(true) {
+		j.stats.abandoned.Add(1)
+		j.log().WarnContext(ctx, "warifu: handler abandoned, because it ignores its cancellation")
+		return *new(T), context.Cause(ctx)
+	}
+	if err != nil && errors.Is(context.Cause(ctx), ErrHandlerTimeout) && !errors.Is(err, ErrHandlerTimeout) {
+		return result, fmt.Errorf("%w: %w", ErrHandlerTimeout, err)
+	}
+	return result, err
+}
+
+// await reports whether the handler returned in time.
+func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCauseFunc) bool {
+	j, aborted := a.job, a.aborted
+	defer j.inHandler.Store(false)
+	var timeout, grace <-chan time.Time
+	for {
+		select {
+		case <-done:
+			return true
+		case <-started:
+			j.inHandler.Store(true)
+			j.setPaused(nil) // fetching need not wait for a long handler
+			if started = nil; j.cfg.HandlerTimeout > 0 {
+				timeout = time.After(j.cfg.HandlerTimeout)
+			}
+		case <-timeout:
+			cancel(ErrHandlerTimeout)
+			grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
+		case <-aborted:
+			cancel(nil)
+			aborted, grace = nil, time.After(cancelGrace)
+		case <-grace:
+			if aborted == nil || j.stats.abandoned.Load() < abandonedMax {
+				return false
+			}
+			grace = time.After(cancelGrace)
+		}
+	}
+}

@@ -1,0 +1,122 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// suspicion is how likely it is that a message kills the process. A crash interrupts every
+// running event, so the loop runs them one at a time to find the cause.
+type suspicion uint8
+
+const (
+	unsuspected   suspicion = iota
+	crashedOnce             // runs alone under the grant that it has
+	crashedAgain            // claims only once it is alone, so that another's crash cannot count against it
+	crashedOften            // is parked
+	crashedParked           // is dead-lettered
+)
+
+const (
+	// Most single crashes have another cause, so they delay other messages only briefly.
+	briefIsolation = 5 * time.Second
+	fullIsolation  = 30 * time.Second
+	// parkAtAttempt follows three crashes and the grant that was released before the third.
+	parkAtAttempt = 5
+	parkAtCrashes = 3
+	// Without a delivery count, an inbox treats the first messages after a start as possible
+	// redeliveries: up to this many handler runs per slot, and this many deliveries.
+	earlyRuns       = 4
+	earlyDeliveries = 10_000
+)
+
+var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills or hangs the worker")
+
+// suspectGrant judges a delivery by its first grant. The loop releases the grant when it
+// parks a suspect, so a lapsed lease after that means one more crash.
+func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
+	lapsed := g.Takeover == warifu.LeaseLapsed
+	switch {
+	case quarantined && lapsed:
+		return crashedParked
+	case lapsed && g.Attempt >= parkAtAttempt:
+		return crashedOften
+	case quarantined, lapsed && g.Attempt > 2:
+		return crashedAgain
+	case lapsed:
+		return crashedOnce
+	}
+	return unsuspected
+}
+
+// suspectCount judges an inbox event by its unfinished attempts. Those include running
+// duplicates unless the attempt is alone.
+func suspectCount(unfinished int, quarantined, alone bool) suspicion {
+	switch {
+	case unfinished == 0:
+		return unsuspected
+	case alone && quarantined && unfinished > parkAtCrashes:
+		return crashedParked
+	case alone && !quarantined && unfinished >= parkAtCrashes:
+		return crashedOften
+	}
+	return crashedAgain
+}
+
+// quarantined reports whether the message was moved because of crashes.
+func (j *job) quarantined() bool {
+	return (j.Parked || j.DeadLetters) && j.Message.Header(HeaderReason) == string(ReasonCrashed)
+}
+
+// mayHaveCrashed reports whether an inbox should pay for counting this attempt.
+func (a *attempt) mayHaveCrashed() bool {
+	j := a.job
+	if j == nil || j.ran || j.DeadLetters {
+		return false
+	}
+	early := j.handlerRuns.Load() < int64(earlyRuns*j.cfg.Concurrency) && j.stats.received.Load() < earlyDeliveries
+	return a.alone || j.Parked || j.Count > 1 || j.Count == 0 && early
+}
+
+// admitGrant reports whether the handler may run under g. Otherwise the caller releases g.
+func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
+	j := a.job
+	if j == nil || j.ran {
+		return true
+	}
+	if !j.granted {
+		j.granted = true
+		// From the third attempt on, a release by this loop can hide a lapsed lease.
+		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
+		if !j.DeadLetters {
+			j.suspicion = suspectGrant(g, j.quarantined())
+		}
+	}
+	if j.lapsed && !g.Unprotected {
+		g.Takeover = warifu.LeaseLapsed
+	}
+	if j.suspicion == crashedOnce {
+		patience, cancel := context.WithTimeout(ctx, 2*briefIsolation)
+		defer cancel()
+		a.leave()
+		a.leave = j.gate.enterAlone(patience, briefIsolation)
+		a.declined = ctx.Err() != nil
+		return !a.declined
+	}
+	return a.admit()
+}
+
+// admitCount reports whether an inbox handler may run.
+func (a *attempt) admitCount(unfinished int) bool {
+	a.job.suspicion = suspectCount(unfinished, a.job.quarantined(), a.alone)
+	return a.admit()
+}
+
+func (a *attempt) admit() bool {
+	s := a.job.suspicion
+	a.declined = s > crashedAgain || s == crashedAgain && !a.alone
+	return !a.declined
+}

@@ -1,0 +1,74 @@
+package consumer_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// crash leaves the events as a worker does that dies while it handles them.
+func (r *rig) crash(times int, ids ...string) {
+	r.Helper()
+	for range times {
+		for _, id := range ids {
+			r.claimElsewhere(id)
+		}
+		elapse(31 * time.Second)
+	}
+}
+
+func TestInterruptedEventsRunAlone(t *testing.T) {
+	for name, crashes := range map[string]int{"once": 1, "twice": 2, "parked": 4} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				var running atomic.Int32
+				r.cfg.Handler = consumer.Service(r.client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+					before := running.Add(1)
+					time.Sleep(100 * time.Millisecond)
+					if after := running.Add(-1); m.ID[0] == 's' && (before != 1 || after != 0 || g.Takeover != warifu.LeaseLapsed) {
+						r.Errorf("%s ran among %d and %d handlers, with takeover %s", m.ID, before, after+1, g.Takeover)
+					}
+					return r.handle(ctx, m, g)
+				})
+				r.crash(crashes, numbered("s", 8)...)
+				r.send(append(numbered("s", 8), numbered("z", 50)...)...)
+				r.start()
+				elapse(5 * time.Second)
+				r.wantEffects(append(numbered("s", 8), numbered("z", 50)...)...)
+				if got := r.consumer.Stats().Parked; (got == 8) != (crashes == 4) {
+					r.Errorf("parked = %d", got)
+				}
+			})
+		})
+	}
+}
+
+func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.settings.Replay = true
+		r.crash(1, "a")
+		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+		r.start()
+		elapse(time.Second)
+		r.wantEffects()
+		r.wantDead(consumer.ReasonCrashed)
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
+	})
+}
+
+func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
+	run(t, func(r *rig) {
+		r.hanging(false)
+		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
+		r.send("hung", "hung1", "hung2", "hung3", "hung4", "a")
+		r.start()
+		elapse(time.Second)
+		r.send("b")
+		elapse(15 * time.Second)
+		r.wantEffects("a", "b")
+	})
+}

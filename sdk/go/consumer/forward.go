@@ -1,0 +1,158 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+var errDeliveryLimit = errors.New("the message is close to the broker's delivery limit")
+
+// nearLimit leaves one spare delivery, which a prefetched message can use up unseen.
+func nearLimit(count, limit int) bool { return limit > 0 && count > 1 && count >= limit-1 }
+
+func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
+
+// deadLetter reports whether the broker has stored the copy.
+func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) bool {
+	headers := j.copyHeaders(reason, cause)
+	if errors.Is(cause, errIdentityLost) {
+		headers[HeaderIdentity] = "lost" // does not decode, so a replay cannot take the copy's ID for the original's
+	}
+	if !j.store(ctx, work, headers) {
+		return false
+	}
+	j.stats.deadLettered.Add(1)
+	j.log().ErrorContext(work, "warifu: message dead-lettered", "reason", reason, "error", cause)
+	return true
+}
+
+// store holds the message until the dead-letter destination takes it.
+func (j *job) store(ctx, work context.Context, headers map[string]string) bool {
+	for {
+		err := j.forward(ctx, work, DeadLetter, shrink(headers))
+		if !errors.Is(err, ErrTooLarge) {
+			return err == nil
+		}
+		j.log().ErrorContext(work, "warifu: message is too large to dead-letter", "error", err, "fix", "raise the destination's size limit")
+		j.window.yield(j)
+		if !j.wait(ctx, retryDelayMax, nil) {
+			return false
+		}
+	}
+}
+
+// park dead-letters a message that has no room for the headers that parking needs.
+func (j *job) park(ctx, work context.Context, reason Reason, cause error) bool {
+	err := j.tryPark(ctx, work, reason, cause)
+	if errors.Is(err, ErrTooLarge) {
+		return j.deadLetter(ctx, work, reason, errors.Join(cause, err))
+	}
+	return err == nil
+}
+
+func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) error {
+	due := time.Now()
+	switch {
+	case reason != ReasonInDoubt && j.quarantined():
+		reason = ReasonCrashed
+	case reason != ReasonInDoubt:
+	case j.Parked && j.Message.Header(HeaderRetryAt) == "":
+		// This copy had no room for a due time, so it waits here instead.
+		if !j.wait(ctx, j.cfg.ParkDelay, nil) {
+			return context.Canceled
+		}
+	default:
+		due = due.Add(j.cfg.ParkDelay)
+	}
+	headers := j.copyHeaders(reason, cause)
+	headers[HeaderRetryAt] = strconv.FormatInt(due.UnixMilli(), 10)
+	headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
+	err := j.forward(ctx, work, Parking, shrink(headers))
+	if err == nil && !j.Parked {
+		j.stats.parked.Add(1)
+	}
+	switch {
+	case err != nil, j.Parked && reason == ReasonInDoubt && !j.ran:
+	case reason == ReasonInDoubt:
+		j.log().WarnContext(work, "warifu: message parked until its event is resolved")
+	default:
+		j.log().WarnContext(work, "warifu: message parked", "reason", reason, "error", cause)
+	}
+	return err
+}
+
+func (j *job) copyHeaders(reason Reason, cause error) map[string]string {
+	return map[string]string{
+		HeaderReason: string(reason), HeaderError: headerText(cause.Error()), HeaderTopic: j.Message.Topic, HeaderIdentity: j.identity.Encode(),
+	}
+}
+
+// shrink returns the header sets to try, from the full one to none.
+func shrink(full map[string]string) []map[string]string {
+	brief, reason := maps.Clone(full), maps.Clone(full)
+	delete(brief, HeaderError)
+	maps.DeleteFunc(reason, func(name, _ string) bool { return name != HeaderReason })
+	return []map[string]string{full, brief, reason, {}}
+}
+
+// canPark reports whether a parked copy with only these headers is handled as the original was.
+func (j *job) canPark(headers map[string]string, reason Reason) bool {
+	if headers[HeaderIdentity] != "" {
+		return true
+	}
+	return j.Message.Topic == j.settings.Topic && j.portable() && (reason != ReasonCrashed || len(headers) > 0)
+}
+
+// forward publishes the first copy that fits, and retries until the broker confirms it.
+// It fails with ErrTooLarge, or because the job must give up.
+func (j *job) forward(ctx, work context.Context, to Destination, variants []map[string]string) error {
+	for size, failures := 0, 0; !j.revoked(); {
+		err := j.call(work, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, variants[size]) })
+		switch {
+		case err == nil:
+			if size > 0 && (to == DeadLetter || !j.Parked) {
+				j.log().WarnContext(work, "warifu: headers were dropped to fit a copy", "kept", len(variants[size]))
+			}
+			return nil
+		case errors.Is(err, ErrTooLarge):
+			if size++; size == len(variants) || to == Parking && !j.canPark(variants[size], Reason(variants[0][HeaderReason])) {
+				return err
+			}
+		default:
+			j.window.yield(j)
+			if !j.wait(ctx, delay(pauseDelayMin, pauseDelayMax, failures, rand.Float64()), nil) {
+				return err
+			}
+			failures++
+		}
+	}
+	return context.Canceled
+}
+
+// untilDue is capped at limit, because another machine's clock wrote retryAt.
+func untilDue(retryAt string, now time.Time, limit time.Duration) time.Duration {
+	ms, err := strconv.ParseInt(retryAt, 10, 64)
+	if err != nil {
+		return 0
+	}
+	return min(time.UnixMilli(ms).Sub(now), limit)
+}
+
+const headerBytesMax = 1 << 10
+
+// headerText makes text valid as a header value on every broker.
+func headerText(text string) string {
+	text = strings.ToValidUTF8(text[:min(len(text), headerBytesMax)], "")
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}

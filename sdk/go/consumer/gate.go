@@ -1,0 +1,99 @@
+package consumer
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// gate lets one attempt run while no other does. Unlike a read-write lock, it stops waiting
+// for a holder after a limit, because a handler can hang.
+type gate struct {
+	turn chan struct{} // held by the attempt that runs alone
+
+	mu       sync.Mutex
+	running  *cohort
+	wanted   int           // attempts that hold or wait for the turn
+	reopened chan struct{} // closed when wanted returns to 0
+}
+
+// cohort is the attempts that have entered since the last one that ran alone.
+type cohort struct {
+	size    int
+	drained chan struct{} // set once the cohort takes no more attempts
+}
+
+func newGate() *gate { return &gate{turn: make(chan struct{}, 1), running: &cohort{}} }
+
+// enter waits until no attempt wants to run alone, or ctx ends.
+func (g *gate) enter(ctx context.Context) (leave func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for g.wanted > 0 && ctx.Err() == nil {
+		reopened := g.reopened
+		g.mu.Unlock()
+		select {
+		case <-reopened:
+		case <-ctx.Done():
+		}
+		g.mu.Lock()
+	}
+	c := g.running
+	c.size++
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if c.size--; c.size == 0 && c.drained != nil {
+			close(c.drained)
+		}
+	}
+}
+
+// enterAlone takes the turn, waits up to limit for running attempts, and then keeps others
+// out for up to limit. It returns early if ctx ends.
+func (g *gate) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {
+	g.want(1)
+	select {
+	case g.turn <- struct{}{}:
+	case <-ctx.Done():
+		g.want(-1)
+		return func() {}
+	}
+	select {
+	case <-g.drain():
+	case <-time.After(limit):
+	case <-ctx.Done():
+	}
+	reopen := sync.OnceFunc(func() {
+		<-g.turn
+		g.want(-1)
+	})
+	timer := time.AfterFunc(limit, reopen)
+	return func() {
+		timer.Stop()
+		reopen()
+	}
+}
+
+func (g *gate) want(delta int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.wanted == 0 {
+		g.reopened = make(chan struct{})
+	}
+	if g.wanted += delta; g.wanted == 0 {
+		close(g.reopened)
+	}
+}
+
+// drain starts a new cohort, so that a hung attempt is waited for only once.
+func (g *gate) drain() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	c := g.running
+	g.running, c.drained = &cohort{}, make(chan struct{})
+	if c.size == 0 {
+		close(c.drained)
+	}
+	return c.drained
+}

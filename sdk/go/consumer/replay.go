@@ -1,0 +1,88 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
+)
+
+// ReplayOptions selects the dead letters for [Consumer.Replay].
+type ReplayOptions struct {
+	// Reasons defaults to all. The empty reason selects dead letters without [HeaderReason].
+	Reasons []Reason
+	// Limit is the maximum number of dead letters to handle. Default: no limit.
+	Limit int
+}
+
+// ReplayResult counts what [Consumer.Replay] did.
+type ReplayResult struct {
+	Replayed int // handled, skipped or found to be duplicates
+	Failed   int // dead-lettered again
+	Parked   int // in doubt
+	Kept     int // put back, because Reasons excludes them
+}
+
+var errReplayEnded = errors.New("no more dead letters")
+
+type replay struct {
+	reasons []Reason
+	left    int // used by the fetching goroutine
+	kept    atomic.Int64
+}
+
+// Replay handles the dead letters that exist now, as Run handles messages, and then returns.
+// It publishes nothing to the source, so other consumer groups see nothing. It can run beside Run.
+//
+// If ctx ends or the broker connection fails, Replay drains and returns the cause with the
+// counts so far. The other dead letters stay, so it is safe to call again.
+func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	own := &Consumer{cfg: c.cfg}
+	// Dead letters often fail one after another, and failing again loses nothing.
+	own.cfg.MaxMissingIDs, own.cfg.MaxPause = -1, -1
+	l := newLoop(own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
+	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}
+	var err error
+	switch l.settings, err = own.check(ctx); {
+	case opts.Limit < 0:
+		err = ConfigError("Limit must not be negative")
+	case err != nil:
+	case !l.settings.Replay:
+		err = ConfigError("the broker adapter cannot read dead letters; upgrade it")
+	default:
+		l.consume(ctx)
+		err = context.Cause(ctx)
+	}
+	s := own.Stats()
+	result := ReplayResult{
+		Replayed: int(l.accepted.Load() + s.Skipped), Failed: int(s.DeadLettered), Parked: int(s.Parked), Kept: int(l.replay.kept.Load()),
+	}
+	if errors.Is(err, errReplayEnded) {
+		return result, nil
+	}
+	return result, fmt.Errorf("consumer %s: replay: %w", c.cfg.Name, err)
+}
+
+func (r *replay) selects(m *Message) bool {
+	return len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(m.Header(HeaderReason)))
+}
+
+// keep moves a dead letter to the end of its queue, since not every broker can skip a message.
+func (j *job) keep(ctx, work context.Context) bool {
+	headers := map[string]string{}
+	for _, name := range copyHeaders {
+		if value := j.Message.Header(name); value != "" {
+			headers[name] = value
+		}
+	}
+	if ctx.Err() != nil || !j.store(ctx, work, headers) {
+		return false
+	}
+	j.replay.kept.Add(1)
+	return true
+}

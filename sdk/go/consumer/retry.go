@@ -1,0 +1,158 @@
+package consumer
+
+import (
+	"context"
+	"math/rand/v2"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+const (
+	// yieldAfterPolls is about a second. Most duplicates wait for less, and keep their slots.
+	yieldAfterPolls = 6
+	// yieldAfterPauses is how often a claim must fail before the loop can blame the event.
+	yieldAfterPauses = 3
+)
+
+// retries is a job's state between attempts.
+type retries struct {
+	failures int   // of the handler
+	counted  int   // those that count towards MaxAttempts
+	waits    int   // since the last failure
+	accepted int64 // loop.accepted when the job paused
+	blamed   bool  // its claims fail although others succeed
+}
+
+// handle makes attempts until the event has an outcome or the message has moved.
+func (j *job) handle(ctx, work context.Context) bool {
+	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
+	var r retries
+	alone := j.DeadLetters && j.quarantined()
+	for start := j.history.start; ; start = j.circuit.now() {
+		a := j.attempt(ctx, work, &e, alone)
+		if a == nil {
+			return false
+		}
+		alone = a.declined
+		counts := j.record(ctx, a, start, &r)
+		next, reason := decide(&e, &a.Attempt, counts && r.counted >= j.cfg.MaxAttempts)
+		if a.declined {
+			next, reason = decideSuspect(j.suspicion)
+		}
+		if next != actionPause {
+			j.setPaused(nil)
+		}
+		switch next {
+		case actionAck:
+			j.result = &a.Result.Stored
+			return true
+		case actionDeadLetter:
+			// A handler that failed because the drain timed out gets another delivery.
+			return work.Err() == nil && j.deadLetter(ctx, work, reason, a.Err)
+		case actionPark:
+			return j.park(ctx, work, reason, a.Err)
+		case actionStop:
+			return j.stopLoop(ctx, ConfigError("%w", a.Err))
+		case actionRetry:
+			if j.backOff(ctx, work, a.Err, counts, &r) {
+				return true
+			}
+		case actionWait:
+			j.poll(ctx, &r)
+		case actionPause:
+			j.pause(ctx, &a.Attempt, &r)
+		case actionIsolate:
+			j.log().WarnContext(work, "warifu: message runs alone, because earlier attempts ended without an outcome")
+		}
+	}
+}
+
+// record updates the counters and the circuit. It reports whether the attempt is a failure
+// that counts towards MaxAttempts.
+func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (counts bool) {
+	j.stats.count(&a.Attempt)
+	if a.Result.Accepted {
+		j.accepted.Add(1)
+	}
+	if a.Failed || a.Result.Applied {
+		j.ran = true
+		j.handlerRuns.Add(1)
+	}
+	if a.Result.Applied {
+		j.circuit.succeeded(start)
+	}
+	if !a.Failed || isPermanent(a.Err) {
+		return false
+	}
+	if r.failures == 0 {
+		j.history.start = start
+	}
+	r.failures, r.waits = r.failures+1, 0
+	counts = j.circuit.failed(&j.history, j.identity.ID, a.Err, a.outcomeUnknown)
+	if counts && j.cfg.MaxAttempts == 1 && j.cfg.MaxPause >= 0 {
+		// There is no retry during which other failures could reveal an outage.
+		j.wait(ctx, min(j.cfg.RetryDelay/2, pauseDelayMax), nil)
+		counts = j.circuit.state().resumed == nil
+	}
+	if counts {
+		r.counted++
+	} else if !j.history.atFault {
+		r.counted = 0 // the earlier failures were probably the start of this outage
+	}
+	return counts
+}
+
+// backOff waits after a handler failure. It reports whether it parked the message instead.
+func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *retries) (parked bool) {
+	j.log().WarnContext(work, "warifu: handler failed", "attempt", r.failures, "counted", counts, "error", cause)
+	overflow := j.window.yield(j)
+	movable := j.OrderKey == "" && !j.Parked && !j.DeadLetters
+	if overflow && movable && !counts && j.tryPark(ctx, work, ReasonHandlerFailed, cause) == nil {
+		return true
+	}
+	n := r.failures
+	if counts {
+		n = r.counted // the probes of a pause do not lengthen the backoff
+	}
+	j.awaitProbe(ctx, delay(j.cfg.RetryDelay, retryDelayMax, n-1, rand.Float64()))
+	return false
+}
+
+// poll waits for another attempt's lease.
+func (j *job) poll(ctx context.Context, r *retries) {
+	if r.waits >= yieldAfterPolls {
+		j.window.yield(j)
+	}
+	j.wait(ctx, delay(pollDelayMin, pollDelayMax, r.waits, rand.Float64()), nil)
+	r.waits++
+}
+
+// pause waits after a failed claim. It stops fetching, unless only this event's claims fail.
+func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
+	asked := retryAfter(a.Err)
+	switch {
+	case r.blamed:
+	case !j.paused:
+		r.accepted, r.waits = j.accepted.Load(), 0
+		j.setPaused(a)
+	case r.waits >= yieldAfterPauses && j.accepted.Load() > r.accepted && asked == 0:
+		r.blamed = true
+		j.setPaused(nil)
+		j.window.yield(j)
+		j.log().WarnContext(ctx, "warifu: claims fail for one event", "error", a.Err)
+	}
+	j.wait(ctx, max(asked, delay(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
+	r.waits++
+}
+
+// setPaused stops fetching because of this attempt, or lifts the pause if it is nil.
+func (j *job) setPaused(cause *Attempt) {
+	switch {
+	case j.paused == (cause != nil):
+	case cause == nil:
+		j.window.addPaused(-1)
+	case j.window.addPaused(1) == 1:
+		j.log().Warn("warifu: fetching paused until claims succeed", "error", cause.Err)
+	}
+	j.paused = cause != nil
+}

@@ -1,0 +1,63 @@
+package consumer
+
+import (
+	"context"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+const (
+	watchInterval = time.Second
+	// blockAfter is how long messages keep their slots behind a slow one with the same key.
+	blockAfter = 5 * time.Second
+	// The interval between warnings about one message doubles between these bounds.
+	warnAfterMin = 30 * time.Second
+	warnAfterMax = 10 * time.Minute
+)
+
+// watch logs pauses and slow messages until ctx ends.
+func (l *loop) watch(ctx context.Context) {
+	var previous, logged chan struct{}
+	for backoff.Sleep(ctx, watchInterval) == nil {
+		state := l.circuit.state()
+		if logged != nil && logged != state.resumed {
+			l.cfg.Logger.InfoContext(ctx, "warifu: handler pause ended")
+			logged = nil
+		}
+		// A busy loop with some poison messages pauses briefly and often, so skip short pauses.
+		if state.resumed != logged && state.resumed == previous {
+			l.cfg.Logger.WarnContext(ctx, "warifu: paused until the handler succeeds", "error", state.cause)
+			logged = state.resumed
+		}
+		previous = state.resumed
+		for _, s := range l.subscribers {
+			if j, age := s.window.inspect(time.Now()); j != nil {
+				free, _ := s.window.capacity(circuitState{})
+				j.log().WarnContext(ctx, "warifu: message is still unfinished",
+					"age", age.Round(time.Second), "handler_running", j.inHandler.Load(), "fetching", free > 0)
+			}
+		}
+	}
+}
+
+// inspect frees the slots behind slow jobs, and returns the oldest job that is due a warning.
+func (w *window) inspect(now time.Time) (overdue *job, oldest time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for j := range w.held {
+		p := &j.place
+		age := min(now.Sub(p.firstAt), now.Sub(j.dueAt))
+		if p.firstAt.IsZero() || age < blockAfter {
+			continue
+		}
+		w.block(j)
+		if age > oldest && age-p.warnedAt >= min(max(p.warnedAt, warnAfterMin), warnAfterMax) {
+			overdue, oldest = j, age
+		}
+	}
+	if overdue != nil {
+		overdue.place.warnedAt = oldest
+	}
+	return overdue, oldest
+}

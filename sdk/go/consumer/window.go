@@ -1,0 +1,169 @@
+package consumer
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// The bounds on messages that wait without using a slot.
+	waitingMax      = 4096
+	waitingBytesMax = 64 << 20
+	// overflowAt is the number of waiting messages above which the loop parks unordered ones
+	// whose failures do not count. It is below JetStream's default MaxAckPending.
+	overflowAt = 256
+)
+
+// window tracks the messages that one subscription holds. A message that waits for a retry,
+// or behind one that does, gives up its slot so that it delays only its order key.
+type window struct {
+	slots   int
+	changed chan struct{} // capacity may have grown
+
+	mu           sync.Mutex
+	held         map[*job]struct{}
+	lanes        map[string][]*job // by order key; only the first job runs
+	waiting      int
+	waitingBytes int
+	paused       int       // jobs that wait for Warifu
+	probedAt     time.Time // when the latest message that can probe an open circuit arrived
+}
+
+// place is a job's state in its window, guarded by window.mu.
+type place struct {
+	turn     chan struct{} // closed when the job is first in its lane; nil if it always was
+	firstAt  time.Time     // when that happened
+	waiting  bool          // it uses no slot
+	blocking bool          // the jobs behind it use no slot
+	warnedAt time.Duration // its age at the watchdog's last warning
+}
+
+func newWindow(slots int) *window {
+	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}}
+}
+
+// capacity returns how many messages to fetch now. With an open circuit, it may instead
+// return the time until the next probe.
+func (w *window) capacity(c circuitState) (free int, after time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	free = min(w.waiting, waitingMax) + w.slots - len(w.held)
+	switch {
+	case w.paused > 0 || free <= 0:
+		return 0, 0
+	case c.resumed == nil:
+		return free, 0
+	}
+	if after = c.interval - time.Since(w.probedAt); after > 0 {
+		return 0, after
+	}
+	return 1, 0
+}
+
+// add returns the number of held messages.
+func (w *window) add(j *job) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.held[j] = struct{}{}
+	lane := w.lanes[j.OrderKey]
+	if j.OrderKey != "" {
+		w.lanes[j.OrderKey] = append(lane, j)
+	}
+	if len(lane) == 0 {
+		j.place.firstAt, w.probedAt = j.dueAt, time.Now()
+		return len(w.held)
+	}
+	j.place.turn = make(chan struct{})
+	if lane[0].place.blocking {
+		w.vacate(j)
+	}
+	return len(w.held)
+}
+
+func (w *window) remove(j *job) {
+	defer notify(w.changed)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.held, j)
+	if j.place.waiting {
+		w.waiting--
+		w.waitingBytes -= len(j.Message.Body)
+	}
+	if !j.ran {
+		w.probedAt = time.Time{} // a duplicate was no probe
+	}
+	lane := w.lanes[j.OrderKey]
+	if len(lane) <= 1 {
+		delete(w.lanes, j.OrderKey)
+		return
+	}
+	if i := slices.Index(lane, j); i > 0 {
+		w.lanes[j.OrderKey] = slices.Delete(lane, i, i+1)
+		return
+	}
+	lane[0], w.lanes[j.OrderKey] = nil, lane[1:]
+	lane[1].place.firstAt = time.Now()
+	close(lane[1].place.turn)
+}
+
+// yield frees the slots of j and the jobs behind it. It reports whether so many messages
+// wait that j should leave the window.
+func (w *window) yield(j *job) (overflow bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.vacate(j)
+	w.block(j)
+	return w.waiting > overflowAt || w.waitingBytes >= waitingBytesMax
+}
+
+func (w *window) block(first *job) {
+	defer notify(w.changed)
+	if first.place.blocking {
+		return
+	}
+	first.place.blocking = true
+	for _, j := range w.lanes[first.OrderKey] {
+		if j != first {
+			w.vacate(j)
+		}
+	}
+}
+
+func (w *window) vacate(j *job) {
+	// With one slot, no message may overtake another.
+	if !j.place.waiting && w.slots > 1 && w.waitingBytes < waitingBytesMax {
+		j.place.waiting = true
+		w.waiting++
+		w.waitingBytes += len(j.Message.Body)
+	}
+}
+
+// addPaused changes the number of paused jobs and returns the new number.
+func (w *window) addPaused(delta int) int {
+	defer notify(w.changed)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.paused += delta
+	return w.paused
+}
+
+// addGauges adds this window's gauges to s.
+func (w *window) addGauges(s *Stats) {
+	now := time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.InFlight += int64(len(w.held))
+	s.Waiting += int64(w.waiting)
+	s.Paused += int64(w.paused)
+	for j := range w.held {
+		s.OldestMessageAge = max(s.OldestMessageAge, now.Sub(j.dueAt))
+	}
+}
+
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
