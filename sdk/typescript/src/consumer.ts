@@ -17,7 +17,7 @@
  * @module
  */
 
-export { ConfigError } from "./consumer/broker.js";
+export { ConfigError, EndOfReplayError, isCopyHeader, TooLargeError } from "./consumer/broker.js";
 export type { Broker, BrokerSettings, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
 export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";

@@ -25,11 +25,31 @@ export const copyHeaders = {
   identity: "warifu-identity",
 } as const;
 
+/** The headers that the outbox publishers set. The time is in RFC 3339 format. */
+export const eventHeaders = { id: "warifu-event-id", orderKey: "warifu-order-key", time: "warifu-event-time" } as const;
+
+/** Reports whether the loop sets this header on copies. It ignores case. */
+export function isCopyHeader(name: string): boolean {
+  return Object.values<string>(copyHeaders).includes(name.toLowerCase());
+}
+
 /** An error that only a configuration change can fix. `run` rejects with these and retries all others. */
 export class ConfigError extends Error {
   override readonly name = "ConfigError";
 }
 brand(ConfigError, "ConfigError");
+
+/** Thrown by `forward` for a copy that exceeds a limit of the broker on size or headers. The loop then tries fewer headers. */
+export class TooLargeError extends Error {
+  override readonly name = "TooLargeError";
+}
+brand(TooLargeError, "TooLargeError");
+
+/** Thrown by `fetch` after the last dead letter of a replay. Deliveries keep working until `close`. */
+export class EndOfReplayError extends Error {
+  override readonly name = "EndOfReplayError";
+}
+brand(EndOfReplayError, "EndOfReplayError");
 
 /** A broker adapter. */
 export interface Broker {
@@ -44,11 +64,15 @@ export interface BrokerSettings {
   /** How long the broker can redeliver a message, and the settings that this comes from. */
   readonly window?: { readonly ms: number; readonly basis: string };
   readonly warnings: readonly Warning[];
+  /** The topic of every source message, unless it can vary. It lets the loop park a message that has no room for `warifu-topic`. */
+  readonly topic?: string;
+  /** Whether the adapter supports `Subscription.deadLetters`. */
+  readonly replay?: boolean;
 }
 
 /** A setting that can lose or repeat events, although the consumer can run. */
 export interface Warning {
-  readonly code: "RETENTION_TOO_SHORT" | "PARKING_TOO_LONG" | "UNBOUNDED_WINDOW" | "DELIVERY_LIMIT";
+  readonly code: "RETENTION_TOO_SHORT" | "PARKING_TOO_LONG" | "UNBOUNDED_WINDOW" | "DELIVERY_LIMIT" | "DEAD_LETTERS_EXPIRE" | "FEWER_REPLICAS";
   /** The problem and its fix. */
   readonly message: string;
 }
@@ -60,8 +84,13 @@ export interface Subscription {
    * messages never, because the loop trusts the header `warifu-identity` here.
    */
   readonly parked: boolean;
-  /** The most messages that the loop holds at once. */
+  /** How many messages the loop works on at once, and so the most to prefetch. While messages wait for a retry, it fetches more. */
   readonly maxInFlight: number;
+  /**
+   * Selects the dead-letter destination instead of the source. The session delivers the dead letters that
+   * existed at `connect`, and then `fetch` throws `EndOfReplayError`.
+   */
+  readonly deadLetters?: boolean;
 }
 
 /** One connection to a broker. After `fetch` throws, the loop closes the session and connects again. */
@@ -82,6 +111,15 @@ export interface Delivery {
   readonly orderKey?: string;
   /** Aborts when the broker takes the message back, for example in a rebalance. */
   readonly revoked?: AbortSignal;
+  /** The number of this delivery, starting at 1; absent or 0 if it is unknown. A broker that only flags redeliveries reports 2 for them. */
+  readonly count?: number;
+  /**
+   * The number of deliveries after which the broker removes the message; absent or 0 if it has no limit.
+   * The loop parks a message before that, because a copy starts a new count.
+   */
+  readonly limit?: number;
+  /** Locates the message in the broker, for logs. */
+  readonly position?: string;
   readonly keepAlive?: {
     /** How long the broker waits before it redelivers. */
     readonly timeoutMs: number;
@@ -92,12 +130,21 @@ export interface Delivery {
   ack(): Promise<void> | void;
   /** Returns the message to the broker when the loop stops. Without it, closing the session does. */
   release?(): Promise<void> | void;
-  /** Publishes a copy with these extra headers, which replace any of the same name. Resolves when the broker has confirmed it. */
+  /**
+   * Publishes a copy with these extra headers, which replace any of the same name. It drops the original's other headers
+   * that match `isCopyHeader`, and adds none of its own if `headers` is empty. Resolves when the broker has stored the copy.
+   */
   forward(to: Destination, headers: Readonly<Record<string, string>>): Promise<void>;
 }
 
 /** The source and the two destinations of a consumer. */
 export type Names = Readonly<Record<"source" | Destination, string>>;
+
+/** Returns the name that a subscription reads. */
+export function nameFor(names: Names, { parked, deadLetters = false }: Subscription): string {
+  if (deadLetters) return names.deadLetter;
+  return parked ? names.parking : names.source;
+}
 
 /** Rejects names that are missing or would send copies round in a loop. */
 export function checkNames(names: Names): Names {
