@@ -11,13 +11,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
-	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/brokers/rabbitmq"
 	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
 	"github.com/warifu/warifu/sdk/go/brokers/sqs"
@@ -44,6 +41,7 @@ type queueOptions struct {
 	deliveryLimit int
 	ackTimeout    time.Duration
 	noDeadLetter  bool
+	sizeLimit     int // bytes; 0 is the broker's default
 }
 
 func newQueue(t testing.TB, g target, o queueOptions) *queue {
@@ -149,61 +147,6 @@ func createRabbit(t testing.TB, q *queue) {
 	p := rabbitmq.NewPublisher(rabbitmq.URL(q.URL), "")
 	t.Cleanup(p.Close)
 	q.publisher = p
-}
-
-func createKafka(t testing.TB, q *queue) {
-	t.Helper()
-	client := must(kgo.NewClient(kgo.SeedBrokers(q.URL), kgo.MetadataMinAge(100*time.Millisecond), kgo.ProducerLinger(0)))(t)
-	t.Cleanup(client.Close)
-	admin := kadm.NewClient(client)
-	q.Group = cmp.Or(q.group, q.name) // groups span topics
-	q.dead.Name, q.dead.Group = q.name+"."+q.Group+".dead", q.name+"-reader"
-	for _, topic := range []string{q.name, q.name + "." + q.Group + ".parked", q.dead.Name} {
-		if topic != q.dead.Name || !q.noDeadLetter {
-			must(admin.CreateTopic(t.Context(), 3, 1, nil, topic))(t)
-		}
-	}
-	q.publisher = kafka.NewPublisher(client)
-	q.backlog = retry(t, func() (lag int, err error) {
-		ends, err := admin.ListEndOffsets(t.Context(), q.name)
-		if err != nil {
-			return 0, err
-		}
-		committed, _ := admin.FetchOffsets(t.Context(), q.Group) // none before the group exists
-		ends.Each(func(end kadm.ListedOffset) {
-			at, _ := committed.Lookup(end.Topic, end.Partition)
-			lag += int(end.Offset - max(at.At, 0))
-		})
-		return lag, ends.Error()
-	})
-	q.deadLetters = func() int { return len(readCommitted(t, q.URL, q.dead.Name)) }
-}
-
-// readCommitted returns a topic's records up to its last stable offset.
-func readCommitted(t testing.TB, address, topic string) (records []*kgo.Record) {
-	t.Helper()
-	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond)))(t)
-	defer client.Close()
-	ends := map[int32]int64{}
-	must(kadm.NewClient(client).ListCommittedOffsets(t.Context(), topic))(t).Each(func(o kadm.ListedOffset) {
-		if o.Offset > 0 {
-			ends[o.Partition] = o.Offset
-		}
-	})
-	for len(ends) > 0 {
-		fetches := client.PollFetches(deadline(t))
-		check(t, fetches.Err())
-		for r := range fetches.RecordsAll() {
-			if !r.Attrs.IsControl() {
-				records = append(records, r)
-			}
-			if r.Offset+1 >= ends[r.Partition] {
-				delete(ends, r.Partition)
-			}
-		}
-	}
-	return records
 }
 
 func createJetStream(t testing.TB, q *queue) {

@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	"github.com/redis/go-redis/v9"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
@@ -106,13 +105,6 @@ func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {
 
 func amqp10URL(url string) amqp10.Dial {
 	return amqp10.URL(strings.Replace(url, "://", "://guest:guest@", 1))
-}
-
-func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
-	return []kgo.Opt{
-		kgo.SeedBrokers(address), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond),
-		kgo.MetadataMinAge(250 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second),
-	}
 }
 
 func connectNATS(url string) (natsjs.JetStream, error) {
