@@ -11,7 +11,7 @@ import { TransactionControlError, withoutTransactionControl } from "./control.js
 import { checkCompletion, checkEvent, encodeDigests, invalid, keyHash } from "./event.js";
 import { undoTimeoutMs } from "./guard.js";
 import { completionValues, dateOf, reader, refused, replay, storedOf } from "./record.js";
-import { stateOf } from "./retry.js";
+import { classifyHandlerError, stateOf } from "./retry.js";
 import { savepoint } from "./sql/savepoint.js";
 
 /**
@@ -168,7 +168,10 @@ async function markIfEnded<C>(a: Application<C>, key: Uint8Array, began: Date): 
 async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.ask(savepoint.set);
-  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => verdict(a, tx));
+  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => verdict(a, tx)).catch(async (error: unknown) => {
+    await classifyHandlerError(error, () => bounded(a.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
+    throw error;
+  });
   if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {

@@ -33,7 +33,10 @@ export interface InboxConfig {
   readonly attempts?: number;
   /** The delay between rounds of `runSweeper`. Default: 60,000. */
   readonly sweepEveryMs?: number;
-  /** The maximum number of records that one sweep statement deletes: 1-10,000. Default: 500. */
+  /**
+   * The maximum number of records that one sweep statement deletes: 1-10,000. Default: 500, which `runSweeper` raises
+   * up to 10,000 while there is a backlog and statements are fast.
+   */
   readonly sweepBatch?: number;
   /** Receives reports of failed sweeps. You can pass `console`. Default: no logging. */
   readonly logger?: Pick<Logger, "warn">;
@@ -49,6 +52,7 @@ export interface Settings {
   readonly attempts: number;
   readonly sweepEveryMs: number;
   readonly sweepBatch: number;
+  readonly sweepBatchLimit: number;
   readonly logger: Pick<Logger, "warn">;
   readonly statements: Statements;
 }
@@ -76,6 +80,7 @@ export function settingsOf(c: InboxConfig): Settings {
     attempts: c.attempts ?? 10,
     sweepEveryMs: c.sweepEveryMs ?? 60_000,
     sweepBatch: c.sweepBatch ?? 500,
+    sweepBatchLimit: c.sweepBatch ?? sweepBatchMax,
     logger: c.logger ?? { warn: () => undefined },
     statements: statementsOf(table),
   };

@@ -3,13 +3,14 @@
 import type { WarifuEvent } from "../event.js";
 import type { Application, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall, checkTransaction } from "./apply.js";
+import { attemptCounter, type CountsAttempts } from "./attempts.js";
 import type { Ask, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./client.js";
 import { isOutside, throwIfGone } from "./client.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
 import { invalid, isWord, wordLimit } from "./event.js";
 import { spoil } from "./guard.js";
-import { runEvent } from "./run.js";
+import { countAttempt, runEvent } from "./run.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./table.js";
 import { ddl } from "./table.js";
@@ -20,6 +21,9 @@ export interface DeliveryOptions {
    * Cancels the call, which then throws CANCELED, or UNAVAILABLE if the abort reason is a TimeoutError. The inbox
    * checks the signal before each statement. `run` also abandons a statement in flight and closes its connection. A
    * COMMIT is never interrupted.
+   *
+   * If the handler is still running 250 ms after the abort, `run` closes its connection and throws. That rolls back
+   * the transaction, and the handler's later queries fail.
    */
   readonly signal?: AbortSignal;
 }
@@ -101,7 +105,7 @@ export interface Inbox {
   sweep(db: Queryable, limit?: number): Promise<number>;
 
   /**
-   * Sweeps every `sweepEveryMs`, in batches of `sweepBatch`, until `signal` aborts. It logs failures and retries in
+   * Deletes all expired records every `sweepEveryMs`, in batches, until `signal` aborts. It logs failures and retries in
    * the next round. You can run it in one process or in all of them. If the database's clock jumps more than an hour
    * ahead of this process's, it deletes nothing for ten minutes so that an operator can correct the clock.
    */
@@ -117,8 +121,9 @@ export function createInbox(config: InboxConfig): Inbox {
   return inboxOf(settingsOf(config), "");
 }
 
-function inboxOf(settings: Settings, tenant: string): Inbox {
+function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
   return {
+    [attemptCounter]: (pool, consumer, id, delta, signal) => countAttempt(pool, { settings, tenant, event: { consumer, id }, signal }, delta),
     retentionMs: settings.retentionMs,
     apply: async (client, event, handler, options) => {
       checkCall(event, handler);

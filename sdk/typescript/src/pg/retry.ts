@@ -1,5 +1,8 @@
 /** Which errors mean: run the whole transaction again. */
 
+import { sharedMap } from "../dual-package.js";
+import { WarifuError } from "../error.js";
+
 /**
  * The SQLSTATEs after which the same transaction may succeed when it is run again as a
  * whole; two characters are a class. Some leave open whether a COMMIT was done: running it
@@ -24,13 +27,41 @@ const depthMax = 16;
 /**
  * Reports whether a database error allows retrying the whole transaction: a serialization failure, a deadlock, a
  * lock timeout or a broken connection. Such an error does not prove that the event is completed or that a commit
- * failed. It also recognizes errors that an ORM wraps as `cause`.
+ * failed. It also recognizes errors that an ORM wraps as `cause`. It is false for a handler's connection error if
+ * the transaction's own connection still worked.
  *
  * This differs from `isRetryable` in `@warifu/client`, which checks whether a handler marked its error with
  * `retryable`.
  */
 export function isRetryable(error: unknown): boolean {
   const all = causes(error);
+  const judged = all.find((e): e is object => e instanceof Object && handlerErrors.has(e));
+  return judged === undefined ? isTransient(all) : handlerErrors.get(judged) === true;
+}
+
+/** Whether each handler error allows retrying the transaction in which it was last thrown. */
+const handlerErrors = sharedMap<boolean>("inboxHandlerErrors");
+
+/** Decides `isRetryable` for a handler's error, which may come from another connection. `probe` uses the inbox's. */
+export async function classifyHandlerError(error: unknown, probe: () => Promise<unknown>): Promise<void> {
+  if (!(error instanceof Object)) return;
+  const all = causes(error);
+  // A nested call has used its own retries.
+  let retry = isTransient(all) && !all.some((e) => e instanceof WarifuError);
+  // A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
+  if (retry && !all.some((e) => /^(40|55|CR)/.test(stateOf(e) ?? ""))) {
+    retry = await probe().then(() => false, (failure: unknown) => stateOf(failure) !== "25P02");
+  }
+  handlerErrors.set(error, retry);
+}
+
+/** Whether the transaction's content failed its COMMIT, as with a deferred constraint, and not the server's state. */
+export function isRejectedCommit(error: unknown): boolean {
+  const state = causes(error).map(stateOf).find((s) => s !== undefined);
+  return state !== undefined && !/^(08|25|40|5[3578]|CR|XX)/.test(state);
+}
+
+function isTransient(all: readonly unknown[]): boolean {
   const state = all.map(stateOf).find((s) => s !== undefined);
   if (state !== undefined) return retryStates.some((s) => state.startsWith(s));
   // Signals that are aborted look like trouble with the network too, and are no reason to go on.

@@ -5,10 +5,13 @@ import { WarifuError } from "../error.js";
 import type { WarifuEvent } from "../event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
+import { cancelStatement } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient } from "./client.js";
 import { Late, bounded, gone, isOutside, throwIfGone, unlessGone } from "./client.js";
-import type { Settings } from "./config.js";
-import { isRetryable } from "./retry.js";
+import { microseconds, type Settings } from "./config.js";
+import { keyHash } from "./event.js";
+import { reader } from "./record.js";
+import { isRejectedCommit, isRetryable } from "./retry.js";
 import { messageOf } from "../text.js";
 
 /**
@@ -22,6 +25,8 @@ const backOffMaxMs = 500;
  * must not leave it open whether its work was committed.
  */
 const endTimeoutMs = 10_000;
+/** How long a cancelled handler has to return before it loses its connection. */
+const abandonAfterMs = 250;
 
 /** Whom a run is for. */
 export interface Run {
@@ -42,15 +47,37 @@ class CommitError extends Error {
 /** Runs transactions until one has ended as it should. */
 export async function runEvent(pool: ConnectionPool, run: Run): Promise<InboxResult> {
   checkCall(run.event, run.handler);
+  return retry(run, true, () => once(pool, run));
+}
+
+/** Implements `addAttempts`. The row is the same as the Go SDK's. */
+export async function countAttempt(pool: ConnectionPool, run: Omit<Run, "handler">, delta: number): Promise<number> {
+  const { settings, tenant, signal, event: { id } } = run;
+  const consumer = `${run.event.consumer}#attempts`; // no event's consumer can contain "#"
+  const key = await keyHash(tenant, { consumer, id });
+  const values = [key, tenant, consumer, id.replaceAll("\0", "\uFFFD"), String(delta), microseconds(settings.retentionMs)];
+  return retry(run, false, () =>
+    transact(pool, signal, async (connection) => {
+      const { rows } = await connection.ask(settings.statements.countAdd, values);
+      const count = Number(reader(rows[0])("metadata"));
+      if (count <= 0) await connection.ask(settings.statements.countDelete, [key]);
+      await connection.commit();
+      return Math.max(count, 0);
+    }),
+  );
+}
+
+/** Only an idempotent transaction runs again after a commit whose outcome is unknown. */
+async function retry<T>(run: Pick<Run, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
   let open = false; // an earlier commit may have been done
   for (let attempt = 1; ; attempt++) {
     try {
-      return await once(pool, run);
+      return await transaction();
     } catch (error) {
       const uncertain = error instanceof CommitError;
       open ||= uncertain;
       if (!uncertain && !isRetryable(error)) throw error;
-      if (attempt >= run.settings.attempts) throw givenUp(attempt, open, uncertain ? error.reason : error);
+      if (attempt >= run.settings.attempts || (uncertain && !idempotent)) throw givenUp(attempt, open, uncertain ? error.reason : error);
       const pauseMs = Math.ceil(Math.random() * backoff(backOffMs, backOffMaxMs, attempt));
       if (!(await sleep(pauseMs, run.signal)) && run.signal !== undefined) throw gone(run.signal, !open);
     }
@@ -63,13 +90,21 @@ function givenUp(transactions: number, open: boolean, cause: unknown): WarifuErr
 }
 
 /** Runs one transaction, which is over when it returns or throws. */
-async function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
-  const connection = new Connection(await connect(pool, run.signal), run.signal);
-  let committed = false;
+async function transact<T>(pool: ConnectionPool, signal: AbortSignal | undefined, work: (connection: Connection) => Promise<T>): Promise<T> {
+  const connection = new Connection(await connect(pool, signal), signal);
   try {
     await connection.ask("BEGIN");
+    return await work(connection);
+  } finally {
+    await connection.giveBack();
+  }
+}
+
+function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
+  return transact(pool, run.signal, async (connection) => {
     const result = await applyEvent({
       ...run,
+      handler: (tx, signal) => connection.supervise(run.handler(tx, signal)),
       tx: connection.client,
       ask: (text, values) => connection.ask(text, values),
       ended: () => isOutside(connection.client),
@@ -80,11 +115,8 @@ async function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
       signal: run.signal ?? new AbortController().signal,
     });
     if (result.accepted) await connection.commit();
-    committed = result.accepted;
     return result;
-  } finally {
-    await connection.giveBack(committed);
-  }
+  });
 }
 
 /** A connection that comes after its caller has gone is given back. */
@@ -111,6 +143,7 @@ interface Notices {
 class Connection {
   /** A statement is under way that nobody waits for any more. */
   private abandoned = false;
+  private state: "open" | "committing" | "committed" = "open";
   /** The database has a synchronous standby. */
   synchronous = false;
 
@@ -130,6 +163,30 @@ class Connection {
     });
   }
 
+  /** Waits for a handler, but abandons one that ignores the signal. */
+  async supervise<T>(handling: T | Promise<T>): Promise<T> {
+    const { signal } = this;
+    if (signal === undefined) return handling;
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    let onAbort = ignore;
+    const abandoned = new Promise<never>((_, reject) => {
+      onAbort = () => {
+        timer = setTimeout(() => {
+          this.abandoned = true;
+          reject(gone(signal, true));
+        }, abandonAfterMs);
+      };
+    });
+    if (signal.aborted) onAbort();
+    signal.addEventListener("abort", onAbort);
+    try {
+      return await Promise.race([handling, abandoned]);
+    } finally {
+      signal.removeEventListener("abort", onAbort);
+      clearTimeout(timer);
+    }
+  }
+
   async commit(): Promise<void> {
     // A cancelled replication wait reports success. Its only sign is a warning.
     if (this.synchronous) await this.ask("SET LOCAL client_min_messages = warning");
@@ -142,11 +199,12 @@ class Connection {
     const events: Notices = this.client;
     events.on?.("notice", listen);
     let answer: Answer;
+    this.state = "committing";
     try {
       answer = await bounded(this.client.query("COMMIT"), endTimeoutMs, "commit");
     } catch (error) {
       this.abandoned = error instanceof Late; // a ROLLBACK would queue behind it
-      throw new CommitError(error);
+      throw isRejectedCommit(error) ? error : new CommitError(error);
     } finally {
       events.off?.("notice", listen);
     }
@@ -155,17 +213,22 @@ class Connection {
     }
     // So the database ends a transaction in which a statement has failed: without an error.
     if (answer.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back instead of committing"));
+    this.state = "committed";
   }
 
   /** Closes what may be in a transaction still. */
-  async giveBack(committed: boolean): Promise<void> {
-    let clean = committed;
-    if (!committed && !this.abandoned) {
-      clean = await bounded(this.client.query("ROLLBACK"), endTimeoutMs, "roll back").then(
-        () => true,
-        () => false, // its error says nothing that matters: it is not committed
-      );
+  async giveBack(): Promise<void> {
+    let clean = this.state === "committed";
+    if (!clean && !this.abandoned) {
+      try {
+        await bounded(this.client.query("ROLLBACK"), endTimeoutMs, "roll back");
+        clean = true;
+      } catch (error) {
+        this.abandoned = error instanceof Late; // the handler left a statement running
+      }
     }
+    // Cancelling a COMMIT would end its wait for the standby.
+    if (this.abandoned && this.state === "open") await cancelStatement(this.client).catch(ignore);
     this.client.release(!clean);
     this.client.off?.("error", ignore);
   }

@@ -14,15 +14,16 @@ import { dateOf, reader } from "./record.js";
  */
 const jumpMaxMs = 3_600_000;
 const steadyForMs = 600_000;
-/** Bounds a round; the pause leaves room between its batches for those who wait for the database. */
-const roundBatches = 100;
+/** A batch that is faster than this may grow. */
+const batchTargetMs = 200;
+/** Lets other writers run between batches. */
 const batchPauseMs = 20;
 const batchTimeoutMs = 30_000;
 
 /** Deletes at most `limit` records that have been expired for an hour. */
 export async function sweepOnce(s: Settings, db: Queryable, limit: number): Promise<number> {
   if (!within(limit, sweepBatchMax)) throw invalid("limit", "1-10000");
-  return sweepBatch(s, db, limit, (await databaseMs(s, db)) - Date.now());
+  return (await sweepBatch(s, db, limit, (await databaseMs(s, db)) - Date.now())).deleted;
 }
 
 async function databaseMs(s: Settings, db: Queryable): Promise<number> {
@@ -31,13 +32,13 @@ async function databaseMs(s: Settings, db: Queryable): Promise<number> {
 }
 
 /** Deletes by the earlier clock. `aheadMs` is how far the database's is ahead of this process's. */
-async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<number> {
+async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
   const age = microseconds(graceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
-  if (rows.length === 0) return 0;
+  if (rows.length === 0) return { found: 0, deleted: 0 };
   const keys = rows.map((row) => `\\x${reader(row)("key_hex")}`);
   const { rowCount } = await db.query(s.statements.sweep, [age, keys]);
-  return rowCount ?? 0;
+  return { found: rows.length, deleted: rowCount ?? 0 };
 }
 
 /** Sweeps until the signal is aborted. */
@@ -52,15 +53,26 @@ export async function sweepUntil(s: Settings, db: Queryable, signal: AbortSignal
   } while (await sleep(s.sweepEveryMs, signal));
 }
 
-/** Deletes one batch, and says how many records that were. */
-type Sweep = () => Promise<number>;
+interface Swept {
+  readonly found: number;
+  /** Less than `found` if another sweeper deleted some first. */
+  readonly deleted: number;
+}
 
+/** Deletes one batch. */
+type Sweep = (limit: number) => Promise<Swept>;
+
+/** Runs until the backlog is gone, or another sweeper is ahead of this one. */
 async function round(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<void> {
-  for (let i = 0; i < roundBatches; i++) {
+  for (let limit = s.sweepBatch; ; ) {
     throwIfGone(signal);
-    const batch = bounded(sweep(), batchTimeoutMs, "sweep");
+    const start = performance.now();
+    const batch = bounded(sweep(limit), batchTimeoutMs, "sweep");
     const swept = await unlessGone(batch, signal, () => undefined);
-    if (swept < s.sweepBatch || !(await sleep(batchPauseMs, signal))) return;
+    if (swept.found < limit || swept.deleted === 0) return;
+    const fast = performance.now() - start < batchTargetMs;
+    limit = fast ? Math.min(2 * limit, s.sweepBatchLimit) : Math.max(limit >> 1, s.sweepBatch);
+    if (!(await sleep(batchPauseMs, signal))) return;
   }
 }
 
@@ -69,9 +81,9 @@ async function round(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<vo
  * and each round would take another one while the table is locked.
  */
 function oneAtATime(sweep: Sweep): Sweep {
-  let last: Promise<number> | undefined;
-  return () => {
-    last ??= sweep().finally(() => {
+  let last: Promise<Swept> | undefined;
+  return (limit) => {
+    last ??= sweep(limit).finally(() => {
       last = undefined;
     });
     return last;
@@ -80,7 +92,7 @@ function oneAtATime(sweep: Sweep): Sweep {
 
 function sweeperOf(s: Settings, db: Queryable): Sweep {
   const watch = new Watch();
-  return async () => {
+  return async (limit) => {
     const nowMs = await databaseMs(s, db);
     // Not leaseClock, which follows the wall clock when that jumps, as the database's may with it.
     const waitMs = watch.look(nowMs, performance.now());
@@ -89,7 +101,7 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
     }
     const aheadMs = nowMs - Date.now();
     if (aheadMs > graceMs) s.logger.warn("inbox: the database's clock is ahead of this process's; sweeping by the earlier one", { aheadMs });
-    return sweepBatch(s, db, s.sweepBatch, aheadMs);
+    return sweepBatch(s, db, limit, aheadMs);
   };
 }
 

@@ -2,6 +2,7 @@
 
 import { clock } from "./sql/clock.js";
 import { complete } from "./sql/complete.js";
+import { countAdd, countDelete } from "./sql/count.js";
 import { expiry } from "./sql/expiry.js";
 import { forget } from "./sql/forget.js";
 import { get } from "./sql/get.js";
@@ -57,7 +58,7 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 
-const own = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock } as const;
+const own = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock, countAdd, countDelete } as const;
 
 /** The statements for one table. */
 export type Statements = Readonly<Record<keyof typeof own, string>>;
@@ -74,5 +75,7 @@ export function statementsOf(name: string): Statements {
     sweepScan: text("sweepScan"),
     sweep: text("sweep"),
     clock: text("clock"),
+    countAdd: text("countAdd"),
+    countDelete: text("countDelete"),
   };
 }

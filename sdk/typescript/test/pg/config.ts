@@ -55,7 +55,10 @@ const times: Readonly<Record<string, string>> = {
 };
 
 test("the statements are those of the Go SDK, but for the form of times and numbers", () => {
-  const { forget, ...shared } = statementsOf("warifu_inbox");
+  const { forget, countAdd, countDelete, ...shared } = statementsOf("warifu_inbox");
+  for (const [name, own] of Object.entries({ add: countAdd, delete: countDelete })) {
+    expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(own);
+  }
   const files: Record<string, string> = { lock: "lock.postgres", sweepScan: "sweep_scan" };
   for (const [name, own] of Object.entries(shared)) {
     const file = new URL(`../../../go/inbox/sql/postgres/queries/${files[name] ?? name}.sql`, import.meta.url);

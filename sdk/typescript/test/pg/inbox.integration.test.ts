@@ -9,6 +9,7 @@ import { applyTests } from "./apply.js";
 import { clockTests } from "./clock.js";
 import { controlTests } from "./control.js";
 import { cutTests } from "./cut.js";
+import { failureTests } from "./failure.js";
 import { goTests } from "./go.js";
 import { handleTests } from "./handle.js";
 import { killTests } from "./kill.js";
@@ -38,6 +39,9 @@ describe("transaction control in a handler", () => {
 });
 describe("the lifetime of tx", () => {
   handleTests(open);
+});
+describe("handlers that hang, fail or crash", () => {
+  failureTests(open);
 });
 describe("a wrong database clock", () => {
   clockTests(open);

@@ -31,7 +31,20 @@ class Full implements Queryable {
   }
 }
 
-test("bounded batches and rounds, pauses, failures that are logged, a clock that jumps, and an end", async () => {
+test("the default sweeper deletes a minute of 20,000 events per second in ten seconds", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => { vi.useRealTimers(); });
+  const db = new Full();
+  db.records = 60 * 20_000;
+  const stop = new AbortController();
+  const ended = createInbox({ redeliveryWindowMs: 3_600_000 }).runSweeper(db, { signal: stop.signal });
+  await vi.advanceTimersByTimeAsync(10_000);
+  stop.abort();
+  await ended;
+  expect(db.records).toBe(0);
+});
+
+test("bounded batches, pauses, failures that are logged, a clock that jumps, and an end", async () => {
   vi.useFakeTimers();
   onTestFinished(() => { vi.useRealTimers(); });
   const log: string[] = [];
@@ -49,8 +62,8 @@ test("bounded batches and rounds, pauses, failures that are logged, a clock that
   };
   await vi.advanceTimersByTimeAsync(1000);
   expect([db.swept, log]).toEqual([4, []]);
-  db.records = 1_000_000;
-  await after(65_000, 104, ""); // a round is 100 batches
+  db.records = 995;
+  await after(65_000, 104, "");
   db.records = 0;
   db.fails = true;
   await after(60_000, 105, "failed");

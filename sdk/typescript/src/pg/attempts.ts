@@ -1,0 +1,30 @@
+/**
+ * Counts the unfinished runs of an event for the consumer loop. A crash rolls back the event's own record, so the
+ * count is a separate row. This file imports none of the inbox's code, so the loop does not bundle it.
+ */
+
+import type { ConnectionPool } from "./client.js";
+
+/** A registered symbol, so that it works across copies of the package and survives `{ ...inbox }`. */
+export const attemptCounter: unique symbol = Symbol.for("warifu.attemptCounter");
+
+export interface CountsAttempts {
+  readonly [attemptCounter]?: (pool: ConnectionPool, consumer: string, id: string, delta: number, signal?: AbortSignal) => Promise<number>;
+}
+
+/**
+ * Adds `delta` to an event's count in a transaction of its own, and returns the new count. At 0 or below it deletes
+ * the row and returns 0. After an error, `delta` was added at most once. An inbox that does not come from
+ * `createInbox` has no counter, and its count is always 0.
+ */
+export async function addAttempts(
+  inbox: object,
+  pool: ConnectionPool,
+  consumer: string,
+  id: string,
+  delta: number,
+  signal?: AbortSignal,
+): Promise<number> {
+  const counting: CountsAttempts = inbox;
+  return (await counting[attemptCounter]?.(pool, consumer, id, delta, signal)) ?? 0;
+}

@@ -1,0 +1,43 @@
+/** PostgreSQL notices a closed connection only between statements, so a running one must be cancelled. */
+
+import { bounded } from "./client.js";
+
+/** The parts of node-postgres's `Connection` that its own `Client.cancel` uses. */
+interface Wire {
+  readonly stream: { readonly remoteAddress?: string; readonly remotePort?: number; destroy(): void };
+  connect(portOrPath: number | string, host?: string): void;
+  cancel(processID: unknown, secretKey: unknown): void;
+  on(event: string, listener: () => void): void;
+}
+
+interface Cancellable {
+  readonly connection?: Partial<Wire>;
+  readonly host?: string;
+  readonly port?: number;
+  readonly processID?: unknown;
+  readonly secretKey?: unknown;
+}
+
+const cancelTimeoutMs = 2000;
+
+/** Sends a cancel request to the client's server, which needs no pool connection. It does nothing for other drivers. */
+export async function cancelStatement(client: object): Promise<void> {
+  const { connection, host, port, processID, secretKey }: Cancellable = client;
+  // The peer's address, because the host name may resolve to several servers.
+  const target = host?.startsWith("/") === true ? `${host}/.s.PGSQL.${String(port)}` : connection?.stream?.remotePort;
+  if (connection?.cancel === undefined || target === undefined) return;
+  const wire = new (connection.constructor as new () => Wire)();
+  const sent = new Promise<void>((resolve) => {
+    wire.on("error", resolve);
+    wire.on("end", resolve);
+    wire.on("connect", () => {
+      wire.cancel(processID, secretKey);
+    });
+    wire.connect(target, connection.stream?.remoteAddress);
+  });
+  try {
+    await bounded(sent, cancelTimeoutMs, "cancel the statement");
+  } finally {
+    wire.stream.destroy();
+  }
+}
