@@ -84,11 +84,13 @@ func newShop(t testing.TB, backend string) *shop {
 }
 
 // open connects; every call has connections of its own.
-func (p place) open(ctx context.Context, fatal func(...any)) *shop {
+func (p place) open(ctx context.Context, fatal func(...any)) *shop { return p.openPool(ctx, 8, fatal) }
+
+func (p place) openPool(ctx context.Context, size int, fatal func(...any)) *shop {
 	s := &shop{place: p, cfg: inbox.Config{RedeliveryWindow: time.Hour, Attempts: 100}}
 	switch p.Backend {
 	case "pgx":
-		pool, err := pgxpool.New(ctx, p.URL+"&pool_max_conns=8")
+		pool, err := pgxpool.New(ctx, p.URL+"&pool_max_conns="+strconv.Itoa(size))
 		if err != nil {
 			fatal(err)
 		}
@@ -100,11 +102,13 @@ func (p place) open(ctx context.Context, fatal func(...any)) *shop {
 		}
 	case "database/sql":
 		db := openSQL("pgx", p.URL, fatal)
+		db.SetMaxOpenConns(size)
 		s.close, s.read = func() { _ = db.Close() }, sqltx.PostgresSQL(db)
 		bind(s, sqltx.PostgresSQLDB(db, nil))
 		s.conn = connOf(db, sqltx.PostgresSQL)
 	case "sqlite":
 		db := openSQL("sqlite", p.URL+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(2000)", fatal)
+		db.SetMaxOpenConns(size)
 		s.close, s.read = func() { _ = db.Close() }, sqltx.SQLite(db)
 		bind(s, sqltx.SQLiteDB(db))
 		s.conn = connOf(db, sqltx.SQLite)

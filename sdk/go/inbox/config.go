@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -35,7 +36,8 @@ type Config struct {
 	// SweepEvery is the interval between the sweeps of RunSweeper. Default: 1 minute.
 	SweepEvery time.Duration
 	// SweepBatch is the maximum number of records that RunSweeper deletes in one
-	// statement, from 1 to 10,000. Default: 500.
+	// statement, from 1 to 10,000. Default: 500, which RunSweeper raises up to 10,000
+	// while there is a backlog and statements are fast.
 	SweepBatch int
 	// Logger receives a warning for each failed sweep. Default: slog.Default().
 	Logger *slog.Logger
@@ -97,11 +99,12 @@ func (c *Config) validate() error {
 // New validates c and returns an inbox. The error lists every invalid setting. New
 // does not access the database or start any goroutines.
 func New(c Config) (*Inbox, error) {
+	batchMax := cmp.Or(c.SweepBatch, sweepBatchMax)
 	c.fill()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
-	return &Inbox{cfg: c, statements: map[sqltx.Dialect]statements{
+	return &Inbox{cfg: c, batchMax: batchMax, statements: map[sqltx.Dialect]statements{
 		sqltx.DialectPostgres: newStatements(sqltx.DialectPostgres, c.Table),
 		sqltx.DialectSQLite:   newStatements(sqltx.DialectSQLite, c.Table),
 	}}, nil

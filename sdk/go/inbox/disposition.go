@@ -8,7 +8,10 @@ import (
 
 // handled is a handler's own error: what it holds says nothing of this event, also
 // where the handler had it from another inbox or a call for another event.
-type handled struct{ cause error }
+type handled struct {
+	cause error
+	retry bool // the result of IsRetryable
+}
 
 func (e *handled) Error() string { return e.cause.Error() }
 func (e *handled) Unwrap() error { return e.cause }
@@ -22,10 +25,12 @@ func Disposition(r warifu.Result, err error) warifu.Action {
 	if _, rejected := errors.AsType[*warifu.RejectedError](err); err != nil && !rejected {
 		r.Accepted = false
 	}
-	if r.Accepted || err == nil || isHandled(err) {
+	if r.Accepted || err == nil {
 		return warifu.DispositionOf(r, err)
 	}
 	switch {
+	case isHandled(err): // as any other failure, whatever it wraps
+		return warifu.DispositionOf(r, errors.New("the handler failed"))
 	case errors.Is(err, warifu.ErrMismatch):
 		return warifu.Disposition(warifu.Claim{Decision: warifu.Mismatch}, nil)
 	case errors.Is(err, warifu.ErrTooOld):

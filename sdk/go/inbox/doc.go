@@ -74,6 +74,22 @@
 // lock_timeout or busy_timeout. SQLite transactions must start with BEGIN IMMEDIATE,
 // as those of [sqltx.SQLiteDB] do.
 //
+// # Hung handlers
+//
+// If a handler is still running 250 ms after its context is done, [Run] cancels its
+// statement and closes its connection. That rolls back the transaction, releases its locks
+// and frees its slot in the pool. The handler's later statements fail. Run returns when
+// the handler does. These limits apply:
+//
+//   - A type that wraps a *pgxpool.Pool gets its slot back only when the handler returns.
+//   - Among the database/sql drivers, Run can cancel a running statement only on pgx. On
+//     SQLite, a statement without the handler's context keeps the write lock until it ends.
+//     Open rows without that context keep the slot until they are closed.
+//   - SQLite rolls back by itself when a cancellation interrupts a write. If the handler
+//     ignores that error and at once writes with another context, that write commits.
+//   - Closing the last connection to an in-memory SQLite database deletes the database.
+//   - The transaction that you pass to [Inbox.Apply] is yours to end.
+//
 // # CockroachDB
 //
 // The statements are checked with CockroachDB's SQL parser, but they have not been run

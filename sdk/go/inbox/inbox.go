@@ -17,6 +17,7 @@ import (
 type Inbox struct {
 	cfg        Config
 	tenant     string
+	batchMax   int                          // how far RunSweeper may raise cfg.SweepBatch
 	statements map[sqltx.Dialect]statements // read only
 }
 
@@ -32,8 +33,9 @@ var (
 	// may be incomplete. The error matches [warifu.ErrInDoubt]. Do not process the event.
 	// Inspect the effect, then delete the row or set its outcome column to 1 (succeeded)
 	// or 2 (rejected).
-	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran: %w", warifu.ErrInDoubt)
-	errNoHandler  = invalid("handler", "a function")
+	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran; "+
+		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
+	errNoHandler = invalid("handler", "a function")
 	// errMoved: the record went away whenever it was looked at.
 	errMoved = errors.New("the record was deleted concurrently; retry the transaction")
 )
@@ -104,7 +106,8 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 //     [Run] does.
 //   - Any other error from the handler or the driver.
 //
-// [Disposition] maps each of them to an action on the message.
+// [Disposition] maps each of them to an action on the message. Prefer it to errors.Is, which
+// also matches an error that the handler passed on from another event.
 //
 // If another transaction is applying the same event, Apply waits for it to finish. The
 // wait is limited by ctx and by the connection's lock_timeout or busy_timeout.
@@ -219,7 +222,7 @@ func (a *application) run(ctx context.Context, handler Handler) (warifu.Stored, 
 		done, err = refused, nil
 	}
 	if err != nil {
-		return warifu.Stored{}, &handled{err}
+		return warifu.Stored{}, &handled{err, a.retriesAfter(ctx, err)}
 	}
 	if err := checkCompletion(&done); err != nil {
 		return warifu.Stored{}, err

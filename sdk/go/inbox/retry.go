@@ -8,7 +8,9 @@ import (
 	"net"
 	"strings"
 
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/replication"
+	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 // retryStates are the SQLSTATEs after which the same transaction may succeed when
@@ -28,21 +30,56 @@ var retryStates = []string{
 	"CR000", // CockroachDB's retry code of old
 }
 
-// SQLite's primary result codes for "somebody else is writing"; extended codes
-// have them in their low byte.
+// SQLSTATE classes.
+var (
+	conflictStates = []string{"40", "55", "CR"}
+	// serverStates describe the server or the session, not the transaction's content.
+	serverStates = []string{"08", "25", "40", "53", "55", "57", "58", "CR", "XX"}
+)
+
+// SQLite's primary result codes. Extended codes have them in their low byte.
 const (
-	sqliteBusy   = 5
-	sqliteLocked = 6
+	sqliteBusy       = 5
+	sqliteLocked     = 6
+	sqliteConstraint = 19
 )
 
 // IsRetryable reports whether the whole transaction can be retried after err. It is true
 // for serialization failures, deadlocks, lock timeouts, SQLITE_BUSY, SQLITE_LOCKED,
 // connection failures, and commits that the synchronous standby has not confirmed. Such
-// an error proves neither that the event was processed nor that the commit failed.
+// an error proves neither that the event was processed nor that the commit failed. It is
+// false for a handler's connection error if the transaction's own connection still worked.
 //
 // IsRetryable reads SQLSTATEs from the SQLState() string method of pgx and lib/pq errors,
 // and SQLite result codes from the Code() int method of modernc.org/sqlite errors.
 func IsRetryable(err error) bool {
+	if h, ok := errors.AsType[*handled](err); ok {
+		return h.retry
+	}
+	return isTransient(err)
+}
+
+// retriesAfter decides [IsRetryable] for a handler's error, which may come from another
+// database, an HTTP call or a decoder.
+func (a *application) retriesAfter(ctx context.Context, err error) bool {
+	if _, called := errors.AsType[*warifu.Error](err); called || errors.Is(err, errGaveUp) || !isTransient(err) {
+		return false
+	}
+	if _, coded := sqliteCode(err); a.tx.Dialect() == sqltx.DialectSQLite {
+		return coded
+	}
+	// A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
+	if state, _ := stateOf(err); matchesState(state, conflictStates) || errors.Is(err, errMoved) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
+	defer cancel()
+	_, probe := a.tx.Exec(ctx, a.statements.clock)
+	state, _ := stateOf(probe)
+	return probe != nil && state != "25P02" // an aborted transaction still has its connection
+}
+
+func isTransient(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -50,7 +87,7 @@ func IsRetryable(err error) bool {
 		return true
 	}
 	if state, ok := stateOf(err); ok {
-		return retryState(state)
+		return matchesState(state, retryStates)
 	}
 	if code, ok := sqliteCode(err); ok {
 		return code == sqliteBusy || code == sqliteLocked
@@ -82,8 +119,8 @@ func stateOf(err error) (string, bool) {
 	return answer.SQLState(), true
 }
 
-func retryState(state string) bool {
-	for _, s := range retryStates {
+func matchesState(state string, prefixes []string) bool {
+	for _, s := range prefixes {
 		if strings.HasPrefix(state, s) {
 			return true
 		}

@@ -21,13 +21,16 @@ const (
 )
 
 // Run starts a transaction, calls [Inbox.Apply] and commits. After a retryable error or
-// a failed commit it tries again, up to Config.Attempts times in total. The handler can
+// an uncertain commit it tries again, up to Config.Attempts times in total. The handler can
 // therefore run more than once, but only one run is committed. It must not have effects
 // outside tx, and it must not commit or roll back tx. T is the driver's transaction type
 // (see [sqltx.DB]).
 //
 // If the response to a commit is lost, the retry finds the record. The result is then
 // Replayed, even though this call ran the handler.
+//
+// If the handler is still running 250 ms after ctx is done, Run closes its connection. See
+// "Hung handlers" in the package documentation.
 //
 // Run returns the same errors as Apply. For a rejected event it returns a
 // [*warifu.RejectedError], as [warifu.Client.Do] does. Acknowledge the message if
@@ -45,10 +48,10 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 			return result, &warifu.RejectedError{Stored: result.Stored}
 		case err == nil:
 			return result, nil
-		case !IsRetryable(err) && !isCommit(err):
+		case !IsRetryable(err) && !isUncertainCommit(err):
 			return warifu.Result{}, err
 		case attempt >= in.cfg.Attempts:
-			return warifu.Result{}, fmt.Errorf("inbox: gave up after %d attempts: %w", attempt, err)
+			return warifu.Result{}, fmt.Errorf("inbox: %w after %d attempts: %w", errGaveUp, attempt, err)
 		}
 		bound := backoff.Exponential(backoffMin, backoffMax, attempt)
 		if backoff.Sleep(ctx, backoff.Jitter(0, bound, rand.Float64())) != nil {
@@ -62,9 +65,9 @@ func once[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	handler func(ctx context.Context, tx T) (warifu.Completion, error),
 ) (result warifu.Result, err error) {
 	a := application{in: in, event: &e}
-	err = transact(ctx, db, func(begun sqltx.Begun[T]) (err error) {
+	err = transact(ctx, db, func(begun sqltx.Begun[T], revoke func()) (err error) {
 		a.tx = begun.Tx
-		result, err = a.apply(ctx, func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, begun.Native) })
+		result, err = a.apply(ctx, supervise(func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, begun.Native) }, revoke))
 		return err
 	})
 	if err == nil && a.synchronous {
@@ -79,13 +82,13 @@ func once[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 // confirm is part of the commit, so it also outlives the caller's context.
 func confirm[T any](ctx context.Context, db sqltx.DB[T], lock replication.Step) error {
 	return replication.Confirm(context.WithoutCancel(ctx), func(ctx context.Context, step replication.Step) error {
-		return transact(ctx, db, func(begun sqltx.Begun[T]) error { return step(ctx, begun.Tx) })
+		return transact(ctx, db, func(begun sqltx.Begun[T], _ func()) error { return step(ctx, begun.Tx) })
 	}, lock)
 }
 
 // transact runs one transaction, which is over when it returns or panics.
-func transact[T any](ctx context.Context, db sqltx.DB[T], do func(sqltx.Begun[T]) error) error {
-	begun, err := db.Begin(ctx)
+func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Begun[T], revoke func()) error) error {
+	begun, revoke, err := db.BeginRevocable(ctx)
 	if err != nil {
 		return fmt.Errorf("begin a transaction: %w", err)
 	}
@@ -95,7 +98,7 @@ func transact[T any](ctx context.Context, db sqltx.DB[T], do func(sqltx.Begun[T]
 			_ = begun.Rollback(ctx) // nothing is committed, whatever it returns
 		}
 	}()
-	if err := do(begun); err != nil {
+	if err := do(begun, revoke); err != nil {
 		return err
 	}
 	if err := begun.Commit(ctx); err != nil {
@@ -111,7 +114,18 @@ type commitError struct{ cause error }
 func (e *commitError) Error() string { return "commit: " + e.cause.Error() }
 func (e *commitError) Unwrap() error { return e.cause }
 
-func isCommit(err error) bool {
-	_, ok := errors.AsType[*commitError](err)
-	return ok
+// errGaveUp keeps an enclosing Run from multiplying the attempts of a nested one.
+var errGaveUp = errors.New("gave up")
+
+// isUncertainCommit is false if the transaction's content failed the commit, as with a
+// deferred constraint, and for the commit of a Run inside the handler.
+func isUncertainCommit(err error) bool {
+	if _, ok := errors.AsType[*commitError](err); !ok || isHandled(err) {
+		return false
+	}
+	if state, ok := stateOf(err); ok {
+		return matchesState(state, serverStates)
+	}
+	code, _ := sqliteCode(err)
+	return code != sqliteConstraint
 }

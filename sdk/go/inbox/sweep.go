@@ -19,9 +19,8 @@ const (
 	// between two looks; more is a jump. Sweeping waits for steadyFor then.
 	jumpMax   = time.Hour
 	steadyFor = 10 * time.Minute
-	// roundBatches bounds a round, and batchPause leaves room between its batches
-	// for those who wait for the database.
-	roundBatches = 100
+	// A batch that is faster than batchTarget may grow. batchPause lets other writers run.
+	batchTarget  = 200 * time.Millisecond
 	batchPause   = 20 * time.Millisecond
 	batchTimeout = 30 * time.Second
 )
@@ -41,24 +40,26 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	if err != nil {
 		return 0, err
 	}
-	return in.sweep(ctx, db, now, limit)
+	deleted, _, err := in.sweep(ctx, db, now, limit)
+	return deleted, err
 }
 
-// sweep deletes by the earlier of the two clocks.
-func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (int64, error) {
+// sweep deletes by the earlier of the two clocks. more is false if the backlog is gone, or
+// if another sweeper is ahead of this one.
+func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := grace + max(0, now.ahead())
 	if age < grace { // overflow: the clocks are centuries apart
-		return 0, nil
+		return 0, false, nil
 	}
 	st := in.statements[db.Dialect()]
-	n, err := tables.Sweep[[]byte](ctx, db, st.sweepScan, st.sweep, age, limit)
+	found, deleted, err := tables.SweepBatch[[]byte](ctx, db, st.sweepScan, st.sweep, age, limit)
 	if err != nil {
-		return 0, fmt.Errorf("inbox: sweep: %w", err)
+		return 0, false, fmt.Errorf("inbox: sweep: %w", err)
 	}
-	return n, nil
+	return deleted, found == int64(limit) && deleted > 0, nil
 }
 
-// RunSweeper deletes expired records every Config.SweepEvery, in batches of
+// RunSweeper deletes all expired records every Config.SweepEvery, in batches of
 // Config.SweepBatch, until ctx is done. It then returns nil. db must be a pool. A failed
 // sweep is logged and retried at the next interval. Any number of processes can run it.
 //
@@ -80,32 +81,37 @@ func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 }
 
 func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
-	for range roundBatches {
-		n, err := in.batch(ctx, db, w)
-		if err != nil || n < int64(in.cfg.SweepBatch) {
+	for limit := in.cfg.SweepBatch; ; {
+		start := time.Now()
+		if more, err := in.batch(ctx, db, w, limit); !more {
 			return err
+		}
+		if time.Since(start) < batchTarget {
+			limit = min(2*limit, in.batchMax)
+		} else {
+			limit = max(limit/2, in.cfg.SweepBatch)
 		}
 		if backoff.Sleep(ctx, batchPause) != nil {
 			return nil //nolint:nilerr // cancellation is a clean stop
 		}
 	}
-	return nil
 }
 
-func (in *Inbox) batch(ctx context.Context, db sqltx.Tx, w *watch) (int64, error) {
+func (in *Inbox) batch(ctx context.Context, db sqltx.Tx, w *watch, limit int) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
 	now, err := in.readClocks(ctx, db)
 	if err != nil {
-		return 0, err
+		return false, err
 	}
 	if wait := w.look(now.database, now.local); wait > 0 {
-		return 0, fmt.Errorf("inbox: the database's clock jumped ahead; sweeping is paused for %s", wait.Round(time.Second))
+		return false, fmt.Errorf("inbox: the database's clock jumped ahead; sweeping is paused for %s", wait.Round(time.Second))
 	}
 	if now.ahead() > grace {
 		in.cfg.Logger.WarnContext(ctx, "inbox: the database's clock is ahead of this process's; sweeping by the earlier one", slog.Duration("ahead", now.ahead()))
 	}
-	return in.sweep(ctx, db, now, in.cfg.SweepBatch)
+	_, more, err = in.sweep(ctx, db, now, limit)
+	return more, err
 }
 
 // watch compares the database's clock with this process's, which does not jump.

@@ -117,7 +117,7 @@ func (f *full) Exec(_ context.Context, _ string, args ...any) (done, error) {
 	return done(n), nil
 }
 
-// TestRunSweeper: batches of bounded size and number, pauses between rounds,
+// TestRunSweeper: batches of bounded size, pauses between rounds,
 // failures that are logged and tried again, and a clock that jumps.
 func TestRunSweeper(t *testing.T) {
 	t.Parallel()
@@ -148,8 +148,8 @@ func TestRunSweeper(t *testing.T) {
 			defer f.Unlock()
 			f.n, f.failed, f.jump = n, failed, jump
 		}
-		set(1_000_000, false, 0)
-		after(time.Minute+5*time.Second, 104, "") // a round is 100 batches
+		set(995, false, 0)
+		after(time.Minute+5*time.Second, 104, "")
 		set(0, true, 0)
 		after(time.Minute, 105, "failed")
 		set(0, false, 2*time.Hour)
@@ -161,6 +161,22 @@ func TestRunSweeper(t *testing.T) {
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestRunSweeperKeepsUpByDefault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		f := &full{n: 60 * 20_000} // a minute of 20,000 events per second
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := in.RunSweeper(ctx, sqltx.Postgres(f)); err != nil || f.n != 0 {
+			t.Errorf("%d records are left, %v", f.n, err)
 		}
 	})
 }

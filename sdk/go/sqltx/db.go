@@ -17,6 +17,8 @@ const endTimeout = 10 * time.Second
 // *sql.Conn for SQLite. A DB is safe for concurrent use if it wraps a pool.
 type DB[T any] struct {
 	begin func(ctx context.Context) (Begun[T], error)
+	// beginPinned, if set, reserves the connection so that it can be revoked.
+	beginPinned func(ctx context.Context) (Begun[T], error)
 }
 
 // Begun is an open transaction. It is not safe for concurrent use.
@@ -28,6 +30,7 @@ type Begun[T any] struct {
 
 	commit   func(ctx context.Context) error
 	rollback func(ctx context.Context) error
+	revoke   func(ctx context.Context)
 }
 
 // Begin starts a transaction. The caller must finish it with Commit or Rollback.
@@ -60,13 +63,20 @@ type pgxTx[R Row, Q Rows, C interface{ RowsAffected() int64 }] interface {
 func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int64 }](db interface {
 	Begin(ctx context.Context) (T, error)
 }) DB[T] {
-	return DB[T]{func(ctx context.Context) (Begun[T], error) {
-		tx, err := db.Begin(ctx)
+	wrap := func(tx T, err error) (Begun[T], error) {
 		if err != nil {
-			return Begun[T]{}, err //nolint:wrapcheck // the driver's error, as promised
+			return Begun[T]{}, err
 		}
-		return Begun[T]{Native: tx, Tx: Postgres(tx), commit: tx.Commit, rollback: tx.Rollback}, nil
-	}}
+		return Begun[T]{Native: tx, Tx: Postgres(tx), commit: tx.Commit, rollback: tx.Rollback, revoke: func(ctx context.Context) {
+			if kind, _ := kindOf(db); kind != kindTransaction { // an enclosing transaction is the caller's
+				disconnect(ctx, pgConn(tx))
+			}
+		}}, nil
+	}
+	return DB[T]{
+		begin:       func(ctx context.Context) (Begun[T], error) { return wrap(db.Begin(ctx)) },
+		beginPinned: pinPgx(db, wrap),
+	}
 }
 
 // PostgresSQLDB returns a [DB] for database/sql on PostgreSQL or CockroachDB. If opts is
@@ -74,15 +84,24 @@ func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int
 // supported. A transaction is rolled back if the context passed to Begin is done before
 // Commit is called.
 func PostgresSQLDB(db *sql.DB, opts *sql.TxOptions) DB[*sql.Tx] {
-	return DB[*sql.Tx]{func(ctx context.Context) (Begun[*sql.Tx], error) {
-		own, hold := holdContext(ctx)
-		tx, err := db.BeginTx(own, opts)
-		if err != nil {
-			hold.cancel()
-			return Begun[*sql.Tx]{}, cmp.Or(ctx.Err(), err)
-		}
-		return Begun[*sql.Tx]{Native: tx, Tx: PostgresSQL(tx), commit: hold.end(tx.Commit), rollback: hold.end(tx.Rollback)}, nil
-	}}
+	return DB[*sql.Tx]{
+		begin:       func(ctx context.Context) (Begun[*sql.Tx], error) { return beginSQL(ctx, db.BeginTx, opts) },
+		beginPinned: func(ctx context.Context) (Begun[*sql.Tx], error) { return pinSQL(ctx, db, opts) },
+	}
+}
+
+func beginSQL(ctx context.Context, begin func(context.Context, *sql.TxOptions) (*sql.Tx, error), opts *sql.TxOptions) (Begun[*sql.Tx], error) {
+	own, hold := holdContext(ctx)
+	tx, err := begin(own, opts)
+	if err != nil {
+		hold.leave()
+		hold.cancel()
+		return Begun[*sql.Tx]{}, cmp.Or(ctx.Err(), err)
+	}
+	return Begun[*sql.Tx]{
+		Native: tx, Tx: PostgresSQL(tx), commit: hold.end(tx.Commit), rollback: hold.end(tx.Rollback),
+		revoke: func(context.Context) { hold.cancel() },
+	}, nil
 }
 
 // hold is on the context of a transaction of database/sql, whose Commit takes none
@@ -113,7 +132,7 @@ func (h hold) end(do func() error) func(context.Context) error {
 // SQLITE_BUSY after the connection's busy_timeout, which is 0 by default. inbox.Run
 // retries that error, so it does not need a busy_timeout.
 func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
-	return DB[*sql.Conn]{func(ctx context.Context) (Begun[*sql.Conn], error) {
+	return DB[*sql.Conn]{begin: func(ctx context.Context) (Begun[*sql.Conn], error) {
 		conn, err := db.Conn(ctx)
 		if err != nil {
 			return Begun[*sql.Conn]{}, err //nolint:wrapcheck // the driver's error, as promised
@@ -126,7 +145,7 @@ func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 		held := &sqliteTx{conn: conn}
 		tx := SQLite(conn)
 		tx.kind, tx.rollback = kindTransaction, held.rollback
-		return Begun[*sql.Conn]{Native: conn, Tx: tx, commit: held.commit, rollback: held.rollback}, nil
+		return Begun[*sql.Conn]{Native: conn, Tx: tx, commit: held.commit, rollback: held.rollback, revoke: held.revoke}, nil
 	}}
 }
 

@@ -25,14 +25,21 @@ func driverStatus(conn any) (status byte) {
 		})
 		return status
 	}
-	if inner, ok := get(reflect.ValueOf(conn).MethodByName("Conn")); ok {
-		conn = inner
-	}
-	wire, _ := get(reflect.ValueOf(conn).MethodByName("PgConn"))
-	if c, ok := wire.(interface{ TxStatus() byte }); ok {
+	if c, ok := pgConn(conn).(interface{ TxStatus() byte }); ok {
 		return c.TxStatus()
 	}
 	return 0
+}
+
+// pgConn returns the *pgconn.PgConn of a pgx connection or transaction, or nil.
+func pgConn(conn any) any {
+	if inner, ok := get(reflect.ValueOf(conn).MethodByName("Conn")); ok {
+		conn = inner
+	}
+	if wire, ok := get(reflect.ValueOf(conn).MethodByName("PgConn")); ok {
+		return wire
+	}
+	return nil
 }
 
 // get calls a getter, if method is one.

@@ -18,27 +18,36 @@ type Key interface{ string | []byte }
 // CockroachDB does not constrain a scan by a subquery's result, and PostgreSQL may
 // plan a join as a table scan. SQLite has no scan, and runs remove(age, limit).
 func Sweep[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (int64, error) {
+	_, deleted, err := SweepBatch[K](ctx, db, scan, remove, age, limit)
+	return deleted, err
+}
+
+// SweepBatch is like [Sweep], but also returns how many rows it found. That is more than
+// it deleted if a concurrent sweep deleted some first.
+func SweepBatch[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (found, deleted int64, err error) {
 	if db.Dialect() == sqltx.DialectSQLite {
-		return db.Exec(ctx, remove, age.Microseconds(), int64(limit))
+		deleted, err = db.Exec(ctx, remove, age.Microseconds(), int64(limit))
+		return deleted, deleted, err
 	}
 	rows, err := db.Query(ctx, scan, age.Microseconds(), int64(limit))
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer rows.Close()
 	var keys []K
 	for rows.Next() {
 		var key K
 		if err := rows.Scan(&key); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		keys = append(keys, key)
 	}
 	rows.Close()
 	if err := rows.Err(); err != nil || len(keys) == 0 {
-		return 0, err
+		return 0, 0, err
 	}
-	return db.Exec(ctx, remove, age.Microseconds(), Array(keys))
+	deleted, err = db.Exec(ctx, remove, age.Microseconds(), Array(keys))
+	return int64(len(keys)), deleted, err
 }
 
 var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)

@@ -1,0 +1,43 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// revokeAfter is how long a cancelled handler has to return before it loses its connection.
+const revokeAfter = 250 * time.Millisecond
+
+// supervise returns a handler that calls revoke if it is still running revokeAfter after
+// its context is done. It starts no goroutine or timer before the cancellation.
+func supervise(handler Handler, revoke func()) Handler {
+	return func(ctx context.Context) (_ warifu.Completion, err error) {
+		returned, revoked := make(chan struct{}), make(chan bool, 1)
+		stop := context.AfterFunc(ctx, func() {
+			select {
+			case <-returned:
+				revoked <- false
+			case <-time.After(revokeAfter):
+				revoke()
+				revoked <- true
+			}
+		})
+		defer func() {
+			close(returned)
+			if stop() || !<-revoked {
+				return
+			}
+			// A *sql.Conn can panic if a statement starts just as it is closed.
+			if p := recover(); p != nil {
+				err = fmt.Errorf("panic: %v", p)
+			}
+			err = errors.Join(fmt.Errorf("the handler ignored its cancelled context, so its transaction was rolled back; "+
+				"pass ctx to every call that can block: %w", ctx.Err()), err)
+		}()
+		return handler(ctx)
+	}
+}

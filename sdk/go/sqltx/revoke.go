@@ -1,0 +1,131 @@
+package sqltx
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"net"
+	"reflect"
+	"time"
+)
+
+// cancelTimeout bounds a PostgreSQL cancel request.
+const cancelTimeout = 2 * time.Second
+
+// BeginRevocable is like [DB.Begin], but also returns a function that takes the transaction
+// away from a goroutine that may still be using Native. revoke closes the connection, which
+// rolls back the transaction and fails its later statements, and frees its slot in the pool.
+// Call it at most once, after ctx is done, and let it return before you call Rollback.
+// Package inbox lists the limits of each driver under "Hung handlers".
+func (db DB[T]) BeginRevocable(ctx context.Context) (tx Begun[T], revoke func(), err error) {
+	begin := db.begin
+	if db.beginPinned != nil {
+		begin = db.beginPinned
+	}
+	tx, err = begin(ctx)
+	return tx, func() { tx.revoke(context.WithoutCancel(ctx)) }, err
+}
+
+// releasing returns b with release called after the commit and after the rollback.
+func (b Begun[T]) releasing(release func()) Begun[T] {
+	then := func(end func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			defer release()
+			return end(ctx)
+		}
+	}
+	b.commit, b.rollback = then(b.commit), then(b.rollback)
+	return b
+}
+
+// disconnect uses the only methods of a *pgconn.PgConn that are safe during a statement.
+// PostgreSQL does not notice a closed socket until the statement ends, so it is cancelled first.
+func disconnect(ctx context.Context, wire any) {
+	if c, ok := wire.(interface {
+		CancelRequest(ctx context.Context) error
+		Conn() net.Conn
+	}); ok {
+		ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
+		defer cancel()
+		_ = c.CancelRequest(ctx) // closing the socket prevents a commit either way
+		_ = c.Conn().Close()
+	}
+}
+
+// pooledConn has the shape of a *pgxpool.Conn.
+type pooledConn[T any] interface {
+	Begin(ctx context.Context) (T, error)
+	Release()
+}
+
+// pinPgx begins on an acquired connection, because only its Hijack method frees a pool slot
+// without a data race. It returns nil unless pool is a *pgxpool.Pool: a wrapper's own Begin
+// may prepare the transaction, and must not be bypassed.
+func pinPgx[T any](pool any, wrap func(T, error) (Begun[T], error)) func(context.Context) (Begun[T], error) {
+	if t := reflect.TypeOf(pool); t == nil || t.Kind() != reflect.Pointer ||
+		t.Elem().PkgPath() != "github.com/jackc/pgx/v5/pgxpool" || t.Elem().Name() != "Pool" {
+		return nil
+	}
+	acquire := reflect.ValueOf(pool).MethodByName("Acquire")
+	return func(ctx context.Context) (Begun[T], error) {
+		out := acquire.Call([]reflect.Value{reflect.ValueOf(ctx)})
+		if err, failed := out[1].Interface().(error); failed {
+			return Begun[T]{}, err
+		}
+		conn, _ := out[0].Interface().(pooledConn[T]) // the pool's type was checked
+		begun, err := wrap(conn.Begin(ctx))
+		if err != nil {
+			conn.Release()
+			return Begun[T]{}, err
+		}
+		begun.revoke = func(ctx context.Context) {
+			disconnect(ctx, pgConn(conn))
+			get(out[0].MethodByName("Hijack")) // Release then does nothing
+		}
+		return begun.releasing(conn.Release), nil
+	}
+}
+
+// pinSQL begins on a reserved connection. database/sql rolls back when ctx is done, but it
+// first waits for a running statement, which only the driver's connection can interrupt.
+func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx], error) {
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return Begun[*sql.Tx]{}, cmp.Or(ctx.Err(), err)
+	}
+	var wire any
+	_ = conn.Raw(func(inner any) error { // fails only on a closed connection
+		wire = pgConn(inner)
+		return nil
+	})
+	release := func() { _ = conn.Close() }
+	begun, err := beginSQL(ctx, conn.BeginTx, opts)
+	if err != nil {
+		release()
+		if errors.Is(err, driver.ErrBadConn) { // only the pool retries on a new connection
+			return beginSQL(ctx, db.BeginTx, opts)
+		}
+		return Begun[*sql.Tx]{}, err
+	}
+	begun.revoke = func(ctx context.Context) {
+		disconnect(ctx, wire)
+		release()
+	}
+	return begun.releasing(release), nil
+}
+
+// revoke rolls back before it closes the connection, because closing waits for open rows.
+// The connection is read-only by then, or a write in between would commit on its own.
+func (t *sqliteTx) revoke(ctx context.Context) {
+	t.over = true
+	_ = t.conn.Raw(func(inner any) error {
+		if c, ok := inner.(driver.ExecerContext); ok {
+			if _, err := c.ExecContext(ctx, "PRAGMA query_only = ON", nil); err == nil {
+				_, _ = c.ExecContext(ctx, "ROLLBACK", nil)
+			}
+		}
+		return driver.ErrBadConn // closes the connection
+	})
+}
