@@ -167,7 +167,7 @@ broker-bench: brokers ## each Go adapter with and without deduplication, and its
 
 brokers: test-binary
 	@.ci/install postgres
-	@.ci/brokers nats rabbitmq moto redis redis8
+	@.ci/brokers kafka nats rabbitmq moto redis redis8
 
 demo-nats: test-binary ## kill a worker on NATS JetStream, and compare deliveries with effects
 	@.ci/brokers nats

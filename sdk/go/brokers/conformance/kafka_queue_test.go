@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"cmp"
+	"strconv"
 	"testing"
 	"time"
 
@@ -20,16 +21,18 @@ func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
 
 func createKafka(t testing.TB, q *queue) {
 	t.Helper()
-	client := must(kgo.NewClient(kgo.SeedBrokers(q.URL), kgo.MetadataMinAge(100*time.Millisecond), kgo.ProducerLinger(0)))(t)
-	t.Cleanup(client.Close)
+	client := kafkaClient(t, q.URL, kgo.ProducerBatchMaxBytes(16<<20))
 	admin := kadm.NewClient(client)
 	q.Group = cmp.Or(q.group, q.name) // groups span topics
 	q.dead.Name, q.dead.Group = q.name+"."+q.Group+".dead", q.name+"-reader"
-	for _, topic := range []string{q.name, q.name + "." + q.Group + ".parked", q.dead.Name} {
-		if topic != q.dead.Name || !q.noDeadLetter {
-			must(admin.CreateTopic(t.Context(), 3, 1, nil, topic))(t)
-		}
+	topics, configs := []string{q.name, q.name + "." + q.Group + ".parked", q.dead.Name}, map[string]*string{}
+	if q.noDeadLetter {
+		topics = topics[:2]
 	}
+	if q.sizeLimit > 0 {
+		configs["max.message.bytes"] = new(strconv.Itoa(q.sizeLimit))
+	}
+	createTopics(t, q.URL, 3, configs, topics...)
 	q.publisher = kafka.NewPublisher(client)
 	q.backlog = retry(t, func() (lag int, err error) {
 		ends, err := admin.ListEndOffsets(t.Context(), q.name)

@@ -10,14 +10,9 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -159,24 +154,6 @@ var motoServer = shared("moto", func(dir, port string) (*server, error) {
 	}))
 	atExit(front.Close)
 	return &server{front.URL, func() error { down.Store(false); return nil }, func() { down.Store(true); front.CloseClientConnections() }}, moto.start()
-})
-
-var kafkaServer = shared("kafka", func(dir, port string) (*server, error) {
-	number, err := strconv.Atoi(port)
-	var cluster *kfake.Cluster
-	start := func() (err error) {
-		// After a restart, a child between fork and exec can still hold the old socket.
-		_ = local.Await(context.Background(), func() bool {
-			cluster, err = kfake.NewCluster(kfake.Ports(number), kfake.DataDir(dir), kfake.GroupMinSessionTimeout(time.Second))
-			return !errors.Is(err, syscall.EADDRINUSE)
-		})
-		return err
-	}
-	return &server{"127.0.0.1:" + port, start, func() {
-		if cluster != nil {
-			cluster.Close()
-		}
-	}}, err
 })
 
 func must[T any](value T, err error) func(testing.TB) T {
