@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"strings"
 	"unicode/utf8"
@@ -13,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -27,9 +29,7 @@ func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
 			if len(m.Body) == 0 || !utf8.Valid(m.Body) {
 				return adapter.Poison(errors.New("SQS needs a non-empty UTF-8 body"))
 			}
-			attributes := attributeMap{}
-			attributes.add(adapter.Headers(m, true))
-			in := &awssqs.SendMessageInput{QueueUrl: new(urlPrefix + m.Topic), MessageBody: new(string(m.Body)), MessageAttributes: pack(attributes)}
+			in := &awssqs.SendMessageInput{QueueUrl: new(urlPrefix + m.Topic), MessageBody: new(string(m.Body)), MessageAttributes: eventAttributes(m)}
 			if strings.HasSuffix(*in.QueueUrl, fifoSuffix) {
 				in.MessageDeduplicationId, in.MessageGroupId = new(token(m.ID)), new(token(cmp.Or(m.Key, m.ID)))
 			}
@@ -37,6 +37,30 @@ func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
 			return classify(err)
 		})
 	})
+}
+
+// eventAttributes never packs the application's headers to make room for the order key and the
+// time, because other consumers cannot unpack them. Those two share the last attribute, or are omitted.
+func eventAttributes(m *outbox.Message) attributeMap {
+	all := attributeMap{}
+	all.add(adapter.Headers(m, true))
+	optional := map[string]packedValue{}
+	for _, name := range []string{consumer.HeaderOrderKey, consumer.HeaderEventTime} {
+		if v, ok := all[name]; ok {
+			optional[name] = packedValue{Type: *v.DataType, String: *v.StringValue}
+		}
+	}
+	if len(all) <= attributesMax || len(all)-len(optional) > attributesMax {
+		return pack(all)
+	}
+	for name := range optional {
+		delete(all, name)
+	}
+	if len(all) < attributesMax {
+		text, _ := json.Marshal(optional) //nolint:errchkjson // strings always encode
+		all.add(map[string]string{packedAttribute: string(text)})
+	}
+	return all
 }
 
 const tokenMax = 128

@@ -4,8 +4,11 @@ package adapter
 import (
 	"fmt"
 	"maps"
+	"net/url"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -41,16 +44,32 @@ func (n Names) Check() error {
 	return nil
 }
 
-// Headers returns an outbox message's headers with its event ID. It adds the content
-// type for brokers that have no field for it.
+// Headers returns an outbox message's headers with its event ID, order key and time. It adds
+// the content type for brokers that have no field for it.
 func Headers(m *outbox.Message, contentType bool) map[string]string {
-	headers := make(map[string]string, len(m.Headers)+2)
+	headers := make(map[string]string, len(m.Headers)+4)
 	maps.Copy(headers, m.Headers)
 	headers[consumer.HeaderEventID] = m.ID
+	if m.Key != "" {
+		headers[consumer.HeaderOrderKey] = headerSafe(m.Key)
+	}
+	if !m.Time.IsZero() {
+		headers[consumer.HeaderEventTime] = m.Time.UTC().Format(time.RFC3339Nano)
+	}
 	if contentType && m.ContentType != "" {
 		headers["content-type"] = m.ContentType
 	}
 	return headers
+}
+
+// headerSafe percent-encodes a key that NATS would alter or SQS would reject. If the result
+// equals another key, the two only share one order.
+func headerSafe(key string) string {
+	invalid := func(r rune) bool { return unicode.IsControl(r) || r == 0xFFFE || r == 0xFFFF }
+	if strings.TrimSpace(key) != key || strings.ContainsFunc(key, invalid) {
+		return url.PathEscape(key)
+	}
+	return key
 }
 
 // TextHeaders converts typed AMQP headers.
