@@ -26,3 +26,5 @@ export type { Attempt, HandlerCall, MessageHandler } from "./consumer/handler.js
 export { header, jsonField, messageId } from "./consumer/id.js";
 export type { IdSource } from "./consumer/id.js";
 export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
+export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/presets.js";
+export type { Envelope } from "./consumer/presets.js";

@@ -38,12 +38,22 @@ export function lookUp(body: Uint8Array, path: readonly string[]): Found {
 
 /** What an object or array has under a name. */
 function member(text: string, name: string): string | Found {
-  const list = text.startsWith("[");
-  if (!list && !text.startsWith("{")) return { found: "NOTHING" };
   let value: string | undefined;
+  for (const [here, json] of members(text)) {
+    if (here !== name) continue;
+    if (value !== undefined) return { found: "FAULT", fault: `duplicate JSON member: ${JSON.stringify(name)}` };
+    value = json;
+  }
+  return value ?? { found: "NOTHING" };
+}
+
+/** Lists the members of an object or array as they were written. `text` must be valid, trimmed JSON. */
+export function* members(text: string): Generator<[name: string, json: string]> {
+  const list = text.startsWith("[");
+  if (!list && !text.startsWith("{")) return;
   for (let at = 1, i = 0; ; i++) {
     at = afterSpace(text, at);
-    if (at >= text.length - 1) return value ?? { found: "NOTHING" };
+    if (at >= text.length - 1) return;
     let here = String(i);
     if (!list) {
       const end = afterValue(text, at);
@@ -51,10 +61,7 @@ function member(text: string, name: string): string | Found {
       at = afterSpace(text, afterSpace(text, end) + 1); // behind the colon
     }
     const end = afterValue(text, at);
-    if (here === name) {
-      if (value !== undefined) return { found: "FAULT", fault: `duplicate JSON member: ${JSON.stringify(name)}` };
-      value = text.slice(at, end);
-    }
+    yield [here, text.slice(at, end)];
     at = afterSpace(text, end) + 1; // behind the comma, or the end
   }
 }

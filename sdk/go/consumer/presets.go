@@ -1,0 +1,130 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/digest"
+)
+
+// Envelope reads a standard message format. [CloudEvents], [SNS] and [EventBridge] create
+// one, and its methods fit the fields of [Config]:
+//
+//	format := consumer.CloudEvents()
+//	cfg := consumer.Config{ID: format.ID, Digests: format.Digests, Time: format.Time}
+//
+// Do not change the IDs of an existing consumer, because its events would run again.
+// To change its digest, see [Envelope.MigrationDigests].
+type Envelope struct {
+	scheme string
+	open   func(*Message) (opened, error)
+}
+
+// opened is a parsed envelope.
+type opened struct {
+	id, time   string
+	attributes []string // the part of the envelope that the digest covers
+	inner      Message
+}
+
+// ID returns the event ID that the envelope carries.
+func (e Envelope) ID(m *Message) (string, error) {
+	o, err := e.open(m)
+	switch {
+	case err != nil:
+		return "", err
+	case o.id == "":
+		return "", errors.New("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with InnerID")
+	case strings.ContainsRune(o.id, utf8.RuneError): // decoding has merged different IDs
+		return "", errors.New("the envelope's ID is not valid Unicode")
+	}
+	return o.id, nil
+}
+
+// InnerID applies source to the unwrapped message. Prefer it to ID for SNS and EventBridge,
+// which assign a new ID each time that a producer publishes the same event.
+func (e Envelope) InnerID(source IDSource) IDSource {
+	return func(m *Message) (string, error) {
+		inner, err := e.Unwrap(m)
+		if err != nil {
+			return "", err
+		}
+		return source(inner)
+	}
+}
+
+// Unwrap returns a copy of m whose Body is the payload. SNS message attributes become headers.
+func (e Envelope) Unwrap(m *Message) (*Message, error) {
+	o, err := e.open(m)
+	if err != nil {
+		return nil, err
+	}
+	return &o.inner, nil
+}
+
+// wholeDocument is used only for its canonical form. Its configuration is constant and valid.
+var wholeDocument, _ = digest.New(digest.Config{Schema: "payload", Version: 1})
+
+// Digests returns a digest that ignores delivery metadata. It also ignores the member order
+// and white space of a JSON payload. Integers of any size stay exact.
+func (e Envelope) Digests(m *Message) ([]warifu.Digest, error) {
+	o, err := e.open(m)
+	if err != nil {
+		return nil, err
+	}
+	payload, err := wholeDocument.CanonicalLossless(o.inner.Body)
+	if err != nil {
+		payload = o.inner.Body
+	}
+	if string(payload) == "null" { // serializers write an absent payload either way
+		payload = nil
+	}
+	sum := digest.Raw(append([]byte(digest.Key(o.attributes...)), payload...))
+	return []warifu.Digest{{Scheme: e.scheme, Value: sum.Value}}, nil
+}
+
+// MigrationDigests returns both the envelope's digest and the loop's default one. If a consumer
+// has records with the default digest, use it for one retention period before you switch to
+// Digests. Otherwise the duplicates of those records are dead-lettered as MISMATCH.
+func (e Envelope) MigrationDigests(m *Message) ([]warifu.Digest, error) {
+	digests, err := e.Digests(m)
+	if err != nil {
+		return nil, err
+	}
+	return append(digests, digest.Raw(m.Body)), nil
+}
+
+// Time returns the envelope's time, or the zero time if it has none.
+func (e Envelope) Time(m *Message) (time.Time, error) {
+	o, err := e.open(m)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return parseEventTime(o.time, "the envelope's time")
+}
+
+// HeaderTime returns a Config.Time that reads an RFC 3339 header, such as [HeaderEventTime].
+// A message without the header has no event time.
+func HeaderTime(name string) func(*Message) (time.Time, error) {
+	field := fmt.Sprintf("header %q", name)
+	return func(m *Message) (time.Time, error) { return parseEventTime(m.Header(name), field) }
+}
+
+// rfc3339 excludes the other forms that time.Parse accepts, so that both SDKs agree.
+var rfc3339 = regexp.MustCompile(`(?i)^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$`)
+
+func parseEventTime(text, field string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	t, err := time.Parse(time.RFC3339, strings.ToUpper(text))
+	if err != nil || !rfc3339.MatchString(text) {
+		return time.Time{}, fmt.Errorf("%s must be in RFC 3339 format, such as 2026-01-02T15:04:05Z", field)
+	}
+	return t, nil
+}

@@ -1,0 +1,59 @@
+package consumer
+
+import (
+	"errors"
+	"maps"
+
+	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
+)
+
+// SNS reads Amazon SNS notifications. The ID is MessageId, the time is Timestamp, and the
+// digest covers Message. With raw message delivery the digest is the same, but there is
+// no time and no ID, so use [Envelope.InnerID].
+func SNS() Envelope {
+	return Envelope{"sns-sha256.v1", func(m *Message) (opened, error) {
+		o, _ := openSNS(m, jsonptr.ParseObject(m.Body))
+		return o, nil
+	}}
+}
+
+// openSNS treats anything but a notification as a raw delivery.
+func openSNS(m *Message, body jsonptr.Object) (o opened, wrapped bool) {
+	o.inner = *m
+	if body.Text("Type") != "Notification" || body.Text("TopicArn") == "" || !body.IsString("Message") {
+		return o, false
+	}
+	o.id, o.time = body.Text("MessageId"), body.Text("Timestamp")
+	o.inner.Body, o.inner.Headers = []byte(body.Text("Message")), map[string]string{}
+	maps.Copy(o.inner.Headers, m.Headers)
+	for name, attribute := range jsonptr.ParseObject(body["MessageAttributes"]) {
+		o.inner.Headers[name] = jsonptr.ParseObject(attribute).Text("Value")
+	}
+	return o, true
+}
+
+// withoutSNS removes an SNS envelope, if there is one, and parses the remaining body.
+func withoutSNS(m *Message) (Message, jsonptr.Object) {
+	body := jsonptr.ParseObject(m.Body)
+	o, wrapped := openSNS(m, body)
+	if wrapped {
+		body = jsonptr.ParseObject(o.inner.Body)
+	}
+	return o.inner, body
+}
+
+// EventBridge reads Amazon EventBridge events, also inside an SNS notification. The ID is
+// id, the time is time, and the payload is detail. The digest covers account, source,
+// detail-type and detail, so an archive replay has the original's digest. A replay may
+// have a new id, so use [Envelope.InnerID] to recognize it.
+func EventBridge() Envelope {
+	return Envelope{"eventbridge-sha256.v1", func(m *Message) (opened, error) {
+		inner, body := withoutSNS(m)
+		if !body.IsString("source") || !body.IsString("detail-type") || body["detail"] == nil {
+			return opened{}, errors.New("the body is not an EventBridge event with source, detail-type and detail; make the rule send the whole event")
+		}
+		inner.Body = body["detail"]
+		attributes := []string{body.Text("account"), body.Text("source"), body.Text("detail-type")}
+		return opened{body.Text("id"), body.Text("time"), attributes, inner}, nil
+	}}
+}

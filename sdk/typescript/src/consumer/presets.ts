@@ -1,0 +1,116 @@
+/** Event IDs, digests and times of standard message formats. sdk/vectors/README.md defines them. */
+
+import { canonicalText } from "../digest/canonical.js";
+import { parse } from "../digest/parse.js";
+import { raw } from "../digest/scheme.js";
+import type { Digest } from "../event.js";
+import { utf8 } from "../text.js";
+import type { Message } from "./broker.js";
+import { checkId, headerOf, type IdSource } from "./id.js";
+import { openCloudEvent, type Opened, openEventBridge, openSns } from "./presets-formats.js";
+
+/**
+ * Reads a standard message format. Its `id`, `digests` and `time` fit the consumer's options of the same names.
+ *
+ * Do not change the IDs of an existing consumer, because its events would run again. To change its digest, see
+ * `migrationDigests`.
+ */
+export interface Envelope {
+  /** Returns the event ID that the envelope carries. */
+  readonly id: IdSource;
+  /**
+   * Applies `source` to the unwrapped message. Prefer it to `id` for SNS and EventBridge, which assign a new ID each
+   * time that a producer publishes the same event.
+   */
+  readonly innerId: (source: IdSource) => IdSource;
+  /** Returns a copy of the message whose body is the payload. SNS message attributes become headers. */
+  readonly unwrap: (message: Message) => Message;
+  /**
+   * Returns a digest that ignores delivery metadata. It also ignores the member order and white space of a JSON
+   * payload. Integers of any size stay exact.
+   */
+  readonly digests: (message: Message) => Promise<readonly Digest[]>;
+  /**
+   * Returns both the envelope's digest and the loop's default one. If a consumer has records with the default digest,
+   * use it for one retention period before you switch to `digests`. Otherwise the duplicates of those records are
+   * dead-lettered as MISMATCH.
+   */
+  readonly migrationDigests: (message: Message) => Promise<readonly Digest[]>;
+  /** Returns the envelope's time, if it has one. */
+  readonly time: (message: Message) => Date | undefined;
+}
+
+/**
+ * Reads CloudEvents in structured JSON mode or binary mode, also inside an SNS notification. The ID is
+ * `key(source, id)`, hashed if it exceeds 512 bytes. The digest covers source, type, subject and data. Both are the
+ * same in either mode.
+ */
+export function cloudEvents(): Envelope {
+  return envelope("cloudevents-sha256.v1", openCloudEvent);
+}
+
+/**
+ * Reads Amazon SNS notifications. The ID is MessageId, the time is Timestamp, and the digest covers Message. With raw
+ * message delivery the digest is the same, but there is no time and no ID, so use `innerId`.
+ */
+export function sns(): Envelope {
+  return envelope("sns-sha256.v1", openSns);
+}
+
+/**
+ * Reads Amazon EventBridge events, also inside an SNS notification. The ID is `id`, the time is `time`, and the payload
+ * is `detail`. The digest covers account, source, detail-type and detail, so an archive replay has the original's
+ * digest. A replay may have a new `id`, so use `innerId` to recognize it.
+ */
+export function eventBridge(): Envelope {
+  return envelope("eventbridge-sha256.v1", openEventBridge);
+}
+
+/** Reads the event time from an RFC 3339 header. A message without the header has no event time. */
+export function headerTime(name: string): (message: Message) => Date | undefined {
+  return (message) => parseTime(headerOf(message, name), `header ${JSON.stringify(name)}`);
+}
+
+function envelope(scheme: string, open: (message: Message) => Opened): Envelope {
+  const digests = async (message: Message): Promise<Digest[]> => {
+    const { attributes, inner } = open(message);
+    // Not key(), which rejects the lone surrogates that the Go SDK reads as U+FFFD.
+    const head = utf8(attributes.map((value) => `${utf8(value).length}:${value}`).join(""));
+    const payload = canonicalPayload(inner.body);
+    const content = new Uint8Array(head.length + payload.length);
+    content.set(head);
+    content.set(payload, head.length);
+    return [{ scheme, value: (await raw(content)).value }];
+  };
+  return {
+    id: (message) => {
+      const { id } = open(message);
+      if (id === "") throw new Error("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with innerId");
+      return checkId(id);
+    },
+    innerId: (source) => (message) => source(open(message).inner),
+    unwrap: (message) => open(message).inner,
+    digests,
+    migrationDigests: async (message) => [...(await digests(message)), await raw(message.body)],
+    time: (message) => parseTime(open(message).time, "the envelope's time"),
+  };
+}
+
+function canonicalPayload(body: Uint8Array): Uint8Array {
+  try {
+    const root = parse(body);
+    return utf8(root === null ? "" : canonicalText(root, true)); // serializers write an absent payload either way
+  } catch {
+    return body;
+  }
+}
+
+const rfc3339 = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-](?:[01]\d|2[0-3]):[0-5]\d)$/;
+
+function parseTime(text: string, field: string): Date | undefined {
+  if (text === "") return undefined;
+  const [, local = "", fraction = "", zone = ""] = rfc3339.exec(text.toUpperCase()) ?? [];
+  // The round trip rejects a date that Date would roll over, such as 30 February.
+  if (new Date(`${local}Z`).toJSON() !== `${local}.000Z`) throw new Error(`${field} must be in RFC 3339 format, such as 2026-01-02T15:04:05Z`);
+  return new Date(`${local}.${fraction.padEnd(3, "0").slice(0, 3)}${zone}`);
+}
