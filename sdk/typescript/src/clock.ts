@@ -85,7 +85,7 @@ export function backoff(baseMs: number, maxMs: number, retries: number): number 
 }
 
 /** Rings once after `ms`, however long that is; the function returned stops it. */
-function after(ms: number, ring: () => void, background = false): () => void {
+export function after(ms: number, ring: () => void, background = false): () => void {
   let timer: Timer;
   const step = (left: number): void => {
     const part = Math.min(left, timerMaxMs);

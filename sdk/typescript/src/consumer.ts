@@ -4,6 +4,7 @@
  *
  * The loop holds a message until its event has an outcome. It retries in place and keeps
  * the message alive, so waiting uses none of the broker's delivery attempts.
+ * A message that waits delays only those with its order key.
  *
  * | Situation | What the loop does |
  * |---|---|
@@ -11,6 +12,9 @@
  * | Warifu is unavailable | stops fetching and retries |
  * | in progress elsewhere | retries until the other attempt ends |
  * | the handler throws | backs off; dead-letters after `maxAttempts` |
+ * | every event fails | pauses, and probes until one succeeds |
+ * | the handler hangs | warns; fails it after `handlerTimeoutMs` |
+ * | the handler kills the worker | runs it alone, parks it, then dead-letters it |
  * | in doubt | parks it; checks again every `parkDelayMs` |
  * | no ID, reused ID, too old | dead-letters it with the reason |
  *
@@ -21,10 +25,14 @@ export { ConfigError, EndOfReplayError, isCopyHeader, TooLargeError } from "./co
 export type { Broker, BrokerSettings, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
 export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";
-export { permanent, withInbox, withService } from "./consumer/handler.js";
+export type { Reason } from "./consumer/decide.js";
+export { permanent, unavailable, withInbox, withService } from "./consumer/handler.js";
 export type { Attempt, HandlerCall, MessageHandler } from "./consumer/handler.js";
 export { header, jsonField, messageId } from "./consumer/id.js";
 export type { IdSource } from "./consumer/id.js";
 export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
 export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/presets.js";
 export type { Envelope } from "./consumer/presets.js";
+export { ReplayInterruptedError } from "./consumer/replay.js";
+export type { ReplayOptions, ReplayResult } from "./consumer/replay.js";
+export { HandlerTimeoutError } from "./consumer/supervisor.js";

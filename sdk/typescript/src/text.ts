@@ -46,7 +46,11 @@ export function durationText(ms: number): string {
 
 /** What an error, or whatever else was thrown, says. */
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  try {
+    return String(error instanceof Error ? error.message : error);
+  } catch {
+    return "an unprintable value"; // such as an object without a prototype
+  }
 }
 
 /**

@@ -104,6 +104,9 @@ export interface Session {
 /** Where a copy of a message goes. */
 export type Destination = "deadLetter" | "parking";
 
+/** Where a delivery comes from. */
+export type Origin = "source" | Destination;
+
 /** A fetched message, with methods to acknowledge, release and forward it. */
 export interface Delivery {
   readonly message: Message;
@@ -138,7 +141,7 @@ export interface Delivery {
 }
 
 /** The source and the two destinations of a consumer. */
-export type Names = Readonly<Record<"source" | Destination, string>>;
+export type Names = Readonly<Record<Origin, string>>;
 
 /** Returns the name that a subscription reads. */
 export function nameFor(names: Names, { parked, deadLetters = false }: Subscription): string {

@@ -1,14 +1,15 @@
 /** Starts, checks and drains a consumer. */
 
 import { onAbort } from "../abort.js";
-import { sleep } from "../clock.js";
-import { type ErrorKind, WarifuError } from "../error.js";
-import { ConfigError, type Warning } from "./broker.js";
-import { compare } from "./decide.js";
+import { after } from "../clock.js";
+import { cancelGraceMs } from "./attempt.js";
+import { ConfigError, EndOfReplayError, type Warning } from "./broker.js";
+import { check } from "./check.js";
 import { Loop } from "./loop.js";
-import { type ConsumerOptions, type ConsumerStats, type Settings, settingsOf } from "./options.js";
+import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
+import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";
 import { Subscriber } from "./subscriber.js";
-import { within } from "./wait.js";
+import { startWatchdog } from "./watchdog.js";
 
 /** A consumer loop. */
 export interface Consumer {
@@ -19,6 +20,14 @@ export interface Consumer {
    * @throws ConfigError, and nothing else.
    */
   run(signal: AbortSignal): Promise<void>;
+  /**
+   * Handles the dead letters that exist now, as `run` handles messages, and then resolves. It publishes nothing to
+   * the source, so other consumer groups see nothing. It can run beside `run`.
+   *
+   * @throws ConfigError, or ReplayInterruptedError if `signal` aborts or the broker connection fails. The other
+   *   dead letters stay, so it is safe to call again.
+   */
+  replay(options?: ReplayOptions, signal?: AbortSignal): Promise<ReplayResult>;
   /** Compares the broker's settings with the consumer's policy. `run` does the same at start and logs the warnings. */
   check(): Promise<readonly Warning[]>;
   /** Returns the current metrics. */
@@ -27,8 +36,6 @@ export interface Consumer {
 
 /** Can be small, because parked messages arrive in the order they are due. */
 const parkedInFlightMax = 16;
-const checkTimeoutMs = 30_000;
-const misconfigured: readonly ErrorKind[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "UNKNOWN_CONSUMER", "CLOSED"];
 
 /**
  * Creates a consumer. It connects to nothing.
@@ -37,44 +44,63 @@ const misconfigured: readonly ErrorKind[] = ["UNAUTHENTICATED", "PERMISSION_DENI
  */
 export function createConsumer(options: ConsumerOptions): Consumer {
   const settings = settingsOf(options);
-  const messages = { received: 0, applied: 0, duplicates: 0, failures: 0, deadLettered: 0, parked: 0 };
-  const stats: ConsumerStats = { ...messages, reconnects: 0, brokerErrors: 0, inFlight: 0, paused: 0 };
-  let running = false;
+  const counters = emptyStats();
+  let subscribers: readonly Subscriber[] = [];
   return {
-    check: () => check(settings, new AbortController().signal),
-    stats: () => ({ ...stats }),
+    check: async () => (await check(settings, new AbortController().signal)).warnings,
+    replay: (selection = {}, signal) => replay(settings, selection, signal),
+    stats: () => {
+      const stats = { ...counters };
+      for (const subscriber of subscribers) subscriber.addGauges(stats);
+      return stats;
+    },
     run: async (signal) => {
-      if (running) throw new ConfigError("the consumer is already running");
+      if (subscribers.length > 0) throw new ConfigError("the consumer is already running");
       if (signal.aborted) return;
-      running = true;
-      const loop = new Loop(settings, stats);
+      const loop = new Loop(settings, counters);
+      subscribers = [
+        new Subscriber(loop, "source", settings.concurrency),
+        new Subscriber(loop, "parking", Math.min(settings.concurrency, parkedInFlightMax)),
+      ];
       const removeListener = onAbort(signal, () => loop.stop.abort());
       try {
-        if (await start(loop)) await consume(loop);
+        if (await start(loop)) await consume(loop, subscribers);
       } finally {
         removeListener();
-        running = false;
+        subscribers = [];
       }
       if (loop.stop.signal.reason instanceof ConfigError) throw loop.stop.signal.reason;
     },
   };
 }
 
-async function check({ broker, handler, name, parkDelayMs }: Settings, stop: AbortSignal): Promise<readonly Warning[]> {
-  const settings = await within(checkTimeoutMs, () => broker.inspect(), stop);
+async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
+  const [state, stats] = [new Replay(options), emptyStats()];
+  // Dead letters often fail one after another, and failing again loses nothing.
+  const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0 }, stats, state);
+  const removeListener = onAbort(signal, () => loop.stop.abort(signal?.reason));
   try {
-    const kept = await within(checkTimeoutMs, () => handler.retention(name, stop), stop);
-    return [...settings.warnings, ...(kept === undefined ? [] : compare(settings, kept, parkDelayMs))];
-  } catch (cause) {
-    throw cause instanceof WarifuError && misconfigured.includes(cause.kind) ? new ConfigError(cause.message, { cause }) : cause;
+    signal?.throwIfAborted();
+    const broker = await check(settings, loop.stop.signal);
+    if (broker.replay !== true) throw new ConfigError("the broker adapter cannot read dead letters; upgrade it");
+    loop.topic = broker.topic ?? "";
+    await consume(loop, [new Subscriber(loop, "deadLetter", settings.concurrency)]);
+  } catch (error) {
+    loop.stop.abort(error);
   }
+  removeListener();
+  const result = { replayed: loop.accepted() + stats.skipped, failed: stats.deadLettered, parked: stats.parked, kept: state.kept };
+  const cause: unknown = loop.stop.signal.reason;
+  if (cause instanceof EndOfReplayError) return result;
+  throw cause instanceof ConfigError ? cause : new ReplayInterruptedError(result, cause);
 }
 
 /** Repeats the checks until they pass, so that a restart during an outage fetches nothing. */
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {
-      const warnings = await check(loop.settings, loop.stop.signal);
+      const { warnings, topic = "" } = await check(loop.settings, loop.stop.signal);
+      loop.topic = topic;
       for (const { code, message } of warnings) loop.warn("unsafe consumer setting", { code, problem: message });
       return true;
     } catch (error) {
@@ -83,14 +109,16 @@ async function start(loop: Loop): Promise<boolean> {
   }
 }
 
-async function consume(loop: Loop): Promise<void> {
-  const { concurrency, drainTimeoutMs } = loop.settings;
+async function consume(loop: Loop, subscribers: readonly Subscriber[]): Promise<void> {
+  const timers = [startWatchdog(loop, subscribers.map(({ window }) => window))];
   onAbort(loop.stop.signal, () => {
-    void sleep(drainTimeoutMs, loop.abort.signal).then(() => loop.abort.abort());
+    const drain = after(loop.settings.drainTimeoutMs, () => {
+      timers.push(after(cancelGraceMs, () => loop.abandon.abort()));
+      loop.abort.abort();
+    });
+    timers.push(drain);
   });
-  await Promise.all([
-    new Subscriber(loop, { parked: false, maxInFlight: concurrency }).run(),
-    new Subscriber(loop, { parked: true, maxInFlight: Math.min(concurrency, parkedInFlightMax) }).run(),
-  ]);
+  await Promise.all(subscribers.map((subscriber) => subscriber.run()));
+  for (const stop of timers) stop();
   loop.abort.abort();
 }

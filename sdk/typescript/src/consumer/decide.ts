@@ -3,18 +3,20 @@
 import { backoff } from "../clock.js";
 import { WarifuError } from "../error.js";
 import type { WarifuEvent } from "../event.js";
-import type { BrokerSettings, Destination, Warning } from "./broker.js";
+import type { BrokerSettings, Delivery, Destination, Warning } from "./broker.js";
+import { crashed, type Suspicion } from "./crash.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 
 /** Why a message was parked or dead-lettered. */
-export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT";
+export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT" | "CRASHED" | "DELIVERY_LIMIT";
 
 /**
  * retry: after a handler failure. wait: another attempt holds the lease. pause: Warifu or the
  * inbox database cannot decide. stop: every message would fail in the same way.
+ * isolate: try again while no other handler runs.
  */
 export type Step =
-  | { readonly action: "ack" | "wait" }
+  | { readonly action: "ack" | "wait" | "isolate" }
   | { readonly action: "retry" | "pause" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
 
@@ -51,6 +53,21 @@ function undecided(event: WarifuEvent, cause: unknown): Step {
   // The ID was checked earlier, so only an event time can be the message's fault.
   if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };
   return { action: "stop", cause };
+}
+
+/** The step for a message whose handler was not admitted. */
+export function decideSuspect(suspicion: Suspicion): Step {
+  if (suspicion === "crashedParked") return { action: "deadLetter", reason: "CRASHED", cause: crashed };
+  return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashed } : { action: "isolate" };
+}
+
+/** Leaves one spare delivery, which a prefetched message can use up unseen. */
+export function nearLimit({ count = 0, limit = 0 }: Delivery): boolean {
+  return limit > 0 && count > 1 && count >= limit - 1;
+}
+
+export function atLimit({ count = 0, limit = 0 }: Delivery): boolean {
+  return limit > 0 && count >= limit;
 }
 
 /** The first and the longest backoff. */

@@ -3,13 +3,20 @@
 import { brand } from "../dual-package.js";
 import type { ClaimOptions, Handler } from "../call.js";
 import type { Client } from "../client.js";
+import { deadline } from "../clock.js";
 import { WarifuError } from "../error.js";
-import type { Grant, Result, WarifuEvent } from "../event.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
+import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/client.js";
 import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../text.js";
-import { RejectError, retryable, type RetryableError, verdictOf } from "../verdict.js";
+import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../verdict.js";
 import type { Message } from "./broker.js";
+import { crashed } from "./crash.js";
+import { supervisorOf, type Work } from "./supervisor.js";
+
+/** Bounds a late completion or a change to an attempt count. */
+const bookkeepingTimeoutMs = 5000;
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
 export interface MessageHandler {
@@ -44,9 +51,12 @@ export type Attempt =
 
 export class IdentityLostError extends Error {
   override readonly name = "IdentityLostError";
-  override readonly message =
-    "the parked copy does not have its original event ID, so the handler did not run; publish the message again only if its effect did not happen";
+
+  constructor(detail = "") {
+    super(`the copy does not have its original event ID${detail}, so the handler did not run; publish the message again only if its effect did not happen`);
+  }
 }
+brand(IdentityLostError, "IdentityLostError");
 
 class PermanentError extends Error {
   override readonly name = "PermanentError";
@@ -62,7 +72,31 @@ export function permanent(cause: unknown): RetryableError {
 }
 
 export function isPermanent(error: unknown): boolean {
-  return error instanceof Error && error.cause instanceof PermanentError;
+  return hasMark(error, PermanentError);
+}
+
+class UnavailableError extends Error {
+  override readonly name = "UnavailableError";
+}
+brand(UnavailableError, "UnavailableError");
+
+/**
+ * Marks a handler error as an outage of something that the handler needs, such as its database. The handler must have
+ * had no effect. The failure never counts towards `maxAttempts`, so the loop retries for as long as the outage lasts.
+ */
+export function unavailable(cause: unknown): RetryableError {
+  return retryable(new UnavailableError(messageOf(cause), { cause }));
+}
+
+export function isUnavailable(error: unknown): boolean {
+  return hasMark(error, UnavailableError);
+}
+
+/** Starts at the causes, because `found` skips an error that `do` has thrown. */
+function hasMark(error: unknown, mark: new () => Error): boolean {
+  if (!(error instanceof Error)) return false;
+  const others: unknown[] = error instanceof AggregateError ? error.errors : [];
+  return [error.cause, ...others].some((cause) => found(cause, (e): e is Error => e instanceof mark) !== undefined);
 }
 
 /**
@@ -71,7 +105,7 @@ export function isPermanent(error: unknown): boolean {
  * HOLD for an operator.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy">,
+  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "complete">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> = {},
 ): MessageHandler {
@@ -81,16 +115,22 @@ export function withService(
         if (error instanceof WarifuError && error.onUnavailable === "FAIL_OPEN") return undefined;
         throw error;
       }),
-    handle: async ({ event, message, signal, granted, needsRecord = false }) => {
+    handle: async (call) => {
+      const { event, message, signal, needsRecord = false } = call;
+      const supervisor = supervisorOf(call);
       const state: { failed?: boolean; leaseLost?: WarifuError } = {};
-      const run: Handler = async (grant, lease) => {
-        granted();
+      const run: Handler = async (offered, lease) => {
+        call.granted();
+        const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
+        const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
+        if (grant === undefined) throw retryable(crashed);
         try {
           // Not retryable: after a release, a redelivery would pass as the second attempt.
-          if (needsRecord && !grant.unprotected && grant.attempt === 1) throw new IdentityLostError();
-          return await handler(message, grant, lease);
+          if (lost) throw new IdentityLostError();
+          const work = completing((active) => handler(message, grant, active));
+          return await supervisor.supervise(lease, work, (completion) => completeLate(client, grant, completion));
         } catch (error) {
-          state.failed = !(verdictOf(error) instanceof RejectError);
+          state.failed = true;
           if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
           throw error;
         }
@@ -100,10 +140,30 @@ export function withService(
       } catch (error) {
         // After a lost lease, an outage interrupted the handler; the message is not at fault.
         if (state.leaseLost !== undefined) return { outcome: "UNDECIDED", error: state.leaseLost };
+        supervisor.outcomeUnknown = !isRetryable(error);
         return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
       }
     },
   };
+}
+
+/** Turns a rejection into its completion, so that a late one is stored too. */
+function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work<Completion> {
+  return async (signal, started) => {
+    started();
+    try {
+      return (await handler(signal)) ?? {};
+    } catch (error) {
+      const verdict = verdictOf(error);
+      if (verdict instanceof RejectError) return verdict.completion;
+      throw error;
+    }
+  };
+}
+
+async function completeLate(client: Partial<Pick<Client, "complete">>, grant: Grant, completion: Completion): Promise<void> {
+  if (client.complete === undefined) throw new Error("the client has no complete method");
+  await client.complete(grant, completion, { timeoutMs: bookkeepingTimeoutMs });
 }
 
 /** Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. */
@@ -112,25 +172,49 @@ export function withInbox<P extends ConnectionPool>(
   pool: P,
   handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
 ): MessageHandler {
+  const attempt = async (call: HandlerCall): Promise<Attempt> => {
+    const state: { running?: Promise<unknown> } = {};
+    const work: Work<Attempt> = async (signal, started) => {
+      const run = async (tx: ClientOf<P>, active: AbortSignal): Promise<Awaited<ReturnType<Handler>>> => {
+        call.granted();
+        started();
+        return handler(call.message, tx, active);
+      };
+      try {
+        return { outcome: (await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal })).decision };
+      } finally {
+        await state.running?.catch(() => undefined); // the inbox leaves a hung handler behind, and the loop must count it
+      }
+    };
+    try {
+      return await supervisorOf(call).supervise(call.signal, work);
+    } catch (error) {
+      // A failed commit counts too: a deferred constraint would otherwise retry forever.
+      return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
+    }
+  };
   return {
     retention: async () => {
       (await pool.connect()).release();
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
-    handle: async ({ event, message, signal, granted }) => {
-      const state = { ran: false };
-      const run = (tx: ClientOf<P>, active: AbortSignal): ReturnType<Handler> => {
-        state.ran = true;
-        granted();
-        return handler(message, tx, active);
-      };
-      try {
-        return { outcome: (await inbox.run(pool, event, run, { signal })).decision };
-      } catch (error) {
-        // A failed commit counts too: a deferred constraint would otherwise retry forever.
-        return { outcome: state.ran ? "FAILED" : "UNDECIDED", error };
-      }
-    },
+    handle: (call) => (supervisorOf(call).mayHaveCrashed() ? counted(inbox, pool, call, attempt) : attempt(call)),
   };
+}
+
+/** Counts an inbox attempt while it runs. A crash rolls back the event's record, so the count has its own transaction. */
+async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
+  const supervisor = supervisorOf(call);
+  // Errors need no handling: the attempt reports the database's trouble, and a count that stays expires.
+  const add = (delta: number, signal?: AbortSignal): Promise<number> => {
+    const limit = deadline(bookkeepingTimeoutMs, signal);
+    return addAttempts(inbox, pool, call.event.consumer, call.event.id, delta, limit.signal).catch(() => 0).finally(limit.clear);
+  };
+  const count = await add(1, call.signal);
+  if (count === 0) return attempt(call);
+  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashed };
+  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
+  await add(finished ? -count : -1);
+  return result;
 }

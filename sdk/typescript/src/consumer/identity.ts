@@ -5,7 +5,8 @@
 
 import type { Digest } from "../event.js";
 import { hex, messageOf } from "../text.js";
-import { copyHeaders, type Message } from "./broker.js";
+import { copyHeaders, type Message, type Origin } from "./broker.js";
+import { IdentityLostError } from "./handler.js";
 import { checkId, headerOf, type IdSource, isValidId } from "./id.js";
 import type { Settings } from "./options.js";
 
@@ -34,22 +35,38 @@ const digestsMax = 8;
 
 /**
  * A copy has a new sequence, offset and timestamp, so it takes the identity from its header.
- * Producers can write to the source, so the header counts only in the parking destination.
+ * Producers can write to the source, so the header counts only on copies.
  */
-export async function identify(settings: Settings, message: Message, parked: boolean): Promise<Identified> {
-  if (!parked) return read(settings, message, "");
+export async function identify(settings: Settings, message: Message, from: Origin): Promise<Identified> {
+  if (from === "source") return read(settings, message, "");
   const [header = "", due = ""] = headerOf(message, copyHeaders.identity).split(dueField);
+  if (from === "deadLetter") return identifyDeadLetter(settings, message, header);
   const inDoubt = headerOf(message, copyHeaders.reason) === "IN_DOUBT";
   if (header === "" || (inDoubt && due !== headerOf(message, copyHeaders.retryAt))) {
     const found = await read(settings, message, "");
     return { ...found, needsRecord: inDoubt && dependsOnRaw(settings.id, message, found.id) };
   }
+  return restore(settings, message, header);
+}
+
+/**
+ * Prefers the configured functions, which may have been corrected since. The broker also adds
+ * dead letters, and those have a producer's headers.
+ */
+async function identifyDeadLetter(settings: Settings, message: Message, header: string): Promise<Identified> {
+  const found = await read(settings, message, "");
+  if (found.content && (await isPortable(settings, message, found))) return found;
+  const original = await restore(settings, message, header);
+  if (!(original.cause instanceof IdentityLostError)) return original;
+  return { ...found, needsRecord: dependsOnRaw(settings.id, message, found.id) };
+}
+
+async function restore(settings: Settings, message: Message, header: string): Promise<Identified> {
   let original: Identity;
   try {
     original = decodeIdentity(header);
   } catch (error) {
-    const cause = `header ${copyHeaders.identity} is corrupt (${messageOf(error)}); publish the message again only if its effect did not happen`;
-    return { id: "", cause, copied: true };
+    return { id: "", cause: new IdentityLostError(` (header ${copyHeaders.identity}: ${messageOf(error)})`), copied: true };
   }
   return original.content ? { ...original, copied: true } : read(settings, message, original.id);
 }
@@ -66,6 +83,16 @@ async function read(settings: Settings, message: Message, knownId: string): Prom
   }
 }
 
+/** Whether a copy without the loop's headers has the same identity. */
+export async function isPortable(settings: Settings, message: Message, identity: Identity): Promise<boolean> {
+  return encodeIdentity(await read(settings, withoutOrigin(message), "")) === encodeIdentity(identity);
+}
+
+/** Changes what a copy does not keep: the broker-assigned values in `raw`, and a topic that is already lost. */
+function withoutOrigin(message: Message): Message {
+  return { ...message, raw: undefined, topic: message.topic || "unknown" };
+}
+
 /** Whether the message is a copy of an event with another ID. */
 export function isRenamed({ headers }: Message, id: string): boolean {
   const header = headers[copyHeaders.identity];
@@ -75,7 +102,7 @@ export function isRenamed({ headers }: Message, id: string): boolean {
 /** Whether `source` needs `message.raw`, which has the broker-assigned values, to return `id`. */
 function dependsOnRaw(source: IdSource, message: Message, id: string): boolean {
   try {
-    return source({ ...message, raw: undefined }) !== id;
+    return source(withoutOrigin(message)) !== id;
   } catch {
     return true;
   }

@@ -1,42 +1,69 @@
-/** The state that the subscriptions of one run share. */
+/** The state that the subscriptions of one run or replay share. */
 
 import { sleep } from "../clock.js";
 import { messageOf } from "../text.js";
-import { ConfigError } from "./broker.js";
+import { ConfigError, TooLargeError } from "./broker.js";
+import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
+import { Gate } from "./gate.js";
+import { IdGuard } from "./guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
+import type { Replay } from "./replay.js";
 import { Semaphore, within } from "./wait.js";
 
 /** Bounds one keep-alive, acknowledgement, release, copy or close. */
 const brokerTimeoutMs = 15_000;
-/** The defaults of `maxMissingIds`. */
-const missingAtStartMax = 3;
-const missingLaterMax = 100;
+
+export type Fields = Readonly<Record<string, unknown>>;
+/** Undefined after a success. */
+export type CallResult = { readonly error: unknown } | undefined;
 
 export class Loop {
   /** Ends fetching and waiting. */
   readonly stop = new AbortController();
   /** Ends running handlers. */
   readonly abort = new AbortController();
-  /** Aborts with the first usable message. */
-  readonly idSeen = new AbortController();
+  /** Ends the wait for handlers that ignore `abort`. */
+  readonly abandon = new AbortController();
+  readonly gate = new Gate();
   readonly handlers: Semaphore;
-  #consecutiveMissing = 0;
+  readonly guard: IdGuard;
+  readonly circuit: Circuit;
+  /** See `BrokerSettings.topic`. */
+  topic = "";
+  handlerRuns = 0;
 
   constructor(
     readonly settings: Settings,
     readonly stats: ConsumerStats,
+    readonly replay?: Replay,
   ) {
     this.handlers = new Semaphore(settings.concurrency);
-    if (settings.maxMissingIds === Infinity) this.idSeen.abort();
+    this.guard = new IdGuard(settings.maxMissingIds);
+    this.circuit = new Circuit(settings);
   }
 
   stopped(): boolean {
     return this.stop.signal.aborted;
   }
 
-  warn(message: string, fields: Readonly<Record<string, unknown>>): void {
-    this.settings.logger.warn(`warifu: ${message}`, { consumer: this.settings.name, ...fields });
+  /** The number of deliveries whose event has an outcome. */
+  accepted(): number {
+    return this.stats.applied + this.stats.duplicates;
+  }
+
+  /** Never throws, because timers call it too. */
+  warn(message: string, fields?: Fields): void {
+    try {
+      this.settings.logger.warn(`warifu: ${message}`, { consumer: this.settings.name, ...fields });
+    } catch (error) {
+      this.optionThrew(error);
+    }
+  }
+
+  optionThrew(cause: unknown): false {
+    this.stop.abort(new ConfigError(`a consumer option threw: ${messageOf(cause)}`, { cause }));
+    return false;
   }
 
   /** Backs off after failure `n` of an operation. Returns false if the loop must stop instead. */
@@ -48,27 +75,16 @@ export class Loop {
   }
 
   /** Runs one broker operation. A failure is only logged: the broker redelivers, and deduplication absorbs that. */
-  async call(operation: string, run: () => Promise<void> | void): Promise<boolean> {
+  async call(operation: string, run: () => Promise<void> | void, log: Pick<Loop, "warn"> = this): Promise<CallResult> {
     try {
       await within(brokerTimeoutMs, run);
-      return true;
+      return undefined;
     } catch (error) {
-      this.stats.brokerErrors++;
-      this.warn("broker operation failed", { operation, error: messageOf(error) });
-      return false;
+      if (!(error instanceof TooLargeError)) {
+        this.stats.brokerErrors++;
+        log.warn("broker operation failed", { operation, error: messageOf(error) });
+      }
+      return { error };
     }
-  }
-
-  observeId(usable: boolean): void {
-    this.#consecutiveMissing = usable ? 0 : this.#consecutiveMissing + 1;
-    if (usable && !this.idSeen.signal.aborted) this.idSeen.abort();
-  }
-
-  /** Keeps a wrong ID source from dead-lettering a whole queue. */
-  checkMissingIds(cause: unknown): void {
-    const limit = this.settings.maxMissingIds ?? (this.idSeen.signal.aborted ? missingLaterMax : missingAtStartMax);
-    if (this.#consecutiveMissing < limit) return;
-    const problem = `${this.#consecutiveMissing} consecutive messages have no usable event ID or content (${messageOf(cause)})`;
-    this.stop.abort(new ConfigError(`${problem}; correct the ID source, or set maxMissingIds to Infinity to dead-letter them`));
   }
 }

@@ -22,17 +22,37 @@ export interface ConsumerOptions {
   readonly digests?: (message: Message) => Promise<readonly Digest[]> | readonly Digest[];
   /** Returns when the event was created, so that Warifu can detect events older than its retention. */
   readonly time?: (message: Message) => Date | undefined;
+  /** Selects messages to acknowledge without handling them. They need no ID. */
+  readonly skip?: (message: Message) => boolean;
+  /**
+   * Groups messages that this worker must handle one at a time, in order. An empty or undefined key means
+   * no order. Default: the Kafka key or SQS FIFO group, or else the header `warifu-order-key`.
+   */
+  readonly orderKey?: (message: Message) => string | undefined;
   /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
   readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
-  /** Bounds both running handlers and held messages. Default: 16. */
+  /** Bounds running handlers. Up to 4,096 more messages can wait for a retry, unless it is 1. Default: 16. */
   readonly concurrency?: number;
   /** How many handler failures dead-letter a message. Default: 5. */
   readonly maxAttempts?: number;
   /** The backoff after the first failure. It doubles up to one minute. Default: 1 s. */
   readonly retryDelayMs?: number;
+  /**
+   * How long the loop pauses when every event fails, before failures count towards `maxAttempts` again. With 0, it
+   * pauses only for `unavailable` errors. Default: 60 times `retryDelayMs` for each event that has failed.
+   */
+  readonly maxPauseMs?: number;
+  /**
+   * Limits one run of a `withService` or `withInbox` handler, and counts as a failure. The loop aborts the
+   * handler's signal, and abandons a handler that ignores it. Default: no limit.
+   */
+  readonly handlerTimeoutMs?: number;
   /** The interval between checks of an in-doubt event, at most 15 minutes. Default: 1 minute. */
   readonly parkDelayMs?: number;
-  /** How long running handlers may continue after the stop signal. Then their signals abort. Default: 25 s. */
+  /**
+   * How long running handlers may continue after the stop signal. Then their signals abort, and the
+   * loop abandons them 3 s later. Default: 25 s.
+   */
   readonly drainTimeoutMs?: number;
   /**
    * How many consecutive messages without a usable ID stop the consumer. Default: 3 until a
@@ -41,9 +61,11 @@ export interface ConsumerOptions {
   readonly maxMissingIds?: number;
   /** Default: `console`. */
   readonly logger?: Pick<Logger, "warn">;
+  /** Keeps event IDs out of the loop's log fields. */
+  readonly hideEventIds?: boolean;
 }
 
-/** A consumer's metrics. `inFlight` and `paused` are gauges; the others are counters. */
+/** A consumer's metrics. The fields from `inFlight` on are gauges; the others are counters. */
 export interface ConsumerStats {
   /** Deliveries, including each check of a parked message. */
   received: number;
@@ -59,13 +81,25 @@ export interface ConsumerStats {
   reconnects: number;
   /** Failed keep-alives, acknowledgements, releases and copies. */
   brokerErrors: number;
+  skipped: number;
   /** Messages held now. */
   inFlight: number;
-  /** Held messages that wait for Warifu or the inbox database. */
+  /** Held messages that wait for an outage to end. */
   paused: number;
+  /** Held messages that have been delayed, and do not count towards `concurrency`. */
+  waiting: number;
+  /** Handlers that ignored their signal and have not settled. */
+  abandoned: number;
+  /** The longest time that the loop has held a current message. */
+  oldestMessageAgeMs: number;
 }
 
-export type Settings = Required<Omit<ConsumerOptions, "maxMissingIds">> & { readonly maxMissingIds: number | undefined };
+export function emptyStats(): ConsumerStats {
+  const messages = { received: 0, applied: 0, duplicates: 0, failures: 0, deadLettered: 0, parked: 0, skipped: 0 };
+  return { ...messages, reconnects: 0, brokerErrors: 0, inFlight: 0, paused: 0, waiting: 0, abandoned: 0, oldestMessageAgeMs: 0 };
+}
+
+export type Settings = ConsumerOptions & Required<Omit<ConsumerOptions, "maxMissingIds" | "maxPauseMs" | "skip" | "orderKey">>;
 
 /** Stays below RabbitMQ's 30-minute consumer timeout, because the loop holds a parked message until it is due. */
 const parkDelayMaxMs = 900_000;
@@ -81,7 +115,8 @@ export function settingsOf(o: ConsumerOptions): Settings {
     retryDelayMs: o.retryDelayMs ?? 1000,
     parkDelayMs: o.parkDelayMs ?? 60_000,
     drainTimeoutMs: o.drainTimeoutMs ?? 25_000,
-    maxMissingIds: o.maxMissingIds,
+    handlerTimeoutMs: o.handlerTimeoutMs ?? Infinity,
+    hideEventIds: o.hideEventIds ?? false,
     logger: o.logger ?? console,
   };
   const given: Partial<ConsumerOptions> = o; // JavaScript callers can omit anything
@@ -94,6 +129,10 @@ export function settingsOf(o: ConsumerOptions): Settings {
     [s.maxAttempts >= 1, "maxAttempts must be at least 1"],
     [s.retryDelayMs > 0, "retryDelayMs must be positive"],
     [s.parkDelayMs >= 100 && s.parkDelayMs <= parkDelayMaxMs, `parkDelayMs must be 100-${parkDelayMaxMs}`],
+    [(s.maxPauseMs ?? 0) >= 0, "maxPauseMs must not be negative; 0 disables the pause"],
+    [s.handlerTimeoutMs > 0, "handlerTimeoutMs must be positive"],
+    [["undefined", "function"].includes(typeof s.skip), "skip must be a function"],
+    [["undefined", "function"].includes(typeof s.orderKey), "orderKey must be a function"],
     [s.drainTimeoutMs > 0, "drainTimeoutMs must be positive"],
     [(s.maxMissingIds ?? 1) >= 1, "maxMissingIds must be at least 1"],
   ];

@@ -1,71 +1,93 @@
-/** Fetches from the source or the parking destination, and starts a job for each message. */
+/** Fetches from one subscription, and starts a job for each message. */
 
-import type { Delivery, Session, Subscription } from "./broker.js";
+import { onAbort } from "../abort.js";
+import { after } from "../clock.js";
+import { type Delivery, EndOfReplayError, type Origin, type Session } from "./broker.js";
 import { pauseDelays } from "./decide.js";
-import { Job, type JobContext } from "./job.js";
+import { Job } from "./job.js";
 import type { Loop } from "./loop.js";
-import { Wakeup } from "./wait.js";
+import type { ConsumerStats } from "./options.js";
+import { settle } from "./settle.js";
+import { Window } from "./window.js";
 
-export class Subscriber implements JobContext {
-  readonly parked: boolean;
+export class Subscriber {
+  readonly window: Window<Job>;
   readonly #jobs = new Set<Promise<void>>();
-  /** The latest job of each order key. */
-  readonly #last = new Map<string, Promise<void>>();
-  readonly #capacity = new Wakeup();
-  #paused = 0;
 
   constructor(
-    readonly loop: Loop,
-    private readonly subscription: Subscription,
+    private readonly loop: Loop,
+    private readonly from: Origin,
+    private readonly maxInFlight: number,
   ) {
-    this.parked = subscription.parked;
+    this.window = new Window(maxInFlight);
   }
 
   async run(): Promise<void> {
-    const { loop } = this;
+    const { loop, from, maxInFlight } = this;
+    const subscription = { parked: from === "parking", maxInFlight, ...(from === "deadLetter" && { deadLetters: true }) };
     for (let failures = 0; !loop.stopped(); failures++) {
+      let error: unknown;
       try {
-        const session = await loop.settings.broker.connect(this.subscription, loop.stop.signal);
+        const session = await loop.settings.broker.connect(subscription, loop.stop.signal);
         const connected = performance.now();
-        try {
-          await this.#fetch(session);
-        } finally {
-          if (loop.stopped()) await Promise.all(this.#jobs); // they settle through the session
-          await loop.call("close", () => session.close());
-          if (performance.now() - connected > pauseDelays[1]) failures = 0;
-        }
-      } catch (error) {
-        if (await loop.awaitRetry("fetch", error, failures)) loop.stats.reconnects++;
+        error = await this.#consume(session);
+        if (performance.now() - connected > pauseDelays[1]) failures = 0;
+      } catch (cause) {
+        error = cause;
       }
+      if (loop.replay) loop.stop.abort(error); // another session would see the dead letters that this one put back
+      if (await loop.awaitRetry("fetch", error, failures)) loop.stats.reconnects++;
     }
     await Promise.all(this.#jobs);
   }
 
-  addPaused(delta: number): number {
-    this.loop.stats.paused += delta;
-    this.#capacity.notify();
-    return (this.#paused += delta);
+  addGauges(stats: ConsumerStats): void {
+    const { held, waiting, paused } = this.window;
+    const now = performance.now();
+    stats.inFlight += held.size;
+    stats.waiting += waiting;
+    stats.paused += paused;
+    for (const { dueAt } of held) stats.oldestMessageAgeMs = Math.max(stats.oldestMessageAgeMs, Math.round(now - dueAt));
+  }
+
+  /** Returns the error that ended the session. */
+  async #consume(session: Session): Promise<unknown> {
+    const error = await this.#fetch(session).catch((cause: unknown) => cause);
+    const ended = error instanceof EndOfReplayError;
+    if (ended || this.loop.stopped()) await Promise.all(this.#jobs); // they settle through the session
+    const failed = await this.loop.call("close", () => session.close());
+    return ended && failed ? failed.error : error;
   }
 
   async #fetch(session: Session): Promise<void> {
-    while (!this.loop.stopped()) {
-      const free = this.#paused > 0 ? 0 : this.subscription.maxInFlight - this.#jobs.size;
-      await (free > 0 ? session.fetch(free, (delivery) => this.#dispatch(delivery)) : this.#capacity.wait(this.loop.stop.signal));
+    const { loop } = this;
+    while (!loop.stopped()) {
+      const left = loop.replay?.left ?? Infinity;
+      if (left <= 0) throw new EndOfReplayError();
+      const { free, afterMs } = this.window.capacity(loop.circuit.pause);
+      await (free > 0 ? session.fetch(Math.min(free, left), (delivery) => this.#dispatch(delivery)) : this.#awaitCapacity(afterMs));
     }
   }
 
+  async #awaitCapacity(nextProbeMs: number | undefined): Promise<void> {
+    const { changed } = this.window;
+    const stopTimer = nextProbeMs === undefined ? undefined : after(Math.ceil(nextProbeMs), () => changed.notify());
+    const removeListener = onAbort(this.loop.circuit.pause?.resumed.signal, () => changed.notify());
+    await changed.wait(this.loop.stop.signal);
+    stopTimer?.();
+    removeListener();
+  }
+
   #dispatch(delivery: Delivery): void {
-    const { stats } = this.loop;
-    const { orderKey = "" } = delivery;
-    stats.received++;
-    stats.inFlight++;
-    const job: Promise<void> = new Job(this, delivery).run(this.#last.get(orderKey)).finally(() => {
-      stats.inFlight--;
-      this.#jobs.delete(job);
-      if (this.#last.get(orderKey) === job) this.#last.delete(orderKey);
-      this.#capacity.notify();
+    const { loop, window } = this;
+    loop.stats.received++;
+    if (loop.replay?.selects(delivery.message) === true) loop.replay.left--;
+    const job = new Job(loop, window, this.from, delivery);
+    window.add(job);
+    const settling: Promise<void> = settle(job).then(() => {
+      this.#jobs.delete(settling);
+      window.remove(job);
     });
-    this.#jobs.add(job);
-    if (orderKey !== "") this.#last.set(orderKey, job);
+    this.#jobs.add(settling);
   }
 }

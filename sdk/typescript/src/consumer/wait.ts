@@ -1,17 +1,28 @@
 /** Waiting primitives of the loop and the adapters. */
 
 import { onAbort } from "../abort.js";
-import { deadline, sleep } from "../clock.js";
+import { after, deadline } from "../clock.js";
 
-type Signals = readonly (AbortSignal | undefined)[];
+export type Signals = readonly (AbortSignal | undefined)[];
 
 /** Sleeps for `ms`, or until one of the signals aborts. */
 export async function sleepUnless(ms: number, signals: Signals): Promise<void> {
   if (ms <= 0 || signals.some((signal) => signal?.aborted)) return;
-  const any = new AbortController();
-  const listeners = signals.map((signal) => onAbort(signal, () => any.abort()));
-  await sleep(ms, any.signal);
-  for (const remove of listeners) remove();
+  let cleanups: (() => void)[] = [];
+  await new Promise<void>((resolve) => {
+    cleanups = signals.map((signal) => onAbort(signal, resolve));
+    if (ms !== Infinity) cleanups.push(after(ms, resolve));
+  });
+  for (const cleanup of cleanups) cleanup();
+}
+
+/** Resolves to undefined if the signal aborts first. A later rejection of `work` is ignored. */
+export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    if (signal.aborted) resolve(undefined);
+    const remove = onAbort(signal, () => resolve(undefined));
+    void Promise.resolve(work).then(resolve, reject).then(remove);
+  });
 }
 
 /** Bounds a call of a client that takes no signal. The call itself may continue. */
@@ -46,20 +57,34 @@ export class Wakeup {
 
 export class Semaphore {
   #free: number;
-  readonly #waiting: (() => void)[] = [];
+  readonly #waiting = new Set<(acquired: boolean) => void>();
 
   constructor(size: number) {
     this.#free = size;
   }
 
-  async run<T>(work: () => Promise<T>): Promise<T> {
-    if (--this.#free < 0) await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    try {
-      return await work();
-    } finally {
-      this.#free++;
-      this.#waiting.shift()?.();
+  /** Serves waiters in order. Returns false if one of the signals aborts first. */
+  acquire(signals: Signals): Promise<boolean> | boolean {
+    if (signals.some((signal) => signal?.aborted)) return false;
+    if (this.#free > 0) {
+      this.#free--;
+      return true;
     }
+    return new Promise((resolve) => {
+      const wake = (acquired: boolean): void => {
+        this.#waiting.delete(wake);
+        for (const remove of listeners) remove();
+        resolve(acquired);
+      };
+      const listeners = signals.map((signal) => onAbort(signal, () => wake(false)));
+      this.#waiting.add(wake);
+    });
+  }
+
+  release(): void {
+    const [next] = this.#waiting;
+    if (next === undefined) this.#free++;
+    else next(true);
   }
 }
 

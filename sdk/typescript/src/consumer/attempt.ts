@@ -1,0 +1,172 @@
+/** Runs one attempt: its slot, its isolation and its timeout. */
+
+import { onAbort } from "../abort.js";
+import { after, deadline } from "../clock.js";
+import type { Grant, WarifuEvent } from "../event.js";
+import { messageOf } from "../text.js";
+import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash.js";
+import type { Attempt } from "./handler.js";
+import type { Job } from "./job.js";
+import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { unlessAborted } from "./wait.js";
+
+/** How long a cancelled handler has to return before the loop abandons it. */
+export const cancelGraceMs = 3000;
+/** Bounds what abandoned handlers can leak. Further hung handlers keep their slots. */
+const abandonedMax = 1024;
+
+export class AttemptRunner implements Supervisor {
+  outcomeUnknown = false;
+  /** The handler did not run, because of the job's suspicion. */
+  declined = false;
+  #supervised = false;
+  #leaveGate: (() => void) | undefined;
+
+  constructor(
+    private readonly job: Job,
+    private readonly alone: boolean,
+  ) {}
+
+  get suspicion(): Suspicion {
+    return this.job.suspicion;
+  }
+
+  /**
+   * Returns undefined if the job must give up. Revocation does not abort a running handler: its lease
+   * protects the event, and an interruption would leave it in doubt.
+   */
+  async run(event: WarifuEvent): Promise<Attempt | undefined> {
+    const { job } = this;
+    const { settings, handlers, gate, stop, abort, abandon } = job.loop;
+    if (!(await handlers.acquire(job.interrupts))) return undefined;
+    try {
+      this.#leaveGate = await (this.alone ? gate.enterAlone(stop.signal, fullIsolationMs) : gate.enter(stop.signal));
+      if (!job.active()) return undefined;
+      const { message, identity: { needsRecord = false } } = job;
+      const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
+      let handling: Promise<Attempt> | undefined;
+      const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
+      // A supervised call is bounded, and may still be storing a completion. A custom one can hang.
+      return (await unlessAborted(wrapped, abandon.signal)) ?? (this.#supervised ? await handling : undefined);
+    } finally {
+      job.inHandler = false;
+      this.#leaveGate?.();
+      handlers.release();
+    }
+  }
+
+  async admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined> {
+    const { job } = this;
+    if (job.ran) return grant;
+    if (job.lapsed === undefined && !grant.unprotected) {
+      // From the third attempt on, a release by this loop can hide a lapsed lease.
+      job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
+      if (job.from !== "deadLetter") job.suspicion = suspectGrant(grant, job.quarantined());
+    }
+    if (job.suspicion === "crashedOnce") {
+      const limit = deadline(2 * briefIsolationMs, lease);
+      this.#leaveGate?.();
+      this.#leaveGate = await job.loop.gate.enterAlone(limit.signal, briefIsolationMs);
+      limit.clear();
+      this.declined = lease.aborted;
+    } else {
+      this.#admit();
+    }
+    if (this.declined) return undefined;
+    return job.lapsed === true && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
+  }
+
+  mayHaveCrashed(): boolean {
+    const { loop, ran, from, delivery: { count = 0 } } = this.job;
+    if (ran || from === "deadLetter") return false;
+    const early = loop.handlerRuns < earlyRuns * loop.settings.concurrency && loop.stats.received < earlyDeliveries;
+    return this.alone || from === "parking" || count > 1 || (count === 0 && early);
+  }
+
+  admitCount(unfinished: number): boolean {
+    this.job.suspicion = suspectCount(unfinished, this.job.quarantined(), this.alone);
+    return this.#admit();
+  }
+
+  async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (result: T) => Promise<void>): Promise<T> {
+    const { job } = this;
+    const { settings, abandon } = job.loop;
+    // Without a timeout, the existing signals are enough.
+    const timeout = settings.handlerTimeoutMs === Infinity ? undefined : new Timeout(job, signal);
+    const cancel = timeout?.cancel.signal ?? signal;
+    this.#supervised = true;
+    try {
+      const working = work(cancel, () => {
+        job.inHandler = true;
+        timeout?.start();
+      });
+      const done = await unlessAborted(working.then((result) => ({ result })), (timeout?.abandon ?? abandon).signal);
+      if (done !== undefined) return done.result;
+      void this.#abandon(working, late);
+      throw cancel.reason;
+    } catch (cause) {
+      if (!(cancel.reason instanceof HandlerTimeoutError) || cause === cancel.reason) throw cause;
+      throw new HandlerTimeoutError(`${cancel.reason.message}: ${messageOf(cause)}`, { cause });
+    } finally {
+      job.inHandler = false;
+      timeout?.clear();
+    }
+  }
+
+  #admit(): boolean {
+    this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
+    return !this.declined;
+  }
+
+  async #abandon<T>(working: Promise<T>, late?: (result: T) => Promise<void>): Promise<void> {
+    const { job } = this;
+    job.loop.stats.abandoned++;
+    job.warn("handler abandoned, because it ignores its cancellation");
+    try {
+      await working.then(late, () => undefined); // the attempt has already counted as a failure
+    } catch (error) {
+      job.warn("an abandoned handler finished, and its effect may repeat", { error });
+    }
+    job.loop.stats.abandoned--;
+  }
+}
+
+/** Cancels a handler after `handlerTimeoutMs`, and abandons it after a grace. */
+class Timeout {
+  readonly cancel = new AbortController();
+  readonly abandon = new AbortController();
+  readonly #listeners: (() => void)[];
+  #stopTimer: (() => void) | undefined;
+
+  constructor(
+    private readonly job: Job,
+    outer: AbortSignal,
+  ) {
+    this.#listeners = [follow(outer, this.cancel), follow(job.loop.abandon.signal, this.abandon)];
+  }
+
+  start(): void {
+    const ms = this.job.loop.settings.handlerTimeoutMs;
+    this.#stopTimer ??= after(ms, () => {
+      this.#abandonAfter(Math.min(cancelGraceMs, ms));
+      this.cancel.abort(new HandlerTimeoutError("the handler timed out"));
+    });
+  }
+
+  clear(): void {
+    this.#stopTimer?.();
+    for (const remove of this.#listeners) remove();
+  }
+
+  #abandonAfter(ms: number): void {
+    this.#stopTimer = after(ms, () => {
+      if (this.job.loop.stats.abandoned < abandonedMax) this.abandon.abort();
+      else this.#abandonAfter(cancelGraceMs);
+    });
+  }
+}
+
+function follow(outer: AbortSignal, inner: AbortController): () => void {
+  if (outer.aborted) inner.abort(outer.reason);
+  return onAbort(outer, () => inner.abort(outer.reason));
+}

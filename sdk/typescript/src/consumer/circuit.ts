@@ -1,0 +1,87 @@
+/** The handler's circuit breaker. */
+
+import { isUnavailable } from "./handler.js";
+import type { Settings } from "./options.js";
+import { Semaphore } from "./wait.js";
+
+/** How many events must fail, with no success between them, to pause the loop. */
+const outageEvents = 3;
+/**
+ * Bounds a pause, in retry delays for each event that has failed. Many failures are probably an
+ * outage, but a few can be poison messages on a quiet queue.
+ */
+const pausePerEvent = 60;
+/** The probe interval, in retry delays, when a probe is costly or unlikely to succeed. */
+const slowProbe = 5;
+
+/** The state of an open circuit. */
+export interface Pause {
+  readonly resumed: AbortController;
+  readonly openedAt: number;
+  /** Between probes. */
+  intervalMs: number;
+  cause: unknown;
+}
+
+/** What the circuit knows about one message. */
+export interface History {
+  /** The start of its first failed attempt; until then, when it could first run. */
+  start: number;
+  /** The last streak that it failed in. */
+  streak: number;
+  /** It has failed after a later message succeeded, so it is no sign of an outage. */
+  atFault: boolean;
+}
+
+/**
+ * An outage and a run of poison messages look the same until an event succeeds, so an open
+ * circuit probes with both held and new messages.
+ */
+export class Circuit {
+  /** Held by the job that probes next. */
+  readonly turn = new Semaphore(1);
+  pause: Pause | undefined;
+  #clock = 0;
+  /** The latest start of a successful attempt. */
+  #healthyAt = 0;
+  /** Identifies the failures since the last success. */
+  #streak = 1;
+  /** The events that failed in this streak, and their first IDs, so that duplicates count once. */
+  #events = 0;
+  #first: string[] = [];
+
+  constructor(private readonly settings: Settings) {}
+
+  /** A logical clock that orders the starts of attempts. */
+  now(): number {
+    return ++this.#clock;
+  }
+
+  succeeded(start: number): void {
+    this.pause?.resumed.abort();
+    this.pause = undefined;
+    this.#healthyAt = Math.max(this.#healthyAt, start);
+    this.#streak++;
+    this.#events = 0;
+    this.#first = [];
+  }
+
+  /** Records a handler failure. Returns whether it counts towards `maxAttempts`. */
+  failed(history: History, id: string, cause: unknown, outcomeUnknown: boolean): boolean {
+    const { maxPauseMs, retryDelayMs } = this.settings;
+    const unavailable = isUnavailable(cause);
+    if (maxPauseMs === 0 && !unavailable) return true;
+    history.atFault = history.start <= this.#healthyAt;
+    if (!history.atFault && history.streak !== this.#streak && !this.#first.includes(id)) {
+      history.streak = this.#streak;
+      if (++this.#events <= outageEvents) this.#first.push(id);
+    }
+    if (this.#events < outageEvents) return !unavailable;
+    const now = performance.now();
+    const probe = { cause, intervalMs: retryDelayMs * (unavailable || outcomeUnknown ? slowProbe : 1) };
+    this.pause = Object.assign(this.pause ?? { resumed: new AbortController(), openedAt: now }, probe);
+    if (unavailable || now - this.pause.openedAt < (maxPauseMs ?? this.#events * pausePerEvent * retryDelayMs)) return false;
+    this.succeeded(this.now());
+    return true;
+  }
+}

@@ -1,0 +1,46 @@
+/** Finds a message that kills the process. A crash interrupts every running event, so the loop runs them one at a time. */
+
+import type { ProtectedGrant } from "../event.js";
+
+/**
+ * How likely it is that a message kills the process.
+ *
+ * - crashedOnce: runs alone under the grant that it has.
+ * - crashedAgain: claims only once it is alone, so that another's crash cannot count against it.
+ * - crashedOften: is parked.
+ * - crashedParked: is dead-lettered.
+ */
+export type Suspicion = "unsuspected" | "crashedOnce" | "crashedAgain" | "crashedOften" | "crashedParked";
+
+/** Most single crashes have another cause, so they delay other messages only briefly. */
+export const briefIsolationMs = 5000;
+export const fullIsolationMs = 30_000;
+/** Follows three crashes and the grant that was released before the third. */
+const parkAtAttempt = 5;
+const parkAtCrashes = 3;
+/**
+ * Without a delivery count, an inbox treats the first messages after a start as possible
+ * redeliveries: up to this many handler runs per slot, and this many deliveries.
+ */
+export const earlyRuns = 4;
+export const earlyDeliveries = 10_000;
+
+export const crashed = "attempts at this event keep ending without an outcome; its handler probably kills or hangs the worker";
+
+/**
+ * Judges a delivery by its first grant. The loop releases the grant when it parks a suspect,
+ * so a lapsed lease after that means one more crash.
+ */
+export function suspectGrant({ takeover, attempt }: ProtectedGrant, quarantined: boolean): Suspicion {
+  if (takeover !== "LEASE_LAPSED") return quarantined ? "crashedAgain" : "unsuspected";
+  if (quarantined) return "crashedParked";
+  if (attempt >= parkAtAttempt) return "crashedOften";
+  return attempt > 2 ? "crashedAgain" : "crashedOnce";
+}
+
+/** Judges an inbox event by its unfinished attempts. Those include running duplicates unless the attempt is alone. */
+export function suspectCount(unfinished: number, quarantined: boolean, alone: boolean): Suspicion {
+  if (unfinished === 0) return "unsuspected";
+  if (alone && quarantined && unfinished > parkAtCrashes) return "crashedParked";
+  return alone && !quarantined && unfinished >= parkAtCrashes ? "crashedOften" : "crashedAgain";
+}

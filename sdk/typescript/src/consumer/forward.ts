@@ -1,0 +1,115 @@
+/** Parks and dead-letters messages. The functions return true once the broker has stored the copy, and false if the job gave up. */
+
+import { messageOf } from "../text.js";
+import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
+import { delay, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
+import { IdentityLostError } from "./handler.js";
+import { dueField, encodeIdentity, isPortable } from "./identity.js";
+import type { Job } from "./job.js";
+
+/** At most 1 KiB in UTF-8. */
+const headerCharactersMax = 340;
+
+type Headers = Record<string, string>;
+
+export async function deadLetter(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
+  const headers = headersOf(job, reason, cause);
+  // This does not decode, so a replay cannot take the copy's ID for the original's.
+  if (cause instanceof IdentityLostError) headers[copyHeaders.identity] = "lost";
+  if (!(await store(job, headers))) return false;
+  job.loop.stats.deadLettered++;
+  job.warn("message dead-lettered", { reason, error: cause });
+  return true;
+}
+
+/** Moves a dead letter to the end of its queue, since not every broker can skip a message. */
+export async function keep(job: Job): Promise<boolean> {
+  const headers = Object.values(copyHeaders).map((name) => [name, job.header(name)] as const);
+  const kept = job.active() && (await store(job, Object.fromEntries(headers.filter(([, value]) => value !== ""))));
+  if (kept && job.loop.replay) job.loop.replay.kept++;
+  return kept;
+}
+
+/** Dead-letters a message that has no room for the headers that parking needs. */
+export async function park(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
+  const parked = await tryPark(job, reason, cause);
+  return parked instanceof TooLargeError ? deadLetter(job, reason, `${messageOf(cause)}; ${parked.message}`) : parked;
+}
+
+export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<boolean | TooLargeError> {
+  const { settings, stats } = job.loop;
+  const [inDoubt, again] = [why === "IN_DOUBT", job.from === "parking"];
+  const reason = !inDoubt && job.quarantined() ? "CRASHED" : why;
+  const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : 0)));
+  // A copy that had no room for a due time waits here instead.
+  if (inDoubt && again && job.header(copyHeaders.retryAt) === "" && !(await job.wait(settings.parkDelayMs))) return false;
+  const parked = await forward(job, "parking", {
+    ...headersOf(job, reason, cause),
+    [copyHeaders.identity]: encodeIdentity(job.identity) + dueField + retryAt,
+    [copyHeaders.retryAt]: retryAt,
+  });
+  if (parked !== true) return parked;
+  if (!again) stats.parked++;
+  if (!inDoubt) job.warn("message parked", { reason, error: cause });
+  else if (!again || job.ran) job.warn("message parked until its event is resolved");
+  return true;
+}
+
+/** Holds the message until the dead-letter destination takes it. */
+async function store(job: Job, headers: Headers): Promise<boolean> {
+  do {
+    const stored = await forward(job, "deadLetter", headers);
+    if (!(stored instanceof TooLargeError)) return stored;
+    job.warn("message is too large to dead-letter", { error: stored.message, fix: "raise the destination's size limit" });
+    job.window.yield(job);
+  } while (await job.wait(retryDelayMaxMs));
+  return false;
+}
+
+/** Publishes the first copy that fits. */
+async function forward(job: Job, to: Destination, full: Headers): Promise<boolean | TooLargeError> {
+  let result = await publish(job, to, full);
+  for (const headers of shrink(full)) {
+    if (!(result instanceof TooLargeError)) break;
+    if (to === "parking" && !(await canPark(job, headers, full[copyHeaders.reason]))) break;
+    result = await publish(job, to, headers);
+    if (result === true && (to === "deadLetter" || job.from !== "parking")) {
+      job.warn("headers were dropped to fit a copy", { kept: Object.keys(headers).length });
+    }
+  }
+  return result;
+}
+
+/** Retries until the broker confirms the copy or finds it too large. */
+async function publish(job: Job, to: Destination, headers: Headers): Promise<boolean | TooLargeError> {
+  for (let failures = 0; !job.revoked(); failures++) {
+    const failed = await job.call("forward", () => job.delivery.forward(to, headers));
+    if (failed === undefined) return true;
+    if (failed.error instanceof TooLargeError) return failed.error;
+    job.window.yield(job);
+    if (!(await job.wait(delay(pauseDelays, failures, Math.random())))) break;
+  }
+  return false;
+}
+
+function headersOf(job: Job, reason: Reason, cause: unknown): Headers {
+  return {
+    [copyHeaders.reason]: reason,
+    [copyHeaders.error]: messageOf(cause).slice(0, headerCharactersMax).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, " ").trim() || reason,
+    [copyHeaders.topic]: job.message.topic,
+    [copyHeaders.identity]: encodeIdentity(job.identity),
+  };
+}
+
+/** Returns the smaller header sets to try, down to none. */
+function shrink(full: Headers): Headers[] {
+  const only = (keeps: (name: string) => boolean): Headers => Object.fromEntries(Object.entries(full).filter(([name]) => keeps(name)));
+  return [only((name) => name !== copyHeaders.error), only((name) => name === copyHeaders.reason), {}];
+}
+
+/** Whether a parked copy with only these headers is handled as the original was. */
+async function canPark({ loop, message, identity }: Job, headers: Headers, reason: string | undefined): Promise<boolean> {
+  if (copyHeaders.identity in headers) return true;
+  if (reason === "CRASHED" && !(copyHeaders.reason in headers)) return false;
+  return message.topic === loop.topic && isPortable(loop.settings, message, identity);
+}

@@ -1,0 +1,148 @@
+/** Makes attempts at one event, and waits between them. */
+
+import { WarifuError } from "../error.js";
+import type { WarifuEvent } from "../event.js";
+import { messageOf } from "../text.js";
+import { AttemptRunner } from "./attempt.js";
+import { ConfigError } from "./broker.js";
+import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs } from "./decide.js";
+import { deadLetter, park, tryPark } from "./forward.js";
+import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
+import type { Job } from "./job.js";
+
+/** About a second. Most duplicates wait for less, and keep their slots. */
+const yieldAfterPolls = 6;
+/** How often a claim must fail before the loop can blame the event. */
+const yieldAfterPauses = 3;
+
+/** A job's state between attempts. */
+interface Retries {
+  /** Of the handler. */
+  failures: number;
+  /** The failures that count towards `maxAttempts`. */
+  counted: number;
+  /** Since the last failure. */
+  waits: number;
+  /** `loop.accepted()` when the job paused. */
+  accepted: number;
+  /** Its claims fail although others succeed. */
+  blamed: boolean;
+}
+
+/** Continues until the event has an outcome or the message has moved. Returns false if the job gave up. */
+export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
+  const { settings, circuit, abort } = job.loop;
+  const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
+  let alone = job.from === "deadLetter" && job.quarantined();
+  for (let { start } = job.history; ; start = circuit.now()) {
+    const runner = new AttemptRunner(job, alone);
+    const attempt = await runner.run(event);
+    if (attempt === undefined) return false;
+    alone = runner.declined;
+    record(job, attempt, start);
+    if (retries.failures === 0) job.history.start = start;
+    const counts = attempt.outcome === "FAILED" && (await countFailure(job, attempt.error, runner.outcomeUnknown, retries));
+    const last = counts && retries.counted >= settings.maxAttempts;
+    const step = runner.declined ? decideSuspect(job.suspicion) : decide(event, attempt, last);
+    if (step.action !== "pause") job.resume();
+    switch (step.action) {
+      case "ack":
+        return true;
+      case "deadLetter":
+        // A handler that failed because the drain timed out gets another delivery.
+        return !abort.signal.aborted && deadLetter(job, step.reason, step.cause);
+      case "parking":
+        return park(job, step.reason, step.cause);
+      case "stop":
+        return job.stopLoop(new ConfigError(messageOf(step.cause), { cause: step.cause }));
+      case "retry":
+        if (await backOff(job, step.cause, counts, retries)) return true;
+        break;
+      case "wait":
+        if (retries.waits >= yieldAfterPolls) job.window.yield(job);
+        await job.wait(delay(pollDelays, retries.waits++, Math.random()));
+        break;
+      case "pause":
+        await pause(job, step.cause, retries);
+        break;
+      case "isolate":
+        job.warn("message runs alone, because earlier attempts ended without an outcome");
+    }
+  }
+}
+
+/** Updates the counters, and closes the circuit after a success. */
+function record(job: Job, attempt: Attempt, start: number): void {
+  const { loop } = job;
+  const { outcome } = attempt;
+  const completed = outcome === "GRANTED" || outcome === "UNPROTECTED";
+  const applied = completed || (outcome === "UNDECIDED" && attempt.error instanceof WarifuError && attempt.error.applied);
+  if (completed) loop.stats.applied++;
+  if (outcome === "DUPLICATE") loop.stats.duplicates++;
+  if (outcome === "FAILED") loop.stats.failures++;
+  if (applied) loop.circuit.succeeded(start);
+  if (applied || outcome === "FAILED") {
+    job.ran = true;
+    loop.handlerRuns++;
+  }
+}
+
+/** Returns whether the failure counts towards `maxAttempts`. */
+async function countFailure(job: Job, error: unknown, outcomeUnknown: boolean, retries: Retries): Promise<boolean> {
+  if (isPermanent(error) || error instanceof IdentityLostError) return false;
+  const { circuit, settings } = job.loop;
+  retries.failures++;
+  retries.waits = 0;
+  let counts = circuit.failed(job.history, job.identity.id, error, outcomeUnknown);
+  if (counts && settings.maxAttempts === 1 && settings.maxPauseMs !== 0) {
+    // There is no retry during which other failures could reveal an outage.
+    await job.wait(Math.min(settings.retryDelayMs / 2, pauseDelays[1]));
+    counts = circuit.pause === undefined;
+  }
+  if (counts) retries.counted++;
+  else if (!job.history.atFault) retries.counted = 0; // the earlier failures were probably the start of this outage
+  return counts;
+}
+
+/** Waits after a handler failure. Returns whether it parked the message instead. */
+async function backOff(job: Job, cause: unknown, counts: boolean, retries: Retries): Promise<boolean> {
+  job.warn("handler failed", { attempt: retries.failures, counted: counts, error: cause });
+  const overflow = job.window.yield(job);
+  const movable = job.orderKey === "" && job.from === "source";
+  if (overflow && movable && !counts && (await tryPark(job, "HANDLER_FAILED", cause)) === true) return true;
+  const n = counts ? retries.counted : retries.failures; // the probes of a pause do not lengthen the backoff
+  await awaitProbe(job, delay([job.loop.settings.retryDelayMs, retryDelayMaxMs], n - 1, Math.random()));
+  return false;
+}
+
+/** Sleeps for `ms`, or until it is this job's turn to probe an open circuit. */
+async function awaitProbe(job: Job, ms: number): Promise<void> {
+  const { circuit, stats } = job.loop;
+  if (circuit.pause === undefined) {
+    await job.wait(ms);
+    return;
+  }
+  const { resumed, intervalMs } = circuit.pause;
+  stats.paused++;
+  if (await circuit.turn.acquire([...job.interrupts, resumed.signal])) {
+    await job.wait(intervalMs, resumed.signal);
+    circuit.turn.release();
+  }
+  stats.paused--;
+}
+
+/** Waits after a failed claim. It stops fetching, unless only this event's claims fail. */
+async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
+  const askedMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
+  if (!job.paused && !retries.blamed) {
+    retries.accepted = job.loop.accepted();
+    retries.waits = 0;
+    job.pause(cause);
+  } else if (job.paused && retries.waits >= yieldAfterPauses && job.loop.accepted() > retries.accepted && askedMs === 0) {
+    retries.blamed = true;
+    job.resume();
+    job.window.yield(job);
+    job.warn("claims fail for one event", { error: messageOf(cause) });
+  }
+  await job.wait(Math.max(askedMs, delay(pauseDelays, retries.waits++, Math.random())));
+}

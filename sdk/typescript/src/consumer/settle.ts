@@ -1,0 +1,84 @@
+/** Takes one job from fetch to settlement. */
+
+import { ConfigError, TooLargeError } from "./broker.js";
+import { atLimit, nearLimit } from "./decide.js";
+import { deadLetter, keep, park, tryPark } from "./forward.js";
+import { guardGraceMs } from "./guard.js";
+import { IdentityLostError } from "./handler.js";
+import { identify, isRenamed } from "./identity.js";
+import { callOr, type Job } from "./job.js";
+import { handle } from "./retry.js";
+import { sleepUnless, startHeartbeat, unlessAborted } from "./wait.js";
+import { blockAfterMs } from "./watchdog.js";
+
+const deliveryLimit = "the message is close to the broker's delivery limit";
+
+/** Never rejects. */
+export async function settle(job: Job): Promise<void> {
+  const { delivery, loop } = job;
+  const { keepAlive } = delivery;
+  const stopHeartbeat = keepAlive && startHeartbeat(keepAlive.timeoutMs / 3, () => job.call("keep alive", keepAlive.extend));
+  // Only the user's options, such as `around` or a custom handler, can throw here.
+  const fail = (cause: unknown): false => loop.optionThrew(cause);
+  let settled = await advance(job).catch(fail);
+  if (!settled && atLimit(delivery) && mayCopy(job)) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
+  job.resume();
+  await stopHeartbeat?.();
+  if (job.revoked()) return;
+  await (settled ? job.call("acknowledge", () => delivery.ack()) : job.call("release", () => delivery.release?.()));
+}
+
+/**
+ * Returns whether the message may be acknowledged. It gives up only when the loop stops or the
+ * delivery is revoked. Both also stop the jobs queued behind it, so none overtakes this one.
+ */
+async function advance(job: Job): Promise<boolean> {
+  const { loop, message, delivery } = job;
+  if (loop.replay?.selects(message) === false) {
+    await awaitTurn(job);
+    return keep(job);
+  }
+  // Strictly true: an async function's promise must not skip every message.
+  if (callOr<unknown>(loop.settings.skip, message, false) === true) {
+    loop.stats.skipped++;
+    return true;
+  }
+  const identity = await unlessAborted(identify(loop.settings, message, job.from), loop.abandon.signal);
+  job.identity = identity ?? { id: "", cause: new IdentityLostError() };
+  const { id, content, copied = false } = job.identity;
+  if (!copied) loop.guard.observe(content !== undefined);
+  if (nearLimit(delivery) && mayCopy(job)) {
+    // Copies keep their order, unless the key is stuck.
+    if (job.place.turn) await sleepUnless(blockAfterMs, [job.place.turn.signal, loop.abort.signal, delivery.revoked]);
+    const parked = await (atLimit(delivery) ? park : tryPark)(job, "DELIVERY_LIMIT", deliveryLimit);
+    if (!(parked instanceof TooLargeError)) return parked;
+  }
+  await awaitTurn(job);
+  if (content === undefined) return deadLetterUnusable(job);
+  if (job.from === "source" && isRenamed(message, id)) {
+    job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
+  }
+  const { digests, time } = content;
+  const event = { consumer: loop.settings.name, id, digests, ...(time !== "" && { time: new Date(time) }) };
+  return (await job.wait(job.dueAt - performance.now())) && handle(job, event);
+}
+
+/** Excludes a copy whose event ID is uncertain, because a new copy would vouch for it. */
+function mayCopy({ from, identity }: Job): boolean {
+  return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);
+}
+
+async function awaitTurn({ place, history, loop, delivery }: Job): Promise<void> {
+  if (place.turn === undefined) return;
+  await sleepUnless(Infinity, [place.turn.signal, delivery.revoked]);
+  history.start = loop.circuit.now();
+}
+
+async function deadLetterUnusable(job: Job): Promise<boolean> {
+  const { id, cause } = job.identity;
+  const { guard } = job.loop;
+  if (cause instanceof ConfigError) return job.stopLoop(cause);
+  if (!(await job.wait(guardGraceMs, guard.seen.signal))) return false;
+  const error = guard.check(cause);
+  return error ? job.stopLoop(error) : deadLetter(job, id === "" ? "NO_ID" : "INVALID", cause);
+}

@@ -1,0 +1,49 @@
+/** The loop's services to `withService` and `withInbox`. */
+
+import { brand } from "../dual-package.js";
+import type { Grant } from "../event.js";
+import type { Suspicion } from "./crash.js";
+
+/** The reason of a handler's signal after `handlerTimeoutMs`. */
+export class HandlerTimeoutError extends Error {
+  override readonly name = "HandlerTimeoutError";
+}
+brand(HandlerTimeoutError, "HandlerTimeoutError");
+
+/** Calls `started` just before the user's function. */
+export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
+
+/** Links one `MessageHandler.handle` call to the loop. */
+export interface Supervisor {
+  readonly suspicion: Suspicion;
+  /** The handler failed and may have had an effect. */
+  outcomeUnknown: boolean;
+  /** Returns the grant for the handler, or undefined if the caller must release it. */
+  admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
+  /** Whether an inbox should pay for counting this attempt. */
+  mayHaveCrashed(): boolean;
+  /** Whether an inbox handler may run. */
+  admitCount(unfinished: number): boolean;
+  /**
+   * Runs `work`. If it outlasts the timeout or the drain and ignores its signal, this rejects without it.
+   * A successful result then goes to `late`.
+   */
+  supervise<T>(signal: AbortSignal, work: Work<T>, late?: (result: T) => Promise<void>): Promise<T>;
+}
+
+/** A registered symbol, so that it works across copies of the package and survives `{ ...call }`. */
+export const supervisorKey: unique symbol = Symbol.for("warifu.supervisor");
+
+/** A call that does not come from the loop gets a supervisor that does nothing. */
+export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
+  return (
+    call[supervisorKey] ?? {
+      suspicion: "unsuspected",
+      outcomeUnknown: false,
+      admitGrant: (grant) => Promise.resolve(grant),
+      mayHaveCrashed: () => false,
+      admitCount: () => true,
+      supervise: (signal, work) => work(signal, () => undefined),
+    }
+  );
+}

@@ -1,0 +1,52 @@
+/** Logs pauses and slow messages. */
+
+import { durationText } from "../text.js";
+import type { Pause } from "./circuit.js";
+import type { Job } from "./job.js";
+import type { Loop } from "./loop.js";
+import type { Window } from "./window.js";
+
+const watchIntervalMs = 1000;
+/** How long messages keep their slots behind a slow one with the same key. */
+export const blockAfterMs = 5000;
+/** The interval between warnings about one message doubles between these bounds. */
+const warnAfterMinMs = 30_000;
+const warnAfterMaxMs = 600_000;
+
+/** Returns the function that stops it. */
+export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () => void {
+  let previous: Pause | undefined;
+  let logged: Pause | undefined;
+  const timer = setInterval(() => {
+    const { pause } = loop.circuit;
+    if (logged !== undefined && logged !== pause) {
+      loop.warn("handler pause ended");
+      logged = undefined;
+    }
+    // A busy loop with some poison messages pauses briefly and often, so skip short pauses.
+    if (pause !== logged && pause === previous) {
+      loop.warn("paused until the handler succeeds", { error: pause?.cause });
+      logged = pause;
+    }
+    previous = pause;
+    for (const window of windows) inspect(window, performance.now());
+  }, watchIntervalMs);
+  return () => clearInterval(timer);
+}
+
+/** Frees the slots behind slow jobs, and logs the oldest job that is due a warning. */
+function inspect(window: Window<Job>, now: number): void {
+  let overdue: Job | undefined;
+  let oldest = 0;
+  for (const job of window.held) {
+    const { firstAt = now, warnedAt } = job.place;
+    const age = now - Math.max(firstAt, job.dueAt);
+    if (age < blockAfterMs) continue;
+    window.block(job);
+    if (age > oldest && age - warnedAt >= Math.min(Math.max(warnedAt, warnAfterMinMs), warnAfterMaxMs)) [overdue, oldest] = [job, age];
+  }
+  if (overdue === undefined) return;
+  overdue.place.warnedAt = oldest;
+  const age = durationText(Math.round(oldest / 1000) * 1000);
+  overdue.warn("message is still unfinished", { age, handler_running: overdue.inHandler, fetching: window.capacity().free > 0 });
+}

@@ -1,0 +1,128 @@
+/** Tracks the messages that one subscription holds. */
+
+import type { Pause } from "./circuit.js";
+import { Wakeup } from "./wait.js";
+
+/** The bounds on messages that wait without using a slot. */
+const waitingMax = 4096;
+const waitingBytesMax = 64 << 20;
+/**
+ * Above this many waiting messages, the loop parks unordered ones whose failures do not count.
+ * It is below JetStream's default MaxAckPending.
+ */
+const overflowAt = 256;
+
+/** A job's state in its window. Times come from `performance.now`. */
+export interface Place {
+  /** Aborts when the job is first in its lane. Absent if it always was. */
+  turn?: AbortController;
+  /** When the job became first in its lane. */
+  firstAt?: number;
+  /** It uses no slot. */
+  waiting: boolean;
+  /** The jobs behind it use no slot. */
+  blocking: boolean;
+  /** Its age at the watchdog's last warning. */
+  warnedAt: number;
+}
+
+interface Held {
+  readonly place: Place;
+  readonly orderKey: string;
+  readonly bytes: number;
+  readonly dueAt: number;
+  readonly ran: boolean;
+}
+
+/** A message that waits for a retry, or behind one that does, gives up its slot so that it delays only its order key. */
+export class Window<J extends Held> {
+  /** Notified when the capacity may have grown. */
+  readonly changed = new Wakeup();
+  readonly held = new Set<J>();
+  waiting = 0;
+  /** Jobs that wait for Warifu. */
+  paused = 0;
+  /** By order key. Only the first job of a lane runs. */
+  readonly #lanes = new Map<string, J[]>();
+  #waitingBytes = 0;
+  /** When the latest message that can probe an open circuit arrived. */
+  #probedAt = -Infinity;
+
+  constructor(private readonly slots: number) {}
+
+  /** Returns how many messages to fetch now. During a pause, it may instead return the time until the next probe. */
+  capacity(pause?: Pause): { free: number; afterMs?: number } {
+    const free = Math.min(this.waiting, waitingMax) + this.slots - this.held.size;
+    if (this.paused > 0 || free <= 0) return { free: 0 };
+    if (pause === undefined) return { free };
+    const afterMs = this.#probedAt + pause.intervalMs - performance.now();
+    return afterMs > 0 ? { free: 0, afterMs } : { free: 1 };
+  }
+
+  add(job: J): void {
+    this.held.add(job);
+    const lane = this.#lanes.get(job.orderKey) ?? [];
+    const [first] = lane;
+    lane.push(job);
+    if (first === undefined) {
+      if (job.orderKey !== "") this.#lanes.set(job.orderKey, lane);
+      job.place.firstAt = job.dueAt;
+      this.#probedAt = performance.now();
+      return;
+    }
+    job.place.turn = new AbortController();
+    // A lane that is catching up would otherwise fill every slot until it has drained.
+    if (first.place.blocking || first.place.waiting) this.#vacate(job);
+  }
+
+  remove(job: J): void {
+    this.changed.notify();
+    this.held.delete(job);
+    if (job.place.waiting) {
+      this.waiting--;
+      this.#waitingBytes -= job.bytes;
+    }
+    if (!job.ran) this.#probedAt = -Infinity; // a duplicate was no probe
+    const lane = this.#lanes.get(job.orderKey) ?? [];
+    const index = lane.indexOf(job);
+    lane.splice(index, 1);
+    const [next] = lane;
+    if (next === undefined) {
+      this.#lanes.delete(job.orderKey);
+    } else if (index === 0) {
+      next.place.firstAt = performance.now();
+      next.place.turn?.abort(null); // the default reason costs a stack trace
+    }
+  }
+
+  /** Frees the slots of the job and those behind it. Returns whether so many messages wait that it should leave the window. */
+  yield(job: J): boolean {
+    this.#vacate(job);
+    this.block(job);
+    return this.waiting > overflowAt || this.#waitingBytes >= waitingBytesMax;
+  }
+
+  /** Frees the slots of the jobs behind this one. */
+  block(first: J): void {
+    this.changed.notify();
+    if (first.place.blocking) return;
+    first.place.blocking = true;
+    for (const job of this.#lanes.get(first.orderKey) ?? []) {
+      if (job !== first) this.#vacate(job);
+    }
+  }
+
+  /** Changes the number of paused jobs and returns the new number. */
+  addPaused(delta: number): number {
+    this.changed.notify();
+    return (this.paused += delta);
+  }
+
+  #vacate(job: J): void {
+    // With one slot, no message may overtake another.
+    if (job.place.waiting || this.slots === 1 || this.#waitingBytes >= waitingBytesMax) return;
+    job.place.waiting = true;
+    this.waiting++;
+    this.#waitingBytes += job.bytes;
+  }
+}
