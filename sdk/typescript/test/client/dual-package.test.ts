@@ -1,5 +1,5 @@
 import { expect, it, vi } from "vitest";
-import { isPermanent } from "../../src/consumer/handler.js";
+import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
 import { Run, runsUnder } from "../../src/http/judge.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
 import { settle, verdictOf } from "../../src/verdict.js";
@@ -19,6 +19,7 @@ it("recognizes the errors of another copy of the package", () => {
   expect(verdictOf(other.reject())).toBeInstanceOf(RejectError);
   expect(verdictOf(other.retryable("busy"))).toBeInstanceOf(RetryableError);
   expect(isPermanent(other.permanent("unparsable"))).toBe(true);
+  expect(isUnavailable(new Error("query", { cause: other.unavailable("down") }))).toBe(true);
   expect(new other.WarifuError({ op: "claim", kind: "UNAVAILABLE" })).toBeInstanceOf(WarifuError);
 });
 

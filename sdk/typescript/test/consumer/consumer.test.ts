@@ -5,10 +5,9 @@ import { sleep } from "../../src/clock.js";
 import { ConfigError, createConsumer, header, jsonField, type Message, permanent, withService } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { continueTrace } from "../../src/otel.js";
-import { rig } from "./rig.js";
+import { elapse, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
-const elapse = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
 const noIds = (n: number) => Array.from({ length: n }, () => "");
 
 test("duplicates run once", async () => {
@@ -287,7 +286,14 @@ test.each([
   expect((await warnings).map(({ code }) => code)).toEqual(codes);
 });
 
-test.each([{ name: "a b" }, { concurrency: 0 }, { parkDelayMs: 3_600_000 }, { maxAttempts: NaN }])("%o is invalid", (options) => {
+test.each([
+  { name: "a b" },
+  { concurrency: 0 },
+  { parkDelayMs: 3_600_000 },
+  { maxAttempts: NaN },
+  { handlerTimeoutMs: 0 },
+  { maxPauseMs: -1 },
+])("%o is invalid", (options) => {
   expect(() => createConsumer({ ...rig().options, ...options })).toThrow(ConfigError);
 });
 

@@ -4,11 +4,9 @@ import { checkId } from "../../src/consumer/id.js";
 import { decodeIdentity, encodeIdentity } from "../../src/consumer/identity.js";
 import { hex, utf8 } from "../../src/text.js";
 import { loadVectors } from "../vectors.js";
-import { rig } from "./rig.js";
+import { elapse, rig, sequence } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
-const elapse = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
-const sequence = ({ raw }: Message) => raw as string;
 const forged = { "warifu-identity": "id=forged&time=&due=1", "warifu-retry-at": "1", "warifu-reason": "IN_DOUBT" };
 
 test("the header follows the shared vectors", () => {

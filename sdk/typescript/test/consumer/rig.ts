@@ -2,12 +2,28 @@
 
 import { expect, onTestFinished, vi } from "vitest";
 import { sleep } from "../../src/clock.js";
-import type { Broker, BrokerSettings, ConsumerOptions, Delivery, Message } from "../../src/consumer.js";
-import { createConsumer, messageId, withService } from "../../src/consumer.js";
+import type { Broker, BrokerSettings, ConsumerOptions, Delivery, Message, Subscription } from "../../src/consumer.js";
+import { createConsumer, EndOfReplayError, isCopyHeader, messageId, TooLargeError, withService } from "../../src/consumer.js";
+import type { Origin } from "../../src/consumer/broker.js";
 import { Wakeup } from "../../src/consumer/wait.js";
+import { retryable } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 
 const ackTimeoutMs = 3000;
+
+export const elapse = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
+export const numbered = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => prefix + String(i).padStart(4, "0"));
+export const poisoned = (n: number) => Array.from({ length: n }, () => "HANDLER_FAILED");
+export const never = () => new Promise<never>(() => undefined);
+export const sequence = ({ raw }: Message) => raw as string;
+
+/** A handler that fails for IDs with this prefix, from now on for `seconds`. */
+export function failing(prefix: string, seconds = Infinity, error: Error = retryable("handler failed")) {
+  const until = Date.now() + seconds * 1000;
+  return ({ id }: Message) => {
+    if (id.startsWith(prefix) && Date.now() < until) throw error;
+  };
+}
 
 export class FakeBroker implements Broker {
   readonly queues = { source: [] as Message[], parking: [] as Message[], deadLetter: [] as Message[] };
@@ -16,52 +32,74 @@ export class FakeBroker implements Broker {
   readonly revoke = new AbortController();
   settings: BrokerSettings = { warnings: [] };
   keepAliveMs = 0;
+  /** Tests that hold many messages for long turn keep-alives off, which makes them quick. */
+  expires = true;
+  /** The characters that a copy's new headers may use. */
+  headerRoom = Infinity;
+  /** With a delivery limit, a released message is queued again until it has reached the limit. */
+  limit = 0;
+  firstCount = 1;
+  readonly #nextCounts = new WeakMap<Message, number>();
   failing = { forward: false, fetch: false };
   readonly #wakeups: Wakeup[] = [];
 
-  send(ids: string[], more: Partial<Message> = {}): void {
-    for (const id of ids) this.push("source", { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...more });
+  send(ids: string[], more: Partial<Message> = {}, queue: Origin = "source"): void {
+    for (const id of ids) this.push(queue, { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...more });
   }
 
   inspect() {
     return Promise.resolve(this.settings);
   }
 
-  connect({ parked }: { parked: boolean }, stop: AbortSignal) {
+  connect({ parked, deadLetters }: Subscription, stop: AbortSignal) {
+    const from = deadLetters ? "deadLetter" : parked ? "parking" : "source";
+    let left = deadLetters ? this.queues.deadLetter.length : Infinity;
     const wakeup = new Wakeup();
     this.#wakeups.push(wakeup);
     const fetch = async (_: number, deliver: (delivery: Delivery) => void) => {
       if (this.failing.fetch) throw new Error("connection lost");
-      const message = this.queues[parked ? "parking" : "source"].shift();
+      if (left-- === 0) throw new EndOfReplayError();
+      const message = this.queues[from].shift();
       if (message === undefined) await wakeup.wait(stop);
-      else deliver(this.#delivery(message));
+      else deliver(this.#delivery(message, from));
     };
     return Promise.resolve({ fetch, close: () => Promise.resolve() });
   }
 
-  push(queue: keyof FakeBroker["queues"], message: Message): void {
+  push(queue: Origin, message: Message): void {
     this.queues[queue].push(message);
     for (const wakeup of this.#wakeups) wakeup.notify();
   }
 
-  #delivery(message: Message): Delivery {
+  #delivery(message: Message, from: Origin): Delivery {
     let alive = Date.now();
     const touch = (count?: "acked" | "released") => () => {
-      if (Date.now() - alive > ackTimeoutMs) this.counts.expired++;
+      if (this.expires && Date.now() - alive > ackTimeoutMs) this.counts.expired++;
       alive = Date.now();
       if (count) this.counts[count]++;
     };
     this.counts.delivered++;
+    const count = this.#nextCounts.get(message) ?? this.firstCount;
+    this.#nextCounts.set(message, count + 1);
     return {
       message,
+      count,
+      limit: this.limit,
+      position: `at-${message.key}`,
       orderKey: message.key,
       revoked: this.revoke.signal,
-      keepAlive: { timeoutMs: ackTimeoutMs, extend: () => sleep(this.keepAliveMs).then(touch()) },
+      ...(this.expires && { keepAlive: { timeoutMs: ackTimeoutMs, extend: () => sleep(this.keepAliveMs).then(touch()) } }),
       ack: touch("acked"),
-      release: touch("released"),
+      release: () => {
+        touch("released")();
+        if (from === "deadLetter") this.queues[from].push(message);
+        else if (count < this.limit) this.queues[from].unshift(message);
+      },
       forward: (to, headers) => {
         if (this.failing.forward) return Promise.reject(new Error("no such queue"));
-        this.push(to, { ...message, topic: "copies", headers, raw: `copy of ${String(message.raw)}` });
+        if (Object.entries(headers).flat().join("").length > this.headerRoom) return Promise.reject(new TooLargeError("too large"));
+        const kept = Object.fromEntries(Object.entries(message.headers).filter(([name]) => !isCopyHeader(name)));
+        this.push(to, { ...message, topic: "copies", headers: { ...kept, ...headers }, raw: `copy of ${String(message.raw)}` });
         return Promise.resolve();
       },
     };
@@ -80,7 +118,11 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
   });
   // The default digest is computed off the fake clock.
   const digests = ({ body }: Message) => [{ scheme: "length", value: Uint8Array.of(body.length) }];
-  const options: ConsumerOptions = { name: "orders", broker, id: messageId(), handler, digests, logger: { warn: () => undefined } };
+  const lines: string[] = [];
+  const logger = { warn: (text: string, fields: object) => void lines.push(`${text} ${JSON.stringify(fields)}`) };
+  /** Counts the log lines that have all these parts. */
+  const logged = (...parts: string[]) => lines.filter((line) => parts.every((part) => line.includes(part))).length;
+  const options: ConsumerOptions = { name: "orders", broker, id: messageId(), handler, digests, logger };
 
   function start(more: Partial<ConsumerOptions> = {}) {
     const consumer = createConsumer({ ...options, ...more });
@@ -93,14 +135,22 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
       return ended;
     };
     onTestFinished(async () => {
-      await stop();
+      if (vi.isFakeTimers()) await stop();
       vi.useRealTimers();
     });
-    return { consumer, stop };
+    return { consumer, stop, controller, ended };
   }
 
   function expectBroker(delivered: number, acked: number, released: number, ...dead: string[]) {
     expect(broker.counts).toEqual({ delivered, acked, released, expired: 0 });
+    expectDead(dead);
+  }
+
+  function expectEffects(ids: string[]) {
+    expect([...effects].sort()).toEqual([...ids].sort());
+  }
+
+  function expectDead(dead: (string | undefined)[]) {
     expect(broker.queues.deadLetter.map(({ headers }) => headers["warifu-reason"]).sort()).toEqual(dead);
   }
 
@@ -111,5 +161,5 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
     expect((await claim).decision).toBe("GRANTED");
   }
 
-  return { server, client, broker, effects, options, start, expectBroker, claimElsewhere };
+  return { server, client, broker, effects, options, start, logged, expectBroker, expectEffects, expectDead, claimElsewhere };
 }
