@@ -122,6 +122,10 @@ func parseEventTime(text, field string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
+	// An AMQP timestamp, as the adapters format it.
+	if t, err := time.Parse(time.DateTime+" +0000 UTC", text); err == nil {
+		return t, nil
+	}
 	t, err := time.Parse(time.RFC3339, strings.ToUpper(text))
 	if err != nil || !rfc3339.MatchString(text) {
 		return time.Time{}, fmt.Errorf("%s must be in RFC 3339 format, such as 2026-01-02T15:04:05Z", field)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
 type envelopeCase struct {
@@ -50,6 +51,14 @@ func TestEnvelopeVectors(t *testing.T) {
 		if got := vectorTime(consumer.HeaderTime("at")(&consumer.Message{Headers: map[string]string{"At": c.Text}})); got != c.Time {
 			t.Errorf("%q: got %q, want %q", c.Text, got, c.Time)
 		}
+	}
+}
+
+func TestHeaderTimeReadsAMQPTimestamp(t *testing.T) {
+	t.Parallel()
+	want := time.UnixMilli(1767323045123)
+	if got, err := consumer.HeaderTime("at")(&consumer.Message{Headers: map[string]string{"at": adapter.Text(want)}}); !got.Equal(want) {
+		t.Errorf("got %v, %v", got, err)
 	}
 }
 

@@ -109,6 +109,9 @@ const rfc3339 = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-](?:[01]\d|2
 
 function parseTime(text: string, field: string): Date | undefined {
   if (text === "") return undefined;
+  // An AMQP timestamp, as the RabbitMQ adapter formats it.
+  const [, seconds] = /^\{"!":"timestamp","value":(\d{1,11})\}$/.exec(text) ?? [];
+  if (seconds !== undefined) return new Date(Number(seconds) * 1000);
   const [, local = "", fraction = "", zone = ""] = rfc3339.exec(text.toUpperCase()) ?? [];
   // The round trip rejects a date that Date would roll over, such as 30 February.
   if (new Date(`${local}Z`).toJSON() !== `${local}.000Z`) throw new Error(`${field} must be in RFC 3339 format, such as 2026-01-02T15:04:05Z`);

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { headersOf } from "../../src/brokers/rabbitmq-headers.js";
 import { cloudEvents, type Envelope, eventBridge, headerTime, jsonField, type Message, sns } from "../../src/consumer.js";
 import { raw } from "../../src/digest/scheme.js";
 import { hex, textOf, utf8 } from "../../src/text.js";
@@ -36,6 +37,11 @@ test.each(valid)("$preset: $name", async (c) => {
 test.each(invalid)("$preset rejects: $name", (c) => {
   const { id } = presetOf(c.preset);
   expect(() => id(messageOf(c.body))).toThrow();
+});
+
+test("headerTime reads an AMQP timestamp", () => {
+  const headers = headersOf({ at: { "!": "timestamp", value: 1_767_323_045 } }).text;
+  expect(headerTime("at")({ ...messageOf(""), headers })).toEqual(new Date(1_767_323_045_000));
 });
 
 test.each(times)("headerTime of $text", ({ text, time }) => {
