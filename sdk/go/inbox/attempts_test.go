@@ -10,6 +10,7 @@ import (
 func TestAttemptCounter(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
 		in := s.inbox(t, nil)
 		add := func(in *inbox.Inbox, id string, delta, want int) {
 			t.Helper()

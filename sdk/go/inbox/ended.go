@@ -33,7 +33,7 @@ func (a *application) markIfEnded(ctx context.Context, digests string, began tim
 	// The causes are not wrapped, because they must not make the transaction retryable.
 	if _, err := a.insert(ctx, digests); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return fmt.Errorf("the handler ended the transaction, and a redelivery may repeat its effect; "+
-			"check its writes before the event is redelivered, and use a savepoint instead of COMMIT or ROLLBACK (%v): %w", err, ErrUnfinished) //nolint:errorlint // see above
+			"check its writes before the event is redelivered, and use a savepoint instead of COMMIT or ROLLBACK (%v): %w", err, ErrUnfinished)
 	}
 	return fmt.Errorf("the handler ran COMMIT or ROLLBACK; use a savepoint instead (%v): %w", cause, ErrUnfinished) //nolint:errorlint // see above
 }

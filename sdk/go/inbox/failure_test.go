@@ -25,6 +25,7 @@ import (
 func TestHungHandlers(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, observer *shop) {
+		t.Helper()
 		s := observer.openPool(t.Context(), 4, t.Fatal)
 		defer s.close()
 		in, wake := s.inbox(t, nil), make(chan struct{})
@@ -52,7 +53,7 @@ func TestHungHandlers(t *testing.T) {
 					case i%3 == 1 && s.Backend != "sqlite":
 						_, _ = tx.Exec(alive, "SELECT pg_sleep(120)")
 					case i%3 == 2:
-						for write() == nil { //nolint:revive // writes while the connection is revoked
+						for write() == nil { // writes while the connection is revoked
 						}
 					}
 					<-wake
@@ -85,6 +86,7 @@ func TestHandlerErrorsAreNotTheInboxs(t *testing.T) {
 		t.Fatal(invalidCall)
 	}
 	each(t, func(t *testing.T, s *shop) {
+		t.Helper()
 		in, other := s.inbox(t, func(c *inbox.Config) { c.Attempts = 2 }), newShop(t, "pgx")
 		_, nested := other.run(t.Context(), in, event("E0", 0), func(context.Context, sqltx.Tx) (warifu.Completion, error) {
 			return warifu.Completion{}, &pgconn.PgError{Code: "40001"}
@@ -112,6 +114,7 @@ func TestHandlerErrorsAreNotTheInboxs(t *testing.T) {
 func TestDeferredConstraint(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, observer *shop) {
+		t.Helper()
 		s := observer.openPool(t.Context(), 1, t.Fatal)
 		defer s.close()
 		if s.Backend == "sqlite" {

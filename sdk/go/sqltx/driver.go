@@ -33,6 +33,7 @@ func driverStatus(conn any) (status byte) {
 
 // pgConn returns the *pgconn.PgConn of a pgx connection or transaction, or nil.
 func pgConn(conn any) any {
+	defer func() { _ = recover() }() // a wrapper or a mock may leave Conn unimplemented
 	if inner, ok := get(reflect.ValueOf(conn).MethodByName("Conn")); ok {
 		conn = inner
 	}

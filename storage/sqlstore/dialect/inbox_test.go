@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -13,6 +14,14 @@ const inboxSQL = "../../../sdk/go/inbox/sql/"
 func TestInboxSQL(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, os.DirFS(inboxSQL+"postgres"))
+	for _, f := range mustLoad(t, os.DirFS(inboxSQL+"../../internal/attempts")) {
+		if !strings.HasSuffix(f.path, ".sqlite.sql") {
+			for i := range f.statements {
+				f.statements[i].schema = schemaOf(files)
+			}
+			files = append(files, f)
+		}
+	}
 	for _, f := range lint(files) {
 		t.Error(f)
 	}

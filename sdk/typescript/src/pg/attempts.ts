@@ -9,7 +9,13 @@ import type { ConnectionPool } from "./client.js";
 export const attemptCounter: unique symbol = Symbol.for("warifu.attemptCounter");
 
 export interface CountsAttempts {
-  readonly [attemptCounter]?: (pool: ConnectionPool, consumer: string, id: string, delta: number, signal?: AbortSignal) => Promise<number>;
+  readonly [attemptCounter]?: (
+    pool: ConnectionPool,
+    consumer: string,
+    id: string,
+    delta: number,
+    signal?: AbortSignal,
+  ) => Promise<number>;
 }
 
 /**

@@ -26,6 +26,7 @@ export async function cancelStatement(client: object): Promise<void> {
   // The peer's address, because the host name may resolve to several servers.
   const target = host?.startsWith("/") === true ? `${host}/.s.PGSQL.${String(port)}` : connection?.stream?.remotePort;
   if (connection?.cancel === undefined || target === undefined) return;
+  // A connection with `cancel` is node-postgres's, whose constructor needs no arguments.
   const wire = new (connection.constructor as new () => Wire)();
   const sent = new Promise<void>((resolve) => {
     wire.on("error", resolve);

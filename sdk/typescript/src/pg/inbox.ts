@@ -123,7 +123,8 @@ export function createInbox(config: InboxConfig): Inbox {
 
 function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
   return {
-    [attemptCounter]: (pool, consumer, id, delta, signal) => countAttempt(pool, { settings, tenant, event: { consumer, id }, signal }, delta),
+    [attemptCounter]: (pool, consumer, id, delta, signal) =>
+      countAttempt(pool, { settings, tenant, event: { consumer, id }, signal }, delta),
     retentionMs: settings.retentionMs,
     apply: async (client, event, handler, options) => {
       checkCall(event, handler);

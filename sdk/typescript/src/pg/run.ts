@@ -77,7 +77,9 @@ async function retry<T>(run: Pick<Run, "settings" | "signal">, idempotent: boole
       const uncertain = error instanceof CommitError;
       open ||= uncertain;
       if (!uncertain && !isRetryable(error)) throw error;
-      if (attempt >= run.settings.attempts || (uncertain && !idempotent)) throw givenUp(attempt, open, uncertain ? error.reason : error);
+      if (attempt >= run.settings.attempts || (uncertain && !idempotent)) {
+        throw givenUp(attempt, open, uncertain ? error.reason : error);
+      }
       const pauseMs = Math.ceil(Math.random() * backoff(backOffMs, backOffMaxMs, attempt));
       if (!(await sleep(pauseMs, run.signal)) && run.signal !== undefined) throw gone(run.signal, !open);
     }
@@ -90,7 +92,11 @@ function givenUp(transactions: number, open: boolean, cause: unknown): WarifuErr
 }
 
 /** Runs one transaction, which is over when it returns or throws. */
-async function transact<T>(pool: ConnectionPool, signal: AbortSignal | undefined, work: (connection: Connection) => Promise<T>): Promise<T> {
+async function transact<T>(
+  pool: ConnectionPool,
+  signal: AbortSignal | undefined,
+  work: (connection: Connection) => Promise<T>,
+): Promise<T> {
   const connection = new Connection(await connect(pool, signal), signal);
   try {
     await connection.ask("BEGIN");
