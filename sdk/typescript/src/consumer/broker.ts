@@ -64,7 +64,7 @@ export interface BrokerSettings {
   /** How long the broker can redeliver a message, and the settings that this comes from. */
   readonly window?: { readonly ms: number; readonly basis: string };
   readonly warnings: readonly Warning[];
-  /** The topic of every source message, unless it can vary. It lets the loop park a message that has no room for `warifu-topic`. */
+  /** The topic of every source message, unless it can vary. It lets the loop park a message without room for `warifu-topic`. */
   readonly topic?: string;
   /** Whether the adapter supports `Subscription.deadLetters`. */
   readonly replay?: boolean;
@@ -84,7 +84,7 @@ export interface Subscription {
    * messages never, because the loop trusts the header `warifu-identity` here.
    */
   readonly parked: boolean;
-  /** How many messages the loop works on at once, and so the most to prefetch. While messages wait for a retry, it fetches more. */
+  /** How many messages the loop works on at once, and so the most to prefetch. While messages wait, it fetches more. */
   readonly maxInFlight: number;
   /**
    * Selects the dead-letter destination instead of the source. The session delivers the dead letters that
@@ -114,7 +114,7 @@ export interface Delivery {
   readonly orderKey?: string;
   /** Aborts when the broker takes the message back, for example in a rebalance. */
   readonly revoked?: AbortSignal;
-  /** The number of this delivery, starting at 1; absent or 0 if it is unknown. A broker that only flags redeliveries reports 2 for them. */
+  /** The number of this delivery, from 1; absent or 0 if unknown. A broker that only flags redeliveries reports 2 for them. */
   readonly count?: number;
   /**
    * The number of deliveries after which the broker removes the message; absent or 0 if it has no limit.

@@ -89,7 +89,8 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
     loop.stop.abort(error);
   }
   removeListener();
-  const result = { replayed: loop.accepted() + stats.skipped, failed: stats.deadLettered, parked: stats.parked, kept: state.kept };
+  const { skipped, deadLettered, parked } = stats;
+  const result = { replayed: loop.accepted() + skipped, failed: deadLettered, parked, kept: state.kept };
   const cause: unknown = loop.stop.signal.reason;
   if (cause instanceof EndOfReplayError) return result;
   throw cause instanceof ConfigError ? cause : new ReplayInterruptedError(result, cause);

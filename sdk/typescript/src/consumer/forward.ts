@@ -1,4 +1,4 @@
-/** Parks and dead-letters messages. The functions return true once the broker has stored the copy, and false if the job gave up. */
+/** Parks and dead-letters messages. The functions return true once the copy is stored, and false if the job gave up. */
 
 import { messageOf } from "../text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
@@ -103,7 +103,8 @@ function headersOf(job: Job, reason: Reason, cause: unknown): Headers {
 
 /** Returns the smaller header sets to try, down to none. */
 function shrink(full: Headers): Headers[] {
-  const only = (keeps: (name: string) => boolean): Headers => Object.fromEntries(Object.entries(full).filter(([name]) => keeps(name)));
+  const only = (keeps: (name: string) => boolean): Headers =>
+    Object.fromEntries(Object.entries(full).filter(([name]) => keeps(name)));
   return [only((name) => name !== copyHeaders.error), only((name) => name === copyHeaders.reason), {}];
 }
 

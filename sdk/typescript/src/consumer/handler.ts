@@ -181,7 +181,8 @@ export function withInbox<P extends ConnectionPool>(
         return handler(call.message, tx, active);
       };
       try {
-        return { outcome: (await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal })).decision };
+        const result = await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal });
+        return { outcome: result.decision };
       } finally {
         await state.running?.catch(() => undefined); // the inbox leaves a hung handler behind, and the loop must count it
       }

@@ -65,7 +65,8 @@ export class Subscriber {
       const left = loop.replay?.left ?? Infinity;
       if (left <= 0) throw new EndOfReplayError();
       const { free, afterMs } = this.window.capacity(loop.circuit.pause);
-      await (free > 0 ? session.fetch(Math.min(free, left), (delivery) => this.#dispatch(delivery)) : this.#awaitCapacity(afterMs));
+      if (free === 0) await this.#awaitCapacity(afterMs);
+      else await session.fetch(Math.min(free, left), (delivery) => this.#dispatch(delivery));
     }
   }
 

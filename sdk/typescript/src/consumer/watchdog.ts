@@ -43,7 +43,8 @@ function inspect(window: Window<Job>, now: number): void {
     const age = now - Math.max(firstAt, job.dueAt);
     if (age < blockAfterMs) continue;
     window.block(job);
-    if (age > oldest && age - warnedAt >= Math.min(Math.max(warnedAt, warnAfterMinMs), warnAfterMaxMs)) [overdue, oldest] = [job, age];
+    const due = age - warnedAt >= Math.min(Math.max(warnedAt, warnAfterMinMs), warnAfterMaxMs);
+    if (due && age > oldest) [overdue, oldest] = [job, age];
   }
   if (overdue === undefined) return;
   overdue.place.warnedAt = oldest;
