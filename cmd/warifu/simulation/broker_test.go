@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -17,16 +18,20 @@ import (
 const (
 	ackTimeout      = 30 * time.Second
 	messageBytesMax = 4096
-	// reasonDeliveryLimit marks a message that the broker itself dead-lettered.
-	reasonDeliveryLimit consumer.Reason = "DELIVERY_LIMIT"
 )
 
-var (
-	errBroker   = errors.New("the broker did not respond")
-	errTooLarge = errors.New("the message exceeds the broker's limit")
+var errBroker = errors.New("the broker did not respond")
+
+type queue string
+
+const (
+	source  queue = "source"
+	parking queue = "parking"
+	// replayable has the dead letters that a wrong ID source caused. Other dead letters are final.
+	replayable queue = "dead letters"
 )
 
-// broker is one service's source and parking queue. It redelivers after a visibility
+// broker is one service's queues. It redelivers after a visibility
 // timeout, and gives the messages of a key to one process at a time, in order.
 type broker struct {
 	random
@@ -42,7 +47,7 @@ type broker struct {
 type message struct {
 	consumer.Message
 	event      *event
-	parked     bool
+	queue      queue
 	deliveries int
 	holder     *process
 	visibleAt  time.Time
@@ -62,7 +67,7 @@ func (b *broker) publish(e *event) {
 		body = fmt.Sprintf("%*s", messageBytesMax-64, body)
 	}
 	headers := map[string]string{"time": b.world.ledger.sent(e, id).Format(time.RFC3339Nano)}
-	b.add(&message{event: e, Message: consumer.Message{Topic: e.service.name, ID: e.name, Key: e.key, Body: []byte(body), Headers: headers}})
+	b.add(&message{event: e, queue: source, Message: consumer.Message{Topic: e.service.name, ID: e.name, Key: e.key, Body: []byte(body), Headers: headers}})
 }
 
 func (b *broker) add(m *message) {
@@ -91,10 +96,24 @@ type adapter struct {
 	p *process
 }
 
-func (adapter) Inspect(context.Context) (consumer.Settings, error) { return consumer.Settings{}, nil }
+func (a adapter) Inspect(context.Context) (consumer.Settings, error) {
+	return consumer.Settings{Topic: a.p.service.name, Replay: true}, nil
+}
 
 func (a adapter) Connect(_ context.Context, s consumer.Subscription) (consumer.Session, error) {
-	return session{a, s.Parked}, nil
+	switch {
+	case s.DeadLetters:
+		return session{a, replayable}, nil
+	case s.Parked:
+		return session{a, parking}, nil
+	}
+	return session{a, source}, nil
+}
+
+func (b *broker) hasReplayable() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.messages, func(m *message) bool { return m.queue == replayable })
 }
 
 // call applies one operation, unless its request is lost. Its response can be lost too.
@@ -114,7 +133,7 @@ func (a adapter) call(apply func()) error {
 
 type session struct {
 	adapter
-	parked bool
+	queue queue
 }
 
 func (session) Close(context.Context) error { return nil }
@@ -129,6 +148,9 @@ func (s session) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 		deliver(d)
 	}
 	if len(deliveries) == 0 {
+		if s.queue == replayable {
+			return io.EOF
+		}
 		select {
 		case <-changed:
 		case <-time.After(wait):
@@ -144,18 +166,19 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 	wait, heldElsewhere := time.Hour, map[string]bool{}
 	for _, m := range slices.Clone(s.messages) {
 		switch hidden := time.Until(m.visibleAt); {
-		case m.parked != s.parked, len(deliveries) == limit, heldElsewhere[m.Key]:
+		case m.queue != s.queue, len(deliveries) == limit, heldElsewhere[m.Key]:
 		case hidden > 0:
 			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.p
-		case m.deliveries == m.event.service.deliveryLimit:
-			s.world.ledger.deadLettered(m.event, reasonDeliveryLimit, "")
+		case m.deliveries == m.event.service.deliveryLimit && s.queue != replayable:
+			s.world.ledger.note(m.event, "the broker discards message %v at its delivery limit", m.Raw)
 			s.remove(m)
 		default:
 			m.deliveries++
 			m.holder, m.visibleAt = s.p, time.Now().Add(ackTimeout)
 			s.world.ledger.note(m.event, "delivery %d of message %v to %s", m.deliveries, m.Raw, s.p.id)
 			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.deliveries}, AckTimeout: ackTimeout}
-			if d.Message.Headers = maps.Clone(m.Headers); !m.parked {
+			d.Count, d.Limit = m.deliveries, m.event.service.deliveryLimit
+			if d.Message.Headers = maps.Clone(m.Headers); m.queue == source {
 				d.OrderKey = m.Key
 			}
 			deliveries = append(deliveries, d)
@@ -192,23 +215,28 @@ func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 }
 
 func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
-	copied := &message{Message: r.m.Message, event: r.m.event, parked: true}
+	copied := &message{Message: r.m.Message, event: r.m.event, queue: parking}
 	copied.Headers = maps.Clone(copied.Headers)
+	maps.DeleteFunc(copied.Headers, func(name, _ string) bool { return consumer.IsCopyHeader(name) })
 	maps.Copy(copied.Headers, headers)
 	size := len(copied.Body)
 	for name, value := range copied.Headers {
 		size += len(name) + len(value)
 	}
 	if size > messageBytesMax {
-		r.world.ledger.copyRejected(copied.event)
-		return errTooLarge
+		return consumer.ErrTooLarge
 	}
+	reason := consumer.Reason(headers[consumer.HeaderReason])
 	return r.call(func() {
-		if to == consumer.DeadLetter {
-			r.world.ledger.deadLettered(copied.event, consumer.Reason(headers[consumer.HeaderReason]), headers[consumer.HeaderError])
+		switch {
+		case to == consumer.Parking:
+		case r.p.wrongID && (reason == consumer.ReasonNoID || reason == ""):
+			copied.queue = replayable
+		default:
+			r.world.ledger.deadLettered(copied.event, r.p, reason, headers[consumer.HeaderError])
 			return
 		}
-		r.world.ledger.parked(copied.event)
+		r.world.ledger.copied(copied.event, copied.queue, reason)
 		r.add(copied)
 	})
 }

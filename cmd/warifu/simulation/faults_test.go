@@ -33,6 +33,10 @@ var faultKinds = []faultKind{
 	{"start with a wrong clock", startWithWrongClock},
 	{"wake from sleep", wakeFromSleep},
 
+	{"handler's database down", failDatabase},
+	{"wrong ID source", deployWrongID},
+	{"crash loop", crashRepeatedly},
+
 	{"policy change", changePolicy},
 	{"key rotation", rotateKey},
 }

@@ -42,6 +42,7 @@ type process struct {
 	storeTime storetime.Keeper // set before a server listens
 	crashed   chan struct{}
 	crash     func()
+	wrongID   bool // set before a worker consumes
 
 	life, serving context.Context //nolint:containedctx // they end with SIGKILL and SIGTERM
 	kill, drain   context.CancelFunc

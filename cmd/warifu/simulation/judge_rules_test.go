@@ -30,6 +30,18 @@ func TestJudge(t *testing.T) {
 			h.records = []recordState{{at: firstClaim, first: true}}
 		}
 	}
+	// The event fails five times and is dead-lettered, while some other events fail too.
+	failsWith := func(others int) change {
+		return func(l *ledger, h *history) {
+			p := h.runs[0].process
+			h.runs = slices.Repeat([]*run{{span: span{9 * s, 9 * s}, process: p, outcome: failed}}, maxAttempts)
+			h.deadLetters = []deadLetter{{at: 10 * s, reason: consumer.ReasonHandlerFailed, process: p}}
+			for range others {
+				l.histories = append(l.histories, &history{event: h.event, runs: []*run{{span: span{s, s}, process: p, outcome: failed, effect: true}}})
+			}
+		}
+	}
+	once := func(_ *ledger, h *history) { h.runs = h.runs[:1] }
 	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
 	unprotected := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
 	finding := func(_ *ledger, h *history) { h.finding = true }
@@ -64,6 +76,11 @@ func TestJudge(t *testing.T) {
 		"no effect":                   {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
 		"still queued":                {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
 		"healthy but dead-lettered":   {progress, []change{dead(consumer.ReasonHandlerFailed)}},
+		"lone failing event":          {"", []change{failsWith(1)}},
+		"dead-lettered in an outage":  {progress, []change{failsWith(3)}},
+		"blamed without a crash":      {progress, []change{dead(consumer.ReasonCrashed)}},
+		"delayed by bad messages":     {isolation, []change{once, func(_ *ledger, h *history) { h.prompt = true }}},
+		"stalled without a log line":  {noSilence, []change{once, func(_ *ledger, h *history) { h.service.entry, h.runs[0].to = viaQueue, 200*s }}},
 		"new but too old":             {progress, []change{dead(consumer.ReasonTooOld)}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -19,18 +18,14 @@ const (
 	clockTolerance = time.Hour
 )
 
-// Known violations of progress, which the judge counts instead of reporting.
-const (
-	exceptionOversizedCopy = "exception: a copy exceeds the broker's size limit"
-	exceptionDeliveryLimit = "exception: restarts and lost calls use up the delivery limit"
-)
-
 type rule string
 
 const (
 	noRepeat   rule = "repeated effect"
 	noLoss     rule = "lost event"
 	progress   rule = "no progress"
+	isolation  rule = "one message harmed others"
+	noSilence  rule = "silent stall"
 	fenceOrder rule = "fencing tokens out of order"
 )
 
@@ -55,6 +50,7 @@ func (l *ledger) judge() verdict {
 		l.judgeRepeats(&v, h)
 		l.judgeEnd(&v, h)
 		judgeFences(&v, h)
+		judgeIsolation(&v, h)
 	}
 	return v
 }
@@ -176,25 +172,18 @@ func judgeFences(v *verdict, h *history) {
 
 func (l *ledger) judgeEnd(v *verdict, h *history) {
 	switch {
-	case h.unsettled > 0 && h.copyRejected:
-		v.counts[exceptionOversizedCopy]++
 	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):
 		v.add(progress, h, fmt.Sprintf("the event is unfinished %s after the last fault", progressBound))
 	case len(h.effects()) == 0 && len(h.deadLetters) == 0:
-		v.add(noLoss, h, "the event was acknowledged without an effect or a dead letter")
+		v.add(noLoss, h, "the event left the broker without an effect or a dead letter")
 	}
 	for _, d := range h.deadLetters {
-		switch {
-		case d.reason == reasonDeliveryLimit:
-			v.counts[exceptionDeliveryLimit]++
-		case d.reason == consumer.ReasonHandlerFailed && h.failures > 2:
-			v.counts["dead letter: poison"]++
-		case d.reason == consumer.ReasonTooOld && (d.age >= h.service.window || l.believedWrongClock(span{h.sentAt[0], d.at})):
-			v.counts["dead letter: too old"]++
-		default:
+		cause := l.explainDeadLetter(h, d)
+		if cause == "" {
 			v.add(progress, h, "a healthy event was dead-lettered as "+string(d.reason))
 			return
 		}
+		v.counts["dead letter: "+cause]++
 	}
 }
 

@@ -64,14 +64,14 @@ type policySpan struct {
 // history is what happened to one event.
 type history struct {
 	*event
-	created      time.Time
-	unsettled    int // messages in the broker, and clients that still retry
-	runs         []*run
-	records      []recordState
-	retried      []int64 // fencing tokens
-	deadLetters  []deadLetter
-	finding      bool
-	copyRejected bool
+	created     time.Time
+	unsettled   int // messages in the broker, and clients that still retry
+	runs        []*run
+	records     []recordState
+	retried     []int64 // fencing tokens
+	deadLetters []deadLetter
+	finding     bool
+	logged      bool // a worker's log names the event
 }
 
 type outcome string
@@ -105,9 +105,10 @@ type recordState struct {
 }
 
 type deadLetter struct {
-	at     time.Duration
-	age    time.Duration // of the event, in true time
-	reason consumer.Reason
+	at      time.Duration
+	age     time.Duration // of the event, in true time
+	reason  consumer.Reason
+	process *process
 }
 
 func newLedger(p *plan, trueTime func() time.Time) *ledger {
@@ -161,15 +162,14 @@ func (l *ledger) sent(e *event, eventID string) (created time.Time) {
 }
 
 func (l *ledger) settled(e *event) { l.record(e, "settled", func(h *history) { h.unsettled-- }) }
-func (l *ledger) parked(e *event)  { l.record(e, "parked", func(h *history) { h.unsettled++ }) }
 
-func (l *ledger) copyRejected(e *event) {
-	l.record(e, "the broker rejects a copy", func(h *history) { h.copyRejected = true })
+func (l *ledger) copied(e *event, to queue, reason consumer.Reason) {
+	l.record(e, fmt.Sprintf("copied to %s: %s", to, reason), func(h *history) { h.unsettled++ })
 }
 
-func (l *ledger) deadLettered(e *event, reason consumer.Reason, cause string) {
+func (l *ledger) deadLettered(e *event, p *process, reason consumer.Reason, cause string) {
 	l.record(e, fmt.Sprintf("dead-lettered: %s %s", reason, cause), func(h *history) {
-		h.deadLetters = append(h.deadLetters, deadLetter{l.now(), l.trueTime().Sub(h.created), reason})
+		h.deadLetters = append(h.deadLetters, deadLetter{l.now(), l.trueTime().Sub(h.created), reason, p})
 	})
 }
 

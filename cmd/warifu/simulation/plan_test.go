@@ -46,9 +46,11 @@ type service struct {
 	fileJournal bool
 	openAtStart bool // the client fails open until it has fetched the policy
 
-	brokerIDs     bool // the event ID is the broker's sequence number
-	eventTimes    bool
-	deliveryLimit int
+	brokerIDs       bool // the event ID is the broker's sequence number
+	eventTimes      bool
+	deliveryLimit   int
+	saysUnavailable bool // the handler marks an outage of its database
+	handlerTimeout  time.Duration
 }
 
 type policy struct {
@@ -69,6 +71,7 @@ type event struct {
 	cancelable bool // the handler stops when its context ends
 	large      bool // a message near the broker's limit, or a response above the stored size
 	slowReader bool
+	prompt     bool // nothing may delay it
 }
 
 type failure string
@@ -77,6 +80,8 @@ const (
 	failsBeforeEffect failure = "fails before its effect"
 	failsAfterEffect  failure = "fails after its effect"
 	panicsAfterEffect failure = "panics after its effect"
+	killsAfterEffect  failure = "kills the process after its effect"
+	hangs             failure = "hangs before its effect"
 )
 
 type plannedFault struct {
@@ -100,9 +105,10 @@ func newPlan(seed uint64) *plan {
 			}
 		}
 	}
-	const slot = (faultPeriod - 10*time.Minute) / incidents
+	p.addPrologue()
+	const slot = (faultPeriod - prologue - 10*time.Minute) / incidents
 	for i := range incidents {
-		p.addIncident(time.Minute+time.Duration(i)*slot+p.upTo(slot), kinds)
+		p.addIncident(prologue+time.Duration(i)*slot+p.upTo(slot), kinds)
 	}
 	return p
 }
@@ -115,6 +121,7 @@ func newService(r random, name string, e entry) *service {
 	s.openAtStart = s.policy.failOpen && r.chance(0.3)
 	if e == viaQueue {
 		s.brokerIDs, s.eventTimes, s.deliveryLimit = r.chance(0.4), r.chance(0.5), pick(r, 5, 20)
+		s.saysUnavailable, s.handlerTimeout = r.chance(0.3), pick(r, 0, handlerTimeout)
 	}
 	return s
 }
@@ -140,6 +147,9 @@ func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
 		pick(p.random, p.events...).resend(at + p.upTo(2*incidentSpan))
 		f := pick(p.random, p.faults[first:]...)
 		pick(p.random, p.events[len(p.events)-eventsPerIncident:]...).resend(f.at + f.duration + p.upTo(5*time.Second))
+	}
+	if p.chance(0.25) {
+		p.addBadMessages(at + p.upTo(incidentSpan))
 	}
 	if p.chance(0.1) {
 		s, start := pick(p.random, p.services...), p.faults[len(p.faults)-1].at-time.Second
@@ -180,9 +190,9 @@ func (e *event) addTrouble() {
 		return
 	}
 	if e.failure == failsBeforeEffect && e.chance(0.3) {
-		e.failures = 1000 // a poison message
+		e.failures = always // a poison message
 	}
-	if e.large = e.chance(0.01); !e.large && e.chance(0.3) {
+	if e.large = e.chance(0.05); !e.large && e.chance(0.3) {
 		e.key = fmt.Sprint("k", e.IntN(8))
 	}
 }

@@ -41,6 +41,10 @@ type logWriter struct{ p *process }
 func (w logWriter) Write(b []byte) (int, error) {
 	if _, text, _ := strings.Cut(strings.TrimSpace(string(b)), " "); !w.p.exited() { // without the time
 		w.p.world.ledger.noteHost(w.p.host, "  log of %s: %.200s", w.p.id, text)
+		if _, rest, ok := strings.Cut(text, " event_id="); ok && w.p.service != nil {
+			id, _, _ := strings.Cut(rest, " ")
+			w.p.world.ledger.withKey(recordKey{w.p.service.name, id}, func(h *history) { h.logged = true })
+		}
 	}
 	return len(b), nil
 }

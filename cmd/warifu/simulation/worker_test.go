@@ -6,13 +6,17 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-var errHandler = errors.New("the handler failed")
+var (
+	errHandler  = errors.New("the handler failed")
+	errDatabase = errors.New("the database is down")
+)
 
 // runWorker is an application process with one Warifu client.
 func runWorker(p *process) (err error) {
@@ -41,10 +45,13 @@ func runWorker(p *process) (err error) {
 func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	cfg := consumer.Config{
 		Name: p.service.name, Broker: adapter{p.world.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
+		HandlerTimeout: p.service.handlerTimeout,
 		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			e := p.world.ledger.event(strings.TrimSpace(string(m.Body)))
 			acted, err := p.handle(ctx, e, g.Fence)
-			if !acted {
+			if errors.Is(err, errDatabase) && p.service.saysUnavailable {
+				err = consumer.Unavailable(err)
+			} else if !acted {
 				err = warifu.Retryable(err)
 			}
 			return warifu.Completion{Body: []byte(e.name)}, err
@@ -56,7 +63,25 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	if p.service.eventTimes {
 		cfg.Time = func(m *consumer.Message) (time.Time, error) { return time.Parse(time.RFC3339Nano, m.Header("time")) }
 	}
-	return consumer.Run(p.serving, cfg)
+	if p.wrongID = p.world.wrongID.active() && p.service == p.world.plan.queue() && !p.service.brokerIDs; p.wrongID {
+		cfg.ID = consumer.Header("missing")
+	}
+	c, err := consumer.New(cfg)
+	if err != nil {
+		return err
+	}
+	var replays sync.WaitGroup
+	defer replays.Wait()
+	defer p.drain()
+	replays.Go(func() {
+		for !p.wrongID && sleep(p.serving, time.Minute) {
+			if p.world.brokers[p.service].hasReplayable() {
+				_, _ = c.Replay(p.serving, consumer.ReplayOptions{}) // what fails waits for the next round
+			}
+		}
+	})
+	defer p.world.ledger.drain(p)
+	return c.Run(p.serving)
 }
 
 // handle is the application's code. Its effect is an entry in the ledger, halfway through
@@ -76,11 +101,22 @@ func (p *process) handle(ctx context.Context, e *event, fence int64) (acted bool
 	if !sleep(ctx, e.work/2) || !p.awake() {
 		return false, context.Canceled
 	}
-	if fails && e.failure == failsBeforeEffect {
+	if p.service.entry == viaQueue && p.world.databaseDown.active() {
+		result = failed
+		return false, errDatabase
+	}
+	if fails && e.failure == hangs {
+		sleep(ctx, hangTime)
+	}
+	if fails && (e.failure == failsBeforeEffect || e.failure == hangs) {
 		result = failed
 		return false, errHandler
 	}
 	ledger.effect(r)
+	if e.failure == killsAfterEffect {
+		p.crash()
+		<-p.life.Done()
+	}
 	if !sleep(ctx, e.work/2) || !p.awake() {
 		return true, context.Canceled
 	}

@@ -32,6 +32,8 @@ type world struct {
 	servers, workers []*host
 	sharedStore      *stores.Store // nil: the only server has an embedded store
 	storeFull        condition
+	databaseDown     condition // the handlers' own
+	wrongID          condition // workers start with a wrong ID source
 	slept            atomic.Int64
 
 	tasks sync.WaitGroup

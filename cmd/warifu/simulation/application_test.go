@@ -1,0 +1,79 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+const (
+	// prologue has bad messages but no faults, so nothing excuses the delay of a healthy event.
+	prologue       = 8 * time.Minute
+	always         = 1000 // failures
+	handlerTimeout = 2 * time.Minute
+	// hangTime ends a hang on a service without a handler timeout.
+	hangTime = 3 * time.Minute
+)
+
+// queue is the service that has the application's faults.
+func (p *plan) queue() *service { return p.services[0] }
+
+func (p *plan) addPrologue() {
+	at := time.Minute
+	p.addFailing(at, 1, hangs, 1, "stuck")
+	p.addFailing(at+time.Second, 20, "", 0, "stuck")
+	p.addFailing(at+2*time.Second, 20, failsBeforeEffect, always, "")
+	for i := range 20 {
+		p.addEvent(p.queue(), at+time.Duration(i+1)*5*time.Second).prompt = true
+	}
+}
+
+func (p *plan) addFailing(at time.Duration, events int, how failure, times int, key string) {
+	for range events {
+		e := p.addEvent(p.queue(), at+p.upTo(time.Second))
+		e.sentAt, e.failure, e.failures, e.key, e.cancelable = e.sentAt[:1], how, times, key, e.chance(0.5)
+	}
+}
+
+// addBadMessages adds one kind of bad message to an incident.
+func (p *plan) addBadMessages(at time.Duration) {
+	key := fmt.Sprint("bad", len(p.events))
+	switch p.IntN(4) {
+	case 0:
+		p.addFailing(at, 6, failsBeforeEffect, always, "")
+	case 1:
+		p.addFailing(at, 1, failsBeforeEffect, always, key)
+		p.addFailing(at+time.Second, 20, "", 0, key)
+	case 2:
+		p.addFailing(at, 2, hangs, pick(p.random, 1, 2), "")
+	case 3:
+		p.addFailing(at, 1, killsAfterEffect, always, "")
+		p.addFailing(at, 6, "", 0, "")
+	}
+}
+
+func failDatabase(ctx context.Context, f fault) {
+	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
+	defer f.databaseDown.set()()
+	sleep(ctx, f.duration)
+}
+
+// deployWrongID leaves the supervisor restarting workers that cannot find any event ID.
+func deployWrongID(ctx context.Context, f fault) {
+	workers := f.workersOf(f.plan.queue())
+	correct := f.wrongID.set()
+	f.restart(ctx, workers, false)
+	sleep(ctx, f.duration)
+	correct()
+	f.restart(ctx, workers, false)
+}
+
+func crashRepeatedly(ctx context.Context, f fault) {
+	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
+	for range 6 {
+		for _, h := range f.workersOf(f.plan.queue()) {
+			h.current.Load().crash()
+		}
+		sleep(ctx, ackTimeout+f.upTo(10*time.Second))
+	}
+}
