@@ -1,7 +1,9 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -44,9 +46,10 @@ type circuitState struct {
 
 // history is what the circuit knows about one message.
 type history struct {
-	start   int64 // of its first failed attempt; until then, when it could first run
-	streak  int   // the last one that it failed in
-	atFault bool  // it has failed after a later message succeeded, so it is no sign of an outage
+	start       int64 // of its first failed attempt; until then, when it could first run
+	firstStreak int
+	streak      int  // the last one that it failed in
+	atFault     bool // a later message succeeded between its failures, so it is no sign of an outage
 }
 
 func newCircuit(cfg *Config) *circuit {
@@ -87,7 +90,9 @@ func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := &c.mu
-	h.atFault = h.start <= m.healthyAt
+	h.firstStreak = cmp.Or(h.firstStreak, m.streak)
+	// A handler that timed out was already failing while others succeeded.
+	h.atFault = h.start <= m.healthyAt && (h.firstStreak != m.streak || errors.Is(err, ErrHandlerTimeout))
 	if !h.atFault && h.streak != m.streak && !slices.Contains(m.first, id) {
 		h.streak = m.streak
 		if m.events++; m.events <= outageEvents {

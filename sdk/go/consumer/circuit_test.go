@@ -70,6 +70,22 @@ func TestLateSuccessesDoNotHideAnOutage(t *testing.T) {
 	})
 }
 
+func TestOutageAtTheEndOfABurst(t *testing.T) {
+	run(t, func(r *rig) {
+		r.before = func(_ context.Context, m *consumer.Message) error {
+			if m.ID == "quick" {
+				return nil
+			}
+			time.Sleep(time.Second)
+			return warifu.Retryable(errHandler)
+		}
+		r.send(append(numbered("e", 15), "quick")...)
+		r.start()
+		elapse(time.Minute)
+		r.wantBroker(16, 1, 0)
+	})
+}
+
 func TestRunOfPoisonIsDeadLettered(t *testing.T) {
 	for name, c := range map[string]struct {
 		poison, healthy, concurrency int

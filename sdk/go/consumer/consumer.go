@@ -69,6 +69,7 @@ type loop struct {
 	guard       *idGuard
 	circuit     *circuit
 	gate        *gate
+	suspects    suspects
 	subscribers []*subscriber
 	settings    Settings
 	replay      *replay // nil in Run

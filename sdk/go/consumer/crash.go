@@ -24,6 +24,8 @@ const (
 	// Most single crashes have another cause, so they delay other messages only briefly.
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
+	// settleTime lets the broker store acknowledgements before a likely crash.
+	settleTime = time.Second
 	// parkAtAttempt follows three crashes and the grant that was released before the third.
 	parkAtAttempt = 5
 	parkAtCrashes = 3
@@ -71,6 +73,13 @@ func (j *job) quarantined() bool {
 	return (j.Parked || j.DeadLetters) && j.Message.Header(HeaderReason) == string(ReasonCrashed)
 }
 
+func (j *job) prepareIsolation(ctx context.Context) {
+	j.log().WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
+	if j.quarantined() {
+		j.wait(ctx, settleTime, nil) // or the original would return and be parked again
+	}
+}
+
 // mayHaveCrashed reports whether an inbox should pay for counting this attempt.
 func (a *attempt) mayHaveCrashed() bool {
 	j := a.job
@@ -98,6 +107,7 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	if j.lapsed && !g.Unprotected {
 		g.Takeover = warifu.LeaseLapsed
 	}
+	j.compareWithDuplicates(true)
 	if j.suspicion == crashedOnce {
 		patience, cancel := context.WithTimeout(ctx, 2*briefIsolation)
 		defer cancel()
@@ -112,6 +122,7 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 // admitCount reports whether an inbox handler may run.
 func (a *attempt) admitCount(unfinished int) bool {
 	a.job.suspicion = suspectCount(unfinished, a.job.quarantined(), a.alone)
+	a.job.compareWithDuplicates(false)
 	return a.admit()
 }
 

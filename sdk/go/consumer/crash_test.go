@@ -60,6 +60,22 @@ func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
 	})
 }
 
+func TestDuplicatesShareTheVerdict(t *testing.T) {
+	run(t, func(r *rig) {
+		earlier := consumer.Message{ID: "a", Headers: map[string]string{
+			consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderRetryAt: "1",
+		}}
+		r.crash(4, "a")
+		r.sendKeyed("k", "a", "a")
+		r.start()
+		elapse(500 * time.Millisecond)
+		r.broker.parking <- earlier // it caused the last crash
+		elapse(time.Minute)
+		r.wantEffects()
+		r.wantDead(consumer.ReasonCrashed, consumer.ReasonCrashed, consumer.ReasonCrashed)
+	})
+}
+
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 	run(t, func(r *rig) {
 		r.hanging(false)

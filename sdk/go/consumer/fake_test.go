@@ -1,6 +1,7 @@
 package consumer_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ type fakeBroker struct {
 	source, parking chan consumer.Message
 	fetchErrors     chan error
 	settings        consumer.Settings
+	pollTime        time.Duration // after which Fetch returns nothing
 	keepAliveTime   time.Duration
 	limit           int // of deliveries; with it, a released message returns
 	headerRoom      int // for a copy, in bytes; 0 is no limit
@@ -94,6 +96,8 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 			Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
 			Receipt: &fakeReceipt{s, m, time.Now()}, Count: count, Limit: s.limit, Position: "at-" + m.Key,
 		})
+		return nil
+	case <-time.After(cmp.Or(s.pollTime, forever)):
 		return nil
 	case err := <-s.fetchErrors:
 		return err

@@ -28,6 +28,7 @@ type job struct {
 	result   *warifu.Stored
 
 	paused    bool
+	renewable bool // it may be parked to restart its delivery count
 	granted   bool // it has had a grant
 	lapsed    bool // an attempt before this delivery may have had an effect
 	ran       bool // its handler has run
@@ -40,7 +41,7 @@ type job struct {
 func (j *job) run(ctx, work context.Context) {
 	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.process(ctx, j.traced(work))
-	if !settled && !j.DeadLetters && !j.Message.needsRecord && atLimit(j.Count, j.Limit) {
+	if !settled && j.renewable && atLimit(j.Count, j.Limit) {
 		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
 	}
 	j.setPaused(nil)
@@ -69,7 +70,9 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	reason, err := j.identify()
 	j.identified.Store(true)
-	if j.needsNewCopy(err) {
+	// A new copy would vouch for an uncertain event ID.
+	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(err, errIdentityLost)
+	if j.renewable && nearLimit(j.Count, j.Limit) {
 		if j.place.turn != nil { // copies keep their order, unless the key is stuck
 			j.wait(work, blockAfter, j.place.turn)
 		}
@@ -86,11 +89,6 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	j.warnIfRenamed()
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
-}
-
-// needsNewCopy excludes a copy whose event ID is uncertain, because a new copy would vouch for it.
-func (j *job) needsNewCopy(unusable error) bool {
-	return nearLimit(j.Count, j.Limit) && !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
 }
 
 func (j *job) awaitTurn() {

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -28,6 +29,9 @@ func (j *job) handle(ctx, work context.Context) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	var r retries
 	alone := j.DeadLetters && j.quarantined()
+	if j.Parked {
+		j.history.start = j.circuit.now() // it has waited until it was due
+	}
 	for start := j.history.start; ; start = j.circuit.now() {
 		a := j.attempt(ctx, work, &e, alone)
 		if a == nil {
@@ -62,7 +66,7 @@ func (j *job) handle(ctx, work context.Context) bool {
 		case actionPause:
 			j.pause(ctx, &a.Attempt, &r)
 		case actionIsolate:
-			j.log().WarnContext(work, "warifu: message runs alone, because earlier attempts ended without an outcome")
+			j.prepareIsolation(ctx)
 		}
 	}
 }
@@ -77,6 +81,9 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	if a.Failed || a.Result.Applied {
 		j.ran = true
 		j.handlerRuns.Add(1)
+		if j.suspicion != unsuspected {
+			j.suspects.acquit(j.identity.ID)
+		}
 	}
 	if a.Result.Applied {
 		j.circuit.succeeded(start)
@@ -135,11 +142,14 @@ func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	case !j.paused:
 		r.accepted, r.waits = j.accepted.Load(), 0
 		j.setPaused(a)
-	case r.waits >= yieldAfterPauses && j.accepted.Load() > r.accepted && asked == 0:
+	case r.waits < yieldAfterPauses || asked > 0:
+	case j.accepted.Load() > r.accepted:
 		r.blamed = true
 		j.setPaused(nil)
 		j.window.yield(j)
 		j.log().WarnContext(ctx, "warifu: claims fail for one event", "error", a.Err)
+	case !errors.Is(a.Err, warifu.ErrUnavailable):
+		j.window.allowProbe()
 	}
 	j.wait(ctx, max(asked, delay(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
 	r.waits++

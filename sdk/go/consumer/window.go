@@ -27,6 +27,7 @@ type window struct {
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that wait for Warifu
+	probing      bool      // one message may be fetched despite them
 	probedAt     time.Time // when the latest message that can probe an open circuit arrived
 }
 
@@ -50,8 +51,10 @@ func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 	defer w.mu.Unlock()
 	free = min(w.waiting, waitingMax) + w.slots - len(w.held)
 	switch {
-	case w.paused > 0 || free <= 0:
+	case free <= 0, w.paused > 0 && !w.probing:
 		return 0, 0
+	case w.paused > 0:
+		return 1, 0
 	case c.resumed == nil:
 		return free, 0
 	}
@@ -65,7 +68,7 @@ func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 func (w *window) add(j *job) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.held[j] = struct{}{}
+	w.held[j], w.probing = struct{}{}, false
 	lane := w.lanes[j.OrderKey]
 	if j.OrderKey != "" {
 		w.lanes[j.OrderKey] = append(lane, j)
@@ -75,7 +78,7 @@ func (w *window) add(j *job) int {
 		return len(w.held)
 	}
 	j.place.turn = make(chan struct{})
-	if lane[0].place.blocking {
+	if first := &lane[0].place; first.blocking || first.waiting {
 		w.vacate(j)
 	}
 	return len(w.held)
@@ -146,6 +149,13 @@ func (w *window) addPaused(delta int) int {
 	defer w.mu.Unlock()
 	w.paused += delta
 	return w.paused
+}
+
+func (w *window) allowProbe() {
+	defer notify(w.changed)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.probing = true
 }
 
 // addGauges adds this window's gauges to s.

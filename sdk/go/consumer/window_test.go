@@ -44,6 +44,22 @@ func TestTroubleDelaysOnlyItsKey(t *testing.T) {
 	}
 }
 
+func TestRecoveringKeyDelaysNoOthers(t *testing.T) {
+	run(t, func(r *rig) {
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(time.Second); return nil }
+		r.claimElsewhere("k0000")
+		r.sendKeyed("k", numbered("k", 100)...)
+		r.start()
+		elapse(40 * time.Second)
+		r.sendKeyed("k", numbered("later", 20)...)
+		r.send("other")
+		elapse(2 * time.Second)
+		if !slices.Contains(r.ordered(), "other") {
+			r.Errorf("effects = %v", r.ordered())
+		}
+	})
+}
+
 // unreadable fails every claim of one event.
 type unreadable struct{ consumer.Handler }
 
@@ -56,10 +72,10 @@ func (h unreadable) Handle(ctx context.Context, e warifu.Event, m *consumer.Mess
 }
 
 func TestFailingClaimsOfOneEventDoNotPauseOthers(t *testing.T) {
-	for _, healthyFirst := range []bool{true, false} {
-		t.Run("", func(t *testing.T) {
+	for name, healthyFirst := range map[string]bool{"busy": true, "quiet": false} {
+		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				r.cfg.Handler = unreadable{r.cfg.Handler}
+				r.cfg.Handler, r.broker.pollTime = unreadable{r.cfg.Handler}, time.Second
 				r.start()
 				ids := numbered("e", 50)
 				if healthyFirst {

@@ -1,0 +1,60 @@
+package consumer
+
+import (
+	"strconv"
+	"sync"
+	"time"
+)
+
+const suspectsMax = 1024
+
+// suspects remembers the events that this loop has moved because of crashes. Only the first
+// delivery of an event sees its lapsed lease, so a duplicate would crash the worker again.
+type suspects struct {
+	mu   sync.Mutex
+	byID map[string]verdict
+}
+
+type verdict struct {
+	suspicion suspicion
+	lapsedAt  int64 // when the loop saw the lapsed lease, in Unix milliseconds; 0 for an inbox
+}
+
+// compareWithDuplicates exchanges j's suspicion with other deliveries of its event.
+func (j *job) compareWithDuplicates(leased bool) {
+	s := &j.suspects
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v, known := s.byID[j.identity.ID]
+	if known {
+		parkedAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
+		j.suspicion = max(j.suspicion, v.inherited(j.quarantined(), parkedAt))
+	}
+	if j.suspicion < crashedOften {
+		return
+	}
+	if s.byID == nil || len(s.byID) == suspectsMax {
+		s.byID = map[string]verdict{}
+	}
+	if v.suspicion = j.suspicion; leased && !known {
+		v.lapsedAt = time.Now().UnixMilli()
+	}
+	s.byID[j.identity.ID] = v
+}
+
+// inherited is the suspicion of another delivery of the event.
+func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
+	switch {
+	case !quarantined, v.suspicion == crashedParked:
+		return v.suspicion
+	case parkedAt > 0 && parkedAt < v.lapsedAt:
+		return crashedParked
+	}
+	return unsuspected // the parked copy has one more run
+}
+
+func (s *suspects) acquit(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.byID, id)
+}
