@@ -100,13 +100,14 @@ func (a adapter) Inspect(context.Context) (consumer.Settings, error) {
 	return consumer.Settings{Topic: a.p.service.name, Replay: true}, nil
 }
 
-func (a adapter) Connect(_ context.Context, s consumer.Subscription) (consumer.Session, error) {
+func (a adapter) Connect(ctx context.Context, s consumer.Subscription) (consumer.Session, error) {
 	switch {
 	case s.DeadLetters:
 		return session{a, replayable}, nil
 	case s.Parked:
 		return session{a, parking}, nil
 	}
+	context.AfterFunc(ctx, func() { a.world.ledger.drain(a.p) }) // a configuration error also starts a drain
 	return session{a, source}, nil
 }
 

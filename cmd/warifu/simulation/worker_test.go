@@ -80,7 +80,6 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 			}
 		}
 	})
-	defer p.world.ledger.drain(p)
 	return c.Run(p.serving)
 }
 
