@@ -2,7 +2,7 @@ package simulation
 
 import "testing"
 
-var fixedSeeds = []uint64{48, 315, 342}
+var fixedSeeds = []uint64{96, 109, 159}
 
 // A change to the plan changes what each seed selects.
 func TestFixedSeedsCoverEveryFault(t *testing.T) {
