@@ -4,6 +4,7 @@ import { onAbort } from "../abort.js";
 import { after, deadline } from "../clock.js";
 import type { Grant, WarifuEvent } from "../event.js";
 import { messageOf } from "../text.js";
+import { copyHeaders } from "./broker.js";
 import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash.js";
 import type { Attempt } from "./handler.js";
 import type { Job } from "./job.js";
@@ -63,6 +64,7 @@ export class AttemptRunner implements Supervisor {
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
       if (job.from !== "deadLetter") job.suspicion = suspectGrant(grant, job.quarantined());
     }
+    this.#compareWithDuplicates(true);
     if (job.suspicion === "crashedOnce") {
       const limit = deadline(2 * briefIsolationMs, lease);
       this.#leaveGate?.();
@@ -85,6 +87,7 @@ export class AttemptRunner implements Supervisor {
 
   admitCount(unfinished: number): boolean {
     this.job.suspicion = suspectCount(unfinished, this.job.quarantined(), this.alone);
+    this.#compareWithDuplicates(false);
     return this.#admit();
   }
 
@@ -111,6 +114,13 @@ export class AttemptRunner implements Supervisor {
       job.inHandler = false;
       timeout?.clear();
     }
+  }
+
+  #compareWithDuplicates(leased: boolean): void {
+    const { job, suspicion } = this;
+    const quarantined = job.quarantined();
+    const parkedAt = quarantined ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
+    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined, parkedAt, leased });
   }
 
   #admit(): boolean {

@@ -2,6 +2,7 @@
 
 import { isUnavailable } from "./handler.js";
 import type { Settings } from "./options.js";
+import { HandlerTimeoutError } from "./supervisor.js";
 import { Semaphore } from "./wait.js";
 
 /** How many events must fail, with no success between them, to pause the loop. */
@@ -27,9 +28,10 @@ export interface Pause {
 export interface History {
   /** The start of its first failed attempt; until then, when it could first run. */
   start: number;
+  firstStreak?: number;
   /** The last streak that it failed in. */
   streak: number;
-  /** It has failed after a later message succeeded, so it is no sign of an outage. */
+  /** A later message succeeded between its failures, so it is no sign of an outage. */
   atFault: boolean;
 }
 
@@ -71,7 +73,10 @@ export class Circuit {
     const { maxPauseMs, retryDelayMs } = this.settings;
     const unavailable = isUnavailable(cause);
     if (maxPauseMs === 0 && !unavailable) return true;
-    history.atFault = history.start <= this.#healthyAt;
+    history.firstStreak ??= this.#streak;
+    // A handler that timed out was already failing while others succeeded.
+    const outlasted = history.firstStreak !== this.#streak || cause instanceof HandlerTimeoutError;
+    history.atFault = history.start <= this.#healthyAt && outlasted;
     if (!history.atFault && history.streak !== this.#streak && !this.#first.includes(id)) {
       history.streak = this.#streak;
       if (++this.#events <= outageEvents) this.#first.push(id);

@@ -15,6 +15,8 @@ export type Suspicion = "unsuspected" | "crashedOnce" | "crashedAgain" | "crashe
 /** Most single crashes have another cause, so they delay other messages only briefly. */
 export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
+/** Lets the broker store acknowledgements before a likely crash. */
+export const settleTimeMs = 1000;
 /** Follows three crashes and the grant that was released before the third. */
 const parkAtAttempt = 5;
 const parkAtCrashes = 3;

@@ -9,6 +9,7 @@ import { Gate } from "./gate.js";
 import { IdGuard } from "./guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
+import { Suspects } from "./suspects.js";
 import { Semaphore, within } from "./wait.js";
 
 /** Bounds one keep-alive, acknowledgement, release, copy or close. */
@@ -26,6 +27,7 @@ export class Loop {
   /** Ends the wait for handlers that ignore `abort`. */
   readonly abandon = new AbortController();
   readonly gate = new Gate();
+  readonly suspects = new Suspects();
   readonly handlers: Semaphore;
   readonly guard: IdGuard;
   readonly circuit: Circuit;

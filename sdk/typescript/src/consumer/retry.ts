@@ -5,6 +5,7 @@ import type { WarifuEvent } from "../event.js";
 import { messageOf } from "../text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
+import { settleTimeMs } from "./crash.js";
 import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs } from "./decide.js";
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
@@ -34,6 +35,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   const { settings, circuit, abort } = job.loop;
   const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
   let alone = job.from === "deadLetter" && job.quarantined();
+  if (job.from === "parking") job.history.start = circuit.now(); // it has waited until it was due
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
     const attempt = await runner.run(event);
@@ -67,6 +69,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
         break;
       case "isolate":
         job.warn("message runs alone, because earlier attempts ended without an outcome");
+        if (job.quarantined()) await job.wait(settleTimeMs); // or the original would return and be parked again
     }
   }
 }
@@ -84,6 +87,7 @@ function record(job: Job, attempt: Attempt, start: number): void {
   if (applied || outcome === "FAILED") {
     job.ran = true;
     loop.handlerRuns++;
+    if (job.suspicion !== "unsuspected") loop.suspects.acquit(job.identity.id);
   }
 }
 
@@ -134,15 +138,18 @@ async function awaitProbe(job: Job, ms: number): Promise<void> {
 /** Waits after a failed claim. It stops fetching, unless only this event's claims fail. */
 async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
   const askedMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
+  const persists = job.paused && retries.waits >= yieldAfterPauses && askedMs === 0;
   if (!job.paused && !retries.blamed) {
     retries.accepted = job.loop.accepted();
     retries.waits = 0;
     job.pause(cause);
-  } else if (job.paused && retries.waits >= yieldAfterPauses && job.loop.accepted() > retries.accepted && askedMs === 0) {
+  } else if (persists && job.loop.accepted() > retries.accepted) {
     retries.blamed = true;
     job.resume();
     job.window.yield(job);
     job.warn("claims fail for one event", { error: messageOf(cause) });
+  } else if (persists && !(cause instanceof WarifuError && cause.kind === "UNAVAILABLE")) {
+    job.window.allowProbe();
   }
   await job.wait(Math.max(askedMs, delay(pauseDelays, retries.waits++, Math.random())));
 }

@@ -45,6 +45,8 @@ export class Window<J extends Held> {
   /** By order key. Only the first job of a lane runs. */
   readonly #lanes = new Map<string, J[]>();
   #waitingBytes = 0;
+  /** One message may be fetched despite the paused jobs. */
+  #probing = false;
   /** When the latest message that can probe an open circuit arrived. */
   #probedAt = -Infinity;
 
@@ -53,7 +55,8 @@ export class Window<J extends Held> {
   /** Returns how many messages to fetch now. During a pause, it may instead return the time until the next probe. */
   capacity(pause?: Pause): { free: number; afterMs?: number } {
     const free = Math.min(this.waiting, waitingMax) + this.slots - this.held.size;
-    if (this.paused > 0 || free <= 0) return { free: 0 };
+    if (free <= 0) return { free: 0 };
+    if (this.paused > 0) return { free: this.#probing ? 1 : 0 };
     if (pause === undefined) return { free };
     const afterMs = this.#probedAt + pause.intervalMs - performance.now();
     return afterMs > 0 ? { free: 0, afterMs } : { free: 1 };
@@ -61,6 +64,7 @@ export class Window<J extends Held> {
 
   add(job: J): void {
     this.held.add(job);
+    this.#probing = false;
     const lane = this.#lanes.get(job.orderKey) ?? [];
     const [first] = lane;
     lane.push(job);
@@ -116,6 +120,11 @@ export class Window<J extends Held> {
   addPaused(delta: number): number {
     this.changed.notify();
     return (this.paused += delta);
+  }
+
+  allowProbe(): void {
+    this.changed.notify();
+    this.#probing = true;
   }
 
   #vacate(job: J): void {

@@ -58,3 +58,11 @@ test("duplicates of one poison message are no outage", async () => {
   await elapse(20);
   r.expectDead(poisoned(4));
 });
+
+test("an outage at the end of a burst discards nothing", async () => {
+  const r = rig(({ id }) => id === "quick" || sleep(1000).then(() => Promise.reject(retryable("down"))));
+  r.broker.send([...numbered("e", 15), "quick"]);
+  r.start();
+  await elapse(60);
+  r.expectBroker(16, 1, 0);
+});

@@ -47,6 +47,18 @@ test("a crash after parking ends in a dead letter, which a replay runs", async (
   r.expectEffects(["a"]);
 });
 
+test("duplicates share the verdict", async () => {
+  const r = rig();
+  await crash(r, 4, ["a"]);
+  r.broker.send(["a", "a"], { key: "k" });
+  r.start();
+  await elapse(0.5);
+  r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED", "warifu-retry-at": "1" } }, "parking"); // it caused the last crash
+  await elapse(60);
+  r.expectEffects([]);
+  r.expectDead(["CRASHED", "CRASHED", "CRASHED"]);
+});
+
 test("hung handlers do not prolong the isolation", async () => {
   const r = rig(({ id }) => id.startsWith("hung") && never());
   await crash(r, 1, ["a", ...numbered("hung", 4)]);
@@ -73,7 +85,7 @@ test.each([
   r.broker.firstCount = 2;
   r.broker.send(["a"]);
   const { consumer } = r.start({ handler: withInbox(inbox, pool, () => undefined) });
-  await elapse(1);
+  await elapse(2);
   expect(consumer.stats()).toMatchObject(stats);
   expect(r.logged("runs alone")).toBeGreaterThan(0);
   expect(count).toBe(0);

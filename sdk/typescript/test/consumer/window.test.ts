@@ -35,17 +35,19 @@ test("a key that is catching up blocks no others", async () => {
   expect(r.effects).toContain("other");
 });
 
-test("failing claims of one event do not pause others", async () => {
+test.each(["busy", "quiet"])("failing claims of one event do not pause a %s queue", async (queue) => {
   const r = rig();
   const error = new WarifuError({ op: "claim", kind: "INTERNAL" });
   const handler: MessageHandler = {
     ...r.options.handler,
     handle: async (call) => (call.event.id === "unreadable" ? { outcome: "UNDECIDED", error } : r.options.handler.handle(call)),
   };
-  r.broker.send(["a", "unreadable", ...numbered("e", 50)]);
+  r.broker.send(["unreadable"]);
   r.start({ handler });
+  if (queue === "quiet") await elapse(60);
+  r.broker.send(numbered("e", 50));
   await elapse(10);
-  r.expectEffects(["a", ...numbered("e", 50)]);
+  r.expectEffects(numbered("e", 50));
 });
 
 test.each([
