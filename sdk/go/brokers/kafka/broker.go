@@ -5,17 +5,11 @@ package kafka
 
 import (
 	"cmp"
-	"context"
-	"errors"
-	"fmt"
+	"log/slog"
 	"slices"
-	"strconv"
-	"strings"
-	"time"
+	"sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
@@ -25,96 +19,50 @@ import (
 type Config struct {
 	Topic, Group string
 	// DeadLetter and Parking default to "TOPIC.GROUP.dead" and "TOPIC.GROUP.parked".
-	// Both must exist. The group Group + ".parked" reads Parking.
+	// Both must exist. The group Group + ".parked" reads Parking, and Group + ".dead" replays DeadLetter.
 	DeadLetter, Parking string
 	// OrderByPartition runs a partition's records one at a time. By default only
 	// records with the same key do.
 	OrderByPartition bool
-	// TransactionalID commits offsets, copies and [Output] records in one transaction
-	// per batch. Each running worker needs a different ID.
+	// TransactionalID commits offsets, copies and [Output] records atomically.
+	// Each running worker needs a different ID.
 	TransactionalID string
+	// Logger reports [Output] records that cannot be produced. Default: slog.Default().
+	Logger *slog.Logger
 }
 
 // New returns the adapter for a topic. opts are the client's connection options, such
-// as kgo.SeedBrokers. The adapter sets the group, topic, isolation level, commit mode
-// and rebalance callbacks.
+// as kgo.SeedBrokers. The adapter sets the group, topic, isolation level, commit mode,
+// producer batching and rebalance callbacks.
 func New(cfg Config, opts ...kgo.Opt) consumer.Broker {
 	prefix := cfg.Topic + "." + cfg.Group
-	return &broker{cfg, slices.Clone(opts), adapter.Names{
+	return &broker{cfg: cfg, opts: slices.Clone(opts), topics: adapter.Names{
 		Source: cfg.Topic, DeadLetter: cmp.Or(cfg.DeadLetter, prefix+".dead"), Parking: cmp.Or(cfg.Parking, prefix+".parked"),
 	}}
+}
+
+// IsTombstone reports whether m is a Kafka record with a null value. An empty value is
+// not a tombstone. Use it as consumer.Config.Skip.
+func IsTombstone(m *consumer.Message) bool {
+	record, ok := m.Raw.(*kgo.Record)
+	return ok && record.Value == nil
 }
 
 type broker struct {
 	cfg    Config
 	opts   []kgo.Opt
 	topics adapter.Names
+	// prefixOnly is set once the broker has rejected a checkpoint's metadata as too large.
+	prefixOnly atomic.Bool
 }
 
-func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
-	if b.cfg.Topic == "" || b.cfg.Group == "" {
-		return consumer.Settings{}, consumer.ConfigError("kafka: Topic and Group are required")
-	}
-	client, err := kgo.NewClient(slices.Concat(b.opts, []kgo.Opt{kgo.ConsumerGroup(b.cfg.Group)})...)
-	if err != nil {
-		return consumer.Settings{}, consumer.ConfigError("kafka: %w", err)
-	}
-	defer client.Close()
-	if err := errors.Join(b.topics.Check(), b.checkTopics(ctx, client)); err != nil {
-		return consumer.Settings{}, err
-	}
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: b.cfg.Topic}}
-	resp, err := req.RequestWith(ctx, client)
-	if err != nil {
-		return consumer.Settings{}, fmt.Errorf("describe topic %s: %w", b.cfg.Topic, err)
-	}
-	// Without the DescribeConfigs permission, there are no values and the window is unknown.
-	values := map[string]string{}
-	for _, resource := range resp.Resources {
-		for _, c := range resource.Configs {
-			if c.Value != nil {
-				values[c.Name] = *c.Value
-			}
-		}
-	}
-	return settings(b.cfg.Topic, values), nil
-}
+func (b *broker) logger() *slog.Logger { return cmp.Or(b.cfg.Logger, slog.Default()) }
 
-func (b *broker) checkTopics(ctx context.Context, client *kgo.Client) error {
-	req := kmsg.NewPtrMetadataRequest()
-	for _, topic := range []string{b.topics.Source, b.topics.DeadLetter, b.topics.Parking} {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
-	}
-	resp, err := req.RequestWith(ctx, client)
+// adminClient does not join the group. It names one, because some options are invalid otherwise.
+func (b *broker) adminClient() (*kgo.Client, error) {
+	client, err := kgo.NewClient(slices.Concat(b.opts, []kgo.Opt{kgo.ConsumerGroup(b.cfg.Group), kgo.DisableClientMetrics()})...)
 	if err != nil {
-		return fmt.Errorf("read topic metadata: %w", err)
+		return nil, consumer.ConfigError("kafka: %w", err)
 	}
-	var errs []error
-	for _, t := range resp.Topics {
-		switch err := kerr.ErrorForCode(t.ErrorCode); {
-		case errors.Is(err, kerr.UnknownTopicOrPartition):
-			errs = append(errs, consumer.ConfigError("topic %q does not exist; create it: kafka-topics.sh --create --topic %[1]s", *t.Topic))
-		case err != nil && !kerr.IsRetriable(err):
-			errs = append(errs, consumer.ConfigError("topic %q: %w", *t.Topic, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// settings assumes a replay from the oldest record, which follows lost offsets.
-func settings(topic string, values map[string]string) (s consumer.Settings) {
-	retention, err := strconv.ParseInt(values["retention.ms"], 10, 64)
-	if err != nil {
-		return s
-	}
-	segment, _ := strconv.ParseInt(values["segment.ms"], 10, 64) // 0 if the broker omits it
-	const centuryMs = 100 * 365 * 24 * 3600 * 1000
-	if retention < 0 || retention > centuryMs || segment > centuryMs || !strings.Contains(cmp.Or(values["cleanup.policy"], "delete"), "delete") {
-		s.Warnings = []consumer.Warning{{Code: consumer.WarnUnboundedWindow, Message: fmt.Sprintf(
-			"topic %s keeps records without a time limit, so an offset reset can repeat events; set retention.ms, or give the consumer an event Time", topic)}}
-		return s
-	}
-	s.Window, s.WindowBasis = time.Duration(retention+segment)*time.Millisecond, "retention.ms + segment.ms"
-	return s
+	return client, nil
 }

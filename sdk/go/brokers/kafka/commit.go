@@ -1,199 +1,139 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
-const (
-	flushInterval = 250 * time.Millisecond
-	commitTimeout = 30 * time.Second
-	// transactionMax bounds the source records of one transaction.
-	transactionMax = 1000
-)
+// The adapter sends its own commit requests. kgo.GroupTransactSession rewinds every partition
+// after an abort, and the client's plain commits block throughout a rebalance.
 
-// batch is the settled prefix of some partitions.
-type batch struct {
-	offsets map[string]map[int32]kgo.EpochOffset
-	outputs []*kgo.Record
+const commitRetryDelay = 100 * time.Millisecond
+
+// errNotCommitted means that the offsets are certainly unchanged, so a later flush can try again.
+var errNotCommitted = errors.New("not committed")
+
+// requestVersions selects the protocol that this file implements: commits name their topic,
+// and a transaction adds its offsets explicitly.
+func requestVersions(configured *kgo.Client) kgo.Opt {
+	limits := map[kmsg.Key]int16{kmsg.OffsetCommit: 9, kmsg.OffsetFetch: 9, kmsg.TxnOffsetCommit: 4, kmsg.EndTxn: 4, kmsg.Produce: 11}
+	allowed, _ := configured.OptValue(kgo.MaxVersions).(*kversion.Versions)
+	versions := new(kversion.Versions)
+	cmp.Or(allowed, kversion.Stable()).EachMaxKeyVersion(func(key, version int16) {
+		versions.SetMaxKeyVersion(key, min(version, cmp.Or(limits[kmsg.Key(key)], version)))
+	})
+	return kgo.MaxVersions(versions)
 }
 
-// collect takes the settled prefixes. The caller holds mu, or the partitions are revoked.
-func collect(partitions []*partition) batch {
-	b := batch{offsets: map[string]map[int32]kgo.EpochOffset{}}
-	for _, p := range partitions {
-		if p.commit == nil {
-			continue
-		}
-		if b.offsets[p.topic] == nil {
-			b.offsets[p.topic] = map[int32]kgo.EpochOffset{}
-		}
-		b.offsets[p.topic][p.id], b.outputs = *p.commit, append(b.outputs, p.outputs...)
-		p.commit, p.outputs = nil, nil
-	}
-	return b
-}
-
-func (s *session) collect() batch {
-	defer s.fetchable.notify()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return collect(slices.Collect(maps.Values(s.mu.partitions)))
-}
-
-func (s *session) flushPeriodically(ctx context.Context) error {
-	if err := backoff.Sleep(ctx, flushInterval); err != nil {
-		return err
-	}
-	return s.flush(ctx)
-}
-
-// flush fails the session on an error: a later commit would skip the lost outputs.
-func (s *session) flush(ctx context.Context) error {
-	s.flushing.Lock()
-	defer s.flushing.Unlock()
-	err := s.cause()
+// transact commits what work produces, or aborts it if work fails.
+func (s *session) transact(ctx context.Context, work func() error) error {
+	_, _, err := s.client.ProducerID(ctx) // BeginTransaction would load it without a deadline
 	if err == nil {
-		err = commit(ctx, s.client, s.collect())
+		err = s.client.BeginTransaction()
 	}
 	if err != nil {
-		s.fail(err)
-		s.revoke(nil)
+		return fmt.Errorf("begin a transaction: %w", err)
+	}
+	err = work()
+	if endErr := s.client.EndTransaction(ctx, err == nil); endErr != nil && (err == nil || errors.Is(err, errNotCommitted)) {
+		return fmt.Errorf("end a transaction: %w", endErr)
 	}
 	return err
 }
 
-// commit stores the offsets after the broker has confirmed the outputs and copies.
-func commit(ctx context.Context, client *kgo.Client, b batch) error {
-	if len(b.offsets) == 0 {
+// commit stores offsets. The member and generation fence a worker that has lost its partitions.
+func (s *session) commit(ctx context.Context, offsets []progress, inTransaction bool) error {
+	if len(offsets) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
-	defer cancel()
-	if err := produceAll(ctx, client, b.outputs); err != nil {
+	member, generation := s.client.GroupMetadata()
+	for _, p := range offsets {
+		if p.partition.member != member {
+			return errors.New("commit offsets: the group membership has expired")
+		}
+	}
+	send := s.commitPlain
+	if inTransaction {
+		send = s.commitInTransaction
+	}
+	for {
+		err := send(ctx, member, generation, offsets)
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, kerr.RebalanceInProgress), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.StaleMemberEpoch):
+			return errNotCommitted
+		case errors.Is(err, kerr.OffsetMetadataTooLarge):
+			s.prefixOnly.Store(true)
+			return fmt.Errorf("commit offsets: %w; set the broker's offset.metadata.max.bytes to at least 4096", err)
+		case !kerr.IsRetriable(err) && !errors.Is(err, kerr.ConcurrentTransactions), backoff.Sleep(ctx, commitRetryDelay) != nil:
+			return fmt.Errorf("commit offsets: %w", err)
+		}
+	}
+}
+
+func (s *session) commitPlain(ctx context.Context, member string, generation int32, offsets []progress) error {
+	topic := kmsg.OffsetCommitRequestTopic{Topic: s.topic}
+	for _, p := range offsets {
+		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{
+			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),
+		})
+	}
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group, req.MemberID, req.Generation, req.Topics = s.group, member, generation, []kmsg.OffsetCommitRequestTopic{topic}
+	resp, err := req.RequestWith(ctx, s.client)
+	if err != nil {
 		return err
 	}
-	var failure error
-	client.CommitOffsetsSync(ctx, b.offsets, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		if failure = err; err != nil {
-			return
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
 		}
-		for _, t := range resp.Topics {
-			for _, p := range t.Partitions {
-				// In a rebalance, a rejected commit only causes duplicates. Reconnecting would start another.
-				if err := kerr.ErrorForCode(p.ErrorCode); !errors.Is(err, kerr.RebalanceInProgress) && !errors.Is(err, kerr.IllegalGeneration) {
-					failure = errors.Join(failure, err)
-				}
-			}
-		}
-	})
-	if failure != nil {
-		return fmt.Errorf("commit offsets: %w", failure)
 	}
-	return nil
+	return err
 }
 
-// transact processes one batch in one transaction. After an abort, the client polls the
-// same records again, and their outputs come from the stored results.
-func (s *session) transact(ctx context.Context) error {
-	n, err := s.buffer(s.client.PollRecords(ctx, transactionMax))
-	s.client.AllowRebalance()
-	if err != nil || n == 0 {
+func (s *session) commitInTransaction(ctx context.Context, member string, generation int32, offsets []progress) error {
+	id, epoch, err := s.client.ProducerID(ctx)
+	if err != nil {
 		return err
 	}
-	for !s.batchEnded() {
-		select {
-		case <-s.settled:
-		case <-ctx.Done():
-			return ctx.Err()
+	add := kmsg.AddOffsetsToTxnRequest{TransactionalID: s.transactionalID, ProducerID: id, ProducerEpoch: epoch, Group: s.group}
+	added, err := add.RequestWith(ctx, s.client)
+	if err != nil {
+		return err
+	}
+	if err := kerr.ErrorForCode(added.ErrorCode); err != nil {
+		return err
+	}
+	topic := kmsg.TxnOffsetCommitRequestTopic{Topic: s.topic}
+	for _, p := range offsets {
+		topic.Partitions = append(topic.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
+			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),
+		})
+	}
+	req := kmsg.TxnOffsetCommitRequest{
+		TransactionalID: s.transactionalID, ProducerID: id, ProducerEpoch: epoch,
+		Group: s.group, MemberID: member, Generation: generation, Topics: []kmsg.TxnOffsetCommitRequestTopic{topic},
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	if err != nil {
+		return err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
 		}
 	}
-	return s.endTransaction(ctx)
-}
-
-func (s *session) batchEnded() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, p := range s.mu.partitions {
-		if !p.idle() && !s.mu.rebalanced {
-			return false
-		}
-	}
-	return true
-}
-
-// endTransaction commits every polled offset, so it aborts unless the whole batch settled.
-func (s *session) endTransaction(ctx context.Context) error {
-	s.flushing.Lock()
-	defer s.flushing.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
-	defer cancel()
-	b := s.collect()
-	s.mu.Lock()
-	abort := s.mu.rebalanced
-	s.mu.Unlock()
-	s.revoke(nil)
-	s.mu.Lock()
-	s.mu.rebalanced = false
-	s.mu.Unlock()
-
-	if err := s.transaction.Begin(); err != nil {
-		return fmt.Errorf("begin a transaction: %w", err)
-	}
-	var err error
-	if !abort {
-		err = produceAll(ctx, s.client, b.outputs)
-	}
-	_, endErr := s.transaction.End(ctx, kgo.TransactionEndTry(!abort && err == nil))
-	return errors.Join(err, endErr)
-}
-
-// finish runs before the session closes.
-func (s *session) finish(ctx context.Context) error {
-	if s.transaction == nil {
-		return s.flush(ctx)
-	}
-	// Let a transaction that is ending finish. The next owner replays an unfinished batch.
-	s.flushing.Lock()
-	defer s.flushing.Unlock()
-	s.fail(errors.New("the session is closed"))
-	return nil
-}
-
-func produceAll(ctx context.Context, client *kgo.Client, records []*kgo.Record) error {
-	for i, err := range produce(ctx, client, records) {
-		if err != nil {
-			return fmt.Errorf("produce to %s: %w", records[i].Topic, err)
-		}
-	}
-	return nil
-}
-
-// produce is ProduceSync, except that it returns when ctx ends. The client cannot cancel
-// an idempotent request that it has sent.
-func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) []error {
-	results := make([]chan error, len(records))
-	for i, r := range records {
-		results[i] = make(chan error, 1)
-		client.Produce(ctx, r, func(_ *kgo.Record, err error) { results[i] <- err })
-	}
-	errs := make([]error, len(records))
-	for i := range results {
-		select {
-		case errs[i] = <-results[i]:
-		case <-ctx.Done():
-			errs[i] = ctx.Err()
-		}
-	}
-	return errs
+	return err
 }

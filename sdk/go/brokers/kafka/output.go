@@ -15,6 +15,10 @@ import (
 // are not in its stored result, for example because they exceed the result size limit.
 const ReasonOutputLost consumer.Reason = "OUTPUT_LOST"
 
+// ReasonOutputRejected marks the dead letter of a completed event with an [Output] record that
+// Kafka rejects, for example for its size. A replay produces the records from the stored result.
+const ReasonOutputRejected consumer.Reason = "OUTPUT_REJECTED"
+
 const outputContentType = "application/vnd.warifu.kafka-output.v1+json"
 
 // storedRecord is an element of the stored JSON array.
@@ -59,12 +63,13 @@ func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, err
 	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: map[string]string{headerOrigin: origin}}, err
 }
 
-// outputs returns what the source record at origin must produce.
+// outputs returns what the source record at origin must produce. With an unknown origin, it
+// risks repeating the records rather than losing them.
 func outputs(result *warifu.Stored, origin string) ([]*kgo.Record, error) {
-	if result.ContentType != outputContentType {
+	if result == nil || result.ContentType != outputContentType {
 		return nil, nil
 	}
-	if stored, known := result.Metadata[headerOrigin]; known && stored != origin {
+	if stored, known := result.Metadata[headerOrigin]; known && origin != "" && stored != origin {
 		return nil, nil
 	}
 	var stored []storedRecord

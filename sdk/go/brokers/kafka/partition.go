@@ -1,68 +1,154 @@
 package kafka
 
 import (
-	"strconv"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
-	// bufferMax pauses fetching a partition when so many records wait for a handler.
-	bufferMax = 4096
-	// uncommittedMax bounds how far handlers run ahead of an unsettled record.
-	uncommittedMax = 4096
+	// bufferBytesMax pauses fetching a partition when so much waits for a handler.
+	bufferBytesMax = 2 << 20
+	// outputBytesMax pauses a partition's deliveries when so much waits to be produced.
+	outputBytesMax = 16 << 20
+	// recordOverhead approximates the memory of an empty record.
+	recordOverhead = 256
+	// overtakeAfter is how long later output waits for an unfinished record of another key.
+	overtakeAfter = 2 * time.Second
 )
 
-type topicPartition struct {
-	topic string
-	id    int32
-}
-
-func (tp topicPartition) asMap() map[string][]int32 { return map[string][]int32{tp.topic: {tp.id}} }
-
-func (tp topicPartition) String() string { return tp.topic + "/" + strconv.Itoa(int(tp.id)) }
-
-// partition tracks one assignment of a partition. It counts records, not offsets,
-// because compaction and transactions leave gaps.
+// partition tracks one assignment of a partition.
 type partition struct {
-	topicPartition
+	id      int32
+	member  string // the group member that it was assigned to
+	end     int64  // a replay stops before this offset
 	revoked chan struct{}
+	leaving bool
 	paused  bool
 
-	buffered []*kgo.Record // not yet delivered
-	inFlight []*slot       // delivered, starting with the first unsettled record
-	// The settled prefix since the last flush.
-	commit  *kgo.EpochOffset
-	outputs []*kgo.Record
+	committed checkpoint
+	fetched   int64 // the offset after the last fetched record or transaction marker
+	epoch     int32
+
+	buffered      []*kgo.Record // not yet delivered
+	bufferedBytes int
+	slots         []*slot // delivered, and unsettled or with output to produce; ascending
+	unsettled     int
+	outputBytes   int
 }
 
 // slot is a delivered record.
 type slot struct {
-	offset  kgo.EpochOffset // of the next record
-	settled bool
-	outputs []*kgo.Record
+	offset      int64
+	orderKey    string
+	deliveredAt time.Time
+	settled     bool
+	output      *output // is committed with the offset
 }
 
-// next returns the next record to deliver, or nil. window bounds the records from the
-// first unsettled one onwards.
-func (p *partition) next(window int) (*kgo.Record, *slot) {
-	if len(p.buffered) == 0 || len(p.inFlight) >= window || len(p.outputs) >= uncommittedMax {
+// add buffers the records that are not finished yet.
+func (p *partition) add(records []*kgo.Record) error {
+	for _, r := range records {
+		if r.Offset < p.fetched {
+			return fmt.Errorf("partition %d went back from offset %d to %d", p.id, p.fetched, r.Offset)
+		}
+		if r.Offset < p.committed.offset() { // the client has reset its position
+			p.committed = checkpoint{next: r.Offset}
+		}
+		p.fetched, p.epoch = min(r.Offset+1, p.end), r.LeaderEpoch
+		if r.Offset < p.end && !r.Attrs.IsControl() && !p.committed.finished(r.Offset) {
+			p.buffered, p.bufferedBytes = append(p.buffered, r), p.bufferedBytes+recordBytes(r)
+		}
+	}
+	return nil
+}
+
+// position is the first offset that may still be delivered.
+func (p *partition) position() int64 {
+	if len(p.buffered) > 0 {
+		return p.buffered[0].Offset
+	}
+	return p.fetched
+}
+
+// next returns the next record to deliver, or nil.
+func (p *partition) next(oneAtATime bool, now time.Time) (*kgo.Record, *slot) {
+	if len(p.buffered) == 0 || p.leaving || oneAtATime && p.unsettled > 0 || p.outputBytes >= outputBytesMax {
 		return nil, nil
 	}
 	r := p.buffered[0]
-	p.buffered[0], p.buffered = nil, p.buffered[1:]
-	s := &slot{offset: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}}
-	p.inFlight = append(p.inFlight, s)
+	p.buffered[0], p.buffered, p.bufferedBytes = nil, p.buffered[1:], p.bufferedBytes-recordBytes(r)
+	s := &slot{offset: r.Offset, deliveredAt: now}
+	p.slots = append(p.slots, s)
+	p.unsettled++
 	return r, s
 }
 
-func (p *partition) settle(s *slot) {
-	s.settled = true
-	for len(p.inFlight) > 0 && p.inFlight[0].settled {
-		head := p.inFlight[0]
-		p.commit, p.outputs = &head.offset, append(p.outputs, head.outputs...)
-		p.inFlight[0], p.inFlight = nil, p.inFlight[1:]
+func (p *partition) settle(s *slot, o *output) {
+	if s.settled {
+		return
+	}
+	s.settled, s.output = true, o
+	p.unsettled--
+	if o != nil {
+		p.outputBytes += o.bytes
 	}
 }
 
-func (p *partition) idle() bool { return len(p.buffered) == 0 && len(p.inFlight) == 0 }
+// compact forgets the slots that need no more work.
+func (p *partition) compact() {
+	p.slots = slices.DeleteFunc(p.slots, func(s *slot) bool {
+		if s.output != nil && s.output.state >= stored {
+			p.outputBytes -= s.output.bytes
+			if s.output.state == refused {
+				s.settled = false
+				p.unsettled++
+			}
+			s.output = nil
+		}
+		return s.settled && s.output == nil
+	})
+}
+
+// plan returns the next checkpoint and the output to commit with it. It passes unfinished records
+// only if the first was delivered before overdue. Output never overtakes output of the same order key.
+func (p *partition) plan(overdue time.Time) (c checkpoint, outputs []*output) {
+	c.next = max(p.position(), p.committed.next)
+	var overtake bool
+	var last int64
+	var encoded []byte
+	waiting := map[string]bool{}
+	for _, s := range p.slots {
+		if s.settled && s.output == nil {
+			continue
+		}
+		if s.settled && s.output.state == due && !waiting[s.orderKey] {
+			outputs = append(outputs, s.output)
+			continue
+		}
+		overtake = overtake || s.deliveredAt.Before(overdue)
+		encoded, last = binary.AppendVarint(encoded, s.offset-last), s.offset
+		if s.offset >= p.committed.next && (!overtake || len(encoded) > checkpointBytesMax) {
+			c.next = s.offset
+			break
+		}
+		c.open = append(c.open, s.offset)
+		if s.settled && s.orderKey != "" {
+			waiting[s.orderKey] = true
+		}
+	}
+	undelivered, _ := slices.BinarySearch(p.committed.open, p.position())
+	c.open = append(c.open, p.committed.open[undelivered:]...)
+	return c, outputs
+}
+
+func recordBytes(r *kgo.Record) int {
+	n := recordOverhead + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		n += len(h.Key) + len(h.Value)
+	}
+	return n
+}

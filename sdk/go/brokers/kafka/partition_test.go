@@ -1,64 +1,144 @@
 package kafka
 
 import (
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func deliverAll(offsets ...int64) (*partition, []*slot) {
-	p := &partition{}
+var notOverdue, allOverdue = time.Unix(0, 0), time.Unix(1, 0)
+
+// reassign starts from what Kafka stores of a checkpoint.
+func reassign(t *testing.T, c checkpoint, offsets ...int64) *partition {
+	t.Helper()
+	p := &partition{end: math.MaxInt64, committed: parseCheckpoint(c.offset(), c.metadata())}
 	for _, offset := range offsets {
-		p.buffered = append(p.buffered, &kgo.Record{Offset: offset})
+		if offset >= c.offset() {
+			if err := p.add([]*kgo.Record{{Offset: offset}}); err != nil {
+				t.Fatal(err)
+			}
+		}
 	}
-	var slots []*slot
-	for r, s := p.next(uncommittedMax); r != nil; r, s = p.next(uncommittedMax) {
-		s.outputs = []*kgo.Record{r}
+	return p
+}
+
+func deliverAll(p *partition) (slots []*slot) {
+	for _, s := p.next(false, notOverdue); s != nil; _, s = p.next(false, notOverdue) {
 		slots = append(slots, s)
 	}
-	return p, slots
+	return slots
+}
+
+func settleWithOutput(p *partition, s *slot) {
+	p.settle(s, &output{state: due, bytes: 1, receipt: &receipt{slot: s}})
+}
+
+func commitPlan(p *partition, overdue time.Time) (produced []int64) {
+	c, outputs := p.plan(overdue)
+	for _, o := range outputs {
+		o.state, produced = stored, append(produced, o.receipt.slot.offset)
+	}
+	p.committed = c
+	p.compact()
+	return produced
+}
+
+func sequence(n, step int64) (offsets []int64) {
+	for i := range n {
+		offsets = append(offsets, 1<<40+i*step)
+	}
+	return offsets
 }
 
 func TestCommitIsTheSettledPrefix(t *testing.T) {
 	t.Parallel()
-	p, slots := deliverAll(100, 101, 102, 110)
-	for _, step := range []struct {
-		settle int
-		want   int64
-	}{{0, 101}, {2, 101}, {1, 103}, {3, 111}} {
-		if p.settle(slots[step.settle]); p.commit.Offset != step.want {
-			t.Fatalf("after record %d: commit %d, want %d", step.settle, p.commit.Offset, step.want)
+	p := reassign(t, checkpoint{}, 100, 101, 102, 110)
+	slots := deliverAll(p)
+	var produced []int64
+	for _, step := range [][2]int64{{0, 101}, {2, 101}, {1, 110}, {3, 111}} {
+		settleWithOutput(p, slots[step[0]])
+		if produced = append(produced, commitPlan(p, notOverdue)...); !p.committed.equal(checkpoint{next: step[1]}) {
+			t.Fatalf("after record %d: commit %v, want %d", step[0], p.committed, step[1])
 		}
+	}
+	if !slices.IsSorted(produced) {
+		t.Errorf("output order %v", produced)
 	}
 }
 
-func TestOutputsFollowOffsetOrder(t *testing.T) {
+func TestEachOutputIsCommittedOnceAcrossCrashes(t *testing.T) {
 	t.Parallel()
-	offsets := []int64{0, 3, 4, 9, 10, 11, 50}
-	for seed := range uint64(50) {
-		p, slots := deliverAll(offsets...)
-		var got []int64
-		for _, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(slots)) {
-			p.settle(slots[i])
-			for _, r := range collect([]*partition{p}).outputs {
-				got = append(got, r.Offset)
+	offsets := sequence(60, 3)
+	for seed := range uint64(300) {
+		random, p := rand.New(rand.NewPCG(seed, 0)), reassign(t, checkpoint{}, offsets...)
+		var produced []int64
+		for p.committed.offset() <= slices.Max(offsets) {
+			switch n := random.IntN(30); {
+			case n == 0:
+				p = reassign(t, p.committed, offsets...)
+			case n < 7:
+				produced = append(produced, commitPlan(p, []time.Time{notOverdue, allOverdue}[n%2])...)
+			case n < 18 && len(p.slots) > 0:
+				settleWithOutput(p, p.slots[random.IntN(len(p.slots))])
+			default:
+				p.next(false, notOverdue)
 			}
 		}
-		if !slices.Equal(got, offsets) || !p.idle() {
-			t.Fatalf("seed %d: outputs %v", seed, got)
+		if slices.Sort(produced); !slices.Equal(produced, offsets) || p.outputBytes != 0 {
+			t.Fatalf("seed %d: produced %v", seed, produced)
 		}
 	}
 }
 
-func TestUnsettledRecordBoundsTheWindow(t *testing.T) {
+func TestOnlyUnfinishedRecordsUseMemory(t *testing.T) {
 	t.Parallel()
-	p, slots := deliverAll(make([]int64, uncommittedMax+1)...)
-	for _, s := range slots[1:] {
-		p.settle(s)
+	for _, step := range []int64{1, 1000} {
+		p := reassign(t, checkpoint{}, sequence(40_000, step)...)
+		for i, s := range deliverAll(p) {
+			if i%10 != 0 {
+				p.settle(s, nil)
+			}
+		}
+		commitPlan(p, allOverdue)
+		if size := len(p.committed.metadata()); len(p.slots) != 4000 || size > 4096 || size < 4000 {
+			t.Errorf("%d slots, %d bytes of metadata", len(p.slots), size)
+		}
 	}
-	if r, _ := p.next(uncommittedMax); r != nil || len(slots) != uncommittedMax || p.commit != nil {
-		t.Errorf("delivered %d records and then %v; commit %v", len(slots), r, p.commit)
+}
+
+func TestWaitingOutputHoldsItsKeyAndBoundsDeliveries(t *testing.T) {
+	t.Parallel()
+	p := reassign(t, checkpoint{}, 0, 1, 2, 3)
+	for _, key := range []string{"a", "b", "a"} {
+		_, s := p.next(false, notOverdue)
+		s.orderKey = key
+	}
+	p.settle(p.slots[0], &output{bytes: outputBytesMax})
+	settleWithOutput(p, p.slots[1])
+	settleWithOutput(p, p.slots[2])
+	if produced := commitPlan(p, allOverdue); !slices.Equal(produced, []int64{1}) || len(deliverAll(p)) > 0 {
+		t.Errorf("produced %v; %d slots", produced, len(p.slots))
+	}
+}
+
+func TestCheckpointMetadata(t *testing.T) {
+	t.Parallel()
+	const valid = "warifu1:CgQG"
+	c := parseCheckpoint(5, valid)
+	if !c.equal(checkpoint{[]int64{5, 7}, 10}) {
+		t.Errorf("parsed %v", c)
+	}
+	for _, metadata := range []string{valid, "", "member-1", "warifu1:", "warifu1:!", "warifu1:CAE", "warifu1:CIA"} {
+		if got := parseCheckpoint(4, metadata); !got.equal(checkpoint{next: 4}) {
+			t.Errorf("%q at offset 4 = %v", metadata, got)
+		}
+	}
+	p := reassign(t, c, 6, 8, 9) // compaction has removed the open records
+	if commitPlan(p, notOverdue); p.committed.offset() != 10 {
+		t.Errorf("committed %v", p.committed)
 	}
 }

@@ -1,15 +1,21 @@
 package kafka
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
@@ -19,65 +25,120 @@ const headerOrigin = "warifu-origin"
 // originKey finds a record's origin in its Context.
 type originKey struct{}
 
+var errRevoked = errors.New("the partition was revoked")
+
 type receipt struct {
 	session   *session
 	partition *partition
 	slot      *slot
 	record    *kgo.Record
-	origin    string
+	position  string
+	origin    string  // empty for a copy that had no room for it
+	pending   *output // the copy of a Forward that timed out
 }
 
 func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consumer.Delivery {
+	record = detach(record)
 	m := consumer.Message{Topic: record.Topic, Key: string(record.Key), Headers: make(map[string]string, len(record.Headers)), Body: record.Value, Raw: record}
 	for _, h := range record.Headers {
 		m.Headers[h.Key] = string(h.Value)
 	}
-	origin := m.Headers[headerOrigin]
-	if !s.parked || origin == "" {
-		origin = p.String() + "/" + strconv.FormatInt(record.Offset, 10)
+	position := record.Topic + "/" + strconv.Itoa(int(p.id)) + "/" + strconv.FormatInt(record.Offset, 10)
+	r := &receipt{session: s, partition: p, slot: slot, record: record, position: position, origin: position}
+	if s.topic != s.topics.Source {
+		r.origin = m.Headers[headerOrigin]
 	}
-	record.Context = context.WithValue(context.Background(), originKey{}, origin)
-	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Receipt: &receipt{s, p, slot, record, origin}}
+	if slot.orderKey = cmp.Or(m.Key, m.Headers[consumer.HeaderOrderKey]); s.cfg.OrderByPartition {
+		slot.orderKey = s.topic
+	}
+	record.Context = context.WithValue(context.Background(), originKey{}, cmp.Or(r.origin, position))
+	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Receipt: r}
+}
+
+// detach copies a record, because one that waits would keep its whole fetch response in memory.
+func detach(fetched *kgo.Record) *kgo.Record {
+	r := *fetched
+	r.Key, r.Value, r.Headers = bytes.Clone(r.Key), bytes.Clone(r.Value), slices.Clone(r.Headers)
+	for i, h := range r.Headers {
+		r.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)}
+	}
+	return &r
 }
 
 func (*receipt) KeepAlive(context.Context) error { return nil }
 
 func (*receipt) Release(context.Context) error { return nil } // the offset stays uncommitted
 
-// Forward queues the copy. The offset is committed only after the copy is confirmed.
-func (r *receipt) Forward(_ context.Context, to consumer.Destination, extra map[string]string) error {
-	r.slot.outputs = []*kgo.Record{r.copyTo(to, extra)}
-	return nil
+func (r *receipt) Forward(ctx context.Context, to consumer.Destination, headers map[string]string) (err error) {
+	if r.pending == nil {
+		r.pending = &output{receipt: r, records: []*outgoing{r.copyTo(to, headers)}, result: make(chan error, 1)}
+		r.enqueue(r.pending)
+	}
+	select {
+	case err = <-r.pending.result:
+		r.pending = nil
+	case <-r.partition.revoked:
+		err = cmp.Or(r.session.cause(), errRevoked)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err == nil {
+		return nil
+	}
+	if exceedsSize(err) {
+		err = adapter.TooLarge(err)
+	}
+	return fmt.Errorf("produce to %s: %w", r.session.topics.To(to), err)
 }
 
-func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *kgo.Record {
-	extra = maps.Clone(extra)
-	extra[headerOrigin] = r.origin
+// enqueue ties a transactional copy to its original's offset. If both survived a crash, each
+// would produce the event's output.
+func (r *receipt) enqueue(o *output) {
+	s := r.session
+	defer s.flushable.notify()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.transactionalID != "" && !r.slot.settled {
+		r.partition.settle(r.slot, o)
+	} else {
+		s.mu.copies = append(s.mu.copies, o)
+	}
+}
+
+func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *outgoing {
+	if len(extra) > 0 && r.origin != "" {
+		extra = maps.Clone(extra)
+		extra[headerOrigin] = r.origin
+	}
 	headers := slices.DeleteFunc(slices.Clone(r.record.Headers), func(h kgo.RecordHeader) bool {
 		_, replaced := extra[h.Key]
-		return replaced
+		return replaced || consumer.IsCopyHeader(h.Key) || h.Key == headerOrigin && string(h.Value) != r.origin
 	})
-	return &kgo.Record{Topic: r.session.topics.To(to), Key: r.record.Key, Value: r.record.Value, Headers: append(headers, recordHeaders(extra)...)}
+	return &outgoing{
+		record: &kgo.Record{Topic: r.session.topics.To(to), Key: r.record.Key, Value: r.record.Value, Headers: append(headers, recordHeaders(extra)...)},
+		codecs: fallbackCodecs(r.record),
+	}
 }
 
 func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
-	if result != nil {
-		var err error
-		if r.slot.outputs, err = outputs(result, r.origin); err != nil {
-			r.slot.outputs = []*kgo.Record{r.copyTo(consumer.DeadLetter, map[string]string{
-				consumer.HeaderReason: string(ReasonOutputLost), consumer.HeaderError: err.Error(), consumer.HeaderTopic: r.session.topics.Source,
-				consumer.HeaderIdentity: identity.FromContext(ctx).Encode(),
-			})}
+	var o *output
+	if records, err := outputs(result, r.origin); err != nil || len(records) > 0 {
+		o = &output{receipt: r, identity: identity.FromContext(ctx).Encode(), bytes: recordBytes(r.record)}
+		for _, record := range records {
+			o.records, o.bytes = append(o.records, &outgoing{record: record}), o.bytes+recordBytes(record)
+		}
+		if err != nil {
+			o.deadLetter(ReasonOutputLost, err)
 		}
 	}
 	s := r.session
+	defer s.fetchable.notify()
 	s.mu.Lock()
-	if s.mu.partitions[r.partition.topicPartition] == r.partition {
-		r.partition.settle(r.slot)
+	defer s.mu.Unlock()
+	r.partition.settle(r.slot, o)
+	if o != nil || s.mu.forwarding {
+		s.flushable.notify()
 	}
-	s.mu.Unlock()
-	s.fetchable.notify()
-	s.settled.notify()
 	return nil
 }
 

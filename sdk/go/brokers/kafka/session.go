@@ -1,13 +1,16 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -16,25 +19,33 @@ import (
 // fetchMaxWait is short, because a resumed partition waits for the open fetch to end.
 const fetchMaxWait = 500 * time.Millisecond
 
+var errClosed = errors.New("the session is closed")
+
 // session polls in the background, so that waiting handlers never block a rebalance.
 type session struct {
 	*broker
-	parked      bool
-	client      *kgo.Client
-	transaction *kgo.GroupTransactSession // nil without a TransactionalID
+	topic, group, transactionalID string
 
-	fail       context.CancelCauseFunc // ends the background work
+	client *kgo.Client
+	opened chan struct{} // client is set
+	replay *replay       // nil unless it reads dead letters
+
+	cancel     context.CancelCauseFunc // ends the background work
 	failed     <-chan struct{}
 	cause      func() error
 	background sync.WaitGroup
 	fetchable  signal
-	settled    signal
-	flushing   sync.Mutex // keeps commits in order
+	flushable  signal
+
+	flushing sync.Mutex // keeps commits in order, and guards the next two fields
+	writer   writer
+	writable map[string]topicState
 
 	mu struct {
 		sync.Mutex
-		partitions map[topicPartition]*partition
-		rebalanced bool // since the last transaction
+		partitions map[int32]*partition
+		copies     []*output // those that are not tied to an offset
+		forwarding bool      // a Forward may be waiting for earlier records
 	}
 }
 
@@ -48,86 +59,102 @@ func (s signal) notify() {
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	ctx, fail := context.WithCancelCause(context.WithoutCancel(ctx))
+	life, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := &session{
-		broker: b, parked: sub.Parked, fail: fail, failed: ctx.Done(), cause: func() error { return context.Cause(ctx) },
-		fetchable: make(signal, 1), settled: make(signal, 1),
+		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: life.Done(), cause: func() error { return context.Cause(life) },
+		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
 	}
-	s.mu.partitions = map[topicPartition]*partition{}
-	if err := s.open(sub); err != nil {
-		fail(err)
-		return nil, consumer.ConfigError("kafka: %w", err)
+	s.mu.partitions = map[int32]*partition{}
+	suffix := map[string]string{b.topics.Parking: ".parked", b.topics.DeadLetter: ".dead"}[s.topic]
+	if s.group = b.cfg.Group + suffix; b.cfg.TransactionalID != "" {
+		s.transactionalID = b.cfg.TransactionalID + suffix
 	}
-	loops := []func(context.Context) error{s.poll, s.flushPeriodically}
-	if s.transaction != nil {
-		loops = []func(context.Context) error{s.transact}
+	if err := s.open(ctx, life); err != nil {
+		if s.fail(err); s.client != nil {
+			_ = s.Close(ctx) // has nothing to commit
+		}
+		return nil, s.cause()
+	}
+	loops := []func(context.Context) error{s.poll, s.flushWhenDue}
+	if s.replay != nil {
+		loops = append(loops, s.watchReplay)
 	}
 	for _, step := range loops {
 		s.background.Go(func() {
-			for ctx.Err() == nil {
-				if err := step(ctx); err != nil {
-					fail(err)
+			for life.Err() == nil {
+				if err := step(life); err != nil {
+					s.fail(err)
 				}
 			}
-			s.revoke(nil)
+			s.revoke(func(int32) bool { return true })
 		})
 	}
 	return s, nil
 }
 
-func (s *session) open(sub consumer.Subscription) (err error) {
-	suffix := ""
-	opts := append([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts...)
-	if sub.Parked {
-		suffix = ".parked"
-		start := kgo.NewOffset().AtStart()
-		opts = append(opts, kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start))
-	}
-	opts = append(opts,
-		kgo.ConsumerGroup(s.cfg.Group+suffix), kgo.ConsumeTopics(s.topics.From(sub)),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.OnPartitionsRevoked(s.onRevoked), kgo.OnPartitionsLost(s.onLost))
-	if s.cfg.TransactionalID == "" {
-		s.client, err = kgo.NewClient(opts...)
+func (s *session) open(ctx, life context.Context) error {
+	admin, err := s.adminClient()
+	if err != nil {
 		return err
 	}
-	if s.transaction, err = kgo.NewGroupTransactSession(append(opts, kgo.TransactionalID(s.cfg.TransactionalID+suffix))...); err == nil {
-		s.client = s.transaction.Client()
+	defer admin.Close()
+	if s.topic == s.topics.DeadLetter {
+		if s.replay, err = newReplay(ctx, admin, s.topic); err != nil {
+			return err
+		}
+	}
+	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(life), []kgo.Opt{
+		// The offset must pass transaction markers, or the lag would never reach 0.
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), requestVersions(admin),
+	})
+	if s.transactionalID != "" {
+		opts = append(opts, kgo.TransactionalID(s.transactionalID))
+	}
+	if s.client, err = kgo.NewClient(opts...); err != nil {
+		return consumer.ConfigError("kafka: %w", err)
+	}
+	s.writer.client = s.client
+	close(s.opened)
+	if s.transactionalID != "" {
+		_, _, err = s.client.ProducerID(ctx) // aborts the predecessor's transaction, which blocks readers
 	}
 	return err
 }
 
-func (s *session) poll(ctx context.Context) error {
-	defer s.client.AllowRebalance()
-	_, err := s.buffer(s.client.PollFetches(ctx))
-	return err
+// fail ends the session. The first cause counts.
+func (s *session) fail(err error) {
+	switch {
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		err = consumer.ConfigError("access to group %q is denied; grant READ on it with kafka-acls.sh: %w", s.group, err)
+	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
+		err = consumer.ConfigError("access to transactional ID %q is denied; grant WRITE on it with kafka-acls.sh: %w", s.transactionalID, err)
+	case errors.Is(err, kerr.InconsistentGroupProtocol):
+		err = fmt.Errorf("the members of group %q use another assignor; upgrade its TypeScript workers, or set kgo.Balancers: %w", s.group, err)
+	case errors.Is(err, io.EOF): // must not look like the end of a replay
+		err = fmt.Errorf("connection closed: %w", err)
+	}
+	s.cancel(err)
 }
 
-// buffer queues polled records for Fetch and returns their number.
-func (s *session) buffer(fetches kgo.Fetches) (n int, err error) {
+// poll buffers records for Fetch.
+func (s *session) poll(ctx context.Context) (err error) {
+	defer s.client.AllowRebalance()
+	fetches := s.client.PollFetches(ctx)
 	defer s.fetchable.notify()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
-		if f.Err != nil {
-			err = errors.Join(err, fmt.Errorf("fetch %s/%d: %w", f.Topic, f.Partition, f.Err))
-		}
-		if len(f.Records) == 0 {
-			return
-		}
-		tp := topicPartition{f.Topic, f.Partition}
-		p := s.mu.partitions[tp]
-		if p == nil {
-			p = &partition{topicPartition: tp, revoked: make(chan struct{})}
-			s.mu.partitions[tp] = p
-		}
-		n += len(f.Records)
-		if p.buffered = append(p.buffered, f.Records...); len(p.buffered) >= bufferMax && !p.paused {
-			p.paused = true
-			s.client.PauseFetchPartitions(tp.asMap())
+		switch p := s.mu.partitions[f.Partition]; {
+		case f.Err != nil:
+			err = errors.Join(err, fmt.Errorf("fetch %s: %w", s.topic, f.Err))
+		case p != nil:
+			err = errors.Join(err, p.add(f.Records))
+			s.setPaused(p, p.paused || p.bufferedBytes >= bufferBytesMax || p.fetched >= p.end)
+		case len(f.Records) > 0:
+			err = errors.Join(err, fmt.Errorf("fetch %s/%d: %w", s.topic, f.Partition, errRevoked))
 		}
 	})
-	return n, err
+	return err
 }
 
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
@@ -137,6 +164,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 				deliver(d)
 			}
 			return nil
+		}
+		if s.replay != nil && s.replayEnded() {
+			return io.EOF
 		}
 		select {
 		case <-s.fetchable:
@@ -150,10 +180,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 // take visits the partitions in turn, so that one backlog does not starve the others.
 func (s *session) take(limit int) (deliveries []consumer.Delivery) {
-	window := uncommittedMax
-	if s.cfg.OrderByPartition {
-		window = 1
-	}
+	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for more := true; more; {
@@ -162,74 +189,40 @@ func (s *session) take(limit int) (deliveries []consumer.Delivery) {
 			if len(deliveries) == limit {
 				return deliveries
 			}
-			if record, slot := p.next(window); record != nil {
+			if record, slot := p.next(s.cfg.OrderByPartition, now); record != nil {
 				deliveries, more = append(deliveries, s.delivery(p, record, slot)), true
 			}
-			if len(p.buffered) <= bufferMax/2 {
-				s.resume(p)
+			if p.bufferedBytes <= bufferBytesMax/2 && p.fetched < p.end {
+				s.setPaused(p, false)
 			}
 		}
 	}
 	return deliveries
 }
 
-func (s *session) resume(p *partition) {
-	if p.paused {
-		p.paused = false
-		s.client.ResumeFetchPartitions(p.asMap())
-	}
-}
-
-func (s *session) onRevoked(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
-	if s.cfg.TransactionalID != "" || len(partitions) == 0 {
-		s.onLost(ctx, client, partitions)
+func (s *session) setPaused(p *partition, paused bool) {
+	if p.paused == paused {
 		return
 	}
-	// A flush that is under way must end before the new owner starts.
-	s.flushing.Lock()
-	defer s.flushing.Unlock()
-	settled := collect(s.revoke(partitions))
-	if s.cause() != nil {
-		return // see flush
+	if p.paused = paused; paused {
+		s.client.PauseFetchPartitions(map[string][]int32{s.topic: {p.id}})
+	} else {
+		s.client.ResumeFetchPartitions(map[string][]int32{s.topic: {p.id}})
 	}
-	if err := commit(ctx, client, settled); err != nil {
-		s.fail(err)
-	}
-}
-
-func (s *session) onLost(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
-	if len(partitions) == 0 {
-		return
-	}
-	if s.cfg.TransactionalID != "" {
-		partitions = nil // the client aborts the batch and rewinds every partition
-	}
-	s.revoke(partitions)
-}
-
-// revoke stops work on the partitions and forgets them; nil means all.
-func (s *session) revoke(partitions map[string][]int32) (revoked []*partition) {
-	defer s.settled.notify()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.rebalanced = true
-	for tp, p := range s.mu.partitions {
-		if partitions == nil || slices.Contains(partitions[tp.topic], tp.id) {
-			close(p.revoked)
-			s.resume(p) // a pause would outlast the assignment
-			delete(s.mu.partitions, tp)
-			revoked = append(revoked, p)
-		}
-	}
-	return revoked
 }
 
 // Close commits what has settled and leaves the group.
 func (s *session) Close(ctx context.Context) (err error) {
-	if s.cause() == nil {
-		err = s.finish(ctx)
+	defer context.AfterFunc(ctx, func() { s.fail(ctx.Err()) })() // interrupts a flush in the background
+	if s.replay != nil {
+		err = s.finishReplay(ctx)
 	}
-	s.fail(errors.New("the session is closed"))
+	s.flushing.Lock()
+	if s.cause() == nil {
+		err = cmp.Or(err, s.flush(ctx))
+	}
+	s.fail(errClosed)
+	s.flushing.Unlock()
 	s.background.Wait()
 	s.client.AllowRebalance()
 	_ = s.client.LeaveGroupContext(ctx) // bounds Close; the group times the member out otherwise

@@ -1,0 +1,74 @@
+package kafka
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"slices"
+	"strings"
+)
+
+const (
+	checkpointPrefix = "warifu1:"
+	// checkpointBytesMax keeps the metadata below the broker's default offset.metadata.max.bytes of 4,096.
+	checkpointBytesMax = 3000
+)
+
+// checkpoint is a partition's progress: every record before next is finished, except the open ones.
+// Kafka stores the first unfinished offset, and the rest as that commit's metadata. Output can so
+// overtake a waiting record, and the partition's next owner does not produce it again.
+type checkpoint struct {
+	open []int64 // ascending
+	next int64
+}
+
+func (c checkpoint) offset() int64 {
+	if len(c.open) > 0 {
+		return c.open[0]
+	}
+	return c.next
+}
+
+func (c checkpoint) finished(offset int64) bool {
+	_, open := slices.BinarySearch(c.open, offset)
+	return offset < c.next && !open
+}
+
+func (c checkpoint) equal(other checkpoint) bool {
+	return c.next == other.next && slices.Equal(c.open, other.open)
+}
+
+// metadata encodes the differences between the offsets, so finishing a record never lengthens it.
+func (c checkpoint) metadata() string {
+	if len(c.open) == 0 {
+		return ""
+	}
+	var data []byte
+	var last int64
+	for _, offset := range append(slices.Clip(c.open), c.next) {
+		data, last = binary.AppendVarint(data, offset-last), offset
+	}
+	return checkpointPrefix + base64.RawStdEncoding.EncodeToString(data)
+}
+
+// parseCheckpoint ignores metadata that is foreign, corrupt or from before an offset reset.
+func parseCheckpoint(offset int64, metadata string) checkpoint {
+	plain := checkpoint{next: max(offset, 0)}
+	text, ours := strings.CutPrefix(metadata, checkpointPrefix)
+	data, err := base64.RawStdEncoding.DecodeString(text)
+	if !ours || err != nil {
+		return plain
+	}
+	var offsets []int64
+	for last := int64(0); len(data) > 0; {
+		delta, n := binary.Varint(data)
+		if n <= 0 || last+delta < last {
+			return plain
+		}
+		last += delta
+		offsets, data = append(offsets, last), data[n:]
+	}
+	if len(offsets) < 2 || offsets[0] != offset {
+		return plain
+	}
+	return checkpoint{offsets[:len(offsets)-1], offsets[len(offsets)-1]}
+}

@@ -1,0 +1,231 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+const (
+	flushInterval = 250 * time.Millisecond
+	// flushLinger lets concurrent handlers share a commit.
+	flushLinger  = 10 * time.Millisecond
+	flushTimeout = 30 * time.Second
+)
+
+// batch is what one commit stores.
+type batch struct {
+	progress []progress
+	outputs  []*output
+}
+
+type progress struct {
+	partition *partition
+	checkpoint
+	epoch int32
+}
+
+// topicState is whether a topic can be written.
+type topicState struct {
+	err       error
+	checkedAt time.Time
+}
+
+func (s *session) flushWhenDue(ctx context.Context) error {
+	select {
+	case <-s.flushable:
+	case <-time.After(flushInterval):
+	case <-ctx.Done():
+	}
+	if err := backoff.Sleep(ctx, flushLinger); err != nil {
+		return err
+	}
+	s.flushing.Lock()
+	defer s.flushing.Unlock()
+	return s.flush(ctx)
+}
+
+// flush produces the pending output and commits the offsets. The caller holds flushing.
+// An error fails the session, because the outcome is unknown.
+func (s *session) flush(ctx context.Context) error {
+	if err := s.cause(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	err := s.admit(ctx)
+	// Each further round follows a rejection, which removes or shrinks an admitted output.
+	for again := true; again && err == nil; {
+		again, err = s.store(ctx, s.plan())
+	}
+	if err != nil {
+		s.fail(err)
+	}
+	return err
+}
+
+// update changes the state of outputs, and applies that before a Forward can see its result.
+func (s *session) update(change func()) {
+	defer s.fetchable.notify()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	s.mu.copies = slices.DeleteFunc(s.mu.copies, func(o *output) bool { return o.state >= stored })
+	for _, p := range s.mu.partitions {
+		p.compact()
+	}
+}
+
+func (s *session) pending() []*output {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	outputs := slices.Clone(s.mu.copies)
+	for _, p := range s.mu.partitions {
+		for _, slot := range p.slots {
+			if slot.output != nil {
+				outputs = append(outputs, slot.output)
+			}
+		}
+	}
+	s.mu.forwarding = slices.ContainsFunc(outputs, func(o *output) bool { return o.result != nil })
+	return outputs
+}
+
+// admit selects the outputs of this flush. Those for a missing or forbidden topic wait.
+func (s *session) admit(ctx context.Context) error {
+	outputs := slices.DeleteFunc(s.pending(), func(o *output) bool { return time.Now().Before(o.retryAt) })
+	if err := s.checkTopics(ctx, outputs); err != nil {
+		return err
+	}
+	s.update(func() {
+		for _, o := range outputs {
+			o.state = due
+			for _, r := range o.records {
+				if err := s.writable[r.record.Topic].err; err != nil {
+					o.reject(ctx, err)
+					break
+				}
+			}
+		}
+	})
+	return nil
+}
+
+// checkTopics asks before producing, because a failure there is slow and aborts the transaction.
+func (s *session) checkTopics(ctx context.Context, outputs []*output) error {
+	maps.DeleteFunc(s.writable, func(_ string, t topicState) bool { return t.err != nil && time.Since(t.checkedAt) > retryRejectedAfter })
+	unknown := map[string]*output{}
+	for _, o := range slices.Backward(outputs) {
+		for _, r := range o.records {
+			if _, known := s.writable[r.record.Topic]; !known {
+				unknown[r.record.Topic] = o
+			}
+		}
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	create, _ := s.client.OptValue(kgo.AllowAutoTopicCreation).(bool)
+	topics, err := describeTopics(ctx, s.client, create, slices.Collect(maps.Keys(unknown))...)
+	if err != nil {
+		return err
+	}
+	for name, o := range unknown {
+		s.setWritable(ctx, name, o, topics.check(name, kmsg.ACLOperationWrite))
+	}
+	return nil
+}
+
+func (s *session) setWritable(ctx context.Context, topic string, first *output, err error) {
+	if err != nil && !rejectsRecord(err) && first.result == nil && s.writable[topic].err == nil {
+		first.log(ctx, "warifu: output waits until its topic is writable", err)
+	}
+	s.writable[topic] = topicState{err, time.Now()}
+}
+
+func (s *session) plan() (b batch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	overdue := time.Now().Add(-overtakeAfter)
+	switch {
+	case s.prefixOnly.Load():
+		overdue = time.Time{}
+	case s.replay != nil: // an interrupted replay keeps all its progress
+		overdue = time.Now()
+	}
+	b.outputs = slices.DeleteFunc(slices.Clone(s.mu.copies), func(o *output) bool { return o.state != due })
+	for _, p := range s.mu.partitions {
+		if c, outputs := p.plan(overdue); !c.equal(p.committed) {
+			b.progress, b.outputs = append(b.progress, progress{p, c, p.epoch}), append(b.outputs, outputs...)
+		}
+	}
+	return b
+}
+
+// store commits a batch, unless Kafka rejects some of its records or the group is rebalancing.
+func (s *session) store(ctx context.Context, b batch) (rejected bool, err error) {
+	var records []*outgoing
+	for _, o := range b.outputs {
+		records = append(records, o.records...)
+	}
+	inTransaction := s.transactionalID != "" && len(records) > 0
+	work := func() error {
+		if err := s.writer.write(ctx, records); err != nil {
+			return err
+		}
+		if s.update(func() { rejected = s.review(ctx, b.outputs) }); rejected {
+			return errNotCommitted
+		}
+		return s.commit(ctx, b.progress, inTransaction)
+	}
+	if inTransaction {
+		err = s.transact(ctx, work)
+	} else {
+		err = work()
+	}
+	if errors.Is(err, errNotCommitted) {
+		return rejected, nil
+	} else if err != nil {
+		return false, err
+	}
+	s.update(func() {
+		for _, p := range b.progress {
+			p.partition.committed = p.checkpoint
+		}
+		for _, o := range b.outputs {
+			if inTransaction {
+				o.confirm(ctx)
+			}
+		}
+	})
+	return false, nil
+}
+
+// review applies the broker's responses to the outputs, and reports whether it rejected any.
+func (s *session) review(ctx context.Context, outputs []*output) (rejected bool) {
+	for _, o := range outputs {
+		i := slices.IndexFunc(o.records, func(r *outgoing) bool { return r.err != nil })
+		if i < 0 {
+			if s.transactionalID == "" {
+				o.confirm(ctx)
+			}
+			continue
+		}
+		topic := o.records[i].record.Topic
+		err := fmt.Errorf("topic %q: %w", topic, o.records[i].err)
+		if rejectsTopic(err) {
+			s.setWritable(ctx, topic, o, err)
+		}
+		o.reject(ctx, err)
+		rejected = true
+	}
+	return rejected
+}

@@ -1,0 +1,82 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// groupOptions make the session follow its assignment. ctx lasts as long as the session.
+func (s *session) groupOptions(ctx context.Context) []kgo.Opt {
+	release := func(commit bool) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { s.release(ctx, lost[s.topic], commit) }
+	}
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(s.group), kgo.ConsumeTopics(s.topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.OnOffsetsFetched(s.assign), kgo.OnPartitionsRevoked(release(true)), kgo.OnPartitionsLost(release(false)),
+	}
+	if s.topic != s.topics.Source {
+		start := kgo.NewOffset().AtStart()
+		opts = append(opts, kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start))
+	}
+	return opts
+}
+
+func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.OffsetFetchResponse) error {
+	member, _ := client.GroupMetadata()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range offsets.Topics {
+		for _, o := range t.Partitions {
+			if t.Topic != s.topic || s.mu.partitions[o.Partition] != nil {
+				continue
+			}
+			p := &partition{
+				id: o.Partition, member: member, end: math.MaxInt64, revoked: make(chan struct{}),
+				committed: parseCheckpoint(o.Offset, *cmp.Or(o.Metadata, new(""))),
+			}
+			if s.replay != nil {
+				p.end = s.replay.ends[p.id]
+			}
+			s.mu.partitions[p.id] = p
+		}
+	}
+	return nil
+}
+
+// release gives up partitions. It waits for a running flush, which must not commit them under a later generation.
+func (s *session) release(ctx context.Context, partitions []int32, commit bool) {
+	if len(partitions) == 0 {
+		return
+	}
+	<-s.opened
+	lost := func(id int32) bool { return slices.Contains(partitions, id) }
+	s.update(func() {
+		for id, p := range s.mu.partitions {
+			p.leaving = lost(id)
+		}
+	})
+	s.flushing.Lock()
+	defer s.flushing.Unlock()
+	if commit {
+		_ = s.flush(ctx) // Fetch reports the error
+	}
+	s.revoke(lost)
+}
+
+// revoke stops work on partitions and forgets them.
+func (s *session) revoke(lost func(int32) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, p := range s.mu.partitions {
+		if lost(id) {
+			close(p.revoked)
+			s.setPaused(p, false) // a pause would outlast the assignment
+			delete(s.mu.partitions, id)
+		}
+	}
+}

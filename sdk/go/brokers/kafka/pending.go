@@ -1,0 +1,84 @@
+package kafka
+
+import (
+	"context"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// retryRejectedAfter is the time between attempts at a topic or dead letter that Kafka rejects.
+const retryRejectedAfter = 5 * time.Second
+
+type outputState uint8
+
+const (
+	queued  outputState = iota
+	due                 // in the current flush
+	stored              // confirmed by the broker
+	refused             // a copy whose Forward has failed
+)
+
+// output is what one delivery has yet to produce: a copy or its [Output] records.
+type output struct {
+	receipt *receipt
+	records []*outgoing
+	bytes   int
+	state   outputState
+	retryAt time.Time
+	result  chan error // only for Forward
+
+	// For the dead letter that replaces unusable records.
+	identity string
+	reason   consumer.Reason
+	cause    error
+	headers  []map[string]string // the smaller sets that are left to try
+}
+
+func (o *output) confirm(ctx context.Context) {
+	o.state = stored
+	if o.result != nil {
+		o.result <- nil
+	} else if o.reason != "" {
+		o.log(ctx, "warifu: message dead-lettered", o.cause)
+	}
+}
+
+// reject decides what follows an error that concerns only this output or its topic.
+func (o *output) reject(ctx context.Context, err error) {
+	switch {
+	case o.result != nil:
+		o.state = refused
+		o.result <- err
+	case !rejectsRecord(err):
+		o.state = queued // until the topic is writable
+	case o.reason == "":
+		o.deadLetter(ReasonOutputRejected, err)
+	case len(o.headers) > 0:
+		o.shrink()
+	default:
+		o.log(ctx, "warifu: Kafka rejects a dead letter; check the dead-letter topic's max.message.bytes and cleanup.policy", err)
+		o.deadLetter(o.reason, o.cause)
+		o.state, o.retryAt = queued, time.Now().Add(retryRejectedAfter)
+	}
+}
+
+func (o *output) deadLetter(reason consumer.Reason, cause error) {
+	o.reason, o.cause = reason, cause
+	o.headers = []map[string]string{
+		{consumer.HeaderReason: string(reason), consumer.HeaderIdentity: o.identity, consumer.HeaderTopic: o.receipt.session.topics.Source, consumer.HeaderError: cause.Error()},
+		{consumer.HeaderReason: string(reason), consumer.HeaderIdentity: o.identity},
+		{consumer.HeaderReason: string(reason)},
+		{},
+	}
+	o.shrink()
+}
+
+func (o *output) shrink() {
+	o.records, o.headers = []*outgoing{o.receipt.copyTo(consumer.DeadLetter, o.headers[0])}, o.headers[1:]
+}
+
+func (o *output) log(ctx context.Context, message string, err error) {
+	s := o.receipt.session
+	s.logger().ErrorContext(ctx, message, "topic", s.topics.Source, "position", o.receipt.position, "reason", o.reason, "error", err)
+}

@@ -1,0 +1,179 @@
+package kafka
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// chunkBytesMax keeps a partition's batch below the broker's default size limit.
+const chunkBytesMax = 768 << 10
+
+// outgoing is a record to produce.
+type outgoing struct {
+	record *kgo.Record
+	codecs []kgo.CompressionCodec // to try if it is too large
+	err    error                  // why Kafka rejected it or its topic
+}
+
+// fallbackCodecs are for the copy of a record that may have fitted only through its producer's compression.
+func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
+	codecs := []kgo.CompressionCodec{kgo.GzipCompression().WithLevel(gzip.BestCompression)}
+	switch original.Attrs.CompressionType() {
+	case uint8(kgo.CodecSnappy):
+		return append(codecs, kgo.SnappyCompression())
+	case uint8(kgo.CodecLz4):
+		return append(codecs, kgo.Lz4Compression())
+	case uint8(kgo.CodecZstd):
+		return append(codecs, kgo.ZstdCompression())
+	}
+	return codecs
+}
+
+// writer produces records in order, and finds those that Kafka rejects. It is its client's only
+// producer, and flushes manually, so that it knows which records share a batch.
+type writer struct {
+	client     *kgo.Client
+	compressor atomic.Pointer[kgo.Compressor]
+	loaded     map[string]bool // the topics whose partitions the client knows
+}
+
+// options keep the compression of configured, and leave size limits to the broker.
+func (w *writer) options(configured *kgo.Client) []kgo.Opt {
+	compressor, _ := configured.OptValue(kgo.WithCompressor).(kgo.Compressor)
+	requestBytes, _ := configured.OptValue(kgo.BrokerMaxWriteBytes).(int32)
+	w.compressor.Store(&compressor)
+	w.loaded = map[string]bool{}
+	return []kgo.Opt{
+		kgo.WithCompressor(w), kgo.ProducerBatchMaxBytes(requestBytes), kgo.RequiredAcks(kgo.AllISRAcks()),
+		kgo.ManualFlushing(), kgo.MaxBufferedRecords(2 * chunkBytesMax / recordOverhead), kgo.MaxBufferedBytes(0),
+	}
+}
+
+// Compress implements kgo.Compressor.
+func (w *writer) Compress(dst *bytes.Buffer, src []byte, flags ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
+	if c := *w.compressor.Load(); c != nil {
+		return c.Compress(dst, src, flags...)
+	}
+	return src, kgo.CodecNone
+}
+
+// write sets err on the rejected records. It returns an error if the outcome of any is unknown.
+func (w *writer) write(ctx context.Context, records []*outgoing) error {
+	first, size := 0, 0
+	denied := map[string]error{}
+	for i, r := range records {
+		// The records of a topic that is not loaded yet could end up in several batches.
+		if size += recordBytes(r.record); size < chunkBytesMax && w.loaded[r.record.Topic] && i < len(records)-1 {
+			continue
+		}
+		// After a topic's failure, its later records must not overtake the failed ones.
+		chunk := slices.DeleteFunc(slices.Clone(records[first:i+1]), func(r *outgoing) bool {
+			r.err = denied[r.record.Topic]
+			return r.err != nil
+		})
+		if err := w.bisect(ctx, chunk); err != nil {
+			return err
+		}
+		for _, r := range chunk {
+			if rejectsTopic(r.err) {
+				denied[r.record.Topic] = r.err
+			}
+		}
+		first, size, w.loaded[r.record.Topic] = i+1, 0, true
+	}
+	return nil
+}
+
+// bisect resends rejected records in halves, because the broker rejects whole batches.
+func (w *writer) bisect(ctx context.Context, records []*outgoing) error {
+	if err := w.send(ctx, records); err != nil {
+		return err
+	}
+	if len(records) == 1 {
+		return w.recompress(ctx, records[0])
+	}
+	suspects := slices.DeleteFunc(slices.Clone(records), func(r *outgoing) bool { return !rejectsRecord(r.err) })
+	for half := range slices.Chunk(suspects, max(1, (len(suspects)+1)/2)) {
+		if err := w.bisect(ctx, half); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *writer) recompress(ctx context.Context, r *outgoing) error {
+	defer w.compressor.Store(w.compressor.Load())
+	for i := 0; i < len(r.codecs) && exceedsSize(r.err); i++ {
+		compressor, err := kgo.DefaultCompressor(r.codecs[i])
+		if err != nil {
+			return err
+		}
+		w.compressor.Store(&compressor)
+		if err := w.send(ctx, []*outgoing{r}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *writer) send(ctx context.Context, records []*outgoing) error {
+	copies := make([]*kgo.Record, len(records)) // the client modifies them
+	for i, r := range records {
+		copies[i] = new(*r.record)
+	}
+	wait := startProducing(ctx, w.client, copies)
+	_ = w.client.Flush(ctx) // fails only with ctx, which wait reports
+	for i, err := range wait() {
+		if records[i].err = err; err != nil && !rejectsRecord(err) && !rejectsTopic(err) {
+			return fmt.Errorf("produce to %s: %w", records[i].record.Topic, err)
+		}
+	}
+	return nil
+}
+
+func exceedsSize(err error) bool {
+	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)
+}
+
+func rejectsRecord(err error) bool {
+	return exceedsSize(err) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTopicException)
+}
+
+func rejectsTopic(err error) bool {
+	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.UnknownTopicOrPartition)
+}
+
+// produce is ProduceSync, except that it returns when ctx ends. The client cannot cancel
+// an idempotent request that it has sent.
+func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) []error {
+	return startProducing(ctx, client, records)()
+}
+
+func startProducing(ctx context.Context, client *kgo.Client, records []*kgo.Record) (wait func() []error) {
+	results := make([]chan error, len(records))
+	for i, r := range records {
+		results[i] = make(chan error, 1)
+		client.Produce(ctx, r, func(_ *kgo.Record, err error) { results[i] <- err })
+	}
+	return func() []error {
+		errs := make([]error, len(records))
+		for i := range results {
+			select {
+			case errs[i] = <-results[i]:
+			case <-ctx.Done():
+				if errs[i] = ctx.Err(); len(results[i]) > 0 {
+					errs[i] = <-results[i]
+				}
+			}
+		}
+		return errs
+	}
+}
