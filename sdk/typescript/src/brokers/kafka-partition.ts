@@ -1,4 +1,4 @@
-/** Tracks one assignment of a partition. It counts records, not offsets, because compaction and transactions leave gaps. */
+/** Tracks one assignment of a partition. */
 
 import type { RecordsBatch } from "@platformatic/kafka";
 
@@ -18,36 +18,56 @@ export interface Fetched {
   readonly abortedTransactions: readonly { readonly producerId: bigint; readonly firstOffset: bigint }[];
 }
 
-/** A partition with so many buffered records is not fetched. */
-const bufferMax = 4096;
-/** Bounds how far handlers run ahead of an unsettled record. */
-const uncommittedMax = 4096;
+export interface Delivered {
+  readonly record: KafkaRecord;
+  /** The compression of the record's batch. */
+  readonly codec: number;
+  readonly settle: () => void;
+}
+
+/** A partition with so much buffered is not fetched. */
+const bufferBytesMax = 2 << 20;
+/** Approximates the memory of an empty record. */
+const recordOverhead = 256;
+const codecBits = 0x07;
 const transactionalBit = 0x10;
 const controlBit = 0x20;
 
 export class Partition {
   readonly revoked = new AbortController();
-  /** The offset after the settled prefix, if it is not committed yet. */
-  commit: bigint | undefined;
-  readonly #buffered: KafkaRecord[] = [];
-  /** Delivered records, starting with the first unsettled one. */
-  readonly #inFlight: { readonly offset: bigint; settled: boolean }[] = [];
+  /** The offset that Kafka has stored. */
+  committed: bigint;
+  readonly #buffered: { readonly record: KafkaRecord; readonly codec: number; readonly bytes: number }[] = [];
+  #bufferedBytes = 0;
+  /** The offsets of delivered records, in ascending order. */
+  readonly #unsettled = new Set<bigint>();
 
   constructor(
     readonly topic: string,
     readonly index: number,
     /** The next offset to fetch. */
     public position: bigint,
-  ) {}
-
-  get full(): boolean {
-    return this.#buffered.length >= bufferMax;
+    /** A replay stops before this offset. */
+    private readonly end = 1n << 63n,
+  ) {
+    this.committed = position;
   }
 
-  /**
-   * Buffers the committed records of a response. The client's own filter misses all but a
-   * producer's last aborted transaction, and any whose marker is in a later response.
-   */
+  get full(): boolean {
+    return this.#bufferedBytes >= bufferBytesMax || this.position >= this.end;
+  }
+
+  get exhausted(): boolean {
+    return this.position >= this.end && this.#buffered.length === 0;
+  }
+
+  /** The first unfinished offset. It passes transaction markers, or the lag would never reach 0. */
+  get commit(): bigint {
+    const [first] = this.#unsettled;
+    return first ?? this.#buffered[0]?.record.offset ?? this.position;
+  }
+
+  /** Buffers the committed records of a response. */
   add({ records: batches = [], abortedTransactions }: Fetched): void {
     const pending = [...abortedTransactions].sort((a, b) => Number(a.firstOffset - b.firstOffset));
     const aborting = new Set<bigint>();
@@ -56,29 +76,35 @@ export class Partition {
       for (; pending[0] !== undefined && pending[0].firstOffset <= last; pending.shift()) aborting.add(pending[0].producerId);
       if ((batch.attributes & controlBit) !== 0) aborting.delete(batch.producerId);
       else if ((batch.attributes & transactionalBit) === 0 || !aborting.has(batch.producerId)) this.#buffer(batch);
-      if (last >= this.position) this.position = last + 1n;
+      if (last >= this.position) this.position = last < this.end ? last + 1n : this.end;
     }
   }
 
-  #buffer({ records, firstOffset, firstTimestamp }: RecordsBatch): void {
-    for (const { offsetDelta, timestampDelta, key, value, headers } of records) {
+  #buffer({ records, attributes, firstOffset, firstTimestamp }: RecordsBatch): void {
+    for (const { offsetDelta, timestampDelta, key, value, headers, length } of records) {
       const offset = firstOffset + BigInt(offsetDelta);
       const timestamp = firstTimestamp + timestampDelta;
-      if (offset < this.position) continue; // a batch can start before the requested offset
-      this.#buffered.push({ topic: this.topic, partition: this.index, offset, timestamp, key, value, headers });
+      if (offset < this.position || offset >= this.end) continue; // a batch can start before the requested offset
+      const record = { topic: this.topic, partition: this.index, offset, timestamp, key, value, headers };
+      this.#buffered.push({ record, codec: attributes & codecBits, bytes: length + recordOverhead });
+      this.#bufferedBytes += length + recordOverhead;
     }
   }
 
   /** Returns the next record to deliver, and the function that settles it. */
-  next(oneAtATime: boolean): { record: KafkaRecord; settle: () => void } | undefined {
-    const record = this.#inFlight.length < (oneAtATime ? 1 : uncommittedMax) ? this.#buffered.shift() : undefined;
-    if (record === undefined) return undefined;
-    const slot = { offset: record.offset, settled: false };
-    this.#inFlight.push(slot);
-    const settle = (): void => {
-      slot.settled = true;
-      for (; this.#inFlight[0]?.settled === true; this.#inFlight.shift()) this.commit = this.#inFlight[0].offset + 1n;
-    };
-    return { record, settle };
+  next(oneAtATime: boolean): Delivered | undefined {
+    const next = oneAtATime && this.#unsettled.size > 0 ? undefined : this.#buffered.shift();
+    if (next === undefined) return undefined;
+    const { offset } = next.record;
+    this.#bufferedBytes -= next.bytes;
+    this.#unsettled.add(offset);
+    return { record: detach(next.record), codec: next.codec, settle: () => void this.#unsettled.delete(offset) };
   }
+}
+
+/** Copies a record, because one that waits would keep its whole fetch response in memory. */
+function detach(record: KafkaRecord): KafkaRecord {
+  const copy = (data: Buffer | null): Buffer | null => data && Buffer.from(data);
+  const headers = record.headers.map(([name, value]) => [copy(name), copy(value)] as const);
+  return { ...record, key: copy(record.key), value: copy(record.value), headers };
 }

@@ -1,59 +1,66 @@
 /**
- * One group membership. It fetches partitions itself, because the client's message stream
- * cannot pause one partition, and keeps records from before a rebalance.
+ * One group membership. It sends its own fetch requests: the client's message stream cannot pause one partition, and
+ * its `fetch` throws an uncatchable error on the marker of an empty aborted transaction.
  */
 
-import type { Consumer, Producer } from "@platformatic/kafka";
+import type { ClusterMetadata, Consumer } from "@platformatic/kafka";
 import { sleep } from "../clock.js";
-import type { Delivery, Names, Session } from "../consumer/broker.js";
-import { Wakeup } from "../consumer/wait.js";
-import { type KafkaRecord, Partition } from "./kafka-partition.js";
+import { ConfigError, type Delivery, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
+import { Wakeup, within } from "../consumer/wait.js";
+import { explain, findCode, Requester } from "./kafka-client.js";
+import { positionOf, sendCopy } from "./kafka-copy.js";
+import { GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
+import { checkTopic } from "./kafka-inspect.js";
+import { type Delivered, Partition } from "./kafka-partition.js";
 
-interface SessionOptions {
-  readonly consumer: Consumer;
-  readonly producer: Producer;
+interface SessionOptions extends MemberOptions {
   readonly names: Names;
-  readonly topic: string;
   readonly ordered: boolean;
   readonly stop: AbortSignal;
 }
 
 const commitIntervalMs = 250;
+const lastCommitTimeoutMs = 5000;
 const idleMs = 50;
 const fetchMaxWaitMs = 500;
+/** Enough for a leader election. */
+const fetchRetries = 20;
+const fetchMaxBytes = 10 << 20;
 const partitionMaxBytes = 1 << 20;
 const readCommitted = 1;
 const earliest = -2n;
 const latest = -1n;
-/** "topic/partition/offset" of the record that a copy was made from. The Go adapter needs it to replay output. */
-const originHeader = "warifu-origin";
 
 export class KafkaSession implements Session {
-  #partitions: Partition[] = [];
-  /** Changes with every rebalance. */
-  #generation = 0;
-  #assigned = false;
-  #partitionCount: number | undefined;
+  readonly #client: Consumer;
+  readonly #requester: Requester;
+  readonly #producer: Parameters<typeof sendCopy>[0];
+  readonly #member: GroupMember;
   readonly #changed = new Wakeup();
   readonly #ended = new AbortController();
-  readonly #background: Promise<unknown>;
+  #partitions: Partition[] = [];
+  #fetchFailures = 0;
+  #background: Promise<unknown> | undefined;
+  /** For each partition, where a replay ends, and whether the group's offset has reached that. */
+  #replay: { readonly end: bigint; passed: boolean }[] | undefined;
 
-  constructor(private readonly options: SessionOptions) {
-    const { consumer, topic } = options;
-    consumer.on("consumer:group:rebalance", () => this.#revoke(false));
-    consumer.on("consumer:group:join", () => this.#revoke(true));
-    consumer.on("consumer:heartbeat:error", ({ error }) => this.#fail(error));
-    consumer.on("error", (error) => this.#fail(error));
-    consumer.topics.track(topic);
-    const repeat = async (step: () => Promise<unknown>): Promise<void> => {
-      while (!this.#ended.signal.aborted) await step();
-    };
-    const commit = async (): Promise<unknown> => (await sleep(commitIntervalMs, this.#ended.signal)) && this.#commit();
-    this.#background = Promise.all(
-      [consumer.joinGroup({}).then(() => repeat(() => this.#poll())), repeat(commit)].map((loop) => {
-        return loop.catch((error: unknown) => this.#fail(error));
-      }),
-    );
+  static async open(options: SessionOptions): Promise<Session> {
+    const session = new KafkaSession(options);
+    try {
+      await session.#start();
+      return session;
+    } catch (error) {
+      await session.close();
+      throw explain(error);
+    }
+  }
+
+  private constructor(private readonly options: SessionOptions) {
+    const { library, connection, group } = options;
+    this.#client = new library.Consumer({ ...connection, groupId: group });
+    this.#requester = new Requester(library, this.#client);
+    this.#producer = new library.Producer({ ...connection, acks: -1 });
+    this.#member = new GroupMember(options, this.#ended.signal);
   }
 
   /** Visits the partitions in turn, so that one backlog does not starve the others. */
@@ -67,118 +74,162 @@ export class KafkaSession implements Session {
       const next = partition.next(this.options.ordered);
       idle = next === undefined ? idle + 1 : 0;
       if (next === undefined) continue;
-      deliver(this.#delivery(partition, next.record, next.settle));
+      deliver(this.#delivery(partition, next));
       delivered++;
     }
-    if (delivered === 0) await this.#changed.wait(this.options.stop);
+    if (delivered > 0) return;
+    if (this.#replay?.every(({ passed }, index) => passed || this.#partitions.some((p) => p.index === index && p.exhausted))) {
+      throw new EndOfReplayError();
+    }
+    await this.#changed.wait(this.options.stop);
   }
 
   /** Commits what has settled and leaves the group. */
   async close(): Promise<void> {
-    const { consumer, producer } = this.options;
     try {
-      await this.#commit();
+      if (this.#replay) this.#ended.signal.throwIfAborted(); // its last acknowledgements are lost
+      await within(lastCommitTimeoutMs, () => this.#commit(this.#partitions));
+    } catch (error) {
+      if (this.#replay || !needsRejoin(error)) throw explain(error);
     } finally {
       this.#fail(new Error("the session is closed"));
-      // If this fails, the group times the member out.
-      await new Promise((resolve) => consumer.leaveGroup(false, resolve));
-      consumer.memberId = null; // or `close` would try to leave again, and keep its sockets if that fails
-      await Promise.all([consumer.close(), producer.close()]);
+      await this.#member.close(this.#requester);
+      await Promise.all([this.#client.close(), this.#producer.close()]);
       await this.#background;
     }
   }
 
-  #fail(error: unknown): void {
-    this.#ended.abort(error);
-    this.#revoke(false);
+  async #start(): Promise<void> {
+    const { topic, names } = this.options;
+    if (topic === names.deadLetter) {
+      checkTopic(await this.#requester.topics([topic]), topic, "READ");
+      this.#replay = (await this.#offsets(latest)).map((end) => ({ end, passed: end === 0n }));
+    }
+    const repeat = async (step: () => Promise<void>): Promise<void> => {
+      while (!this.#ended.signal.aborted) await step().catch((error: unknown) => this.#fail(error));
+    };
+    this.#background = Promise.all([repeat(() => this.#runGeneration()), repeat(() => this.#poll())]);
   }
 
-  /** The client's rebalances are eager: every partition is revoked before any is assigned. */
-  #revoke(assigned: boolean): void {
-    for (const partition of this.#partitions) partition.revoked.abort();
-    this.#partitions = [];
-    this.#generation++;
-    this.#assigned = assigned;
+  #fail(cause: unknown): void {
+    const denied = `access to group "${this.options.group}" is denied; grant READ on it with kafka-acls.sh`;
+    this.#ended.abort(findCode(cause, "GROUP_AUTHORIZATION_FAILED") ? new ConfigError(denied, { cause }) : explain(cause));
+    this.#revoke();
+  }
+
+  #revoke(): Partition[] {
+    const revoked = this.#partitions.splice(0);
+    for (const partition of revoked) partition.revoked.abort();
+    this.#changed.notify();
+    return revoked;
+  }
+
+  /** Runs from one rebalance to the next. This member gives up all its partitions in each. */
+  async #runGeneration(): Promise<void> {
+    const unlessRebalancing = (error: unknown): void => {
+      if (!needsRejoin(error)) throw error;
+    };
+    await this.#keepAssignment().catch(unlessRebalancing);
+    await this.#commit(this.#revoke()).catch(unlessRebalancing);
+  }
+
+  async #keepAssignment(): Promise<void> {
+    const { topic, membership } = this.options;
+    const starts = await this.#starts(await this.#member.join());
+    const endOf = (index: number): bigint | undefined => this.#replay && (this.#replay[index]?.end ?? 0n);
+    this.#ended.signal.throwIfAborted();
+    this.#partitions = [...starts].map(([index, start]) => new Partition(topic, index, start, endOf(index)));
+    this.#changed.notify();
+    for (let beatAt = 0; await sleep(Math.min(commitIntervalMs, membership.heartbeatInterval), this.#ended.signal); ) {
+      await this.#commit(this.#partitions);
+      if (performance.now() < beatAt) continue;
+      beatAt = performance.now() + membership.heartbeatInterval - commitIntervalMs;
+      if (!(await this.#member.heartbeat())) return;
+      await this.#watchReplay();
+    }
+  }
+
+  /** Follows the group's offsets while another replay owns some of the partitions. */
+  async #watchReplay(): Promise<void> {
+    if (this.#replay === undefined || this.#partitions.length === this.#replay.length) return;
+    const starts = await this.#starts([...this.#replay.keys()]);
+    for (const [index, partition] of this.#replay.entries()) partition.passed = (starts.get(index) ?? 0n) >= partition.end;
     this.#changed.notify();
   }
 
-  async #assign(): Promise<void> {
-    const { consumer, topic } = this.options;
-    const generation = this.#generation;
-    const partitions = consumer.assignments?.find((assignment) => assignment.topic === topic)?.partitions ?? [];
-    this.#assigned = false;
-    if (partitions.length === 0) return;
-    const committed = await consumer.listCommittedOffsets({ topics: [{ topic, partitions }] });
-    const first = await consumer.listOffsets({ topics: [topic], timestamp: earliest });
-    const end = await consumer.listOffsets({ topics: [topic], timestamp: latest, isolationLevel: 0 });
-    if (generation !== this.#generation) return;
-    this.#partitions = partitions.map((index) => {
-      const [at = -1n, low = 0n, high = 0n] = [committed, first, end].map((offsets) => offsets.get(topic)?.[index]);
-      return new Partition(topic, index, at >= low && at <= high ? at : low);
-    });
+  /** Returns each partition's committed offset, or its first if that is out of range. */
+  async #starts(partitions: number[]): Promise<Map<number, bigint>> {
+    if (partitions.length === 0) return new Map();
+    const committed = await this.#member.committed(partitions);
+    this.#client.clearMetadata(); // the partitions may be new
+    const [first, end] = await Promise.all([this.#offsets(earliest), this.#offsets(latest)]);
+    return new Map(
+      partitions.map((index) => {
+        const [at = -1n, low = 0n, high = at] = [committed.get(index), first[index], end[index]];
+        return [index, at >= low && at <= high ? at : low];
+      }),
+    );
+  }
+
+  async #offsets(timestamp: bigint): Promise<bigint[]> {
+    const { topic } = this.options;
+    return (await this.#client.listOffsets({ topics: [topic], timestamp, isolationLevel: 0 })).get(topic) ?? [];
   }
 
   async #poll(): Promise<void> {
-    if (this.#assigned) await this.#assign();
-    const { consumer, topic } = this.options;
+    const { topic } = this.options;
     const wanted = this.#partitions.filter((partition) => !partition.full);
     if (wanted.length === 0) {
       await sleep(idleMs, this.#ended.signal);
       return;
     }
-    const metadata = (await consumer.metadata({ topics: [topic] })).topics.get(topic);
-    if (metadata === undefined) throw new Error(`topic ${topic} has no metadata`);
-    // The client does not rebalance for new partitions. Reconnecting does.
-    this.#partitionCount ??= metadata.partitionsCount;
-    if (metadata.partitionsCount > this.#partitionCount) throw new Error(`topic ${topic} has new partitions`);
-    const leaderOf = ({ index }: Partition): number => metadata.partitions[index]?.leader ?? -1;
-    const leaders = [...new Set(wanted.map(leaderOf))];
-    await Promise.all(leaders.map((node) => this.#fetchFrom(node, metadata.id, wanted.filter((p) => leaderOf(p) === node))));
+    try {
+      const metadata = await this.#client.metadata({ topics: [topic] });
+      const leaderOf = ({ index }: Partition): number => metadata.topics.get(topic)?.partitions[index]?.leader ?? -1;
+      const leaders = [...new Set(wanted.map(leaderOf))];
+      await Promise.all(leaders.map((node) => this.#fetchFrom(node, metadata, wanted.filter((p) => leaderOf(p) === node))));
+      this.#fetchFailures = 0;
+    } catch (error) {
+      const moved = findCode(error, "NOT_LEADER_OR_FOLLOWER", "LEADER_NOT_AVAILABLE") !== undefined;
+      if (++this.#fetchFailures > fetchRetries || !(moved || error instanceof this.options.library.NetworkError)) throw error;
+      this.#client.clearMetadata();
+      await sleep(fetchMaxWaitMs, this.#ended.signal);
+    }
   }
 
-  async #fetchFrom(node: number, topicId: string, wanted: readonly Partition[]): Promise<void> {
+  async #fetchFrom(node: number, metadata: ClusterMetadata, wanted: readonly Partition[]): Promise<void> {
+    const [leader, topicId] = [metadata.brokers.get(node), metadata.topics.get(this.options.topic)?.id];
+    if (leader === undefined || topicId === undefined) throw new Error(`a partition of ${this.options.topic} has no leader`);
     const partitions = wanted.map(({ index, position }) => {
       return { partition: index, fetchOffset: position, currentLeaderEpoch: -1, lastFetchedEpoch: -1, partitionMaxBytes };
     });
-    const request = { node, topics: [{ topicId, partitions }], isolationLevel: readCommitted, maxWaitTime: fetchMaxWaitMs };
-    const { responses } = await this.options.consumer.fetch(request);
+    const topics = [{ topicId, partitions }];
+    // Session 0 with epoch -1 creates no fetch session on the broker.
+    const { responses } = await this.#requester.send(leader, "Fetch", fetchMaxWaitMs, 1, fetchMaxBytes, readCommitted, 0, -1, topics, [], "");
     for (const fetched of responses.flatMap((response) => response.partitions)) {
       wanted.find(({ index }) => index === fetched.partitionIndex)?.add(fetched);
     }
     this.#changed.notify();
   }
 
-  async #commit(): Promise<void> {
-    const offsets = this.#partitions.flatMap((partition) => {
-      const { topic, index, commit: offset } = partition;
-      partition.commit = undefined;
-      return offset === undefined ? [] : [{ topic, partition: index, offset, leaderEpoch: -1 }];
-    });
-    if (offsets.length > 0) await this.options.consumer.commit({ offsets });
+  async #commit(partitions: readonly Partition[]): Promise<void> {
+    const offsets = partitions.filter((p) => p.commit > p.committed).map((partition) => ({ partition, index: partition.index, offset: partition.commit }));
+    if (offsets.length > 0) await this.#member.commit(offsets);
+    for (const { partition, offset } of offsets) partition.committed = offset;
   }
 
-  #delivery(partition: Partition, raw: KafkaRecord, settle: () => void): Delivery {
-    const { producer, names } = this.options;
+  #delivery(partition: Partition, { record: raw, codec, settle }: Delivered): Delivery {
     const headers = Object.fromEntries(raw.headers.map(([name, value]) => [name?.toString() ?? "", value?.toString() ?? ""]));
     return {
       message: { topic: raw.topic, id: "", key: raw.key?.toString() ?? "", headers, body: raw.value ?? new Uint8Array(), raw },
       orderKey: raw.key?.toString("latin1") ?? "",
+      position: positionOf(raw),
       revoked: partition.revoked.signal,
       ack: () => {
         settle();
         this.#changed.notify();
       },
-      forward: async (to, added) => {
-        const origin = raw.topic === names.parking ? headers[originHeader] : undefined;
-        const extra = { ...added, [originHeader]: origin ?? `${raw.topic}/${raw.partition}/${raw.offset}` };
-        const copied = new Map<Buffer, Buffer>();
-        for (const [name, value] of Object.entries(extra)) copied.set(Buffer.from(name), Buffer.from(value));
-        for (const [name, value] of raw.headers) {
-          if (name !== null && !Object.hasOwn(extra, name.toString())) copied.set(name, value ?? Buffer.alloc(0));
-        }
-        const content = { ...(raw.key && { key: raw.key }), ...(raw.value && { value: raw.value }) };
-        await producer.send({ messages: [{ topic: names[to], headers: copied, ...content }] });
-      },
+      forward: (to, added) => sendCopy(this.#producer, this.options.names, { record: raw, codec, to, added }),
     };
   }
 }

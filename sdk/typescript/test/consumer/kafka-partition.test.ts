@@ -1,5 +1,6 @@
 import type { RecordsBatch } from "@platformatic/kafka";
 import { expect, test } from "vitest";
+import { isTombstone } from "../../src/brokers/kafka.js";
 import { Partition } from "../../src/brokers/kafka-partition.js";
 
 const transactional = 0x10;
@@ -25,7 +26,7 @@ test("commits the settled prefix, across gaps", () => {
     delivered[i]!.settle();
     return partition.commit;
   });
-  expect(commits).toEqual([101n, 101n, 103n, 111n]);
+  expect(commits).toEqual([101n, 101n, 110n, 111n]);
 });
 
 test("skips every aborted transaction, also one without its marker", () => {
@@ -43,4 +44,28 @@ test("delivers one record at a time when the partition is ordered", () => {
   expect(partition.next(true)).toBeUndefined();
   first.settle();
   expect(partition.next(true)?.record.offset).toBe(1n);
+});
+
+test("an unsettled record holds back the offset, but not the deliveries", () => {
+  const partition = new Partition("t", 0, 0n);
+  partition.add({ records: [...Array.from({ length: 10_000 }, (_, i) => batch(i)), batch(10_000, marker)], abortedTransactions: [] });
+  expect(partition.full).toBe(true);
+  const [first, ...rest] = deliverAll(partition);
+  for (const { settle } of rest) settle();
+  expect([rest.length, partition.commit, partition.full]).toEqual([9999, 0n, false]);
+  first!.settle();
+  expect(partition.commit).toBe(10_001n);
+});
+
+test("a replay neither delivers nor commits later records", () => {
+  const partition = new Partition("t", 0, 0n, 1n);
+  partition.add({ records: [batch(0), batch(1)], abortedTransactions: [] });
+  expect(partition.exhausted).toBe(false);
+  partition.next(false)!.settle();
+  expect([partition.exhausted, partition.commit]).toEqual([true, 1n]);
+});
+
+test("only a null value is a tombstone", () => {
+  const message = { topic: "t", id: "", key: "", headers: {}, body: new Uint8Array() };
+  expect([{ value: null }, { value: Buffer.alloc(0) }, {}, null].map((raw) => isTombstone({ ...message, raw }))).toEqual([true, false, false, false]);
 });

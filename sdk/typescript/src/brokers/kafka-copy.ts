@@ -1,0 +1,49 @@
+/** Publishes parked and dead-lettered copies. */
+
+import type { Producer } from "@platformatic/kafka";
+import { type Destination, isCopyHeader, type Names, TooLargeError } from "../consumer/broker.js";
+import { explain, findCode } from "./kafka-client.js";
+import type { KafkaRecord } from "./kafka-partition.js";
+
+/** The position of the record that a copy was made from. The Go adapter needs it to replay output. */
+const originHeader = "warifu-origin";
+/** By their number in a record batch. */
+const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
+
+export function positionOf({ topic, partition, offset }: KafkaRecord): string {
+  return `${topic}/${partition}/${offset}`;
+}
+
+export interface Copy {
+  readonly record: KafkaRecord;
+  /** The compression of the record's batch. */
+  readonly codec: number;
+  readonly to: Destination;
+  readonly added: Readonly<Record<string, string>>;
+}
+
+export async function sendCopy(producer: Producer<Buffer | null, Buffer | null, Buffer, Buffer | null>, names: Names, copy: Copy): Promise<void> {
+  const { record, codec, to } = copy;
+  const message = { topic: names[to], key: record.key, value: record.value, headers: headersOf(copy, record.topic === names.source) };
+  let cause: unknown;
+  // The original may have fitted only through its producer's compression.
+  for (const compression of new Set(["none", "gzip", codecs[codec] ?? "none"] as const)) {
+    try {
+      await producer.send({ messages: [message], compression });
+      return;
+    } catch (error) {
+      if (!findCode(error, "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")) throw explain(error);
+      cause = error;
+    }
+  }
+  throw new TooLargeError(`the copy exceeds max.message.bytes of topic ${message.topic}`, { cause });
+}
+
+function headersOf({ record, added }: Copy, fromSource: boolean): Map<Buffer, Buffer | null> {
+  const extra = fromSource && Object.keys(added).length > 0 ? { ...added, [originHeader]: positionOf(record) } : added;
+  const replaced = (name: string): boolean => Object.hasOwn(extra, name) || isCopyHeader(name) || (fromSource && name === originHeader);
+  const headers = new Map<Buffer, Buffer | null>();
+  for (const [name, value] of record.headers) if (name !== null && !replaced(name.toString())) headers.set(name, value);
+  for (const [name, value] of Object.entries(extra)) headers.set(Buffer.from(name), Buffer.from(value));
+  return headers;
+}

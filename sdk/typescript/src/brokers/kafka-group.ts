@@ -1,0 +1,136 @@
+/**
+ * The requests of one group member. The client's own membership hides which partitions other members own, so it cannot
+ * lead Go workers safely. It also repeats a rejected commit after rejoining, when the partition may have a new owner.
+ */
+
+import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
+import { sleep } from "../clock.js";
+import { within } from "../consumer/wait.js";
+import { assign, decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscription } from "./kafka-assignor.js";
+import { findCode, type Library, Requester } from "./kafka-client.js";
+
+export interface MemberOptions {
+  readonly library: Library;
+  readonly connection: BaseOptions;
+  readonly group: string;
+  readonly topic: string;
+  readonly membership: Required<Pick<GroupOptions, "sessionTimeout" | "rebalanceTimeout" | "heartbeatInterval">>;
+}
+
+/** The defaults of franz-go and of @platformatic/kafka. Kafka selects one that every member offers. */
+const protocols = ["cooperative-sticky", "roundrobin"];
+const coordinatorRetries = 40;
+const retryDelayMs = 250;
+/** A join lasts as long as the slowest member's rebalance timeout, which is five minutes in Java. */
+const joinTimeoutMs = 300_000;
+const leaveTimeoutMs = 5000;
+const metadataMaxAgeMs = 5000;
+
+export function needsRejoin(error: unknown): boolean {
+  return findCode(error, "REBALANCE_IN_PROGRESS", "ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID", "MEMBER_ID_REQUIRED") !== undefined;
+}
+
+export class GroupMember {
+  /** Has its own connections, because a broker answers nothing else on one with an open fetch. */
+  readonly #client: Base;
+  readonly #requester: Requester;
+  #coordinator: Broker | undefined;
+  #id = "";
+  #generation = -1;
+  /** The partition counts that this member has assigned as the leader. */
+  #counts = new Map<string, number>();
+  #countedAt = 0;
+
+  constructor(
+    private readonly options: MemberOptions,
+    private readonly ended: AbortSignal,
+  ) {
+    const { library, connection, membership } = options;
+    this.#client = new library.Base({ ...connection, requestTimeout: joinTimeoutMs + membership.rebalanceTimeout });
+    this.#requester = new Requester(library, this.#client);
+  }
+
+  /** Returns the assigned partitions. The caller has stopped work on the previous ones. */
+  async join(): Promise<number[]> {
+    const { library, group, topic, membership } = this.options;
+    const { sessionTimeout, rebalanceTimeout } = membership;
+    const offered = protocols.map((name) => ({ name, metadata: encodeSubscription(library, topic) }));
+    return this.#request(async (to) => {
+      const joined = await this.#requester.send(to, "JoinGroup", group, sessionTimeout, rebalanceTimeout, this.#id, null, "consumer", offered, "");
+      this.#id = joined.memberId ?? "";
+      this.#generation = joined.generationId;
+      const plan = await this.#plan(joined);
+      const synced = await this.#requester.send(to, "SyncGroup", group, this.#generation, this.#id, null, "consumer", joined.protocolName, plan);
+      return decodeAssignment(library, synced.assignment).get(topic) ?? [];
+    }, joinTimeoutMs + rebalanceTimeout);
+  }
+
+  /** Returns false if the leader must rebalance for new partitions. */
+  async heartbeat(): Promise<boolean> {
+    const { group, connection } = this.options;
+    return this.#request(async (to) => {
+      await this.#requester.send(to, "Heartbeat", group, this.#generation, this.#id, null);
+      if (performance.now() - this.#countedAt < (connection.metadataMaxAge ?? metadataMaxAgeMs)) return true;
+      const counts = await this.#countPartitions([...this.#counts.keys()]);
+      return [...this.#counts].every(([topic, count]) => (counts.get(topic) ?? 0) <= count);
+    });
+  }
+
+  async committed(partitionIndexes: number[]): Promise<Map<number, bigint>> {
+    const query = { groupId: this.options.group, memberEpoch: -1, topics: [{ name: this.options.topic, partitionIndexes }] };
+    const { groups } = await this.#request((to) => this.#requester.send(to, "OffsetFetch", [query], false));
+    return new Map(groups[0]?.topics[0]?.partitions.map((p) => [p.partitionIndex, p.committedOffset]));
+  }
+
+  async commit(offsets: readonly { readonly index: number; readonly offset: bigint }[]): Promise<void> {
+    const { group, topic: name } = this.options;
+    const [id, generation] = [this.#id, this.#generation]; // a retry must not use a later assignment's
+    const partitions = offsets.map(({ index, offset }) => ({ partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1 }));
+    await this.#request((to) => this.#requester.send(to, "OffsetCommit", group, generation, id, null, [{ name, partitions }]));
+  }
+
+  /** Leaves through another client, because a join may block this one's connection. */
+  async close(other: Requester): Promise<void> {
+    const to = this.#coordinator;
+    if (to !== undefined && this.#id !== "") {
+      // If this fails, the group times the member out.
+      await within(leaveTimeoutMs, () => other.send(to, "LeaveGroup", this.options.group, [{ memberId: this.#id }])).catch(() => undefined);
+    }
+    await this.#client.close();
+  }
+
+  /** Only the leader receives the members, so the others return no assignments. */
+  async #plan(joined: joinGroupV9.JoinGroupResponse): Promise<{ memberId: string; assignment: Buffer }[]> {
+    const { library } = this.options;
+    const members = joined.members.flatMap(({ memberId, metadata }) => (metadata ? [decodeSubscription(library, memberId, metadata)] : []));
+    this.#counts = await this.#countPartitions([...new Set(members.flatMap(({ topics }) => topics))]);
+    const assignments = assign(members, this.#counts, joined.protocolName === protocols[0]);
+    return [...assignments].map(([memberId, assignment]) => ({ memberId, assignment: encodeAssignment(library, assignment) }));
+  }
+
+  async #countPartitions(topics: readonly string[]): Promise<Map<string, number>> {
+    this.#countedAt = performance.now();
+    const metadata = topics.length > 0 ? await this.#requester.topics(topics) : [];
+    return new Map([...metadata].map(([topic, { partitions }]) => [topic, partitions.length]));
+  }
+
+  /** Follows the coordinator when it moves or is still loading. */
+  async #request<T>(send: (to: Broker) => Promise<T>, timeoutMs = this.options.connection.requestTimeout ?? 30_000): Promise<T> {
+    const attempt = async (): Promise<T> => {
+      this.#coordinator ??= (await this.#requester.send("any", "FindCoordinator", 0, [this.options.group])).coordinators[0];
+      if (this.#coordinator === undefined) throw new Error(`group ${this.options.group} has no coordinator`);
+      return send(this.#coordinator);
+    };
+    for (let retries = 0; ; retries++) {
+      try {
+        return await within(timeoutMs, attempt, this.ended);
+      } catch (error) {
+        this.#id = findCode(error, "UNKNOWN_MEMBER_ID") ? "" : (findCode(error, "MEMBER_ID_REQUIRED")?.memberId ?? this.#id);
+        const moved = findCode(error, "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS") !== undefined;
+        if (retries === coordinatorRetries || !(moved || error instanceof this.options.library.NetworkError)) throw error;
+        this.#coordinator = undefined;
+        await sleep(retryDelayMs, this.ended);
+      }
+    }
+  }
+}
