@@ -108,7 +108,7 @@ check: ## the part of test-deploy that starts no server: format, generated code,
 	@.ci/steps $(GO_CHECKS) $(NODE_CHECKS)
 
 .PHONY: soak
-soak: services $(CONSOLE_READY) ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
+soak: services brokers $(CONSOLE_READY) ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: services

@@ -2,7 +2,9 @@ package conformance
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,7 +16,7 @@ import (
 
 func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(address), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond),
+		kgo.SeedBrokers(strings.Split(address, ",")...), kgo.SessionTimeout(2 * timeout), kgo.HeartbeatInterval(300 * time.Millisecond),
 		kgo.MetadataMinAge(250 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second),
 	}
 }
@@ -24,7 +26,7 @@ func createKafka(t testing.TB, q *queue) {
 	client := kafkaClient(t, q.URL, kgo.ProducerBatchMaxBytes(16<<20))
 	admin := kadm.NewClient(client)
 	q.Group = cmp.Or(q.group, q.name) // groups span topics
-	q.dead.Name, q.dead.Group = q.name+"."+q.Group+".dead", q.name+"-reader"
+	q.dead.Name, q.dead.Group = q.name+"."+q.Group+".dead", q.Group+".dead"
 	topics, configs := []string{q.name, q.name + "." + q.Group + ".parked", q.dead.Name}, map[string]*string{}
 	if q.noDeadLetter {
 		topics = topics[:2]
@@ -46,14 +48,20 @@ func createKafka(t testing.TB, q *queue) {
 		})
 		return lag, ends.Error()
 	})
-	q.deadLetters = func() int { return len(readCommitted(t, q.URL, q.dead.Name)) }
+	q.deadLetters = func() int {
+		replayed, _ := admin.FetchOffsets(t.Context(), q.dead.Group)
+		return len(slices.DeleteFunc(readCommitted(t, q.URL, q.dead.Name), func(r *kgo.Record) bool {
+			at, _ := replayed.Lookup(r.Topic, r.Partition)
+			return r.Offset < at.At
+		}))
+	}
 }
 
 // readCommitted returns a topic's records up to its last stable offset.
 func readCommitted(t testing.TB, address, topic string) (records []*kgo.Record) {
 	t.Helper()
-	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond)))(t)
+	client := kafkaClient(t, address, kgo.ConsumeTopics(topic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
 	defer client.Close()
 	ends := map[int32]int64{}
 	must(kadm.NewClient(client).ListCommittedOffsets(t.Context(), topic))(t).Each(func(o kadm.ListedOffset) {

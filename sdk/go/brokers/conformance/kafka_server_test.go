@@ -105,6 +105,13 @@ func createTopics(t testing.TB, address string, partitions int32, configs map[st
 	admin := kafkaAdmin(t, address)
 	defer admin.Close()
 	check(t, must(admin.CreateTopics(t.Context(), partitions, -1, configs, topics...))(t).Error())
+	awaitTopics(t, address, topics...)
+}
+
+func awaitTopics(t testing.TB, address string, topics ...string) {
+	t.Helper()
+	admin := kafkaAdmin(t, address)
+	defer admin.Close()
 	await(t, "the new topics", func() bool {
 		ends, err := admin.ListEndOffsets(t.Context(), topics...)
 		return err == nil && ends.Error() == nil && len(ends) == len(topics)

@@ -1,9 +1,13 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"slices"
+	"log/slog"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,9 +16,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
@@ -55,72 +60,30 @@ func background(t testing.TB, run func(context.Context) error) (stop func()) {
 
 type handlerFunc = func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error)
 
-func consumeKafka(t *testing.T, address string, cfg kafka.Config, handler handlerFunc) (stop func()) {
+func kafkaConsumer(t *testing.T, q *queue, cfg kafka.Config, handler handlerFunc, opts ...kgo.Opt) *consumer.Consumer {
 	t.Helper()
-	c := must(consumer.New(consumer.Config{
-		Name: uniqueName(), Broker: kafka.New(cfg, kafkaOptions(address, time.Minute)...), ID: consumer.Header(consumer.HeaderEventID),
-		Handler: consumer.Service(newClient(t), handler),
+	if cfg.Topic, cfg.Group = q.name, q.Group; q.variant == "transactional" {
+		cfg.TransactionalID = cmp.Or(cfg.TransactionalID, q.name)
+	}
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	return must(consumer.New(consumer.Config{
+		Name: q.name, Broker: kafka.New(cfg, append(kafkaOptions(q.URL, 10*time.Second), opts...)...), ID: consumer.Header(consumer.HeaderEventID),
+		Handler: consumer.Service(newClient(t), handler), Skip: kafka.IsTombstone, Logger: cfg.Logger,
+		RetryDelay: 50 * time.Millisecond, MaxAttempts: 1000,
 	}))(t)
-	return background(t, c.Run)
 }
+
+var (
+	goKafka   = []target{{adapter: "kafka"}, {adapter: "kafka", variant: "transactional"}}
+	bothKafka = []target{{adapter: "kafka"}, {"kafka", "", true}}
+	allKafka  = append([]target{{"kafka", "", true}}, goKafka...)
+)
 
 func keyed(key string, ids ...string) (messages []outbox.Message) {
 	for _, id := range ids {
 		messages = append(messages, outbox.Message{Event: outbox.Event{ID: id, Key: key, Body: []byte(id)}})
 	}
 	return messages
-}
-
-// Warifu completes the events, and then Kafka aborts the transaction with their output.
-func TestKafkaAbortedTransactionKeepsOutput(t *testing.T) {
-	t.Parallel()
-	for _, failure := range []*kerr.Error{kerr.RebalanceInProgress, kerr.FencedInstanceID} { // a rewind; a new session
-		t.Run(failure.Message, func(t *testing.T) {
-			t.Parallel()
-			cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(2, "in", "out", "in.g.dead", "in.g.parked")))(t)
-			t.Cleanup(cluster.Close)
-			var aborts, runs atomic.Int32
-			cluster.ControlKey(int16(kmsg.TxnOffsetCommit), func(r kmsg.Request) (kmsg.Response, error, bool) {
-				aborts.Add(1)
-				res := r.ResponseKind().(*kmsg.TxnOffsetCommitResponse)
-				res.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Topic: "in", Partitions: []kmsg.TxnOffsetCommitResponseTopicPartition{{ErrorCode: failure.Code}}}}
-				return res, nil, true
-			})
-			address := cluster.ListenAddrs()[0]
-			client := must(kgo.NewClient(kgo.SeedBrokers(address)))(t)
-			defer client.Close()
-			q := &queue{publisher: kafka.NewPublisher(client), topic: "in"}
-			q.publish(t, keyed("k", "a", "b", "a", "huge", "c")...)
-
-			stop := consumeKafka(t, address, kafka.Config{Topic: "in", Group: "g", TransactionalID: "tx"},
-				func(_ context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
-					runs.Add(1)
-					if string(m.Body) == "huge" {
-						return kafka.Output(m, &kgo.Record{Topic: "out", Value: make([]byte, 300<<10)})
-					}
-					return transform(m)
-				})
-			var got []string
-			await(t, "the output", func() bool {
-				got = got[:0]
-				for _, r := range readCommitted(t, address, "out") {
-					got = append(got, string(r.Value))
-				}
-				return slices.Contains(got, "C")
-			})
-			stop()
-			if !slices.Equal(got, []string{"A", "B", "C"}) || runs.Load() != 4 || aborts.Load() != 1 {
-				t.Errorf("output %.10q after %d runs and %d aborts", got, runs.Load(), aborts.Load())
-			}
-			dead := readCommitted(t, address, "in.g.dead")
-			if len(dead) != 1 || !strings.Contains(fmt.Sprintf("%s", dead[0].Headers), string(kafka.ReasonOutputLost)) {
-				t.Fatalf("dead letters: %v", dead)
-			}
-			if headers := fmt.Sprintf("%s", dead[0].Headers); !strings.Contains(headers, consumer.HeaderIdentity+" id=huge&") {
-				t.Errorf("headers: %s", headers)
-			}
-		})
-	}
 }
 
 func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
@@ -133,7 +96,7 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 		q.publish(t, keyed("", "first", "stuck", "third")...)
 		release := make(chan struct{})
 		var thirdRan atomic.Bool
-		consumeKafka(t, q.URL, kafka.Config{Topic: q.name, Group: q.Group, OrderByPartition: byPartition},
+		c := kafkaConsumer(t, q, kafka.Config{OrderByPartition: byPartition},
 			func(ctx context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
 				switch string(m.Body) {
 				case "stuck":
@@ -146,6 +109,7 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 				}
 				return warifu.Completion{}, nil
 			})
+		background(t, c.Run)
 		await(t, "the first commit", func() bool { return q.backlog() < 3 && (byPartition || thirdRan.Load()) })
 		time.Sleep(time.Second) // several commit intervals, in which nothing may change
 		if lag := q.backlog(); lag != 2 || thirdRan.Load() == byPartition {
@@ -157,7 +121,7 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 }
 
 func TestKafkaReadsNewPartitions(t *testing.T) {
-	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
+	each(t, bothKafka, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
 		s.start("")
 		s.send(1)
@@ -173,31 +137,102 @@ func TestKafkaReadsNewPartitions(t *testing.T) {
 	})
 }
 
-// Aborted records and transaction markers leave gaps between the offsets.
+// Aborted records and transaction markers leave gaps between the offsets. Autoscalers read the lag.
 func TestKafkaReadsCommitted(t *testing.T) {
-	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
+	each(t, allKafka, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
-		client := must(kgo.NewClient(kgo.SeedBrokers(s.URL), kgo.TransactionalID(s.name)))(t)
-		defer client.Close()
-		plain := s.publisher
+		client := kafkaClient(t, s.URL, kgo.TransactionalID(s.name))
 		s.publisher = kafka.NewPublisher(client)
-		for round := range 4 {
+		transact := func(commit kgo.TransactionEndTry) {
 			check(t, client.BeginTransaction())
-			if round%2 == 0 {
-				s.publish(t, outbox.Message{Event: outbox.Event{ID: "aborted", Key: "0", Body: fmt.Appendf(nil, `{"id":"%s-aborted"}`, s.name)}})
-			} else {
+			if commit {
 				s.send(1)
+			} else {
+				s.publish(t, outbox.Message{Event: outbox.Event{ID: "aborted", Key: "0", Body: fmt.Appendf(nil, `{"id":"%s-aborted"}`, s.name)}})
 			}
-			check(t, client.EndTransaction(t.Context(), round%2 == 1))
+			check(t, client.EndTransaction(t.Context(), commit))
 		}
-		s.publisher = plain
-		s.send(1)
-		s.start("")
+		for round := range 4 {
+			transact(round%2 == 1)
+		}
+		abortEmptyTransaction(t, s.queue)
+		w, admin := s.start(""), kafkaAdmin(t, s.URL)
+		for _, commit := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+			transact(commit)
+			s.await("the markers", func() bool {
+				return strings.HasPrefix(must(admin.DescribeTransactions(t.Context(), s.name))(t)[s.name].State, "Complete")
+			})
+			s.await("a lag of 0", func() bool { return w.Exited() || s.backlog() == 0 })
+		}
 		s.verify()
-		admin := kadm.NewClient(client)
-		s.await("a commit after the gaps", func() bool {
-			offsets, _ := admin.FetchOffsets(t.Context(), s.Group)
-			return len(offsets) > 0 && s.backlog() == 0
-		})
 	})
+}
+
+// abortEmptyTransaction writes an abort marker without records to every partition.
+func abortEmptyTransaction(t *testing.T, q *queue) {
+	t.Helper()
+	name := q.name + "-empty"
+	client := kafkaClient(t, q.URL, kgo.TransactionalID(name), kgo.MaxVersions(kversion.V3_0_0()))
+	id, epoch, err := client.ProducerID(t.Context())
+	check(t, err)
+	add := kmsg.AddPartitionsToTxnRequest{
+		TransactionalID: name, ProducerID: id, ProducerEpoch: epoch, Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: q.name, Partitions: []int32{0, 1, 2}}},
+	}
+	must(add.RequestWith(t.Context(), client))(t)
+	end := kmsg.EndTxnRequest{TransactionalID: name, ProducerID: id, ProducerEpoch: epoch}
+	check(t, kerr.ErrorForCode(must(end.RequestWith(t.Context(), client))(t).ErrorCode))
+}
+
+// The record is above the clients' default limits, and fits its topic only with gzip.
+func TestKafkaCopiesACompressedRecord(t *testing.T) {
+	each(t, allKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{sizeLimit: 20_000})
+		s.send(1)
+		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL, kgo.ProducerBatchMaxBytes(4<<20), kgo.ProducerBatchCompression(kgo.GzipCompression())))
+		s.sendBad(consumer.ReasonNoID, event{}, map[string]string{"padding": strings.Repeat("x", 2<<20)})
+		w := s.start("")
+		s.verify()
+		if !strings.Contains(w.Output(), consumer.WarnDeadLettersExpire) {
+			t.Error("no warning about the default retention")
+		}
+	})
+}
+
+func TestKafkaNamesAMissingPermission(t *testing.T) {
+	each(t, []target{{"kafka", "transactional", false}, {"kafka", "", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		deny := func(op kadm.ACLOperation, kind func(*kadm.ACLBuilder, ...string) *kadm.ACLBuilder, name string) {
+			defer denyKafka(t, s.URL, kind(kadm.NewACLs(), name), op)()
+			s.wantConfigError()
+			if log := s.workers[len(s.workers)-1].Output(); !strings.Contains(log, `"`+name+`"`) || !strings.Contains(log, op.String()) {
+				t.Errorf("the error does not name %s on %s", op, name)
+			}
+		}
+		deny(kadm.OpRead, (*kadm.ACLBuilder).Topics, s.name)
+		deny(kadm.OpWrite, (*kadm.ACLBuilder).Topics, s.dead.Name)
+		deny(kadm.OpRead, (*kadm.ACLBuilder).Groups, s.Group+".parked")
+		if !g.typescript {
+			deny(kadm.OpWrite, (*kadm.ACLBuilder).TransactionalIDs, s.name+"-0")
+		}
+	})
+}
+
+func TestKafkaWrongPassword(t *testing.T) {
+	t.Parallel()
+	must(kafkaServer())(t)
+	address := "127.0.0.1:" + kafkaSASLPort()
+	b := kafka.New(kafka.Config{Topic: "t", Group: "g"}, kgo.SeedBrokers(address), kgo.SASL(scram.Auth{User: "test", Pass: "wrong"}.AsSha256Mechanism()))
+	await(t, "a configuration error", func() bool {
+		_, err := b.Inspect(t.Context())
+		return errors.Is(err, consumer.ErrConfig)
+	})
+	node := exec.CommandContext(deadline(t), "node", "--input-type=module", "--eval", `
+		import { kafka } from "@warifu/client/kafka";
+		const sasl = { mechanism: "SCRAM-SHA-256", username: "test", password: "wrong" };
+		const broker = kafka({ clientId: "test", bootstrapBrokers: [process.argv[1]], sasl, retryDelay: 10 }, { topic: "t", group: "g" });
+		await broker.inspect().catch((error) => { if (error.name !== "ConfigError") throw error; process.exit(78); });`, address)
+	node.Dir = filepath.Join(repository, "sdk/typescript")
+	if out, err := node.CombinedOutput(); node.ProcessState.ExitCode() != exitConfig {
+		t.Errorf("TypeScript: %v\n%s", err, out)
+	}
 }

@@ -1,0 +1,73 @@
+package conformance
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// awaitBalance waits until each member owns a partition and each partition has an owner.
+func (s *scene) awaitBalance(members, partitions int) {
+	s.t.Helper()
+	admin := kafkaAdmin(s.t, s.URL)
+	s.await("a balanced group", func() bool {
+		groups, _ := admin.DescribeGroups(s.t.Context(), s.Group) // none before the group exists
+		var busy int
+		var owned []string
+		for _, m := range groups[s.Group].Members {
+			before := len(owned)
+			if a, ok := m.Assigned.AsConsumer(); ok {
+				for _, topic := range a.Topics {
+					for _, p := range topic.Partitions {
+						owned = append(owned, topic.Topic+"/"+strconv.Itoa(int(p)))
+					}
+				}
+			}
+			busy += min(1, len(owned)-before)
+		}
+		slices.Sort(owned)
+		return busy == members && len(owned) == partitions && len(slices.Compact(owned)) == partitions
+	})
+}
+
+// The first member leads the group, so each SDK assigns the other's partitions, and a topic that it does not read.
+func TestKafkaGroupSpansTopicsAndSDKs(t *testing.T) {
+	each(t, bothKafka, func(t *testing.T, leader target) {
+		options := queueOptions{group: uniqueName(), ackTimeout: 10 * time.Second}
+		a, b := newScene(t, leader, options), newScene(t, leader, options)
+		first := a.start("")
+		a.awaitBalance(1, 3)
+		for i, typescript := range []bool{false, true} {
+			b.typescript = typescript
+			b.start("")
+			b.send(2)
+			b.awaitBalance(2+i, 6)
+		}
+		a.typescript = !leader.typescript
+		a.start("")
+		a.send(2)
+		a.awaitBalance(4, 6)
+		a.stop(first)
+		for _, s := range []*scene{a, b} {
+			s.send(2)
+			s.verify()
+			s.await("a lag of 0", func() bool { return s.backlog() == 0 })
+		}
+	})
+}
+
+// Earlier TypeScript workers offer only this assignor.
+func TestKafkaTypeScriptJoinsARoundRobinGroup(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{"kafka", "", true}, queueOptions{})
+	earlier := kafkaClient(t, s.URL, append(kafkaOptions(s.URL, time.Minute),
+		kgo.ConsumerGroup(s.Group), kgo.ConsumeTopics(s.name), kgo.Balancers(kgo.RoundRobinBalancer()))...)
+	s.start("")
+	s.awaitBalance(2, 3)
+	earlier.LeaveGroup()
+	s.send(1)
+	s.verify()
+}
