@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/Azure/go-amqp"
@@ -32,20 +34,30 @@ type Config struct {
 	Address string
 	// DeadLetter and Parking default to Address + ".dead" and Address + ".parked".
 	DeadLetter, Parking string
+	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot
+	// read. The loop parks a message before it reaches the limit. A negative value means
+	// no limit. Default: 5.
+	DeliveryLimit int
 }
 
 // New returns the adapter for an address.
 func New(dial Dial, cfg Config) consumer.Broker {
-	return &broker{dial, adapter.Names{
+	return &broker{dial: dial, limit: adapter.DeliveryLimit(cfg.DeliveryLimit), addresses: adapter.Names{
 		Source: cfg.Address, DeadLetter: cmp.Or(cfg.DeadLetter, cfg.Address+".dead"), Parking: cmp.Or(cfg.Parking, cfg.Address+".parked"),
 	}}
 }
 
-const connectTimeout = 30 * time.Second
+const (
+	connectTimeout  = 30 * time.Second
+	countAnnotation = "x-delivery-count"
+	defaultPriority = 4 // takes no space in a header
+)
 
 type broker struct {
 	dial      Dial
 	addresses adapter.Names
+	limit     int
+	access    adapter.Access
 }
 
 // Inspect reports no window, because AMQP cannot read a queue's TTL or delivery limit.
@@ -54,26 +66,42 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		return consumer.Settings{}, consumer.ConfigError("amqp10: Dial and Address are required")
 	}
 	conn, err := b.dial(ctx)
-	if err != nil {
+	if isLoginDenied(err) {
+		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions", err)
+	} else if err != nil {
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
 	}
 	defer conn.Close() //nolint:errcheck // nothing was sent
 	errs := []error{b.addresses.Check()}
 	for _, address := range []string{b.addresses.Source, b.addresses.DeadLetter, b.addresses.Parking} {
 		session, err := conn.NewSession(ctx, nil) // a failed attach can end its session
+		permission := "write"
 		switch {
 		case err != nil:
 		case address == b.addresses.Source:
+			permission = "read"
 			_, err = session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
 		default:
 			_, err = session.NewSender(ctx, address, nil)
 		}
 		if condition(err) == amqp.ErrCondNotFound {
 			err = consumer.ConfigError("address %q does not exist; declare it as a durable queue", address)
+		} else if condition(err) == amqp.ErrCondUnauthorizedAccess {
+			return consumer.Settings{}, consumer.ConfigError("%w", denied(permission, address, err))
 		}
 		errs = append(errs, err)
 	}
-	return consumer.Settings{}, errors.Join(errs...)
+	return consumer.Settings{Replay: true}, errors.Join(errs...)
+}
+
+// isLoginDenied matches text, because the client has no error type for SASL. Code 1 means bad credentials.
+func isLoginDenied(err error) bool {
+	return err != nil && (condition(err) == amqp.ErrCondUnauthorizedAccess ||
+		strings.Contains(err.Error(), "auth failed with code 0x1") || strings.Contains(err.Error(), "no supported auth mechanism"))
+}
+
+func denied(permission, address string, err error) error {
+	return fmt.Errorf("the user needs the %s permission for address %q: %w", permission, address, err)
 }
 
 func condition(err error) amqp.ErrCond {
@@ -90,13 +118,21 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}
+	address := b.addresses.From(sub)
 	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}}
 	if s.session, err = conn.NewSession(ctx, nil); err == nil {
 		// With manual credit, the broker sends nothing more while the loop pauses or drains.
-		s.receiver, err = s.session.NewReceiver(ctx, b.addresses.From(sub), &amqp.ReceiverOptions{Credit: -1})
+		s.receiver, err = s.session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
+	}
+	if condition(err) == amqp.ErrCondUnauthorizedAccess {
+		err = b.access.Denied(address, denied("read", address, err))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("consume %s: %w", b.addresses.From(sub), err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("consume %s: %w", address, err), conn.Close())
+	}
+	b.access.Granted(address)
+	if sub.DeadLetters {
+		s.replay = &replay{started: time.Now()}
 	}
 	return s, nil
 }
@@ -109,9 +145,13 @@ type session struct {
 	credit   int // issued and not yet received
 	// copies is separate, so that a blocked publisher does not delay acknowledgements.
 	copies *connection
+	replay *replay // nil unless the session reads dead letters
 }
 
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	if s.replay != nil {
+		return s.fetchDeadLetter(ctx, deliver)
+	}
 	if limit > s.credit {
 		if err := s.receiver.IssueCredit(uint32(limit - s.credit)); err != nil { //nolint:gosec // positive and at most MaxInFlight
 			return err
@@ -121,13 +161,32 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	m, err := s.receiver.Receive(ctx, nil)
 	for m != nil {
 		s.credit--
-		deliver(consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done()})
+		deliver(s.delivery(m))
 		if limit--; limit == 0 {
 			break
 		}
 		m = s.receiver.Prefetched()
 	}
 	return err
+}
+
+func (s *session) delivery(m *amqp.Message) consumer.Delivery {
+	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done()}
+	d.Position = d.Message.ID
+	switch h := m.Header; {
+	case h == nil:
+	case h.FirstAcquirer:
+		d.Count = 1
+	default:
+		// RabbitMQ's limit also counts returns, which the header leaves out.
+		earlier, _ := strconv.Atoi(adapter.Text(m.Annotations[countAnnotation]))
+		if earlier = max(earlier, int(h.DeliveryCount)); earlier > 0 {
+			d.Count, d.Limit = earlier+1, s.limit
+		} else {
+			d.Count = 2 // it may have been delivered before
+		}
+	}
+	return d
 }
 
 func (s *session) message(m *amqp.Message) consumer.Message {
@@ -171,21 +230,43 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
 	m := r.message
-	headers := map[string]any{}
-	maps.Copy(headers, m.ApplicationProperties)
+	headers := adapter.OriginalHeaders(m.ApplicationProperties)
 	for name, value := range extra {
 		headers[name] = value
 	}
+	// With x-cc, RabbitMQ would route the copy to more queues. The others describe this delivery.
+	annotations := maps.Clone(m.Annotations)
+	for _, name := range []string{"x-cc", "x-exchange", "x-routing-key", countAnnotation, timeAnnotation} {
+		delete(annotations, name)
+	}
 	// The new header has no TTL, so the copy stays.
 	copied := &amqp.Message{
-		Header: &amqp.MessageHeader{Durable: true}, Annotations: maps.Clone(m.Annotations), ApplicationProperties: headers,
+		Header: &amqp.MessageHeader{Durable: true, Priority: defaultPriority}, Annotations: omitEmpty(annotations), ApplicationProperties: omitEmpty(headers),
 		Data: m.Data, Value: m.Value, Sequence: m.Sequence, Footer: m.Footer,
 	}
-	delete(copied.Annotations, "x-cc") // RabbitMQ would route the copy to more queues
 	if m.Properties != nil {
 		properties := *m.Properties
 		properties.UserID, properties.AbsoluteExpiryTime = nil, nil
 		copied.Properties = &properties
 	}
-	return r.session.copies.send(ctx, r.session.addresses.To(to), []*amqp.Message{copied})[0]
+	if to == consumer.DeadLetter {
+		return r.session.sendDeadLetter(ctx, copied)
+	}
+	return r.session.sendCopy(ctx, to, copied)
+}
+
+// omitEmpty saves the bytes of an empty section.
+func omitEmpty[M ~map[K]any, K comparable](section M) M {
+	if len(section) == 0 {
+		return nil
+	}
+	return section
+}
+
+func (s *session) sendCopy(ctx context.Context, to consumer.Destination, m *amqp.Message) error {
+	err := s.copies.send(ctx, s.addresses.To(to), []*amqp.Message{m})[0]
+	if condition(err) == amqp.ErrCondMessageSizeExceeded {
+		return adapter.TooLarge(err)
+	}
+	return err
 }

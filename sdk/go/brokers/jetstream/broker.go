@@ -13,7 +13,6 @@ import (
 	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
@@ -23,7 +22,7 @@ type Config struct {
 	Stream, Consumer string
 	// DeadLetter and Parking default to "warifu.dead.STREAM.CONSUMER" and
 	// "warifu.parked.STREAM.CONSUMER". A stream other than Stream must store them. The
-	// adapter creates its own durable consumer for Parking.
+	// adapter creates its own durable consumers for them.
 	DeadLetter, Parking string
 }
 
@@ -31,7 +30,7 @@ type Config struct {
 // Run stops once the client has closed its connection.
 func New(js natsjs.JetStream, cfg Config) consumer.Broker {
 	suffix := cfg.Stream + "." + cfg.Consumer
-	return &broker{js, cfg, adapter.Names{
+	return &broker{js: js, cfg: cfg, subjects: adapter.Names{
 		Source: cfg.Stream, DeadLetter: cmp.Or(cfg.DeadLetter, "warifu.dead."+suffix), Parking: cmp.Or(cfg.Parking, "warifu.parked."+suffix),
 	}}
 }
@@ -42,19 +41,52 @@ const (
 	connectTimeout = 10 * time.Second
 	// savedPrefix renames Nats-* headers on a copy. The server would otherwise act on
 	// them: it would drop a copy with a known Nats-Msg-Id, for example.
-	savedPrefix = "Warifu-Saved-"
+	savedPrefix = "Warifu-Saved-Nats-"
+	// shortPrefix replaces savedPrefix on a copy that must not grow.
+	shortPrefix = "Wrfu-"
+	natsPrefix  = "Nats-"
+
+	errCodeMessageTooLarge natsjs.ErrorCode = 10054
+	errCodeHeadersTooLarge natsjs.ErrorCode = 10097
 )
 
 type broker struct {
 	js       natsjs.JetStream
 	cfg      Config
 	subjects adapter.Names
+	access   adapter.Access
 }
 
 func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	if b.js == nil || b.cfg.Stream == "" || b.cfg.Consumer == "" {
 		return s, consumer.ConfigError("jetstream: the client, Stream and Consumer are required")
 	}
+	err = b.permitted(ctx, func(ctx context.Context) (err error) {
+		s, err = b.inspect(ctx)
+		return err
+	})
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		return s, consumer.ConfigError("%w", err)
+	} else if err != nil {
+		return s, err
+	}
+	// A worker can run without the permission to read these settings.
+	_ = b.permitted(ctx, func(ctx context.Context) error {
+		source, err := b.js.Stream(ctx, b.cfg.Stream)
+		if err != nil {
+			return err
+		}
+		for _, subject := range []string{b.subjects.DeadLetter, b.subjects.Parking} {
+			if copies, err := b.openStream(ctx, subject); err == nil {
+				s.Warnings = append(s.Warnings, b.copyWarnings(subject, &source.CachedInfo().Config, &copies.CachedInfo().Config)...)
+			}
+		}
+		return nil
+	})
+	return s, nil
+}
+
+func (b *broker) inspect(ctx context.Context) (s consumer.Settings, err error) {
 	stream, err := b.js.Stream(ctx, b.cfg.Stream)
 	var source natsjs.Consumer
 	if err == nil {
@@ -68,14 +100,72 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	s, err = settings(&stream.CachedInfo().Config, &source.CachedInfo().Config)
 	errs := []error{err, b.subjects.Check()}
 	for _, subject := range []string{b.subjects.DeadLetter, b.subjects.Parking} {
-		name, err := b.js.StreamNameBySubject(ctx, subject)
-		if errors.Is(err, natsjs.ErrStreamNotFound) || name == b.cfg.Stream {
-			err = consumer.ConfigError("no separate stream stores %q; create one: nats stream add WARIFU --subjects %s,%s --retention work --defaults",
-				subject, b.subjects.DeadLetter, b.subjects.Parking)
+		_, err := b.streamOf(ctx, subject)
+		if err == nil {
+			b.probe(ctx, subject)
 		}
 		errs = append(errs, err)
 	}
 	return s, errors.Join(errs...)
+}
+
+// streamOf names the stream that stores a destination's subject.
+func (b *broker) streamOf(ctx context.Context, subject string) (string, error) {
+	name, err := b.js.StreamNameBySubject(ctx, subject)
+	if errors.Is(err, natsjs.ErrStreamNotFound) || name == b.cfg.Stream {
+		return "", consumer.ConfigError("no separate stream stores %q; create one: nats stream add WARIFU --subjects %s,%s --retention work --defaults",
+			subject, b.subjects.DeadLetter, b.subjects.Parking)
+	}
+	return name, err
+}
+
+func (b *broker) openStream(ctx context.Context, subject string) (natsjs.Stream, error) {
+	name, err := b.streamOf(ctx, subject)
+	if err != nil {
+		return nil, err
+	}
+	return b.js.Stream(ctx, name)
+}
+
+func (b *broker) copyWarnings(subject string, source, copies *natsjs.StreamConfig) (warnings []consumer.Warning) {
+	if copies.Replicas < source.Replicas {
+		warnings = append(warnings, consumer.Warning{Code: consumer.WarnFewerReplicas, Message: fmt.Sprintf(
+			"%s has fewer replicas than the source; run: nats stream edit %s --replicas %d", subject, copies.Name, source.Replicas)})
+	}
+	if cause := expiry(copies); cause != "" && subject == b.subjects.DeadLetter {
+		warnings = append(warnings, consumer.Warning{Code: consumer.WarnDeadLettersExpire, Message: fmt.Sprintf(
+			"stream %s deletes dead letters because of its %s; change that setting, or replay them in time", copies.Name, cause)})
+	}
+	return warnings
+}
+
+// expiry names a setting that makes a stream delete unread messages, or returns "".
+func expiry(c *natsjs.StreamConfig) string {
+	switch {
+	case c.MaxAge > 0:
+		return "MaxAge"
+	case c.Retention == natsjs.InterestPolicy:
+		return "interest retention"
+	case c.MaxMsgsPerSubject > 0 && !c.DiscardNewPerSubject:
+		return "MaxMsgsPerSubject"
+	case c.Discard == natsjs.DiscardOld && (c.MaxMsgs > 0 || c.MaxBytes > 0):
+		return "MaxMsgs or MaxBytes"
+	}
+	return ""
+}
+
+// onlySubject returns the subject of all of a consumer's messages, or "" if it can vary.
+func onlySubject(stream *natsjs.StreamConfig, c *natsjs.ConsumerConfig) string {
+	subjects := c.FilterSubjects
+	if c.FilterSubject != "" {
+		subjects = []string{c.FilterSubject}
+	} else if len(subjects) == 0 && len(stream.Sources) == 0 && stream.SubjectTransform == nil {
+		subjects = stream.Subjects
+	}
+	if len(subjects) != 1 || strings.ContainsAny(subjects[0], "*>") {
+		return ""
+	}
+	return subjects[0]
 }
 
 func settings(stream *natsjs.StreamConfig, c *natsjs.ConsumerConfig) (s consumer.Settings, err error) {
@@ -85,6 +175,7 @@ func settings(stream *natsjs.StreamConfig, c *natsjs.ConsumerConfig) (s consumer
 	if len(c.BackOff) > 0 {
 		return s, consumer.ConfigError("the consumer's BackOff replaces AckWait, which the keep-alive depends on; remove it and set RetryDelay")
 	}
+	s.Topic, s.Replay = onlySubject(stream, c), true
 	if c.MaxDeliver > 0 {
 		s.Warnings = append(s.Warnings, consumer.Warning{Code: consumer.WarnDeliveryLimit, Message: fmt.Sprintf(
 			"JetStream abandons a message without a dead letter after %d deliveries, and each worker restart can use one; set MaxDeliver to -1", c.MaxDeliver)})
@@ -102,99 +193,5 @@ func fatalIfClosed(err error) error {
 	if errors.Is(err, nats.ErrConnectionClosed) {
 		return consumer.ConfigError("%w; connect with nats.MaxReconnects(-1), and close only after Run returns", err)
 	}
-	return err
-}
-
-func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	pull, err := b.js.Consumer(ctx, b.cfg.Stream, b.cfg.Consumer)
-	if err == nil && sub.Parked {
-		pull, err = b.parkingConsumer(ctx, pull.CachedInfo().Config.AckWait)
-	}
-	if err != nil {
-		return nil, fatalIfClosed(err)
-	}
-	return &session{b, pull, pull.CachedInfo().Config}, nil
-}
-
-func (b *broker) parkingConsumer(ctx context.Context, ackWait time.Duration) (natsjs.Consumer, error) {
-	stream, err := b.js.StreamNameBySubject(ctx, b.subjects.Parking)
-	if err != nil {
-		return nil, err
-	}
-	return b.js.CreateOrUpdateConsumer(ctx, stream, natsjs.ConsumerConfig{
-		Durable: b.cfg.Stream + "-" + b.cfg.Consumer + "-parked", FilterSubject: b.subjects.Parking, AckPolicy: natsjs.AckExplicitPolicy, AckWait: ackWait,
-	})
-}
-
-type session struct {
-	*broker
-	pull   natsjs.Consumer
-	limits natsjs.ConsumerConfig
-}
-
-// Fetch lets the pull request end by itself. Messages sent to an abandoned one would
-// stay unacknowledged for AckWait.
-func (s *session) Fetch(_ context.Context, limit int, deliver func(consumer.Delivery)) error {
-	batch, err := s.pull.Fetch(min(limit, cmp.Or(s.limits.MaxRequestBatch, limit)), natsjs.FetchMaxWait(min(pullWait, cmp.Or(s.limits.MaxRequestExpires, pullWait))))
-	if err != nil {
-		return fatalIfClosed(err)
-	}
-	for m := range batch.Messages() {
-		headers := restoreHeaders(m.Headers())
-		deliver(consumer.Delivery{
-			Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
-			Receipt: receipt{s.broker, m}, AckTimeout: s.limits.AckWait,
-		})
-	}
-	return batch.Error()
-}
-
-// restoreHeaders undoes the renaming of Nats-* headers. It never hides another header.
-func restoreHeaders(received nats.Header) map[string]string {
-	headers := make(map[string]string, len(received))
-	for name := range received {
-		restored := strings.TrimPrefix(name, savedPrefix)
-		if !strings.HasPrefix(restored, "Nats-") || received[restored] != nil {
-			restored = name
-		}
-		headers[restored] = received.Get(name)
-	}
-	return headers
-}
-
-// Close flushes the acknowledgements.
-func (s *session) Close(ctx context.Context) error {
-	if conn := s.js.Conn(); conn.IsConnected() {
-		return conn.FlushWithContext(ctx)
-	}
-	return nil
-}
-
-type receipt struct {
-	broker *broker
-	msg    natsjs.Msg
-}
-
-func (r receipt) KeepAlive(context.Context) error { return r.msg.InProgress() }
-
-// Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
-func (r receipt) Ack(context.Context, *warifu.Stored) error { return r.msg.Ack() }
-
-func (r receipt) Release(context.Context) error { return r.msg.Nak() }
-
-func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	copied := &nats.Msg{Subject: r.broker.subjects.To(to), Header: nats.Header{}, Data: r.msg.Data()}
-	for name, values := range r.msg.Headers() {
-		if strings.HasPrefix(name, "Nats-") {
-			name = savedPrefix + name
-		}
-		copied.Header[name] = values
-	}
-	for name, value := range extra {
-		copied.Header.Set(name, value)
-	}
-	_, err := r.broker.js.PublishMsg(ctx, copied)
 	return err
 }

@@ -7,12 +7,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
@@ -29,11 +28,15 @@ type Config struct {
 	Queue string
 	// DeadLetter and Parking default to Queue + ".dead" and Queue + ".parked".
 	DeadLetter, Parking string
+	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot
+	// read. The loop parks a message before it reaches the limit. A negative value means
+	// no limit. Default: 5.
+	DeliveryLimit int
 }
 
 // New returns the adapter for a queue.
 func New(dial Dial, cfg Config) consumer.Broker {
-	return &broker{dial, adapter.Names{
+	return &broker{dial: dial, limit: adapter.DeliveryLimit(cfg.DeliveryLimit), queues: adapter.Names{
 		Source: cfg.Queue, DeadLetter: cmp.Or(cfg.DeadLetter, cfg.Queue+".dead"), Parking: cmp.Or(cfg.Parking, cfg.Queue+".parked"),
 	}}
 }
@@ -41,6 +44,8 @@ func New(dial Dial, cfg Config) consumer.Broker {
 type broker struct {
 	dial   Dial
 	queues adapter.Names
+	limit  int
+	access adapter.Access
 }
 
 // Inspect reports no window, because AMQP cannot read a queue's TTL or delivery limit.
@@ -49,7 +54,9 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		return consumer.Settings{}, consumer.ConfigError("rabbitmq: Dial and Queue are required")
 	}
 	conn, err := b.dial()
-	if err != nil {
+	if isDenied(err) {
+		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions on the virtual host", err)
+	} else if err != nil {
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
 	}
 	defer disconnect(conn)
@@ -62,118 +69,39 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		}
 		if e, ok := errors.AsType[*amqp.Error](err); ok && e.Code == amqp.NotFound {
 			err = consumer.ConfigError("queue %q does not exist; declare it as a durable queue", queue)
+		} else if isDenied(err) {
+			err = consumer.ConfigError("the user needs a permission on queue %q: %w", queue, err)
 		}
 		errs = append(errs, err)
 	}
-	return consumer.Settings{}, errors.Join(errs...)
+	return consumer.Settings{Replay: true}, errors.Join(append(errs, checkWrite(conn))...)
 }
 
-func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	conn, err := b.dial()
-	if err != nil {
-		return nil, fmt.Errorf("connect: %w", err)
-	}
-	defer context.AfterFunc(ctx, func() { disconnect(conn) })()
-	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}, closing: make(chan struct{}), lost: make(chan struct{})}
+// probeTimeout lets a worker start during a resource alarm, which blocks publishing.
+const probeTimeout = 3 * time.Second
+
+// checkWrite publishes a message that no queue can receive. It reports only a denial.
+func checkWrite(conn *amqp.Connection) error {
+	defer time.AfterFunc(probeTimeout, func() { disconnect(conn) }).Stop()
 	ch, err := conn.Channel()
-	if err == nil {
-		err = ch.Qos(sub.MaxInFlight, 0, false)
-	}
-	if err == nil {
-		s.deliveries, err = ch.Consume(b.queues.From(sub), consumerTag, false, false, false, false, nil)
-	}
 	if err != nil {
-		disconnect(conn)
-		return nil, fmt.Errorf("consume %s: %w", b.queues.From(sub), err)
+		return err
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	// One goroutine makes both calls, because concurrent calls on a channel can take each other's reply.
-	go func() {
-		defer close(s.lost)
-		select {
-		case <-ctx.Done():
-			_ = ch.Cancel(consumerTag, false) // so that draining receives nothing new
-		case <-s.closing:
-		case <-closed:
-		}
-		select {
-		case <-s.closing:
-			_ = ch.Close() // waits for the broker to process the acknowledgements
-		case <-closed:
-		}
-	}()
-	return s, nil
-}
-
-const consumerTag = "warifu"
-
-type session struct {
-	*broker
-	conn       *amqp.Connection
-	deliveries <-chan amqp.Delivery
-	closing    chan struct{}
-	lost       chan struct{}
-	// copies is separate, because a resource alarm blocks every connection that publishes.
-	copies *connection
-}
-
-func (s *session) Fetch(ctx context.Context, _ int, deliver func(consumer.Delivery)) error {
-	select {
-	case d, ok := <-s.deliveries:
-		if !ok {
-			return errors.New("the broker closed the subscription")
-		}
-		deliver(consumer.Delivery{
-			Message: consumer.Message{Topic: d.RoutingKey, ID: d.MessageId, Headers: adapter.TextHeaders(d.Headers), Body: d.Body, Raw: &d},
-			Receipt: receipt{s, &d}, Revoked: s.lost,
-		})
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // closed has the outcome
+	_ = ch.Qos(1, 0, false)                                 // waits for the broker
+	_ = ch.Close()
+	if cause := <-closed; cause != nil && isDenied(cause) {
+		return consumer.ConfigError(`the user needs the write permission on exchange "amq.default" to publish copies: %w`, cause)
 	}
+	return nil
 }
 
-// Close requeues every unacknowledged message.
-func (s *session) Close(ctx context.Context) error {
-	s.copies.close()
-	close(s.closing)
-	select {
-	case <-s.lost:
-	case <-ctx.Done():
-	}
-	disconnect(s.conn)
-	<-s.lost
-	return ctx.Err()
+// isDenied excludes another client's exclusive consumer, which has the same code.
+func isDenied(err error) bool {
+	e, ok := errors.AsType[*amqp.Error](err)
+	return ok && e.Code == amqp.AccessRefused && !strings.Contains(e.Reason, "exclusive use")
 }
 
 // disconnect also unblocks the client's calls, which take no context.
 func disconnect(conn *amqp.Connection) { _ = conn.CloseDeadline(time.Now().Add(2 * time.Second)) }
-
-type receipt struct {
-	session  *session
-	delivery *amqp.Delivery
-}
-
-func (receipt) KeepAlive(context.Context) error { return nil }
-
-func (receipt) Release(context.Context) error { return nil } // Close requeues, in order
-
-func (r receipt) Ack(context.Context, *warifu.Stored) error { return r.delivery.Ack(false) }
-
-func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	d := r.delivery
-	headers := amqp.Table{}
-	maps.Copy(headers, d.Headers)
-	// CC would route the copy to more queues. The count belongs to the source queue.
-	delete(headers, "CC")
-	delete(headers, "x-delivery-count")
-	for name, value := range extra {
-		headers[name] = value
-	}
-	// No Expiration, so the copy stays. No UserId, which must match the publishing user.
-	return r.session.copies.publish(ctx, "", []outgoing{{r.session.queues.To(to), amqp.Publishing{
-		Headers: headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp.Persistent,
-		Priority: d.Priority, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, MessageId: d.MessageId,
-		Timestamp: d.Timestamp, Type: d.Type, AppId: d.AppId, Body: d.Body,
-	}}})[0]
-}

@@ -57,7 +57,7 @@ func New(client redis.UniversalClient, cfg Config) consumer.Broker {
 	cfg.BodyField = cmp.Or(cfg.BodyField, defaultBodyField)
 	cfg.ClaimAfter = cmp.Or(cfg.ClaimAfter, 30*time.Second)
 	prefix := cfg.Stream + ":" + cfg.Group
-	return &broker{client, cfg, adapter.Names{
+	return &broker{client: client, cfg: cfg, streams: adapter.Names{
 		Source: cfg.Stream, DeadLetter: cmp.Or(cfg.DeadLetter, prefix+":dead"), Parking: cmp.Or(cfg.Parking, prefix+":parked"),
 	}}
 }
@@ -66,6 +66,7 @@ type broker struct {
 	client  redis.UniversalClient
 	cfg     Config
 	streams adapter.Names
+	access  adapter.Access
 }
 
 // Inspect uses the oldest pending entry for the window, because Redis has no setting
@@ -78,50 +79,62 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	if redis.HasErrorPrefix(err, "NOGROUP") || redis.HasErrorPrefix(err, "WRONGTYPE") {
 		return s, consumer.ConfigError("%w; create the group: XGROUP CREATE %s %s 0 MKSTREAM", err, b.cfg.Stream, b.cfg.Group)
 	} else if err != nil {
-		return s, err
+		return s, cmp.Or(denial("XPENDING", b.cfg.Stream, err), err)
 	}
+	s.Topic, s.Replay = b.cfg.Stream, true
 	s.Window, s.WindowBasis = b.cfg.ClaimAfter, "the age of the oldest pending entry + ClaimAfter"
 	added, _, _ := strings.Cut(pending.Lower, "-")
 	if ms, err := strconv.ParseInt(added, 10, 64); err == nil {
 		s.Window += max(time.Since(time.UnixMilli(ms)).Round(time.Second), 0)
 	}
-	errs := []error{b.streams.Check()}
+	errs := []error{b.streams.Check(), b.probeRead(ctx, b.streams.Source), b.probeRead(ctx, b.streams.Parking)}
 	for _, key := range []string{b.streams.DeadLetter, b.streams.Parking} {
 		kind, err := b.client.Type(ctx, key).Result()
 		if err == nil && kind != "none" && kind != "stream" {
 			err = consumer.ConfigError("key %q is a %s, not a stream; set DeadLetter or Parking to another key", key, kind)
 		}
-		errs = append(errs, err)
+		errs = append(errs, cmp.Or(denial("TYPE", key, err), err), b.probe(ctx, "XADD", key, noEntry, "", ""))
 	}
 	return s, errors.Join(errs...)
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	if sub.Parked {
-		if err := b.client.XGroupCreateMkStream(ctx, b.streams.Parking, b.cfg.Group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
+	s := &session{broker: b, stream: b.streams.From(sub), group: b.cfg.Group, cursor: scanStart}
+	if sub.DeadLetters {
+		s.group += ".dead"
+	}
+	if s.stream != b.streams.Source {
+		if err := b.client.XGroupCreateMkStream(ctx, s.stream, s.group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
+			if redis.HasErrorPrefix(err, "NOPERM") {
+				err = b.access.Denied(s.stream, fmt.Errorf("the user needs the permission to run XGROUP CREATE on key %q: %w", s.stream, err))
+			}
 			return nil, err
 		}
+		b.access.Granted(s.stream)
 	}
-	return &session{broker: b, stream: b.streams.From(sub), cursor: scanStart}, nil
+	if sub.DeadLetters {
+		return s.startReplay(ctx)
+	}
+	return s, nil
 }
 
 type session struct {
 	*broker
-	stream   string
-	cursor   string // of XAUTOCLAIM
-	nextScan time.Time
+	stream, group string
+	cursor        string // of XAUTOCLAIM
+	nextScan      time.Time
 }
 
 func (s *session) Close(context.Context) error { return nil }
 
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
-	read := s.readNew
+	read, count := s.readNew, 1
 	if !time.Now().Before(s.nextScan) {
-		read = s.reclaim
+		read, count = s.reclaim, 2 // XAUTOCLAIM does not return the count
 	}
 	entries, err := read(ctx, int64(limit))
 	for _, entry := range entries {
-		deliver(consumer.Delivery{Message: s.message(entry), Receipt: receipt{s, entry}, AckTimeout: s.cfg.ClaimAfter})
+		deliver(consumer.Delivery{Message: s.message(entry), Receipt: receipt{s, entry}, AckTimeout: s.cfg.ClaimAfter, Count: count, Position: entry.ID})
 	}
 	if errors.Is(err, redis.ErrClosed) {
 		return consumer.ConfigError("%w; close it only after Run returns", err)
@@ -131,7 +144,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 func (s *session) readNew(ctx context.Context, limit int64) ([]redis.XMessage, error) {
 	streams, err := s.client.XReadGroup(ctx, &redis.XReadGroupArgs{
-		Group: s.cfg.Group, Consumer: s.cfg.Consumer, Streams: []string{s.stream, ">"}, Count: limit, Block: readWait,
+		Group: s.group, Consumer: s.cfg.Consumer, Streams: []string{s.stream, ">"}, Count: limit, Block: readWait,
 	}).Result()
 	if errors.Is(err, redis.Nil) {
 		return nil, nil
@@ -144,13 +157,16 @@ func (s *session) readNew(ctx context.Context, limit int64) ([]redis.XMessage, e
 // reclaim takes over the entries of dead workers.
 func (s *session) reclaim(ctx context.Context, limit int64) ([]redis.XMessage, error) {
 	entries, cursor, trimmed, err := s.client.XAutoClaimWithDeleted(ctx, &redis.XAutoClaimArgs{
-		Stream: s.stream, Group: s.cfg.Group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: s.cursor, Count: limit,
+		Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: s.cursor, Count: limit,
 	}).Result()
 	if err != nil {
 		return nil, err
 	}
 	if s.cursor = cursor; cursor == scanStart {
 		s.nextScan = time.Now().Add(s.cfg.ClaimAfter / 2)
+	}
+	if s.stream == s.streams.DeadLetter {
+		return entries, nil // an operator may delete dead letters
 	}
 	for _, id := range trimmed {
 		values := []string{"entry", id, consumer.HeaderTopic, s.stream, consumer.HeaderReason, string(ReasonTrimmed)}
@@ -184,23 +200,23 @@ type receipt struct {
 
 // KeepAlive resets the idle time. JUSTID leaves the delivery count unchanged.
 func (r receipt) KeepAlive(ctx context.Context) error {
-	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.cfg.Group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
+	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
 }
 
 // Release makes the entry look idle, so the next scan takes it.
 func (r receipt) Release(ctx context.Context) error {
-	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.cfg.Group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
+	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
 	cmd.SetFirstKeyPos(1)
 	return r.client.Process(ctx, cmd)
 }
 
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
-	if r.stream != r.streams.Parking {
-		return r.client.XAck(ctx, r.stream, r.cfg.Group, r.entry.ID).Err()
+	if r.stream == r.streams.Source {
+		return r.client.XAck(ctx, r.stream, r.group, r.entry.ID).Err()
 	}
-	// The parking stream gains an entry in every round, and has no other reader.
+	// A stream of copies gains an entry in every round, and belongs to this group alone.
 	_, err := r.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
-		tx.XAck(ctx, r.stream, r.cfg.Group, r.entry.ID)
+		tx.XAck(ctx, r.stream, r.group, r.entry.ID)
 		tx.XDel(ctx, r.stream, r.entry.ID)
 		return nil
 	})
@@ -208,9 +224,13 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 }
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	fields := adapter.TextHeaders(r.entry.Values)
+	fields := adapter.OriginalHeaders(adapter.TextHeaders(r.entry.Values))
 	maps.Copy(fields, extra)
-	return r.client.XAdd(ctx, &redis.XAddArgs{Stream: r.streams.To(to), Values: pairs(fields)}).Err()
+	err := r.client.XAdd(ctx, &redis.XAddArgs{Stream: r.streams.To(to), Values: pairs(fields)}).Err()
+	if redis.HasErrorPrefix(err, "Elements are too large") {
+		return adapter.TooLarge(err)
+	}
+	return err
 }
 
 // pairs sorts the fields, because Redis stores entries with the same field order compactly.

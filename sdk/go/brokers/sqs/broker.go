@@ -6,16 +6,19 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/middleware"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -40,16 +43,17 @@ func New(client *awssqs.Client, cfg Config) consumer.Broker {
 		}
 		return cfg.QueueURL + suffix
 	}
-	return &broker{client, cmp.Or(cfg.WaitTime, waitMax), adapter.Names{
+	return &broker{client: client, wait: cmp.Or(cfg.WaitTime, waitMax), queues: adapter.Names{
 		Source: cfg.QueueURL, DeadLetter: cmp.Or(cfg.DeadLetterURL, sibling("-dead")), Parking: cmp.Or(cfg.ParkingURL, sibling("-parked")),
 	}}
 }
 
 const (
-	fifoSuffix  = ".fifo"
-	waitMax     = 20 * time.Second
-	batchMax    = 10
-	callTimeout = 15 * time.Second
+	fifoSuffix   = ".fifo"
+	waitMax      = 20 * time.Second
+	batchMax     = 10
+	retentionMax = 14 * 24 * time.Hour
+	callTimeout  = 15 * time.Second
 	// visibilityMin leaves time for a keep-alive. A queue's own timeout can be 0.
 	visibilityMin = 2 * time.Second
 )
@@ -58,20 +62,35 @@ type broker struct {
 	client *awssqs.Client
 	wait   time.Duration
 	queues adapter.Names
+	access adapter.Access
 }
 
-type queueSettings struct{ retention, visibility time.Duration }
+type queueSettings struct {
+	retention, visibility time.Duration
+	receiveLimit          int
+	now                   time.Time // on the clock of SQS, rounded down to a second
+}
 
 func (b *broker) settings(ctx context.Context, url string) (queueSettings, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	out, err := b.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll}})
 	if err != nil {
-		return queueSettings{}, fmt.Errorf("read queue %s: %w", url, err)
+		return queueSettings{}, fmt.Errorf("read queue %s: %w", url, explain("GetQueueAttributes", url, err))
 	}
 	retention, err1 := strconv.Atoi(out.Attributes["MessageRetentionPeriod"])
 	visibility, err2 := strconv.Atoi(out.Attributes["VisibilityTimeout"])
-	return queueSettings{time.Duration(retention) * time.Second, max(time.Duration(visibility)*time.Second, visibilityMin)}, errors.Join(err1, err2)
+	s := queueSettings{retention: time.Duration(retention) * time.Second, visibility: max(time.Duration(visibility)*time.Second, visibilityMin), now: time.Now()}
+	var redrive struct {
+		MaxReceiveCount json.Number `json:"maxReceiveCount"` // a number or a string
+	}
+	if json.Unmarshal([]byte(out.Attributes["RedrivePolicy"]), &redrive) == nil {
+		s.receiveLimit, _ = strconv.Atoi(redrive.MaxReceiveCount.String())
+	}
+	if now, ok := middleware.GetServerTime(out.ResultMetadata); ok && !now.IsZero() {
+		s.now = now
+	}
+	return s, errors.Join(err1, err2)
 }
 
 func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
@@ -89,26 +108,42 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	}
 	source, dead := read(b.queues.Source), read(b.queues.DeadLetter)
 	read(b.queues.Parking)
-	return consumer.Settings{
+	err := errors.Join(errs...)
+	if err == nil {
+		err = errors.Join(b.probeReceipts(ctx, b.queues.Source), b.probeReceipts(ctx, b.queues.Parking), b.probeSend(ctx, b.queues.DeadLetter), b.probeSend(ctx, b.queues.Parking))
+	}
+	if errors.Is(err, errDenied) {
+		err = consumer.ConfigError("%w", err)
+	}
+	s := consumer.Settings{
+		Topic: b.queues.Source, Replay: true,
 		Window:      2*source.retention + dead.retention + source.visibility,
 		WindowBasis: "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout",
-	}, errors.Join(errs...)
+	}
+	if err == nil && dead.retention < retentionMax {
+		s.Warnings = []consumer.Warning{{Code: consumer.WarnDeadLettersExpire, Message: fmt.Sprintf(
+			"queue %s deletes dead letters after %s; set its MessageRetentionPeriod to the maximum, %d", b.queues.DeadLetter, dead.retention, seconds(retentionMax))}}
+	}
+	return s, err
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	if sub.DeadLetters {
+		return b.connectReplay(ctx)
+	}
 	url := b.queues.From(sub)
 	s, err := b.settings(ctx, url)
 	if err != nil {
 		return nil, err
 	}
-	return &session{broker: b, url: url, visibility: s.visibility}, nil
+	return &session{broker: b, url: url, queueSettings: s}, nil
 }
 
 type session struct {
 	*broker
-	url        string
-	visibility time.Duration
-	backlog    bool // the last receive was full
+	queueSettings
+	url     string
+	backlog bool // the last receive was full
 }
 
 func (s *session) Close(context.Context) error { return nil }
@@ -153,13 +188,16 @@ func (s *session) receive(ctx context.Context, limit int, wait time.Duration) ([
 		WaitTimeSeconds: seconds(wait), VisibilityTimeout: seconds(s.visibility),
 		MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
-	if err != nil {
+	if err = explain("ReceiveMessage", s.url, err); errors.Is(err, errDenied) {
+		return nil, s.access.Denied(s.url, err)
+	} else if err != nil {
 		return nil, err
 	}
+	s.access.Granted(s.url)
 	return out.Messages, nil
 }
 
-func seconds(d time.Duration) int32 { return int32((d + time.Second - 1) / time.Second) } //nolint:gosec // at most 12 hours
+func seconds(d time.Duration) int32 { return int32((d + time.Second - 1) / time.Second) } //nolint:gosec // at most 14 days
 
 func (s *session) delivery(m *types.Message) consumer.Delivery {
 	attributes := unpack(m.MessageAttributes)
@@ -169,8 +207,9 @@ func (s *session) delivery(m *types.Message) consumer.Delivery {
 	}
 	d := consumer.Delivery{
 		Message: consumer.Message{Topic: s.url, Key: m.Attributes["MessageGroupId"], Headers: headers, Body: []byte(aws.ToString(m.Body)), Raw: m},
-		Receipt: receipt{s, m, attributes}, AckTimeout: s.visibility,
+		Receipt: receipt{s, m, attributes}, AckTimeout: s.visibility, Limit: s.receiveLimit, Position: aws.ToString(m.MessageId),
 	}
+	d.Count, _ = strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
 	if strings.HasSuffix(s.url, fifoSuffix) { // a standard queue's groups are unordered
 		d.OrderKey = d.Message.Key
 	}
@@ -191,17 +230,19 @@ func (r receipt) hide(ctx context.Context, d time.Duration) error {
 	_, err := r.session.client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
 		QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle, VisibilityTimeout: seconds(d),
 	})
-	return err
+	return explain("ChangeMessageVisibility", r.session.url, err)
 }
 
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 	_, err := r.session.client.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle})
-	return err
+	return explain("DeleteMessage", r.session.url, err)
 }
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	attributes := attributeMap{}
-	maps.Copy(attributes, r.attributes)
+	attributes := adapter.OriginalHeaders(r.attributes)
+	if len(extra) == 0 && len(attributes) == len(r.attributes) {
+		attributes = r.message.MessageAttributes // packing them again could take more space
+	}
 	attributes.add(extra)
 	in := &awssqs.SendMessageInput{QueueUrl: new(r.session.queues.To(to)), MessageBody: r.message.Body, MessageAttributes: pack(attributes)}
 	if strings.HasSuffix(*in.QueueUrl, fifoSuffix) {
@@ -210,5 +251,10 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 		in.MessageGroupId = new(cmp.Or(r.message.Attributes["MessageGroupId"], aws.ToString(r.message.MessageId)))
 	}
 	_, err := r.session.client.SendMessage(ctx, in)
-	return err
+	// SQS has no separate code for size. Fewer headers also fix an error text with forbidden characters.
+	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	if code := errorCode(err); code == "InvalidParameterValue" || code == "InvalidMessageContents" || ok && response.HTTPStatusCode() == http.StatusRequestEntityTooLarge {
+		return adapter.TooLarge(err)
+	}
+	return explain("SendMessage", *in.QueueUrl, err)
 }

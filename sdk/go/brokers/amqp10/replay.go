@@ -1,0 +1,86 @@
+package amqp10
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/Azure/go-amqp"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+const (
+	// timeAnnotation is when a dead letter was sent, in Unix nanoseconds. AMQP cannot
+	// count a queue's messages, so a replay ends at the first one that is newer than itself.
+	timeAnnotation = "x-opt-warifu-time"
+	// idleWait is how long a replay waits before it asks whether the queue is empty.
+	idleWait = 250 * time.Millisecond
+)
+
+// replay finds the end of the dead letters that existed at its start.
+type replay struct {
+	started time.Time
+	ended   bool
+	// unmarked has the fingerprints of this session's copies that had no room for timeAnnotation.
+	unmarked sync.Map
+}
+
+// fetchDeadLetter takes one at a time, so a replay uses few deliveries of the messages that it leaves.
+func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Delivery)) error {
+	if s.replay.ended {
+		return io.EOF
+	}
+	if err := s.receiver.IssueCredit(1); err != nil {
+		return err
+	}
+	idle, cancel := context.WithTimeout(ctx, idleWait)
+	defer cancel()
+	m, err := s.receiver.Receive(idle, nil)
+	if errors.Is(err, context.DeadlineExceeded) {
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		err = s.receiver.DrainCredit(ctx, nil)
+		m = s.receiver.Prefetched()
+	}
+	if err != nil {
+		return fmt.Errorf("read dead letters: %v", err) //nolint:errorlint // a broken connection must not match io.EOF
+	}
+	if s.replay.ended = m == nil || s.isNew(m); s.replay.ended {
+		return io.EOF
+	}
+	deliver(s.delivery(m))
+	return nil
+}
+
+func (s *session) isNew(m *amqp.Message) bool {
+	if sent, ok := m.Annotations[timeAnnotation].(int64); ok {
+		return sent >= s.replay.started.UnixNano()
+	}
+	_, own := s.replay.unmarked.Load(s.fingerprint(m))
+	return own
+}
+
+func (s *session) fingerprint(m *amqp.Message) [sha256.Size]byte {
+	message := s.message(m)
+	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q", message.ID, message.Headers), message.Body...))
+}
+
+// sendDeadLetter adds timeAnnotation if it fits.
+func (s *session) sendDeadLetter(ctx context.Context, m *amqp.Message) error {
+	marked := *m
+	marked.Annotations = amqp.Annotations{timeAnnotation: time.Now().UnixNano()}
+	maps.Copy(marked.Annotations, m.Annotations)
+	if err := s.sendCopy(ctx, consumer.DeadLetter, &marked); !errors.Is(err, consumer.ErrTooLarge) {
+		return err
+	}
+	if s.replay != nil {
+		s.replay.unmarked.Store(s.fingerprint(m), true)
+	}
+	return s.sendCopy(ctx, consumer.DeadLetter, m)
+}

@@ -1,0 +1,66 @@
+package jetstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+const (
+	violationPoll = 100 * time.Millisecond
+	probeTimeout  = 3 * time.Second
+)
+
+// permitted runs requests, and stops them at a permission violation. The server reports
+// one on the connection, and never responds to the request.
+func (b *broker) permitted(ctx context.Context, requests func(context.Context) error) error {
+	before := b.js.Conn().LastError()
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	var violation error
+	watcher.Go(func() {
+		defer cancel()
+		for violation == nil && backoff.Sleep(ctx, violationPoll) == nil {
+			violation = b.violationSince(before, ".STREAM.INFO.", ".STREAM.NAMES", ".CONSUMER.LIST.")
+		}
+	})
+	err := requests(ctx)
+	cancel()
+	watcher.Wait()
+	return cmp.Or(violation, err)
+}
+
+// violationSince ignores the subjects of other code that shares the connection.
+func (b *broker) violationSince(before error, subjects ...string) error {
+	conn := b.js.Conn()
+	err := conn.LastError()
+	if !errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, before) {
+		return nil
+	}
+	own := []string{
+		"." + b.cfg.Stream + "." + b.cfg.Consumer, "." + b.cfg.Stream + "-" + b.cfg.Consumer + "-", b.subjects.DeadLetter, b.subjects.Parking,
+		`Subscription to "` + cmp.Or(conn.Opts.InboxPrefix, nats.InboxPrefix),
+	}
+	if !slices.ContainsFunc(append(own, subjects...), func(part string) bool { return strings.Contains(err.Error(), part) }) {
+		return nil
+	}
+	return fmt.Errorf("%w; give the user this permission", err)
+}
+
+// probe tests the permission to publish copies. The destination's stream rejects the
+// message, because it names the source stream.
+func (b *broker) probe(ctx context.Context, subject string) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, _ = b.js.Publish(ctx, subject, nil, natsjs.WithExpectStream(b.cfg.Stream)) // permitted reports a violation
+}

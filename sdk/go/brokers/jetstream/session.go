@@ -1,0 +1,160 @@
+package jetstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	s := &session{broker: b, name: b.subjects.From(sub), lastError: b.js.Conn().LastError()}
+	err := b.permitted(ctx, func(ctx context.Context) (err error) {
+		s.pull, err = b.js.Consumer(ctx, b.cfg.Stream, b.cfg.Consumer)
+		switch {
+		case err != nil:
+		case sub.DeadLetters:
+			err = s.openDeadLetters(ctx, s.pull.CachedInfo().Config.AckWait)
+		case sub.Parked:
+			s.pull, err = b.parkingConsumer(ctx, s.pull.CachedInfo().Config.AckWait)
+		}
+		return err
+	})
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		return nil, b.access.Denied(s.name, err)
+	} else if err != nil {
+		return nil, fatalIfClosed(err)
+	}
+	s.limits = s.pull.CachedInfo().Config
+	return s, nil
+}
+
+func (b *broker) parkingConsumer(ctx context.Context, ackWait time.Duration) (natsjs.Consumer, error) {
+	stream, err := b.js.StreamNameBySubject(ctx, b.subjects.Parking)
+	if err != nil {
+		return nil, err
+	}
+	return b.js.CreateOrUpdateConsumer(ctx, stream, natsjs.ConsumerConfig{
+		Durable: b.cfg.Stream + "-" + b.cfg.Consumer + "-parked", FilterSubject: b.subjects.Parking, AckPolicy: natsjs.AckExplicitPolicy, AckWait: ackWait,
+	})
+}
+
+type session struct {
+	*broker
+	pull      natsjs.Consumer
+	limits    natsjs.ConsumerConfig
+	name      string  // of the source or destination
+	lastError error   // of the connection, at Connect
+	replay    *replay // nil unless the session reads dead letters
+}
+
+// Fetch lets the pull request end by itself. Messages sent to an abandoned one would
+// stay unacknowledged for AckWait.
+func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	if s.replay != nil {
+		return s.fetchDeadLetters(ctx, limit, deliver)
+	}
+	return s.receive(limit, func(m natsjs.Msg) { deliver(s.delivery(m)) })
+}
+
+func (s *session) receive(limit int, each func(natsjs.Msg)) error {
+	batch, err := s.pull.Fetch(min(limit, cmp.Or(s.limits.MaxRequestBatch, limit)), natsjs.FetchMaxWait(min(pullWait, cmp.Or(s.limits.MaxRequestExpires, pullWait))))
+	if err != nil {
+		return fatalIfClosed(err)
+	}
+	for m := range batch.Messages() {
+		each(m)
+	}
+	if err := s.violationSince(s.lastError); err != nil { // of a pull, an acknowledgement or a copy
+		return s.access.Denied(s.name, err)
+	}
+	s.access.Granted(s.name)
+	return batch.Error()
+}
+
+func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
+	headers := restoreHeaders(m.Headers())
+	d := consumer.Delivery{
+		Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
+		Receipt: receipt{s.broker, m}, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
+	}
+	if meta, err := m.Metadata(); err == nil {
+		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
+		d.Position = meta.Stream + "/" + strconv.FormatUint(meta.Sequence.Stream, 10)
+	}
+	return d
+}
+
+// restoreHeaders undoes the renaming of Nats-* headers. It never hides another header.
+func restoreHeaders(received nats.Header) map[string]string {
+	headers := make(map[string]string, len(received))
+	for name := range received {
+		restored := name
+		for _, prefix := range []string{savedPrefix, shortPrefix} {
+			if rest, ok := strings.CutPrefix(name, prefix); ok && received[natsPrefix+rest] == nil {
+				restored = natsPrefix + rest
+			}
+		}
+		headers[restored] = received.Get(name)
+	}
+	return headers
+}
+
+// Close flushes the acknowledgements.
+func (s *session) Close(ctx context.Context) error {
+	if conn := s.js.Conn(); conn.IsConnected() {
+		return conn.FlushWithContext(ctx)
+	}
+	return nil
+}
+
+type receipt struct {
+	broker *broker
+	msg    natsjs.Msg
+}
+
+func (r receipt) KeepAlive(context.Context) error { return r.msg.InProgress() }
+
+// Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
+func (r receipt) Ack(context.Context, *warifu.Stored) error { return r.msg.Ack() }
+
+func (r receipt) Release(context.Context) error { return r.msg.Nak() }
+
+func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	copied := &nats.Msg{Subject: r.broker.subjects.To(to), Header: nats.Header{}, Data: r.msg.Data()}
+	prefix := savedPrefix
+	if len(extra) == 0 {
+		prefix = shortPrefix
+	}
+	for name, values := range adapter.OriginalHeaders(r.msg.Headers()) {
+		if rest, ok := strings.CutPrefix(name, natsPrefix); ok {
+			name = prefix + rest
+		}
+		copied.Header[name] = values
+	}
+	for name, value := range extra {
+		copied.Header.Set(name, value)
+	}
+	_, err := r.broker.js.PublishMsg(ctx, copied)
+	if errors.Is(err, nats.ErrMaxPayload) || hasCode(err, errCodeMessageTooLarge, errCodeHeadersTooLarge) {
+		return adapter.TooLarge(err)
+	}
+	return err
+}
+
+func hasCode(err error, codes ...natsjs.ErrorCode) bool {
+	api, ok := errors.AsType[*natsjs.APIError](err)
+	return ok && slices.Contains(codes, api.ErrorCode)
+}

@@ -1,0 +1,69 @@
+package rabbitmq
+
+import (
+	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// checkFrame rejects a message whose properties do not fit in one frame. The broker
+// would close the whole connection.
+func checkFrame(conn *amqp.Connection, p *amqp.Publishing) error {
+	return checkFrameSize(conn, frameSize(p))
+}
+
+func checkFrameSize(conn *amqp.Connection, size int) error {
+	if limit := conn.Config.FrameSize; limit > 0 && size > limit {
+		return fmt.Errorf("the headers and properties need %d bytes, and frame_max is %d", size, limit)
+	}
+	return nil
+}
+
+// frameSize returns the size of a message's content header frame. The client does not export its encoder.
+func frameSize(p *amqp.Publishing) int {
+	size := 8 + 14 // the framing, then the class, weight, body size and flags
+	for _, text := range []string{p.ContentType, p.ContentEncoding, p.CorrelationId, p.ReplyTo, p.Expiration, p.MessageId, p.Type, p.UserId, p.AppId} {
+		if text != "" {
+			size += 1 + len(text)
+		}
+	}
+	size += int(min(p.DeliveryMode, 1) + min(p.Priority, 1))
+	if !p.Timestamp.IsZero() {
+		size += 8
+	}
+	if len(p.Headers) > 0 {
+		size += fieldSize(p.Headers)
+	}
+	return size
+}
+
+// fieldSize excludes the field's type tag.
+func fieldSize(value any) int {
+	size := 4 // a length, or a 32-bit number
+	switch v := value.(type) {
+	case nil:
+		return 0
+	case bool, int8, uint8:
+		return 1
+	case int16, uint16:
+		return 2
+	case amqp.Decimal:
+		return 5
+	case int64, uint64, float64, time.Time:
+		return 8
+	case string:
+		size += len(v)
+	case []byte:
+		size += len(v)
+	case []any:
+		for _, item := range v {
+			size += 1 + fieldSize(item)
+		}
+	case amqp.Table:
+		for name, item := range v {
+			size += 2 + len(name) + fieldSize(item)
+		}
+	}
+	return size
+}

@@ -1,0 +1,66 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+const (
+	// countHeader is a quorum queue's number of earlier deliveries.
+	countHeader = "x-delivery-count"
+	// brokerHeadersSize is left free in a copy's frame. The broker adds countHeader and
+	// x-death without checking the frame size, and a client disconnects on such a frame.
+	brokerHeadersSize = 1024
+)
+
+type receipt struct {
+	session  *session
+	window   *window
+	delivery *amqp.Delivery
+}
+
+func (receipt) KeepAlive(context.Context) error { return nil }
+
+func (receipt) Release(context.Context) error { return nil } // Close requeues, in order
+
+func (r receipt) Ack(context.Context, *warifu.Stored) error {
+	r.window.acks.RLock()
+	defer r.window.acks.RUnlock()
+	r.window.unacked.Add(-1)
+	return r.delivery.Ack(false)
+}
+
+func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	s, d := r.session, r.delivery
+	headers := adapter.OriginalHeaders(d.Headers)
+	// CC would route the copy to more queues. The count belongs to the source queue.
+	delete(headers, "CC")
+	delete(headers, countHeader)
+	reserve := 0
+	for name, value := range extra {
+		headers[name], reserve = value, brokerHeadersSize
+	}
+	// No Expiration, so the copy stays. No UserId, which must match the publishing user.
+	copied := amqp.Publishing{
+		Headers: headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp.Persistent,
+		Priority: d.Priority, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, MessageId: d.MessageId,
+		Timestamp: d.Timestamp, Type: d.Type, AppId: d.AppId, Body: d.Body,
+	}
+	if s.DeadLetters && to == consumer.DeadLetter {
+		copied.Priority = 0 // it must not overtake the unread dead letters
+	}
+	if err := checkFrameSize(s.conn, frameSize(&copied)+reserve); err != nil {
+		return adapter.TooLarge(err)
+	}
+	err := s.copies.publish(ctx, "", []outgoing{{s.queues.To(to), copied}})[0]
+	if e, ok := errors.AsType[*amqp.Error](err); ok && e.Code == amqp.PreconditionFailed {
+		return adapter.TooLarge(e)
+	}
+	return err
+}

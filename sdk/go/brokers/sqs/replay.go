@@ -1,0 +1,112 @@
+package sqs
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+const (
+	// replayWait is how long the queue must be empty for a replay to end.
+	replayWait = 3 * time.Second
+	// newerMax bounds the receipt handles that a replay keeps. Other messages return after their visibility timeout.
+	newerMax = 10_000
+)
+
+// replay delivers the dead letters that were sent before it started. A queue has no
+// overall order, so it reads past newer ones, which stay hidden until Close.
+type replay struct {
+	*session
+	newer  map[string]*string // receipt handles by message ID
+	streak int                // newer messages since the last older one
+	held   atomic.Int64
+	ended  bool
+}
+
+func (b *broker) connectReplay(ctx context.Context) (consumer.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
+	defer cancel()
+	url := b.queues.DeadLetter
+	if err := b.probeReceipts(ctx, url); err != nil {
+		return nil, b.access.Denied(url, err)
+	}
+	// After this wait, SQS's time in whole seconds is later than every existing dead letter.
+	if err := backoff.Sleep(ctx, time.Second); err != nil {
+		return nil, err
+	}
+	s, err := b.settings(ctx, url)
+	if err != nil {
+		return nil, err
+	}
+	return &replay{session: &session{broker: b, url: url, queueSettings: s}, newer: map[string]*string{}}, nil
+}
+
+func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+	if r.ended {
+		return io.EOF
+	}
+	// A held message hides the rest of its FIFO group.
+	hidden := r.held.Load() > 0 && strings.HasSuffix(r.url, fifoSuffix)
+	messages, err := r.receive(ctx, min(limit, batchMax), min(r.wait, replayWait))
+	if errors.Is(err, io.EOF) {
+		return errors.New(err.Error()) // a broken connection is not the end of the replay
+	} else if err != nil {
+		return err
+	}
+	for i := range messages {
+		m := &messages[i]
+		if sent, _ := strconv.ParseInt(m.Attributes["SentTimestamp"], 10, 64); sent >= r.now.UnixMilli() {
+			if r.streak++; len(r.newer) < newerMax {
+				r.newer[aws.ToString(m.MessageId)] = m.ReceiptHandle
+			}
+			continue
+		}
+		r.streak = 0
+		r.held.Add(1)
+		d := r.delivery(m)
+		d.Receipt = countedReceipt{d.Receipt, sync.OnceFunc(func() { r.held.Add(-1) })}
+		deliver(d)
+	}
+	if hidden {
+		r.streak = 0
+	}
+	// The queue is never empty if newer messages return faster than they are read.
+	r.ended = !hidden && (len(messages) == 0 || r.streak > 2*len(r.newer))
+	return nil
+}
+
+func (r *replay) Close(ctx context.Context) error {
+	for _, handle := range r.newer {
+		if ctx.Err() == nil {
+			_ = receipt{session: r.session, message: &types.Message{ReceiptHandle: handle}}.Release(ctx) // it returns by itself otherwise
+		}
+	}
+	return nil
+}
+
+type countedReceipt struct {
+	consumer.Receipt
+	done func()
+}
+
+func (r countedReceipt) Ack(ctx context.Context, result *warifu.Stored) error {
+	defer r.done()
+	return r.Receipt.Ack(ctx, result)
+}
+
+func (r countedReceipt) Release(ctx context.Context) error {
+	defer r.done()
+	return r.Receipt.Release(ctx)
+}
