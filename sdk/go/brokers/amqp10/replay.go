@@ -49,7 +49,7 @@ func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Del
 		m = s.receiver.Prefetched()
 	}
 	if err != nil {
-		return fmt.Errorf("read dead letters: %v", err) //nolint:errorlint // a broken connection must not match io.EOF
+		return fmt.Errorf("read dead letters: %w", err)
 	}
 	if s.replay.ended = m == nil || s.isNew(m); s.replay.ended {
 		return io.EOF

@@ -97,10 +97,12 @@ func checkWrite(conn *amqp.Connection) error {
 	return nil
 }
 
-// isDenied excludes another client's exclusive consumer, which has the same code.
+// isDenied excludes passing conditions with the same codes: a dropped socket, another
+// client's exclusive consumer and a connection limit.
 func isDenied(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Code == amqp.AccessRefused && !strings.Contains(e.Reason, "exclusive use")
+	return ok && e.Server && (e.Code == amqp.AccessRefused || e.Code == amqp.NotAllowed) &&
+		!strings.Contains(e.Reason, "exclusive use") && !strings.Contains(e.Reason, "connection limit")
 }
 
 // disconnect also unblocks the client's calls, which take no context.

@@ -53,9 +53,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 			deliver(d)
 		}
 	})
-	if err = errors.Join(append(errs, err)...); errors.Is(err, io.EOF) {
-		return errors.New(err.Error()) // a broken connection is not the end of the replay
-	}
+	err = errors.Join(append(errs, err)...) // also wraps the io.EOF of a broken connection
 	r.ended = r.ended || err == nil && empty && !scanning
 	return err
 }

@@ -2,7 +2,6 @@ package sqs
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strconv"
 	"strings"
@@ -60,9 +59,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	// A held message hides the rest of its FIFO group.
 	hidden := r.held.Load() > 0 && strings.HasSuffix(r.url, fifoSuffix)
 	messages, err := r.receive(ctx, min(limit, batchMax), min(r.wait, replayWait))
-	if errors.Is(err, io.EOF) {
-		return errors.New(err.Error()) // a broken connection is not the end of the replay
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	for i := range messages {

@@ -4,11 +4,13 @@
  * @module
  */
 
-import { jetstream as jetstreamClient, JetStreamApiCodes, JetStreamApiError, jetstreamManager } from "@nats-io/jetstream";
-import type { Consumer, ConsumerConfig, JetStreamManager, JsMsg, StreamConfig } from "@nats-io/jetstream";
-import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-node";
-import type { Broker, BrokerSettings, Delivery, Names, Warning } from "../consumer/broker.js";
-import { checkNames, ConfigError } from "../consumer/broker.js";
+import { JetStreamApiCodes, jetstreamManager } from "@nats-io/jetstream";
+import type { ConsumerConfig, ConsumerInfo, JetStreamManager, StreamConfig } from "@nats-io/jetstream";
+import { headers, type NatsConnection } from "@nats-io/transport-node";
+import type { Broker, BrokerSettings, Names, Session, Subscription, Warning } from "../consumer/broker.js";
+import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
+import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
+import { Access, failStart } from "./shared.js";
 
 /** Names a durable pull consumer and the subjects for copies. A stream other than `stream` must store both subjects. */
 export interface JetStreamOptions {
@@ -20,12 +22,11 @@ export interface JetStreamOptions {
   readonly parking?: string;
 }
 
-/** Short, so that a pause or a shutdown leaves no pull request open for long. */
-const pullWaitMs = 1000;
-const nanosPerMs = 1e6;
-const ackWaitDefaultNanos = 30e9;
-/** Renames Nats-* headers on a copy. The server would otherwise act on them, and drop a copy with a known Nats-Msg-Id. */
-const savedPrefix = "Warifu-Saved-";
+const probeTimeoutMs = 3000;
+const consumerExists = 10148;
+const filterNotUnique = 10100;
+/** When the server deletes the replay's consumer from a work queue, where it keeps other consumers from reading the dead letters. */
+const replayIdleMaxNanos = 300e9;
 
 /** Creates the adapter for a consumer. Connect with `maxReconnectAttempts: -1`, because a closed connection stops the loop. */
 export function jetstream(connection: NatsConnection, options: JetStreamOptions): Broker {
@@ -36,38 +37,69 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
     if (connection.isClosed()) throw new ConfigError("the NATS connection is closed; connect with maxReconnectAttempts: -1");
     return jetstreamManager(connection, { checkAPI: false });
   };
+  const connect = async (subscription: Subscription): Promise<Session> => {
+    const jsm = await manager();
+    let info = await jsm.consumers.info(stream, consumer);
+    let last: number | undefined;
+    const own = (suffix: string): Partial<ConsumerConfig> => ({
+      durable_name: `${stream}-${consumer}-${suffix}`,
+      filter_subject: nameFor(names, subscription),
+      ack_policy: "explicit",
+      ack_wait: info.config.ack_wait ?? ackWaitDefaultNanos,
+    });
+    if (subscription.deadLetters === true) {
+      const copies = await jsm.streams.info(await jsm.streams.find(deadLetter));
+      last = copies.state.last_seq;
+      info = await replayConsumer(jsm, copies.config, own("dead"));
+    } else if (subscription.parked) {
+      info = await ownConsumer(jsm, await jsm.streams.find(parking), own("parked"));
+    }
+    await probe(connection, `$JS.API.CONSUMER.MSG.NEXT.${info.stream_name}.${info.name}`, "{", stream);
+    return new JetStreamSession(connection, names, info, last);
+  };
+  const access = new Access();
   return {
-    inspect: async () => inspect(await manager(), consumer, names),
-    connect: async ({ parked }) => {
-      const jsm = await manager();
-      let info = await jsm.consumers.info(stream, consumer);
-      if (parked) {
-        info = await jsm.consumers.add(await jsm.streams.find(parking), {
-          durable_name: `${stream}-${consumer}-parked`,
-          filter_subject: parking,
-          ack_policy: "explicit",
-          ack_wait: info.config.ack_wait ?? ackWaitDefaultNanos,
-        });
-      }
-      const pull = jetstreamClient(connection).consumers.getConsumerFromInfo(info);
-      return {
-        fetch: (limit, deliver) => fetch(pull, info.config, limit, (m) => deliver(delivery(connection, names, info.config, m))),
-        close: () => connection.flush(),
-      };
+    inspect: async () => {
+      const settings = await inspect(await manager(), consumer, names).catch(explain).catch(failStart);
+      for (const subject of [deadLetter, parking]) await probe(connection, subject, "", stream).catch(failStart);
+      return settings;
     },
+    connect: (subscription) => access.read(nameFor(names, subscription), connect(subscription).catch(explain)),
   };
 }
 
-/** Lets the pull request end by itself. Messages sent to an abandoned one would stay unacknowledged for AckWait. */
-async function fetch(pull: Consumer, config: ConsumerConfig, limit: number, deliver: (message: JsMsg) => void): Promise<void> {
-  const { max_batch: batchMax = 0 } = config;
-  const batch = await pull.fetch({ max_messages: batchMax > 0 ? Math.min(limit, batchMax) : limit, expires: pullWaitMs });
-  for await (const message of batch) deliver(message);
+/** Tests a permission with a request that the server rejects: a malformed pull, or a copy that expects the source stream. */
+async function probe(connection: NatsConnection, subject: string, body: string, source: string): Promise<void> {
+  const expected = headers();
+  expected.set("Nats-Expected-Stream", source);
+  await connection.request(subject, body, { timeout: probeTimeoutMs, headers: expected }).catch((error: unknown) => {
+    if (denial(error) !== undefined) explain(error);
+  });
+}
+
+/** Also updates the consumer, because the source's AckWait can change. */
+function ownConsumer(jsm: JetStreamManager, stream: string, config: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
+  return jsm.consumers.add(stream, config).catch((error: unknown) => {
+    if (!hasCode(error, consumerExists)) throw error;
+    return jsm.consumers.update(stream, config.durable_name ?? "", config);
+  });
+}
+
+async function replayConsumer(jsm: JetStreamManager, stream: StreamConfig, config: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
+  try {
+    return await ownConsumer(jsm, stream.name, { ...config, ...(stream.retention === "workqueue" && { inactive_threshold: replayIdleMaxNanos }) });
+  } catch (cause) {
+    if (!hasCode(cause, filterNotUnique)) throw cause;
+    // A work queue allows one consumer for a subject, so share it.
+    for await (const info of jsm.consumers.list(stream.name)) {
+      if (info.config.filter_subject === config.filter_subject && info.config.deliver_subject === undefined) return info;
+    }
+    throw new ConfigError(`another consumer of stream ${stream.name} reads the dead letters; delete it to replay`, { cause });
+  }
 }
 
 function isMissing(error: unknown): boolean {
-  const codes: number[] = [JetStreamApiCodes.StreamNotFound, JetStreamApiCodes.ConsumerNotFound];
-  return error instanceof JetStreamApiError && codes.includes(error.code);
+  return hasCode(error, JetStreamApiCodes.StreamNotFound, JetStreamApiCodes.ConsumerNotFound);
 }
 
 async function inspect(jsm: JetStreamManager, consumer: string, names: Names): Promise<BrokerSettings> {
@@ -77,14 +109,46 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
       throw isMissing(cause) ? new ConfigError(`the stream or consumer does not exist; create it: ${fix}`, { cause }) : cause;
     },
   );
+  const settings = settingsOf(stream.config, source.config);
+  const warnings = [...settings.warnings];
   for (const subject of [names.deadLetter, names.parking]) {
-    const streams = await jsm.streams.names(subject).next();
-    if (streams.length === 0 || streams.includes(names.source)) {
+    const [name] = await jsm.streams.names(subject).next();
+    if (name === undefined || name === names.source) {
       const fix = `nats stream add WARIFU --subjects ${names.deadLetter},${names.parking} --retention work --defaults`;
       throw new ConfigError(`no separate stream stores "${subject}"; create one: ${fix}`);
     }
+    // A worker can run without the permission to read these settings.
+    const copies = await jsm.streams.info(name).catch(() => undefined);
+    if (copies !== undefined) warnings.push(...copyWarnings(names, subject, stream.config, copies.config));
   }
-  return settingsOf(stream.config, source.config);
+  return { ...settings, ...onlySubject(stream.config, source.config), warnings, replay: true };
+}
+
+function* copyWarnings(names: Names, subject: string, source: StreamConfig, copies: StreamConfig): Generator<Warning> {
+  if (copies.num_replicas < source.num_replicas) {
+    const message = `${subject} has fewer replicas than the source; run: nats stream edit ${copies.name} --replicas ${source.num_replicas}`;
+    yield { code: "FEWER_REPLICAS", message };
+  }
+  const cause = expiry(copies);
+  if (cause !== undefined && subject === names.deadLetter) {
+    const message = `stream ${copies.name} deletes dead letters because of its ${cause}; change that setting, or replay them in time`;
+    yield { code: "DEAD_LETTERS_EXPIRE", message };
+  }
+}
+
+/** Names a setting that makes a stream delete unread messages. */
+function expiry(c: StreamConfig): string | undefined {
+  if (c.max_age > 0) return "MaxAge";
+  if (c.retention === "interest") return "interest retention";
+  if (c.max_msgs_per_subject > 0 && !c.discard_new_per_subject) return "MaxMsgsPerSubject";
+  return c.discard === "old" && (c.max_msgs > 0 || c.max_bytes > 0) ? "MaxMsgs or MaxBytes" : undefined;
+}
+
+/** Returns the subject of all of a consumer's messages, unless it can vary. */
+function onlySubject(stream: Partial<StreamConfig>, config: ConsumerConfig): { topic?: string } {
+  const stored = stream.sources === undefined && stream.subject_transform === undefined ? stream.subjects : [];
+  const [topic, ...others] = config.filter_subject === undefined ? (config.filter_subjects ?? stored ?? []) : [config.filter_subject];
+  return topic === undefined || others.length > 0 || /[*>]/.test(topic) ? {} : { topic };
 }
 
 function settingsOf(stream: StreamConfig, config: ConsumerConfig): BrokerSettings {
@@ -103,29 +167,4 @@ function settingsOf(stream: StreamConfig, config: ConsumerConfig): BrokerSetting
   if (stream.max_age > 0) return { warnings, window: { ms: (stream.max_age + ackWait) / nanosPerMs, basis: "MaxAge + AckWait" } };
   const message = `stream ${stream.name} can redeliver a message after any retention has ended; set its MaxAge`;
   return { warnings: [...warnings, { code: "UNBOUNDED_WINDOW", message }] };
-}
-
-function delivery(connection: NatsConnection, names: Names, config: ConsumerConfig, raw: JsMsg): Delivery {
-  const received = [...(raw.headers ?? [])];
-  // A restored name never hides another header.
-  const restore = (name: string): string => {
-    const original = name.slice(savedPrefix.length);
-    return name.startsWith(`${savedPrefix}Nats-`) && raw.headers?.has(original) !== true ? original : name;
-  };
-  const headers = Object.fromEntries(received.map(([name, values]) => [restore(name), values[0] ?? ""]));
-  return {
-    message: { topic: raw.subject, id: headers["Nats-Msg-Id"] ?? "", key: "", headers, body: raw.data, raw },
-    keepAlive: { timeoutMs: (config.ack_wait ?? ackWaitDefaultNanos) / nanosPerMs, extend: () => raw.working() },
-    // It does not wait for the server: a lost acknowledgement only causes a duplicate.
-    ack: () => raw.ack(),
-    release: () => raw.nak(),
-    forward: async (to, extra) => {
-      const copied = newHeaders();
-      for (const [name, values] of received) {
-        for (const value of values) copied.append(name.startsWith("Nats-") ? savedPrefix + name : name, value);
-      }
-      for (const [name, value] of Object.entries(extra)) copied.set(name, value);
-      await jetstreamClient(connection).publish(names[to], raw.data, { headers: copied });
-    },
-  };
 }

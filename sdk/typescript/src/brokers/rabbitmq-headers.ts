@@ -17,7 +17,7 @@ export interface Headers {
 
 const headerFrame = 2;
 /** The type, channel, size and end marker of a frame. */
-const frameOverhead = 8;
+export const frameOverhead = 8;
 const propertyFlagsOffset = 19;
 /** The flags of content-type and content-encoding, which precede the headers. */
 const leadingProperties = [0x8000, 0x4000];
@@ -26,7 +26,10 @@ const depthMax = 64;
 /** The typed form of each table that `readExactly` has seen. */
 const typedTables = new WeakMap<object, Table>();
 
-function isTable(value: unknown): value is Table {
+/** The bytes of the same tables. */
+const encodedTables = new WeakMap<object, Buffer>();
+
+export function isTable(value: unknown): value is Table {
   return typeof value === "object" && value !== null;
 }
 
@@ -55,15 +58,26 @@ function isHeaderFrame(bytes: unknown): bytes is Buffer {
 function replaceHeaders(properties: Table, frame: Buffer): void {
   if (properties["headers"] === undefined) return;
   try {
-    const reader = new Reader(frame.subarray(propertyFlagsOffset), 0);
-    const flags = reader.take(2).readUInt16BE();
-    for (const flag of leadingProperties) if ((flags & flag) !== 0) reader.shortString();
-    const { plain, typed } = reader.table();
+    const table = frame.subarray(tableOffset(frame));
+    const { plain, typed } = new Reader(table, 0).table();
+    encodedTables.set(plain, table);
     typedTables.set(plain, typed);
     properties["headers"] = plain;
   } catch {
     // An error here would close the connection. `headersOf` falls back to amqplib's values.
   }
+}
+
+/** Locates the header table in a content header frame. */
+export function tableOffset(frame: Buffer): number {
+  const flags = frame.readUInt16BE(propertyFlagsOffset);
+  return leadingProperties.reduce((at, flag) => ((flags & flag) === 0 ? at : at + 1 + frame.readUInt8(at)), propertyFlagsOffset + 2);
+}
+
+/** Returns the selected entries of a table as they were received, if `readExactly` has seen it. */
+export function encodedEntries(table: Table, select: (name: string) => boolean): Buffer | undefined {
+  const bytes = encodedTables.get(table);
+  return bytes && new Reader(bytes, 0).entries(select);
 }
 
 /** Converts a delivery's headers. `text` omits any that may be rounded, so that it cannot become an ID. */
@@ -153,6 +167,17 @@ class Reader {
     const entries = this.#items((r) => [r.shortString(), r.#field()] as const);
     const form = (key: keyof Field): Table => Object.fromEntries(entries.map(([name, field]) => [name, field[key]]));
     return { plain: form("plain"), typed: form("typed") };
+  }
+
+  entries(select: (name: string) => boolean): Buffer {
+    return Buffer.concat(
+      this.#items((r) => {
+        const start = r.#at;
+        const name = r.shortString();
+        r.#field();
+        return r.bytes.subarray(start, select(name) ? r.#at : start);
+      }),
+    );
   }
 
   array(): Field {

@@ -1,0 +1,112 @@
+/** Reads one JetStream consumer, and publishes the copies of its messages. */
+
+import { type Consumer, type ConsumerInfo, jetstream, JetStreamApiError, type JsMsg } from "@nats-io/jetstream";
+import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-node";
+import type { Delivery, Names, Session } from "../consumer/broker.js";
+import { EndOfReplayError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
+import { DeniedError } from "./shared.js";
+
+export const nanosPerMs = 1e6;
+export const ackWaitDefaultNanos = 30e9;
+/** Short, so that a pause or a shutdown leaves no pull request open for long. */
+const pullWaitMs = 1000;
+/** Renames Nats-* headers on a copy. The server would otherwise act on them, and drop a copy with a known Nats-Msg-Id. */
+const savedPrefix = "Warifu-Saved-Nats-";
+/** Replaces `savedPrefix` on a copy that must not grow. */
+const shortPrefix = "Wrfu-";
+const renamed = new RegExp(`^(?:${savedPrefix}|${shortPrefix})`);
+const messageTooLarge = 10054;
+const headersTooLarge = 10097;
+
+export function hasCode(error: unknown, ...codes: number[]): boolean {
+  return error instanceof JetStreamApiError && codes.includes(error.code);
+}
+
+export function denial(cause: unknown): DeniedError | undefined {
+  const violation = cause instanceof Error && [cause, cause.cause].find((e) => e instanceof Error && e.name === "PermissionViolationError");
+  return violation instanceof Error ? new DeniedError(`${violation.message}; give the user this permission`, { cause }) : undefined;
+}
+
+export function explain(error: unknown): never {
+  throw denial(error) ?? error;
+}
+
+export class JetStreamSession implements Session {
+  readonly #pull: Consumer;
+  #ended = false;
+  #mayAcknowledge = false;
+
+  /** @param last - For a replay, the stream's last sequence number at its start. */
+  constructor(
+    private readonly connection: NatsConnection,
+    private readonly names: Names,
+    private readonly info: ConsumerInfo,
+    private readonly last = Infinity,
+  ) {
+    this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
+  }
+
+  /** Lets the pull request end by itself. Messages sent to an abandoned one would stay unacknowledged for AckWait. */
+  async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
+    if (this.#ended) throw new EndOfReplayError();
+    const { max_batch: batchMax = 0 } = this.info.config;
+    const batch = await this.#pull.fetch({ max_messages: batchMax > 0 ? Math.min(limit, batchMax) : limit, expires: pullWaitMs });
+    const newer: JsMsg[] = [];
+    let empty = true;
+    for await (const message of batch) {
+      empty = false;
+      if (message.seq > this.last) newer.push(message);
+      else deliver(this.#delivery(message));
+    }
+    if (this.last === Infinity) return;
+    for (const message of newer) message.nak(); // only now, or the open pull request would receive them again
+    // A pull is also empty at MaxAckPending and during an outage.
+    this.#ended = newer.length > 0 || (empty && (await this.#pull.info()).num_pending === 0);
+  }
+
+  close(): Promise<void> {
+    return this.connection.flush();
+  }
+
+  #delivery(raw: JsMsg): Delivery {
+    const { ack_wait: ackWait = ackWaitDefaultNanos, max_deliver: maxDeliver = 0 } = this.info.config;
+    // A restored name never hides another header.
+    const restore = (name: string): string => {
+      const original = name.replace(renamed, "Nats-");
+      return raw.headers?.has(original) === true ? name : original;
+    };
+    const headers = Object.fromEntries([...(raw.headers ?? [])].map(([name, values]) => [restore(name), values[0] ?? ""]));
+    return {
+      message: { topic: raw.subject, id: headers["Nats-Msg-Id"] ?? "", key: "", headers, body: raw.data, raw },
+      count: raw.info.deliveryCount,
+      limit: Math.max(maxDeliver, 0),
+      position: `${raw.info.stream}/${raw.seq}`,
+      keepAlive: { timeoutMs: ackWait / nanosPerMs, extend: () => raw.working() },
+      ack: () => this.#ack(raw),
+      release: () => raw.nak(),
+      forward: (to, extra) => this.#copy(raw, this.names[to], extra),
+    };
+  }
+
+  /** A lost acknowledgement only causes a duplicate. The first ones wait for the server, to reveal a missing permission. */
+  async #ack(raw: JsMsg): Promise<void> {
+    if (this.#mayAcknowledge) return raw.ack();
+    await raw.ackAck().catch(explain);
+    this.#mayAcknowledge = true;
+  }
+
+  async #copy(raw: JsMsg, subject: string, extra: Readonly<Record<string, string>>): Promise<void> {
+    const prefix = Object.keys(extra).length > 0 ? savedPrefix : shortPrefix;
+    const headers = newHeaders();
+    for (const [name, values] of raw.headers ?? []) {
+      if (!isCopyHeader(name)) for (const value of values) headers.append(name.replace(/^Nats-/, prefix), value);
+    }
+    for (const [name, value] of Object.entries(extra)) headers.set(name, value);
+    await jetstream(this.connection).publish(subject, raw.data, { headers }).catch(failCopy);
+  }
+}
+
+function failCopy(cause: unknown): never {
+  const tooLarge = cause instanceof Error && (hasCode(cause, messageTooLarge, headersTooLarge) || cause.message.includes("max_payload"));
+  throw tooLarge ? new TooLargeError(cause.message, { cause }) : (denial(cause) ?? cause);
+}

@@ -1,0 +1,122 @@
+/** Publishes the parked and dead-lettered copies of the RabbitMQ adapter. */
+
+import type { ChannelModel, ConfirmChannel, Message, Options } from "amqplib";
+import { isCopyHeader, TooLargeError } from "../consumer/broker.js";
+import { encodedEntries, frameOverhead, headersOf, isTable, tableOffset } from "./rabbitmq-headers.js";
+
+type Extra = Readonly<Record<string, string>>;
+
+/** A quorum queue's number of earlier deliveries. */
+export const countHeader = "x-delivery-count";
+/** Left free in a copy's frame. The broker adds the count and x-death without checking the frame size. */
+const brokerHeadersSize = 1024;
+const preconditionFailed = 406;
+const frameSizeOffset = 3;
+const ignore = (): undefined => undefined;
+
+export function hasCode(error: unknown, code: number): error is Error {
+  return error instanceof Error && "code" in error && error.code === code;
+}
+
+/** Publishes on a separate connection, because a resource alarm blocks every connection that publishes. */
+export class Copier {
+  #connection: Promise<ChannelModel> | undefined;
+
+  constructor(private readonly open: () => Promise<ChannelModel>) {}
+
+  async publish(queue: string, original: Message, extra: Extra): Promise<void> {
+    // Each copy has a separate channel, so a return can only be its own.
+    const channel = (await (await this.#connect()).createConfirmChannel()).on("error", ignore);
+    try {
+      await new Promise<void>((resolve, reject) => {
+        // RabbitMQ also confirms an unroutable message, after it has returned it.
+        channel.on("return", () => reject(new Error(`queue "${queue}" does not exist`)));
+        channel.on("error", reject);
+        send(channel, queue, original, extra, (cause) => {
+          if (cause === null) resolve();
+          else reject(new Error("the broker did not confirm the copy", { cause }));
+        });
+      });
+    } catch (cause) {
+      throw hasCode(cause, preconditionFailed) || cause instanceof RangeError ? new TooLargeError(cause.message, { cause }) : cause;
+    } finally {
+      await channel.close().catch(ignore);
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#connection?.then((connection) => connection.close()).catch(ignore);
+  }
+
+  #connect(): Promise<ChannelModel> {
+    this.#connection ??= this.open().then(
+      (connection) => connection.on("close", () => (this.#connection = undefined)),
+      (error: unknown) => {
+        this.#connection = undefined;
+        throw error;
+      },
+    );
+    return this.#connection;
+  }
+}
+
+function send(channel: ConfirmChannel, queue: string, { properties, content }: Message, extra: Extra, confirm: (error: unknown) => void): void {
+  // CC would route the copy to more queues. The count belongs to the source queue.
+  const inherits = (name: string): boolean => name !== "CC" && name !== countHeader && !isCopyHeader(name) && !Object.hasOwn(extra, name);
+  const options: Options.Publish = { ...properties, headers: extra, persistent: true, mandatory: true };
+  delete options.expiration; // so that the copy stays
+  delete options.userId; // it must match the publishing user
+  const entries = properties.headers === undefined ? Buffer.alloc(0) : encodedEntries(properties.headers, inherits);
+  const output = outputOf(channel);
+  if (entries === undefined || output === undefined) {
+    const inherited = Object.entries(headersOf(properties.headers).typed).filter(([name]) => inherits(name));
+    channel.publish("", queue, content, { ...options, headers: { ...Object.fromEntries(inherited), ...extra } }, confirm);
+    return;
+  }
+  const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
+  output.write(addEntries(frames, entries, output.frameMax - (Object.keys(extra).length > 0 ? brokerHeadersSize : 0)));
+}
+
+interface Output {
+  readonly frameMax: number;
+  /** Returns the frames that `publish` writes, without sending them. */
+  capture(publish: () => void): Buffer;
+  write(frames: Buffer): void;
+}
+
+/**
+ * amqplib encodes at most 64 KiB of headers, half of what RabbitMQ accepts, and does not check the frame size.
+ * This uses a channel's private output stream to do both. It returns nothing if that has changed.
+ */
+function outputOf(channel: unknown): Output | undefined {
+  if (!isTable(channel) || !isTable(channel["connection"])) return undefined;
+  const { channels, frameMax } = channel["connection"];
+  const slot = isTable(channels) && channels[String(channel["ch"])];
+  const stream = isTable(slot) && slot["buffer"];
+  if (!isTable(stream) || typeof stream["write"] !== "function" || typeof frameMax !== "number") return undefined;
+  const { write } = stream;
+  return {
+    frameMax,
+    write: (frames) => void write.call(stream, frames),
+    capture(publish) {
+      const chunks: Buffer[] = [];
+      stream["write"] = (chunk: Buffer): boolean => chunks.push(chunk) > 0;
+      try {
+        publish();
+      } finally {
+        stream["write"] = write;
+      }
+      return Buffer.concat(chunks);
+    },
+  };
+}
+
+/** Adds entries to the header table, which is in the second frame. An oversized frame would close the whole connection. */
+function addEntries(frames: Buffer, entries: Buffer, frameMax: number): Buffer {
+  const start = frameOverhead + frames.readUInt32BE(frameSizeOffset);
+  const table = start + tableOffset(frames.subarray(start));
+  for (const length of [start + frameSizeOffset, table]) frames.writeUInt32BE(frames.readUInt32BE(length) + entries.length, length);
+  const size = frameOverhead + frames.readUInt32BE(start + frameSizeOffset);
+  if (size > frameMax) throw new TooLargeError(`the headers and properties need ${size} bytes, and frame_max allows ${frameMax}`);
+  return Buffer.concat([frames.subarray(0, table + 4), entries, frames.subarray(table + 4)]);
+}

@@ -1,0 +1,145 @@
+/** Reads one RabbitMQ queue. */
+
+import type { Channel, ChannelModel, Message } from "amqplib";
+import { onAbort } from "../abort.js";
+import type { Delivery, Names, Session, Subscription } from "../consumer/broker.js";
+import { EndOfReplayError, nameFor } from "../consumer/broker.js";
+import { Wakeup, within } from "../consumer/wait.js";
+import { type Copier, countHeader, hasCode } from "./rabbitmq-copier.js";
+import { headersOf, text } from "./rabbitmq-headers.js";
+import { DeniedError, failStart } from "./shared.js";
+
+const accessRefused = 403;
+const callTimeoutMs = 15_000;
+const ignore = (): undefined => undefined;
+
+/** Excludes another client's exclusive consumer, which has the same code. */
+export function isDenied(error: unknown): error is Error {
+  return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
+}
+
+/** One AMQP consumer, with its own prefetch allowance. */
+interface Window {
+  readonly tag: string;
+  unacked: number;
+  /** Acknowledgements wait for this, which keeps a full window full. */
+  renewal?: Promise<unknown>;
+}
+
+export class RabbitSession implements Session {
+  /** Bounded by the prefetch count. */
+  readonly #received: Message[] = [];
+  readonly #changed = new Wakeup();
+  readonly #lost = new AbortController();
+  readonly #queue: string;
+  #window: Window = { tag: "", unacked: 0 };
+  #windows = 0;
+  /** The dead letters that are ahead of this session's copies. */
+  #unread = 0;
+  #removeListener: () => void = ignore;
+
+  constructor(
+    private readonly settings: Subscription & { readonly names: Names; readonly limit: number },
+    private readonly connection: ChannelModel,
+    private readonly channel: Channel,
+    private readonly copier: Copier,
+    private readonly stop: AbortSignal,
+  ) {
+    this.#queue = nameFor(settings.names, settings);
+    channel.on("close", () => this.#lose());
+  }
+
+  async open(): Promise<this> {
+    if (this.settings.deadLetters === true) {
+      this.#unread = (await this.channel.checkQueue(this.#queue)).messageCount;
+      return this;
+    }
+    await this.channel.prefetch(this.settings.maxInFlight);
+    await this.#read(() => this.#consume());
+    // Cancelling means that draining receives nothing new.
+    this.#removeListener = onAbort(this.stop, () => {
+      if (!this.#lost.signal.aborted) this.channel.cancel(this.#window.tag).catch(ignore);
+    });
+    return this;
+  }
+
+  async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
+    this.#lost.signal.throwIfAborted();
+    if (this.settings.deadLetters === true) return deliver(await this.#nextDeadLetter());
+    if (this.#window.unacked >= this.settings.maxInFlight) return this.#renew();
+    if (this.#received.length === 0) return this.#changed.wait(this.stop);
+    for (const message of this.#received.splice(0, limit)) deliver(this.#delivery(message));
+  }
+
+  /** Requeues every unacknowledged message. */
+  async close(): Promise<void> {
+    this.#removeListener();
+    this.#lose();
+    await this.channel.close().catch(ignore); // waits for the broker to process the acknowledgements
+    await Promise.all([this.connection.close().catch(ignore), this.copier.close()]);
+  }
+
+  async #consume(): Promise<void> {
+    this.#window = { tag: `warifu-${++this.#windows}`, unacked: 0 };
+    const receive = (message: Message | null): void => {
+      if (message === null) this.#lose();
+      else this.#received.push(message);
+      this.#changed.notify();
+    };
+    await this.channel.consume(this.#queue, receive, { consumerTag: this.#window.tag });
+  }
+
+  /**
+   * Replaces a full consumer, because RabbitMQ cannot change a consumer's prefetch. Its messages stay with the channel.
+   * The new one starts first, or an auto-delete queue would vanish. The old one receives nothing meanwhile, which keeps the order.
+   */
+  async #renew(): Promise<void> {
+    const old = this.#window;
+    old.renewal = this.#read(() => this.#consume().then(() => this.channel.cancel(old.tag)));
+    await old.renewal;
+  }
+
+  /** Prefetches nothing, so a replay uses no delivery of the messages that it leaves. */
+  async #nextDeadLetter(): Promise<Delivery> {
+    const message = this.#unread-- > 0 && (await this.#read(() => this.channel.get(this.#queue)).catch(failStart));
+    if (message === false) throw new EndOfReplayError();
+    return this.#delivery(message);
+  }
+
+  #read<T>(call: () => Promise<T>): Promise<T> {
+    return within(callTimeoutMs, call).catch((cause: unknown) => {
+      throw isDenied(cause) ? new DeniedError(`the user needs the read permission on queue "${this.#queue}"`, { cause }) : cause;
+    });
+  }
+
+  #lose(): void {
+    this.#lost.abort(new Error("the broker closed the subscription"));
+    this.#changed.notify();
+  }
+
+  #delivery(raw: Message): Delivery {
+    const { names, limit, deadLetters = false } = this.settings;
+    const { text: headers } = headersOf(raw.properties.headers);
+    const id = text(raw.properties.messageId);
+    const earlier = Number(headers[countHeader]);
+    const redelivery = Number.isInteger(earlier) ? { count: Math.max(earlier + 1, 2), limit } : { count: 2 };
+    const window = this.#window;
+    window.unacked++;
+    return {
+      message: { topic: raw.fields.routingKey, id, key: "", headers, body: raw.content, raw },
+      revoked: this.#lost.signal,
+      position: id,
+      ...(raw.fields.redelivered ? redelivery : { count: 1 }), // a first delivery can carry the count of another queue
+      ack: async () => {
+        if (window.renewal !== undefined) await window.renewal;
+        window.unacked--;
+        this.channel.ack(raw);
+      },
+      forward: (to, extra) => {
+        // A dead letter that is put back must not overtake the unread ones.
+        const properties = deadLetters && to === "deadLetter" ? { ...raw.properties, priority: undefined } : raw.properties;
+        return this.copier.publish(names[to], { ...raw, properties }, extra);
+      },
+    };
+  }
+}

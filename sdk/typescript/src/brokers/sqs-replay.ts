@@ -1,0 +1,70 @@
+/** Delivers the dead letters that were sent before a replay started. */
+
+import type { SQSClient } from "@aws-sdk/client-sqs";
+import { sleep } from "../clock.js";
+import { type Delivery, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
+import { failStart } from "./shared.js";
+import { delivery, describe, hide, probeReceipts, type Queue, receive } from "./sqs-queue.js";
+
+/** How long the queue must be empty for a replay to end. */
+const replayWaitSeconds = 3;
+/** These bound the receipt handles that a replay keeps and releases. Other messages return after their visibility timeout. */
+const newerMax = 10_000;
+const releaseMaxMs = 5000;
+
+export async function openReplay(client: SQSClient, names: Names, waitSeconds: number, stop: AbortSignal): Promise<Session> {
+  // After this wait, SQS's time in whole seconds is later than every existing dead letter.
+  await sleep(1000, stop);
+  const queue = await describe(client, names.deadLetter);
+  await probeReceipts(queue).catch(failStart);
+  return new Replay(queue, names, Math.min(waitSeconds, replayWaitSeconds), stop);
+}
+
+/** A queue has no overall order, so a replay reads past newer messages, which stay hidden until it closes. */
+class Replay implements Session {
+  /** Receipt handles by message ID. */
+  readonly #newer = new Map<string | undefined, string | undefined>();
+  /** Newer messages since the last older one. */
+  #streak = 0;
+  #held = 0;
+  #ended = false;
+
+  constructor(
+    private readonly queue: Queue,
+    private readonly names: Names,
+    private readonly waitSeconds: number,
+    private readonly stop: AbortSignal,
+  ) {}
+
+  async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
+    if (this.#ended) throw new EndOfReplayError();
+    // A held message hides the rest of its FIFO group.
+    const hidden = this.#held > 0 && this.queue.url.endsWith(".fifo");
+    const messages = await receive(this.queue, limit, this.waitSeconds, this.stop).catch(failStart);
+    for (const raw of messages) {
+      if (Number(raw.Attributes?.SentTimestamp) >= this.queue.nowMs) {
+        this.#streak++;
+        if (this.#newer.size < newerMax) this.#newer.set(raw.MessageId, raw.ReceiptHandle);
+      } else {
+        this.#streak = 0;
+        deliver(this.#counted(delivery(this.queue, this.names, raw)));
+      }
+    }
+    if (hidden) this.#streak = 0;
+    // The queue is never empty if newer messages return faster than they are read.
+    else this.#ended = messages.length === 0 || this.#streak > 2 * this.#newer.size;
+  }
+
+  async close(): Promise<void> {
+    const until = performance.now() + releaseMaxMs;
+    for (const handle of this.#newer.values()) {
+      if (performance.now() < until) await hide(this.queue, handle, 0).catch(() => undefined);
+    }
+  }
+
+  #counted(inner: Delivery): Delivery {
+    this.#held++;
+    const settle = (call: Promise<void> | void): Promise<void> => Promise.resolve(call).finally(() => this.#held--);
+    return { ...inner, ack: () => settle(inner.ack()), release: () => settle(inner.release?.()) };
+  }
+}
