@@ -41,12 +41,16 @@ type queueOptions struct {
 	deliveryLimit int
 	ackTimeout    time.Duration
 	noDeadLetter  bool
-	sizeLimit     int // bytes; 0 is the broker's default
+	server        func() (*server, error) // replaces the shared one
+	sizeLimit     int                     // bytes; 0 is the broker's default
 }
 
 func newQueue(t testing.TB, g target, o queueOptions) *queue {
 	t.Helper()
 	a := adapters[g.adapter]
+	if o.server != nil {
+		a.server = o.server
+	}
 	o.name, o.deliveryLimit, o.ackTimeout = cmp.Or(o.name, uniqueName()), cmp.Or(o.deliveryLimit, 50), cmp.Or(o.ackTimeout, ackTimeout)
 	q := &queue{target: g, queueOptions: o, topic: o.name}
 	q.source = source{Adapter: g.adapter, URL: must(a.server())(t).url, Name: o.name, Group: group, AckTimeout: o.ackTimeout}
@@ -154,7 +158,7 @@ func createJetStream(t testing.TB, q *queue) {
 	js := must(connectNATS(q.URL))(t)
 	t.Cleanup(js.Conn().Close)
 	create := func(stream natsjs.StreamConfig, c natsjs.ConsumerConfig) func() int {
-		c.Durable, c.AckWait = group, q.ackTimeout
+		c.Durable, c.AckWait, stream.MaxMsgSize = group, q.ackTimeout, int32(q.sizeLimit)
 		pull := must(must(js.CreateStream(t.Context(), stream))(t).CreateConsumer(t.Context(), c))(t)
 		return retry(t, func() (int, error) {
 			info, err := pull.Info(t.Context())
@@ -178,6 +182,9 @@ func createSQS(t testing.TB, q *queue) {
 	t.Helper()
 	client, suffix := connectSQS(q.URL), ""
 	attributes := map[string]string{"VisibilityTimeout": strconv.Itoa(int(q.ackTimeout.Seconds()))}
+	if q.sizeLimit > 0 {
+		attributes["MaximumMessageSize"] = strconv.Itoa(q.sizeLimit)
+	}
 	if q.variant == "fifo" {
 		suffix, attributes["FifoQueue"] = ".fifo", "true"
 	}
@@ -224,5 +231,9 @@ func createRedis(t testing.TB, q *queue) {
 		check(t, client.Set(t.Context(), q.dead.Name, "taken", 0).Err())
 		return
 	}
-	q.deadLetters = create(q.dead.Name)
+	create(q.dead.Name)
+	q.deadLetters = retry(t, func() (int, error) {
+		n, err := client.XLen(t.Context(), q.dead.Name).Result()
+		return int(n), err
+	})
 }

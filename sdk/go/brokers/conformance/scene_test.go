@@ -34,6 +34,9 @@ type event struct {
 	SleepMs int    `json:"sleepMs,omitempty"`
 	// FailAfterEffect leaves the event in doubt.
 	FailAfterEffect bool `json:"failAfterEffect,omitempty"`
+	// Fault is "hang", "crash", or "bug", which is a permanent error that a replay has fixed.
+	Fault   string `json:"fault,omitempty"`
+	Padding string `json:"padding,omitempty"`
 }
 
 // scene is one queue with its workers and their ledger.
@@ -46,6 +49,7 @@ type scene struct {
 	workers  []*local.Process
 	slow     time.Duration // added to the handler time of new events
 	idSource string        // see workerConfig
+	tuning   tuning        // of the workers that start next
 
 	events   []string          // the good ones, in the order of publication
 	messages []string          // the outbox ID of every message
@@ -56,6 +60,7 @@ type scene struct {
 func newScene(t *testing.T, g target, o queueOptions) *scene {
 	t.Helper()
 	s := &scene{queue: newQueue(t, g, o), t: t, warifu: must(sharedWarifu())(t), dir: t.TempDir(), bad: map[string]string{}}
+	s.tuning = tuning{Consumer: "orders", MaxAttempts: 3}
 	s.operator = local.Operator{Consumer: "orders", Prefix: s.name + "-"}
 	check(t, os.WriteFile(filepath.Join(s.dir, "ledger"), nil, 0o600))
 	t.Cleanup(func() {
@@ -79,7 +84,7 @@ func (s *scene) useInbox() {
 }
 
 func (s *scene) start(crash string) *local.Process {
-	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash}
+	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash, Tuning: s.tuning}
 	config.IDSource, config.IDPrefix = s.idSource, s.operator.Prefix
 	if s.database != nil {
 		config.Database = s.database.Config().ConnString()
@@ -204,6 +209,11 @@ func (s *scene) verify() map[string]consumer.Message {
 			last[n%keys] = n
 		}
 	}
+	return s.verifyDeadLetters()
+}
+
+func (s *scene) verifyDeadLetters() map[string]consumer.Message {
+	s.t.Helper()
 	var count int
 	s.await("the dead letters", func() bool { count = s.deadLetters(); return count >= len(s.bad) })
 	dead, reasons := map[string]consumer.Message{}, map[string]string{}

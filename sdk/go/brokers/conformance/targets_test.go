@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -56,6 +57,10 @@ func (g target) String() string {
 
 func (g target) ordered() bool { return g.adapter == "kafka" || g.variant == "fifo" }
 
+func targetsWhere(keep func(target) bool) []target {
+	return slices.DeleteFunc(slices.Clone(targets), func(g target) bool { return !keep(g) })
+}
+
 var adapters = map[string]struct {
 	server func() (*server, error)
 	create func(testing.TB, *queue)
@@ -104,7 +109,10 @@ func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {
 }
 
 func amqp10URL(url string) amqp10.Dial {
-	return amqp10.URL(strings.Replace(url, "://", "://guest:guest@", 1))
+	if !strings.Contains(url, "@") {
+		url = strings.Replace(url, "://", "://guest:guest@", 1)
+	}
+	return amqp10.URL(url)
 }
 
 func connectNATS(url string) (natsjs.JetStream, error) {
@@ -126,7 +134,11 @@ func connectSQS(url string) *awssqs.Client {
 }
 
 func connectRedis(url string) *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: strings.TrimPrefix(url, "redis://"), ReadTimeout: time.Minute})
+	options, err := redis.ParseURL(url + "?read_timeout=1m")
+	if err != nil {
+		panic(err)
+	}
+	return redis.NewClient(options)
 }
 
 var names atomic.Int64

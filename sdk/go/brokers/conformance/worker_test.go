@@ -37,8 +37,19 @@ type workerConfig struct {
 	Ledger   string
 	Database string // selects the inbox
 	Crash    string // "before-effect", "after-effect" or "before-ack"
-	IDSource string // "position", "header", or "" for the body
+	IDSource string // "position", "header", "wrong", or "" for the body
 	IDPrefix string // keeps the positions and headers of different queues apart
+	Tuning   tuning
+}
+
+type tuning struct {
+	Consumer                     string
+	MaxAttempts                  int
+	HandlerTimeout, DrainTimeout time.Duration
+	// Outage is a file. While it exists, the handler fails with the kind of error that it names.
+	Outage string
+	// Replay makes the worker replay dead letters and exit.
+	Replay *consumer.ReplayOptions
 }
 
 type worker struct {
@@ -78,10 +89,14 @@ func (w *worker) run() (err error) {
 		return err
 	}
 	cfg := consumer.Config{
-		Name: "orders", Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
-		Concurrency: concurrency, MaxAttempts: 3, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
+		Name: w.Tuning.Consumer, Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
+		Concurrency: concurrency, MaxAttempts: w.Tuning.MaxAttempts, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
+		HandlerTimeout: w.Tuning.HandlerTimeout, DrainTimeout: w.Tuning.DrainTimeout,
+		Skip: func(m *consumer.Message) bool { return m.Header("skip") != "" },
 	}
 	switch w.IDSource {
+	case "wrong":
+		cfg.ID = consumer.JSONField("/wrong")
 	case "position":
 		cfg.ID = func(m *consumer.Message) (string, error) { return w.IDPrefix + position(m), nil }
 		cfg.Digests = func(m *consumer.Message) ([]warifu.Digest, error) {
@@ -93,7 +108,15 @@ func (w *worker) run() (err error) {
 			return w.IDPrefix + id, err
 		}
 	}
-	return consumer.Run(ctx, cfg)
+	c, err := consumer.New(cfg)
+	if err != nil {
+		return err
+	}
+	if w.Tuning.Replay == nil {
+		return c.Run(ctx)
+	}
+	r, err := c.Replay(ctx, *w.Tuning.Replay)
+	return errors.Join(err, w.record("replay", fmt.Sprintf("replayed=%d,failed=%d,kept=%d", r.Replayed, r.Failed, r.Kept)))
 }
 
 func (w *worker) handler(ctx context.Context) (consumer.Handler, error) {
@@ -128,6 +151,9 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 	if err := json.Unmarshal(m.Body, &e); err != nil || e.Poison {
 		return warifu.Completion{}, warifu.Retryable(errors.New("poison"))
 	}
+	if err := w.misbehave(&e); err != nil {
+		return warifu.Completion{}, err
+	}
 	time.Sleep(time.Duration(e.SleepMs) * time.Millisecond)
 	w.pass("before-effect")
 	err := effect(e.ID)
@@ -136,6 +162,27 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 		err = errors.New("timeout after the effect")
 	}
 	return warifu.Completion{}, err
+}
+
+func (w *worker) misbehave(e *event) error {
+	if kind, err := os.ReadFile(w.Tuning.Outage); err == nil {
+		_ = w.record("failed", e.ID)
+		if err = errors.New("the database is down"); string(kind) == "unavailable" {
+			return consumer.Unavailable(err)
+		}
+		return warifu.Retryable(err)
+	}
+	if e.Fault == "" || w.Tuning.Replay != nil {
+		return nil
+	}
+	_ = w.record(e.Fault, e.ID)
+	switch e.Fault {
+	case "bug":
+		return consumer.Permanent(errors.New("bug"))
+	case "crash":
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	}
+	select {}
 }
 
 func (w *worker) pass(point string) {
@@ -171,6 +218,7 @@ func (s recordingSession) Fetch(ctx context.Context, limit int, deliver func(con
 	return s.Session.Fetch(ctx, limit, func(d consumer.Delivery) {
 		r := &recordingReceipt{Receipt: d.Receipt, worker: s.worker, message: d.Message.Header(consumer.HeaderEventID), outcome: "settled"}
 		_ = s.worker.record("delivered", r.message)
+		_ = s.worker.record("count", fmt.Sprintf("%d/%d", d.Count, d.Limit))
 		d.Receipt = r
 		deliver(d)
 	})
@@ -183,7 +231,7 @@ type recordingReceipt struct {
 }
 
 func (r *recordingReceipt) Forward(ctx context.Context, to consumer.Destination, headers map[string]string) error {
-	if to == consumer.Parking {
+	if r.outcome = "settled"; to == consumer.Parking {
 		r.outcome = "parked"
 	}
 	return r.Receipt.Forward(ctx, to, headers)

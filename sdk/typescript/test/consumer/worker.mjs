@@ -1,15 +1,16 @@
 // A worker of the suite in sdk/go/brokers/conformance. worker_test.go there is its Go counterpart.
 
-import { openSync, writeSync } from "node:fs";
+import { openSync, readFileSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createClient, leaseClock, retryable } from "@warifu/client";
-import { ConfigError, createConsumer, header, jsonField, withInbox, withService } from "@warifu/client/consumer";
+import { ConfigError, createConsumer, header, jsonField, permanent, unavailable, withInbox, withService } from "@warifu/client/consumer";
 import { raw as rawDigest } from "@warifu/client/digest";
 
 const exitConfig = 78;
 const crashAfter = 5;
 const config = JSON.parse(process.env.WARIFU_TEST_WORKER);
 const { URL: url, Name: name, Group: group } = config.Source;
+const { Tuning: tuning } = config;
 const ledger = openSync(config.Ledger, "a");
 const record = (kind, subject) => void writeSync(ledger, `${kind} ${subject} ${config.Worker}\n`);
 const closers = [];
@@ -26,7 +27,8 @@ const adapters = {
   },
   async jetstream() {
     const [{ connect }, { jetstream }] = await Promise.all([import("@nats-io/transport-node"), import("@warifu/client/jetstream")]);
-    const connection = await connect({ servers: url, maxReconnectAttempts: -1, reconnectTimeWait: 200, timeout: 60_000 });
+    const { host, username: user, password: pass } = new URL(url);
+    const connection = await connect({ servers: host, user, pass, maxReconnectAttempts: -1, reconnectTimeWait: 200, timeout: 60_000 });
     closers.push(() => connection.close());
     return jetstream(connection, { stream: name, consumer: group });
   },
@@ -54,13 +56,36 @@ const position = {
 
 const idOptions = {
   "": { id: jsonField("/id") },
+  wrong: { id: jsonField("/wrong") },
   header: { id: (m) => config.IDPrefix + header("id")(m) },
   position: { id: (m) => config.IDPrefix + position(m), digests: async (m) => [await rawDigest(Buffer.from(position(m)))] },
 }[config.IDSource];
 
+function outage() {
+  try {
+    return readFileSync(tuning.Outage, "utf8");
+  } catch {
+    return undefined;
+  }
+}
+
+async function misbehave({ id, fault }) {
+  const kind = outage();
+  if (kind !== undefined) {
+    record("failed", id);
+    throw (kind === "unavailable" ? unavailable : retryable)(new Error("the database is down"));
+  }
+  if (fault === undefined || tuning.Replay !== null) return;
+  record(fault, id);
+  if (fault === "bug") throw permanent(new Error("bug"));
+  if (fault === "crash") process.kill(process.pid, "SIGKILL");
+  await new Promise(() => undefined);
+}
+
 async function handle(message, effect) {
   const event = JSON.parse(new TextDecoder().decode(message.body));
   if (event.poison) throw retryable(new Error("poison"));
+  await misbehave(event);
   await sleep(event.sleepMs ?? 0);
   pass("before-effect");
   await effect(event.id);
@@ -94,10 +119,11 @@ function recording(delivery) {
   const subject = delivery.message.headers["warifu-event-id"];
   let outcome = "settled";
   record("delivered", subject);
+  record("count", `${delivery.count ?? 0}/${delivery.limit ?? 0}`);
   return {
     ...delivery,
     forward(to, headers) {
-      if (to === "parking") outcome = "parked";
+      outcome = to === "parking" ? "parked" : "settled";
       return delivery.forward(to, headers);
     },
     ack() {
@@ -119,8 +145,26 @@ const broker = {
   },
 };
 try {
-  const tuning = { concurrency: 8, maxAttempts: 3, retryDelayMs: 50, parkDelayMs: 1000 };
-  await createConsumer({ name: "orders", broker, ...idOptions, handler: await handler(), ...tuning }).run(stop.signal);
+  const consumer = createConsumer({
+    name: tuning.Consumer,
+    broker,
+    ...idOptions,
+    handler: await handler(),
+    skip: (message) => "skip" in message.headers,
+    concurrency: 8,
+    maxAttempts: tuning.MaxAttempts,
+    retryDelayMs: 50,
+    parkDelayMs: 1000,
+    ...(tuning.HandlerTimeout > 0 && { handlerTimeoutMs: tuning.HandlerTimeout / 1e6 }),
+    ...(tuning.DrainTimeout > 0 && { drainTimeoutMs: tuning.DrainTimeout / 1e6 }),
+  });
+  if (tuning.Replay === null) {
+    await consumer.run(stop.signal);
+  } else {
+    const { Reasons: reasons, Limit: limit } = tuning.Replay;
+    const { replayed, failed, kept } = await consumer.replay({ ...(reasons && { reasons }), ...(limit > 0 && { limit }) }, stop.signal);
+    record("replay", `replayed=${replayed},failed=${failed},kept=${kept}`);
+  }
 } catch (error) {
   console.error(error);
   process.exitCode = error instanceof ConfigError ? exitConfig : 1;

@@ -1,4 +1,4 @@
-"""Starts moto's server with two corrections to its SQS emulation.
+"""Starts moto's server with three corrections to its SQS emulation.
 
 SQS delivers a FIFO group in order, and a message in flight blocks the later ones:
 https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/FIFO-queues-understanding-logic.html
@@ -8,12 +8,16 @@ ones that are visible again, which is the harder case for a consumer.
 
 Moto also receives and deletes without a lock, so concurrent requests can lose
 a message or restore a deleted one.
+
+SQS counts attributes towards the size of a message, and moto does not.
 """
 
 from moto.server import main
+from moto.sqs.exceptions import InvalidParameterValue
 from moto.sqs.models import Queue, SQSBackend
 
 visible_messages = Queue.messages.fget
+send_message = SQSBackend.send_message
 
 
 def deliverable_messages(queue):
@@ -40,6 +44,17 @@ def locked(operation):
     return run
 
 
+def send_within_limit(backend, queue_name, body, message_attributes=None, **kwargs):
+    parts = [body]
+    for name, attribute in (message_attributes or {}).items():
+        parts += [name, *filter(None, attribute.values())]
+    limit = int(backend.get_queue(queue_name).maximum_message_size)
+    if sum(len(p.encode() if isinstance(p, str) else p) for p in parts) > limit:
+        raise InvalidParameterValue(f"Message must be shorter than {limit} bytes.")
+    return send_message(backend, queue_name, body, message_attributes, **kwargs)
+
+
+SQSBackend.send_message = send_within_limit
 Queue.messages = property(deliverable_messages)
 Queue.pending_message_groups = property(lambda _: set())  # disables moto's group lock
 Queue.approximate_number_of_messages = property(lambda q: len(visible_messages(q)))

@@ -1,0 +1,101 @@
+package conformance
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"sort"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+// Redis is left out: it limits each field, so headers cannot make a copy too large.
+func TestFailingMessageNearALimit(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter != "redis" }), func(t *testing.T, g target) {
+		options := queueOptions{sizeLimit: 200_000, ackTimeout: 10 * time.Second}
+		s, trial := newScene(t, g, options), newQueue(t, g, options)
+		sent := map[string]outbox.Message{}
+		for _, inHeader := range []bool{false, true} {
+			limit := sort.Search(len(noise()), func(size int) bool {
+				m := padded(s.name, fmt.Sprintf("%07d", size), size+1, inHeader)
+				m.Topic = trial.topic
+				return trial.publisher.Publish(deadline(t), []outbox.Message{m})[0] != nil
+			})
+			if limit < 60_000 || limit == len(noise()) {
+				t.Fatalf("the limit is %d bytes", limit)
+			}
+			for _, room := range []int{0, 100} {
+				m := padded(s.name, fmt.Sprint("large-", len(sent)), limit-room, inHeader)
+				sent[m.ID], s.messages = m, append(s.messages, m.ID)
+				s.publish(t, m)
+			}
+		}
+		w := s.start("")
+		s.drain()
+		s.await("the dead letters", func() bool { return s.deadLetters() >= len(sent) })
+		for _, got := range fetch(t, s.dead, len(sent)) {
+			want := sent[got.Header(consumer.HeaderEventID)]
+			if !bytes.Equal(got.Body, want.Body) || got.Header("padding") != want.Headers["padding"] || got.ID != want.ID && g.adapter == "jetstream" {
+				t.Errorf("dead letter %q differs from its original", want.ID)
+			}
+			delete(sent, want.ID)
+		}
+		s.send(1)
+		s.awaitEffects()
+		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
+		s.wantLogLine("headers were dropped")
+		s.stop(w)
+	})
+}
+
+var noise = sync.OnceValue(func() string {
+	random := make([]byte, 450_000)
+	_, _ = rand.Read(random)
+	return base64.StdEncoding.EncodeToString(random)
+})
+
+// padded returns a failing message with size bytes that hardly compress.
+func padded(queue, id string, size int, inHeader bool) outbox.Message {
+	m, e := outbox.Message{Event: outbox.Event{ID: id}}, event{ID: queue + id, Fault: "bug", Padding: noise()[:size]}
+	if inHeader {
+		m.Headers, e.Padding = map[string]string{"padding": e.Padding}, ""
+	}
+	m.Body, _ = json.Marshal(e) //nolint:errchkjson // strings always encode
+	return m
+}
+
+// The loop holds far more messages than MaxInFlight while they wait.
+func TestFetchBeyondMaxInFlight(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return !g.typescript && !g.ordered() }), func(t *testing.T, g target) {
+		const total, wanted = 10 * concurrency, 6 * concurrency
+		q, ctx := newQueue(t, g, queueOptions{ackTimeout: local.Timeout}), deadline(t)
+		for i := range total {
+			q.publish(t, keyed("", strconv.Itoa(i))...)
+		}
+		session := must(q.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: concurrency}))(t)
+		var held []consumer.Delivery
+		for len(held) < wanted {
+			check(t, ctx.Err())
+			check(t, session.Fetch(ctx, min(concurrency, wanted-len(held)), func(d consumer.Delivery) { held = append(held, d) }))
+		}
+		for i, d := range held {
+			if string(d.Message.Body) != strconv.Itoa(i) || d.Count != 1 || d.Position == "" {
+				t.Errorf("delivery %d: body %s, count %d, position %q", i, d.Message.Body, d.Count, d.Position)
+			}
+			check(t, d.Receipt.Ack(ctx, nil))
+		}
+		if left := q.backlog(); left < total-wanted-concurrency {
+			t.Errorf("the prefetch left %d messages", left)
+		}
+		check(t, session.Close(ctx))
+		await(t, "the acknowledgements", func() bool { return q.backlog() == total-wanted })
+	})
+}

@@ -1,0 +1,162 @@
+package conformance
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// wantDenial starts a worker with another URL, and expects a configuration error that has this text.
+func (s *scene) wantDenial(address, text string) {
+	s.t.Helper()
+	s.URL = address
+	s.wantConfigError()
+	if log := must(os.ReadFile(s.workers[len(s.workers)-1].Log))(s.t); !strings.Contains(string(log), text) {
+		s.t.Errorf("the error does not name %q", text)
+	}
+}
+
+func withUser(address, user string) string {
+	return strings.Replace(address, "://", "://"+user+":test@", 1)
+}
+
+// denySQS returns a proxy to moto that fails the requests for which code returns an error code.
+func denySQS(t *testing.T, code func(action, queue string) string) string {
+	t.Helper()
+	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(must(motoServer())(t).url))(t))
+	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var request struct{ QueueURL string }
+		body, _ := io.ReadAll(r.Body)
+		_ = json.Unmarshal(body, &request)
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		denial := code(strings.TrimSuffix(strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "AmazonSQS."), "Batch"), request.QueueURL)
+		if denial == "" {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("X-Amzn-Query-Error", denial+";Sender")
+		w.WriteHeader(http.StatusForbidden)
+		_ = json.NewEncoder(w).Encode(map[string]string{"__type": "com.amazon.coral.service#" + denial, "message": "denied"})
+	}))
+	t.Cleanup(front.Close)
+	return front.URL
+}
+
+func TestSQSPermissions(t *testing.T) {
+	each(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		for _, c := range []struct{ action, suffix, code, want string }{
+			{action: "GetQueueAttributes"}, {action: "ReceiveMessage", suffix: "-parked"}, {action: "DeleteMessage"},
+			{action: "ChangeMessageVisibility", suffix: "-parked"}, {action: "SendMessage", suffix: "-dead"},
+			{action: "ReceiveMessage", code: "KMS.AccessDeniedException", want: "kms:Decrypt"},
+			{action: "GetQueueAttributes", code: "InvalidClientTokenId", want: "credentials"},
+		} {
+			s.wantDenial(denySQS(t, func(action, queue string) string {
+				if action != c.action || queue != s.Name+c.suffix {
+					return ""
+				}
+				return cmp.Or(c.code, "AccessDenied")
+			}), cmp.Or(c.want, "sqs:"+c.action+" on "+s.Name+c.suffix))
+		}
+
+		// A denial after the start is retried.
+		var deny atomic.Bool
+		s.URL = denySQS(t, func(action, queue string) string {
+			if action == "ReceiveMessage" && queue == s.Name && deny.Swap(false) {
+				return "AccessDenied"
+			}
+			return ""
+		})
+		s.start("")
+		s.send(1)
+		s.drain()
+		deny.Store(true)
+		s.wantLogLine("sqs:ReceiveMessage")
+		s.send(1)
+		s.verify()
+	})
+}
+
+// rabbitUsers returns the setting that creates the test server's users.
+func rabbitUsers(dir string) string {
+	type object = map[string]any
+	var users, permissions []object
+	for name, p := range map[string]struct{ password, read, write string }{"guest": {"guest", ".*", ".*"}, "reader": {"test", ".*", "^$"}, "writer": {"test", "^$", ".*"}} {
+		users = append(users, object{"name": name, "password": p.password, "tags": []string{}})
+		permissions = append(permissions, object{"user": name, "vhost": "/", "configure": ".*", "read": p.read, "write": p.write})
+	}
+	users = append(users, object{"name": "outsider", "password": "test", "tags": []string{}})
+	definitions, err := json.Marshal(object{"vhosts": []object{{"name": "/"}}, "users": users, "permissions": permissions})
+	file := filepath.Join(dir, "definitions.json")
+	if err = errors.Join(err, os.WriteFile(file, definitions, 0o600)); err != nil {
+		panic(err)
+	}
+	return "load_definitions = " + file + "\n"
+}
+
+func TestRabbitMQPermissions(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		address := s.URL
+		for user, want := range map[string]string{"reader": "write permission", "writer": "read permission", "outsider": "permissions", "unknown": "password"} {
+			s.wantDenial(withUser(address, user), want)
+		}
+	})
+}
+
+// natsDenials has a user for each subject prefix that a worker publishes to.
+var natsDenials = map[string]string{
+	"info": "$JS.API.STREAM.INFO.", "create": "$JS.API.CONSUMER.CREATE.", "pull": "$JS.API.CONSUMER.MSG.NEXT.", "dead": "warifu.dead.", "ack": "$JS.ACK.",
+}
+
+var natsWithUsers = shared("nats-users", func(dir, port string) (*server, error) {
+	users := []string{"{user: admin, password: test}"}
+	for user, prefix := range natsDenials {
+		users = append(users, fmt.Sprintf("{user: %s, password: test, permissions: {publish: {deny: [%q]}}}", user, prefix+">"))
+	}
+	config := filepath.Join(dir, "nats.conf")
+	return program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-c", config, "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir),
+		os.WriteFile(config, []byte("no_auth_user: admin\nauthorization: {users: ["+strings.Join(users, ",")+"]}"), 0o600)
+})
+
+func TestJetStreamPermissions(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{server: natsWithUsers})
+		address := s.URL
+		for user, prefix := range natsDenials {
+			if user != "ack" {
+				s.wantDenial(withUser(address, user), prefix)
+			}
+		}
+		// Only a real acknowledgement can test this permission.
+		s.URL = withUser(address, "ack")
+		s.send(1)
+		s.start("")
+		s.wantLogLine(natsDenials["ack"])
+	})
+}
+
+func TestRedisPermissions(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{adapter: "redis"}, queueOptions{})
+	address, client := s.URL, connectRedis(s.URL)
+	t.Cleanup(func() { _ = client.Close() })
+	for _, command := range []string{"XPENDING", "TYPE", "XREADGROUP", "XAUTOCLAIM", "XCLAIM", "XACK", "XADD", "XDEL", "XGROUP", "MULTI"} {
+		check(t, client.ACLSetUser(t.Context(), s.name, "on", ">test", "~*", "+@all", "-"+command).Err())
+		s.wantDenial(withUser(address, s.name), "run "+command)
+	}
+	s.wantDenial(withUser(address, "unknown"), "password")
+}

@@ -1,0 +1,142 @@
+package conformance
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+func TestReplay(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		const fixable, limit = 14, 3
+		s := newScene(t, g, queueOptions{ackTimeout: 3 * time.Second})
+		s.useInbox()
+		w := s.start("")
+		s.events = s.sendFaulty(fixable, consumer.ReasonHandlerFailed, event{Fault: "bug"})
+		s.drain()
+		s.bad = map[string]string{}
+		s.sendBad(consumer.ReasonNoID, event{}, nil)
+		s.sendBad(consumer.ReasonNoID, event{}, nil)
+		s.drain()
+		s.stop(w)
+
+		failed := []consumer.Reason{consumer.ReasonHandlerFailed}
+		s.wantReplay(consumer.ReplayOptions{Reasons: []consumer.Reason{consumer.ReasonNoID}}, fmt.Sprint("replayed=0,failed=2,kept=", fixable))
+		s.wantReplay(consumer.ReplayOptions{Reasons: failed, Limit: limit}, fmt.Sprintf("replayed=%d,failed=0", limit))
+		if n := len(s.ledger("effect", "")); n != limit {
+			t.Errorf("%d effects after a replay of %d", n, limit)
+		}
+
+		s.tuning.Replay = &consumer.ReplayOptions{Reasons: failed}
+		s.await("a crash", s.start("before-ack").Exited)
+		time.Sleep(s.ackTimeout) // the broker hides the crashed replay's messages until then
+		s.await("the replayed dead letters to be gone", func() bool {
+			return strings.HasPrefix(s.replay(consumer.ReplayOptions{Reasons: failed}), "replayed=0") && len(s.ledger("effect", "")) >= fixable
+		})
+		if effects := s.ledger("effect", ""); len(effects) != fixable || len(missing(s.events, effects)) > 0 {
+			t.Errorf("effects: %v", effects)
+		}
+		if lost := missing(slices.Collect(maps.Keys(s.bad)), s.ledger("delivered", strconv.Itoa(len(s.workers)-1))); len(lost) > 0 {
+			t.Errorf("the dead letters %v were not kept", lost)
+		}
+		if n := s.backlog(); n != 0 {
+			t.Errorf("the source has %d new messages, which other groups would see", n)
+		}
+	})
+}
+
+// replay returns the counts of a complete replay.
+func (s *scene) replay(options consumer.ReplayOptions) string {
+	s.t.Helper()
+	s.tuning.Replay = &options
+	w := s.start("")
+	if s.await("the replay", w.Exited); w.ExitCode() != 0 {
+		s.t.Fatalf("the replay exited with code %d", w.ExitCode())
+	}
+	return s.ledger("replay", strconv.Itoa(len(s.workers)-1))[0]
+}
+
+func (s *scene) wantReplay(options consumer.ReplayOptions, want string) {
+	s.t.Helper()
+	if got := s.replay(options); !strings.HasPrefix(got, want) {
+		s.t.Fatalf("replay of %+v: %s, want %s", options, got, want)
+	}
+}
+
+// The shared set-up has a reader of the dead letters, whose consumer a replay shares.
+func TestJetStreamReplayCreatesItsConsumer(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		for _, retention := range []natsjs.RetentionPolicy{natsjs.WorkQueuePolicy, natsjs.LimitsPolicy} {
+			s := newScene(t, g, queueOptions{ackTimeout: time.Minute})
+			s.recreateCopyStream(func(c *natsjs.StreamConfig) { c.Retention = retention })
+			s.sendFaulty(2, consumer.ReasonHandlerFailed, event{Fault: "bug"})
+			s.start("")
+			s.drain()
+			s.wantReplay(consumer.ReplayOptions{Limit: 1}, "replayed=1,")
+			s.wantReplay(consumer.ReplayOptions{}, "replayed=1,")
+		}
+	})
+}
+
+func (s *scene) recreateCopyStream(change func(*natsjs.StreamConfig)) {
+	js := must(connectNATS(s.URL))(s.t)
+	defer js.Conn().Close()
+	config := must(js.Stream(s.t.Context(), s.dead.Name))(s.t).CachedInfo().Config
+	change(&config)
+	check(s.t, js.DeleteStream(s.t.Context(), config.Name))
+	must(js.CreateStream(s.t.Context(), config))(s.t)
+}
+
+func TestExpiringDeadLettersAreReported(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" || g.adapter == "sqs" && !g.ordered() }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		if g.adapter == "jetstream" {
+			s.recreateCopyStream(func(c *natsjs.StreamConfig) { c.MaxAge = time.Hour })
+		}
+		s.start("")
+		s.wantLogLine(consumer.WarnDeadLettersExpire)
+	})
+}
+
+var natsCluster = shared("nats-cluster", func(dir, port string) (*server, error) {
+	ctx := context.Background()
+	routes := []string{"nats://127.0.0.1:" + local.FreePort(ctx), "nats://127.0.0.1:" + local.FreePort(ctx)}
+	node := func(i int, port string) *server {
+		return program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-js", "-a", "127.0.0.1", "-p", port,
+			"-sd", filepath.Join(dir, port), "-n", "n"+port, "--cluster_name", "test", "--cluster", routes[i], "--routes", routes[1-i])
+	}
+	second := node(1, local.FreePort(ctx))
+	atExit(second.kill)
+	return node(0, port), second.start()
+})
+
+func TestFewerReplicasAreReported(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		js := must(connectNATS(must(natsCluster())(t).url))(t)
+		defer js.Conn().Close()
+		replicate := func(name string) {
+			await(t, "a replicated stream", func() bool {
+				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // a cluster without a leader does not respond
+				defer cancel()
+				_, err := js.CreateOrUpdateStream(ctx, natsjs.StreamConfig{Name: name, Subjects: []string{name}, Replicas: 2})
+				return err == nil
+			})
+		}
+		replicate(uniqueName())
+		s := newScene(t, g, queueOptions{server: natsCluster})
+		replicate(s.name)
+		s.start("")
+		s.wantLogLine(consumer.WarnFewerReplicas)
+	})
+}
