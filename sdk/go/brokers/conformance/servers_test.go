@@ -119,6 +119,7 @@ func syncEveryWrite(t *testing.T, redis *server) {
 var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	prefix, epmdPort := filepath.Join(tools, "brokers/rabbitmq"), local.FreePort(context.Background())
 	config := "listeners.tcp.1 = 127.0.0.1:" + port + "\ndistribution.listener.interface = 127.0.0.1\nmax_message_size = 500000\ndisk_free_limit.absolute = 1MB\n"
+	config += rabbitUsers(dir)
 	if err := errors.Join(os.WriteFile(dir+"/rabbitmq.conf", []byte(config), 0o600), os.WriteFile(dir+"/plugins", []byte("[]."), 0o600)); err != nil {
 		return nil, err
 	}
@@ -128,7 +129,8 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 		"RABBITMQ_DIST_PORT=" + local.FreePort(context.Background()), "RABBITMQ_PID_FILE=" + dir + "/pid",
 		"RABBITMQ_CONFIG_FILE=" + dir + "/rabbitmq.conf", "RABBITMQ_ENABLED_PLUGINS_FILE=" + dir + "/plugins",
 		"RABBITMQ_MNESIA_BASE=" + dir + "/data", "RABBITMQ_LOG_BASE=" + dir + "/log",
-		"RUNNING_UNDER_SYSTEMD=true", // makes the script exec the server, so that it is our child
+		"ERL_AFLAGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none", // busy waiting makes Erlang very slow on a loaded machine
+		"RUNNING_UNDER_SYSTEMD=true",                              // makes the script exec the server, so that it is our child
 	}
 	// RabbitMQ would start epmd as a daemon that outlives the tests.
 	epmd := program("tcp", dir, epmdPort, env, prefix+"/bin/epmd")
