@@ -38,6 +38,9 @@ func TestFailingMessageNearALimit(t *testing.T) {
 				s.publish(t, m)
 			}
 		}
+		if g.variant == "quorum" { // a redelivery has one more header
+			s.returnAll(len(sent))
+		}
 		w := s.start("")
 		s.drain()
 		s.await("the dead letters", func() bool { return s.deadLetters() >= len(sent) })
@@ -54,6 +57,16 @@ func TestFailingMessageNearALimit(t *testing.T) {
 		s.wantLogLine("headers were dropped")
 		s.stop(w)
 	})
+}
+
+// returnAll fetches n messages and closes the session without acknowledging them.
+func (s *scene) returnAll(n int) {
+	ctx := deadline(s.t)
+	session := must(s.broker(s.t).Connect(ctx, consumer.Subscription{MaxInFlight: n}))(s.t)
+	for n > 0 {
+		check(s.t, session.Fetch(ctx, n, func(consumer.Delivery) { n-- }))
+	}
+	check(s.t, session.Close(ctx))
 }
 
 var noise = sync.OnceValue(func() string {

@@ -112,6 +112,7 @@ func TestRabbitMQPermissions(t *testing.T) {
 		s := newScene(t, g, queueOptions{})
 		address := s.URL
 		for user, want := range map[string]string{"reader": "write permission", "writer": "read permission", "outsider": "permissions", "unknown": "password"} {
+			t.Log(user)
 			s.wantDenial(withUser(address, user), want)
 		}
 	})

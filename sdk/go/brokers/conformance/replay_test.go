@@ -3,9 +3,7 @@ package conformance
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -47,9 +45,7 @@ func TestReplay(t *testing.T) {
 		if effects := s.ledger("effect", ""); len(effects) != fixable || len(missing(s.events, effects)) > 0 {
 			t.Errorf("effects: %v", effects)
 		}
-		if lost := missing(slices.Collect(maps.Keys(s.bad)), s.ledger("delivered", strconv.Itoa(len(s.workers)-1))); len(lost) > 0 {
-			t.Errorf("the dead letters %v were not kept", lost)
-		}
+		s.verifyDeadLetters()
 		if n := s.backlog(); n != 0 {
 			t.Errorf("the source has %d new messages, which other groups would see", n)
 		}

@@ -54,7 +54,7 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		return consumer.Settings{}, consumer.ConfigError("rabbitmq: Dial and Queue are required")
 	}
 	conn, err := b.dial()
-	if isDenied(err) {
+	if isDenied(err) || errors.Is(err, amqp.ErrCredentials) {
 		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions on the virtual host", err)
 	} else if err != nil {
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)

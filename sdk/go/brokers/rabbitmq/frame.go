@@ -2,10 +2,30 @@ package rabbitmq
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
+	"reflect"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
+
+const (
+	framingSize = 8
+	// receivedFrameMax is RabbitMQ's default limit for a whole message.
+	receivedFrameMax = 16 << 20
+)
+
+// acceptLargeFrames raises the client's private limit on received frames, if it still has one.
+// RabbitMQ exceeds frame_max when it adds its headers to a message near that limit. The
+// client would disconnect on every delivery of the message, which stops the whole queue.
+func acceptLargeFrames(conn *amqp.Connection) {
+	field := reflect.ValueOf(conn).Elem().FieldByName("maxFrameSize")
+	if field.IsValid() && field.Type() == reflect.TypeFor[atomic.Uint32]() {
+		if limit := (*atomic.Uint32)(field.Addr().UnsafePointer()); limit.Load() > 0 {
+			limit.Store(max(limit.Load(), receivedFrameMax))
+		}
+	}
+}
 
 // checkFrame rejects a message whose properties do not fit in one frame. The broker
 // would close the whole connection.
@@ -22,7 +42,7 @@ func checkFrameSize(conn *amqp.Connection, size int) error {
 
 // frameSize returns the size of a message's content header frame. The client does not export its encoder.
 func frameSize(p *amqp.Publishing) int {
-	size := 8 + 14 // the framing, then the class, weight, body size and flags
+	size := framingSize + 14 // with the class, weight, body size and flags
 	for _, text := range []string{p.ContentType, p.ContentEncoding, p.CorrelationId, p.ReplyTo, p.Expiration, p.MessageId, p.Type, p.UserId, p.AppId} {
 		if text != "" {
 			size += 1 + len(text)

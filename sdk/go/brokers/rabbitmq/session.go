@@ -52,6 +52,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { disconnect(conn) })()
+	acceptLargeFrames(conn)
 	s := &session{
 		broker: b, Subscription: sub, conn: conn, copies: &connection{dial: b.dial},
 		closing: make(chan struct{}), lost: make(chan struct{}), window: &window{},

@@ -74,7 +74,8 @@ function send(channel: ConfirmChannel, queue: string, { properties, content }: M
     return;
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
-  output.write(addEntries(frames, entries, output.frameMax - (Object.keys(extra).length > 0 ? brokerHeadersSize : 0)));
+  // RabbitMQ does not count the framing, so the original may use those bytes.
+  output.write(addEntries(frames, entries, output.frameMax - (Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead)));
 }
 
 interface Output {

@@ -43,7 +43,7 @@ const adapters = {
     const { kafka } = await import("@warifu/client/kafka");
     const sessionTimeout = (2 * config.Source.AckTimeout) / 1e6;
     const membership = { sessionTimeout, rebalanceTimeout: 2 * sessionTimeout, heartbeatInterval: 300 };
-    return kafka({ clientId: "worker", bootstrapBrokers: [url], retryDelay: 200 }, { topic: name, group, membership });
+    return kafka({ clientId: "worker", bootstrapBrokers: url.split(","), retryDelay: 200 }, { topic: name, group, membership });
   },
 };
 
