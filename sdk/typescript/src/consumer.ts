@@ -22,7 +22,7 @@
  */
 
 export { ConfigError, EndOfReplayError, isCopyHeader, TooLargeError } from "./consumer/broker.js";
-export type { Broker, BrokerSettings, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
+export type { Broker, BrokerSettings, CopyWarning, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
 export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";
 export type { Reason } from "./consumer/decide.js";

@@ -64,6 +64,7 @@ export interface BrokerSettings {
   /** How long the broker can redeliver a message, and the settings that this comes from. */
   readonly window?: { readonly ms: number; readonly basis: string };
   readonly warnings: readonly Warning[];
+  readonly copyWarnings?: readonly CopyWarning[];
   /** The topic of every source message, unless it can vary. It lets the loop park a message without room for `warifu-topic`. */
   readonly topic?: string;
   /** Whether the adapter supports `Subscription.deadLetters`. */
@@ -73,6 +74,14 @@ export interface BrokerSettings {
 /** A setting that can lose or repeat events, although the consumer can run. */
 export interface Warning {
   readonly code: "RETENTION_TOO_SHORT" | "PARKING_TOO_LONG" | "UNBOUNDED_WINDOW" | "DELIVERY_LIMIT" | "DEAD_LETTERS_EXPIRE" | "FEWER_REPLICAS";
+  /** The problem and its fix. */
+  readonly message: string;
+}
+
+/** A setting that can lose parked or dead-lettered copies. It is no `Warning`, because programs switch over those codes. */
+export interface CopyWarning {
+  /** DEAD_LETTERS_EXPIRE or FEWER_REPLICAS. Later versions may add codes. */
+  readonly code: string;
   /** The problem and its fix. */
   readonly message: string;
 }

@@ -3,7 +3,7 @@
 import { onAbort } from "../abort.js";
 import { after } from "../clock.js";
 import { cancelGraceMs } from "./attempt.js";
-import { ConfigError, EndOfReplayError, type Warning } from "./broker.js";
+import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
 import { check } from "./check.js";
 import { Loop } from "./loop.js";
 import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
@@ -30,6 +30,8 @@ export interface Consumer {
   replay(options?: ReplayOptions, signal?: AbortSignal): Promise<ReplayResult>;
   /** Compares the broker's settings with the consumer's policy. `run` does the same at start and logs the warnings. */
   check(): Promise<readonly Warning[]>;
+  /** Checks how safely the broker stores parked and dead-lettered copies. `run` logs these warnings too. */
+  checkCopies(): Promise<readonly CopyWarning[]>;
   /** Returns the current metrics. */
   stats(): ConsumerStats;
 }
@@ -48,6 +50,7 @@ export function createConsumer(options: ConsumerOptions): Consumer {
   let subscribers: readonly Subscriber[] = [];
   return {
     check: async () => (await check(settings, new AbortController().signal)).warnings,
+    checkCopies: async () => (await check(settings, new AbortController().signal)).copyWarnings ?? [],
     replay: (selection = {}, signal) => replay(settings, selection, signal),
     stats: () => {
       const stats = { ...counters };
@@ -100,9 +103,9 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {
-      const { warnings, topic = "" } = await check(loop.settings, loop.stop.signal);
+      const { warnings, copyWarnings = [], topic = "" } = await check(loop.settings, loop.stop.signal);
       loop.topic = topic;
-      for (const { code, message } of warnings) loop.warn("unsafe consumer setting", { code, problem: message });
+      for (const { code, message } of [...warnings, ...copyWarnings]) loop.warn("unsafe consumer setting", { code, problem: message });
       return true;
     } catch (error) {
       if (!(await loop.awaitRetry("start", error, n))) return false;

@@ -297,6 +297,14 @@ test.each([
   expect(() => createConsumer({ ...rig().options, ...options })).toThrow(ConfigError);
 });
 
+test("warnings about copies are logged and returned", async () => {
+  const r = rig();
+  r.broker.settings = { warnings: [], copyWarnings: [{ code: "FEWER_REPLICAS", message: "add replicas" }] };
+  const warnings = r.start().consumer.checkCopies();
+  await elapse(1);
+  expect([await warnings, r.logged("FEWER_REPLICAS")]).toEqual([r.broker.settings.copyWarnings, 1]);
+});
+
 test("ID sources", () => {
   const message = (body: string): Message => {
     return { topic: "", id: "", key: "", headers: { "event-id": "h" }, body: new TextEncoder().encode(body), raw: null };
