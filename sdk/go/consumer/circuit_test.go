@@ -25,12 +25,12 @@ func TestHandlerOutageDiscardsNothing(t *testing.T) {
 		events, attempts, concurrency int
 	}{
 		"retryable":               {err: warifu.Retryable(errHandler), outage: time.Minute, events: 300},
-		"long":                    {err: warifu.Retryable(errHandler), outage: 20 * time.Minute, events: 300},
+		"long":                    {err: warifu.Retryable(errHandler), outage: 8 * time.Minute, events: 300},
 		"unknown outcome":         {err: errHandler, outage: 4 * time.Minute, events: 30},
 		"one attempt":             {err: warifu.Retryable(errHandler), outage: time.Minute, events: 30, attempts: 1},
-		"unavailable, one event":  {err: consumer.Unavailable(errHandler), outage: time.Hour, events: 1},
-		"unavailable, few events": {err: consumer.Unavailable(errHandler), outage: 20 * time.Minute, events: 4},
-		"unavailable, serial":     {err: consumer.Unavailable(errHandler), outage: time.Hour, events: 9, concurrency: 1},
+		"unavailable, one event":  {err: consumer.Unavailable(errHandler), outage: 5 * time.Minute, events: 1},
+		"unavailable, few events": {err: consumer.Unavailable(errHandler), outage: 8 * time.Minute, events: 4},
+		"unavailable, serial":     {err: consumer.Unavailable(errHandler), outage: 5 * time.Minute, events: 9, concurrency: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {

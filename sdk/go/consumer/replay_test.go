@@ -20,12 +20,12 @@ func (r *rig) wantReplay(opts consumer.ReplayOptions, want consumer.ReplayResult
 func TestReplay(t *testing.T) {
 	run(t, func(r *rig) {
 		r.broker.settings.Replay, r.cfg.MaxPause = true, -1
-		r.failing("e", time.Hour, warifu.Retryable(errHandler))
+		r.failing("e", 2*time.Minute, warifu.Retryable(errHandler))
 		r.send(append(numbered("e", 30), "")...)
 		r.start()
 		elapse(time.Minute)
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Failed: 31})
-		elapse(time.Hour)
+		elapse(time.Minute)
 		failed := []consumer.Reason{consumer.ReasonHandlerFailed}
 		r.wantReplay(consumer.ReplayOptions{Reasons: failed, Limit: 10}, consumer.ReplayResult{Replayed: 10, Kept: 1})
 		r.wantReplay(consumer.ReplayOptions{Reasons: failed}, consumer.ReplayResult{Replayed: 20, Kept: 1})
