@@ -23,7 +23,7 @@ func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
 
 func createKafka(t testing.TB, q *queue) {
 	t.Helper()
-	client := kafkaClient(t, q.URL, kgo.ProducerBatchMaxBytes(16<<20))
+	client := kafkaClient(t, q.URL)
 	admin := kadm.NewClient(client)
 	q.Group = cmp.Or(q.group, q.name) // groups span topics
 	q.dead.Name, q.dead.Group = q.name+"."+q.Group+".dead", q.Group+".dead"
