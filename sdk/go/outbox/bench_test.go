@@ -4,6 +4,11 @@ import (
 	"context"
 	"fmt"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/sdk/go/sqltx"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // BenchmarkRelay writes b.N events of 200 bytes with 500 keys in transactions of
@@ -33,4 +38,73 @@ func BenchmarkRelay(b *testing.B) {
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 		})
 	}
+}
+
+// BenchmarkBuffers counts PostgreSQL's buffer accesses per published event. Ten times the
+// backlog must cost at most 1.5 times as many, whatever the planner's statistics say.
+func BenchmarkBuffers(b *testing.B) {
+	for _, backlog := range []string{"healthy", "healthy-no-index", "parked-key", "keyless"} {
+		for _, statistics := range []string{"none", "empty", "all-sent", "cached-plans", "fresh"} {
+			b.Run(backlog+"/statistics="+statistics, func(b *testing.B) {
+				small, large := buffersPerEvent(b, backlog, statistics, 10_000), buffersPerEvent(b, backlog, statistics, 100_000)
+				b.ReportMetric(small, "buffers/event")
+				b.ReportMetric(large, "buffers/event-10x")
+				b.ReportMetric(large/small, "ratio")
+				if large > 1.5*small {
+					b.Errorf("%.1f buffers per event grew to %.1f", small, large)
+				}
+			})
+		}
+	}
+}
+
+func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64 {
+	b.Helper()
+	conn, err := pgx.Connect(b.Context(), testdb.Schema(b)) // a connection can flush only its own counters
+	mustNil(b, err)
+	b.Cleanup(func() { _ = conn.Close(context.Background()) })
+	w := &world{pool: sqltx.Postgres(conn)}
+	w.create(b)
+	w.box, err = New(Config{Table: "box"})
+	mustNil(b, err)
+	w.exec(b, "ALTER TABLE box SET (autovacuum_enabled = false)")
+	if statistics == "all-sent" {
+		w.fill(b, "sent", 10_000, "'old' || n", "n % 64", stateSent)
+	}
+	if statistics != "none" {
+		w.exec(b, "VACUUM ANALYZE box")
+	}
+	if statistics == "cached-plans" { // the relay was running while the table was small
+		for range 10 {
+			w.write(b, Event{Key: "early"})
+			drain(b, w.relay(b, &sink{}))
+		}
+	}
+	key, slot := "'k' || n % 640", "n % 64"
+	switch backlog {
+	case "healthy-no-index":
+		w.exec(b, "DROP INDEX box_heads")
+	case "keyless":
+		key = "''"
+	case "parked-key":
+		w.fill(b, "parked", 1, "'big'", "0", stateParked)
+		w.fill(b, "follower", size, "'big'", "0", stateWaiting)
+		size, slot = 5000, "n % 8"
+	}
+	w.fill(b, "event", size, key, slot, stateWaiting)
+	if statistics == "fresh" {
+		w.exec(b, "ANALYZE box")
+	}
+	buffers := func() (n float64) {
+		w.exec(b, "SELECT pg_stat_force_next_flush()")
+		mustNil(b, conn.QueryRow(b.Context(), `SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
+			FROM pg_statio_user_tables WHERE schemaname = current_schema()`).Scan(&n))
+		return n
+	}
+	r, before := w.relay(b, &sink{}), buffers()
+	for r.Stats().Sent < 4000 {
+		_, err := r.round(b.Context())
+		mustNil(b, err)
+	}
+	return (buffers() - before) / float64(r.Stats().Sent)
 }

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 
 	"github.com/warifu/warifu/sdk/go/internal/replication"
@@ -9,19 +10,35 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-func (r *Relay) readSettings(ctx context.Context) error {
-	if r.sql.settings == "" {
-		return nil
-	}
+// prepare reads the database's settings, and creates the slot rows that a schema-only dump
+// or a TRUNCATE left out.
+func (r *Relay) prepare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, statementLimit)
 	defer cancel()
 	var strict, synchronous bool
-	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous); err != nil {
-		return fmt.Errorf("read the database's settings: %w", err)
+	var leases int
+	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous, &leases); err != nil {
+		return fmt.Errorf("read the settings and slot rows: %w", err)
 	}
 	r.strict.Store(strict)
 	r.synchronous.Store(synchronous)
+	if leases > slots { // one more is the sweep's
+		return nil
+	}
+	if err := r.exec(ctx, r.sql.createSlots); err != nil {
+		return fmt.Errorf("create the missing slot rows (grant INSERT on the leases table, or run the outbox DDL again): %w", err)
+	}
+	r.cfg.Logger.Info("outbox: created missing slot rows", "count", slots+1-leases)
 	return nil
+}
+
+// list encodes a list parameter.
+func (r *Relay) list(values []string) string {
+	if r.cfg.DB.Dialect() != sqltx.DialectSQLite {
+		return tables.Array(values)
+	}
+	text, _ := json.Marshal(append([]string{}, values...)) //nolint:errchkjson // strings always encode
+	return string(text)
 }
 
 // commit runs a step at READ COMMITTED. At SERIALIZABLE, CockroachDB would block it

@@ -149,6 +149,7 @@ func (h *history) start(i int) {
 		func(c *RelayConfig) {
 			c.DB, c.AttemptsMax, c.Batch = h.w.over(h.dbs[i]), 3, 1+h.random.IntN(20)
 		})
+	h.relays[i].indexed.Store(h.one(2))
 }
 
 // one is true once in n times.
@@ -165,8 +166,16 @@ func (h *history) step() {
 	case 5:
 		h.start(h.random.IntN(len(h.relays)))
 	default:
-		_, _ = h.relays[h.random.IntN(len(h.relays))].round(h.t.Context()) // its failures are the point
+		h.round(h.t.Context(), h.random.IntN(len(h.relays)))
 	}
+}
+
+// round ends the backoffs that run on real time, so that a seed reproduces.
+func (h *history) round(ctx context.Context, relay int) {
+	r := h.relays[relay]
+	r.blocked.reset()
+	clear(r.topics.mu.failed)
+	_, _ = r.round(ctx) // its failures are the point
 }
 
 func (h *history) write() {
@@ -247,7 +256,7 @@ func (h *history) fault(ctx context.Context, relay int) error {
 		if other := (relay + 1) % len(h.relays); !h.nested {
 			h.nested = true
 			h.w.advance(h.t, time.Duration(h.random.IntN(120))*time.Second)
-			_, _ = h.relays[other].round(ctx)
+			h.round(ctx, other)
 			h.nested = false
 		}
 	}

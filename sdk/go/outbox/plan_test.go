@@ -37,9 +37,13 @@ func TestPlans(t *testing.T) {
 	box, err := New(Config{})
 	mustNil(t, err)
 	for name, c := range map[string]struct{ text, args string }{
-		"lease":       {box.postgres.lease, "'token', 60000000, 8"},
+		"lease":       {box.postgres.lease, "'token', 60000000, 8, 0"},
 		"lease_sweep": {box.postgres.leaseSweep, "60000000"},
-		"batch":       {box.postgres.batch, "7, 1, 13"},
+		"batch":       {box.postgres.batch, "7, 1, '{}', 13"},
+		"batch_scan":  {box.postgres.batchScan, "7, 1, '{}', 13"},
+		"ready_keys":  {box.postgres.readyKeys, "7, 1, '{}', 13, ''"},
+		"batch_keys":  {box.postgres.batchKeys, "7, 1, '{}', 13, '{1,2}'"},
+		"oldest":      {box.postgres.oldest, ""},
 		"mark":        {box.postgres.mark, `'token', '[{"id":"1","state":1,"delay":0,"error":""}]'`},
 		"release":     {box.postgres.giveUp, "'token'"},
 		"parked":      {box.postgres.parked, "'', 500"},

@@ -30,9 +30,14 @@ func (f PublisherFunc) Publish(ctx context.Context, messages []Message) []error 
 
 // Errors that a [Publisher] wraps to classify a failure.
 var (
-	// ErrUnavailable means that the broker cannot be reached, regardless of the message.
-	// The relay backs off and does not count an attempt.
+	// ErrUnavailable means that the broker, or its part that stores the topic, cannot be reached.
+	// The relay backs off from that topic and does not count an attempt.
 	ErrUnavailable = errors.New("outbox: the broker is unavailable")
+	// ErrForbidden means that the broker denies access to the topic. It counts as an attempt, but
+	// parks the event only while the broker accepts others, so a loss of all permissions parks nothing.
+	ErrForbidden = errors.New("outbox: the broker denies access to the topic")
+	// ErrNoTopic means that the topic does not exist. It counts as an attempt.
+	ErrNoTopic = errors.New("outbox: the topic does not exist")
 	// ErrPoison means that the broker will never accept the message. The relay parks it
 	// immediately.
 	ErrPoison = errors.New("outbox: the broker will never accept the message")

@@ -64,14 +64,15 @@ type RelayConfig struct {
 	// Default: 1 minute.
 	SweepEvery time.Duration
 
-	// Logger receives a warning for each failed batch or sweep. If it is nil, nothing is logged.
+	// Logger receives an error for each parked event, and warnings about failures, stalls and
+	// a missing index. Default: [slog.Default].
 	Logger *slog.Logger
 }
 
 // Bounds of a relay.
 const (
 	batchMax       = 1000
-	batchBytesMax  = 8 << 20 // of bodies, in memory at once; one more event may exceed it
+	batchBytesMax  = 8 << 20 // of bodies, in memory at once; one more event per slot may exceed it
 	slotsPerRound  = 8       // a relay leaves others something to do
 	pauseMax       = 30 * time.Second
 	statementLimit = 10 * time.Second // for one statement, also after ctx has ended
@@ -94,7 +95,7 @@ func (c *RelayConfig) setDefaults() {
 	defaulted(&c.DelayMax, 5*time.Minute)
 	defaulted(&c.Retention, 24*time.Hour)
 	defaulted(&c.SweepEvery, time.Minute)
-	defaulted(&c.Logger, slog.New(slog.DiscardHandler))
+	defaulted(&c.Logger, slog.Default())
 }
 
 func (c *RelayConfig) validate() error {
@@ -130,11 +131,16 @@ func (c *RelayConfig) validate() error {
 // Relay publishes committed events. Several relays can share an outbox, in one process
 // or many.
 type Relay struct {
-	cfg      RelayConfig
-	sql      *statements
-	patience patience
-	wake     chan struct{}
-	counts   counts
+	cfg         RelayConfig
+	sql         *statements
+	patience    patience
+	wake        chan struct{}
+	counts      counts
+	topics      topicBreaker
+	blocked     blockedSlots
+	cursors     [slots]atomic.Value // the key at which each slot's skip scan continues
+	indexed     atomic.Bool         // the table has the heads index
+	indexWarned atomic.Bool
 
 	// The database's settings, read at the start of each round.
 	strict      atomic.Bool // the default isolation is above READ COMMITTED
@@ -150,6 +156,7 @@ func NewRelay(cfg RelayConfig) (*Relay, error) {
 	}
 	return &Relay{
 		cfg: cfg, sql: cfg.Outbox.of(cfg.DB), wake: make(chan struct{}, 1),
+		topics:   topicBreaker{delayMin: cfg.Poll},
 		patience: patience{attemptsMax: cfg.AttemptsMax, delayMin: cfg.DelayMin, delayMax: cfg.DelayMax},
 	}, nil
 }
@@ -167,9 +174,11 @@ func (r *Relay) Wake() {
 // results of the current batch and returns nil. Failures are counted and logged, and do not
 // stop it. Each concurrent call of Run adds a worker.
 func (r *Relay) Run(ctx context.Context) error {
-	var sweeping sync.WaitGroup
-	sweeping.Go(func() { r.sweepLoop(ctx) })
-	defer sweeping.Wait()
+	r.checkIndex(ctx)
+	var background sync.WaitGroup
+	background.Go(func() { r.watch(ctx) })
+	background.Go(func() { r.sweepLoop(ctx) })
+	defer background.Wait()
 	var rhythm rhythm
 	for ctx.Err() == nil {
 		did, err := r.round(ctx)
@@ -177,8 +186,13 @@ func (r *Relay) Run(ctx context.Context) error {
 			r.counts.failures.Add(1)
 			r.cfg.Logger.Warn("outbox: batch failed; will retry", "error", err)
 		}
+		if errors.Is(err, ErrUnavailable) && len(r.topics.suspended(time.Now())) < suspendedMax {
+			err = nil // only the failed topics back off
+		}
 		if pause := rhythm.next(did, err, r.cfg.Poll, rand.Float64()); pause > 0 {
-			r.pause(ctx, pause, err == nil)
+			rest := r.blocked.reset()
+			r.pause(ctx, rest, false)
+			r.pause(ctx, pause-rest, err == nil)
 		}
 	}
 	return nil

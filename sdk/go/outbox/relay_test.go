@@ -117,6 +117,7 @@ func TestUnavailable(t *testing.T) {
 			if _, err := r.round(t.Context()); !errors.Is(err, ErrUnavailable) {
 				t.Fatal(err)
 			}
+			clear(r.topics.mu.failed)
 		}
 		s.fail("a", nil)
 		drain(t, r)
@@ -170,7 +171,7 @@ func TestLease(t *testing.T) {
 		if b, err := w.box.Backlog(t.Context(), w.pool); err != nil || b.Waiting != 1 {
 			t.Errorf("%+v, %v", b, err)
 		}
-		mustNil(t, other.note(t.Context(), token, []mark{{ID: "a", State: stateSent}}))
+		mustNil(t, other.note(t.Context(), token, nil, []mark{{ID: "a", State: stateSent}}))
 		if got := other.Stats(); got != (Stats{Sent: 1}) {
 			t.Errorf("%+v", got)
 		}
@@ -208,7 +209,7 @@ func TestWavesWithinLease(t *testing.T) {
 		}
 		return nil
 	}))
-	batch, err := r.waiting(t.Context(), (&Event{Key: "k"}).slot(), 10, new(int))
+	batch, err := r.waiting(t.Context(), (&Event{Key: "k"}).slot(), 10, batchBytesMax)
 	mustNil(t, err)
 	for _, c := range []struct {
 		left  time.Duration
@@ -240,8 +241,7 @@ func TestBounds(t *testing.T) {
 		t.Error(got)
 	}
 	batch := func() int {
-		bytes := batchBytesMax - 5
-		all, err := r.waiting(t.Context(), (&Event{Key: "big"}).slot(), 10, &bytes)
+		all, err := r.waiting(t.Context(), (&Event{Key: "big"}).slot(), 10, 5)
 		mustNil(t, err)
 		return len(all)
 	}

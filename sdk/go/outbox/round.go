@@ -1,11 +1,13 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -22,7 +24,7 @@ func (r *Relay) round(ctx context.Context) (did, error) {
 		return didNothing, fmt.Errorf("generate a lease token: %w", err)
 	}
 	token := id.String()
-	if err := r.readSettings(ctx); err != nil {
+	if err := r.prepare(ctx); err != nil {
 		return didNothing, err
 	}
 	until := time.Now().Add(r.cfg.Lease) // counted from before the database does
@@ -30,17 +32,21 @@ func (r *Relay) round(ctx context.Context) (did, error) {
 	if err != nil || len(leased) == 0 {
 		return didNothing, err
 	}
-	marks, err := r.work(ctx, leased, until)
-	// What is known is noted, also when the caller no longer waits for more.
-	noted := r.note(context.WithoutCancel(ctx), token, marks)
+	batch, unread := r.read(ctx, leased)
+	var marks []mark
+	if err = r.confirm(ctx, batch); err == nil {
+		marks, err = r.send(ctx, batch, until)
+	}
+	// Results are recorded even during shutdown.
+	noted := r.note(context.WithoutCancel(ctx), token, batch, marks)
 	released := r.exec(context.WithoutCancel(ctx), r.sql.giveUp, token)
 	if released != nil {
 		released = fmt.Errorf("release slots: %w", released)
 	}
 	if len(marks) == 0 {
-		return didLease, errors.Join(err, noted, released)
+		return didLease, errors.Join(unread, err, noted, released)
 	}
-	return didWork, errors.Join(err, noted, released)
+	return didWork, errors.Join(unread, err, noted, released)
 }
 
 func (r *Relay) lease(ctx context.Context, token string) (leased []int, err error) {
@@ -49,74 +55,27 @@ func (r *Relay) lease(ctx context.Context, token string) (leased []int, err erro
 		err := rows.Scan(&slot)
 		leased = append(leased, slot)
 		return err //nolint:wrapcheck // wrapped below
-	}, r.sql.lease, token, r.cfg.Lease.Microseconds(), slotsPerRound)
+	}, r.sql.lease, token, r.cfg.Lease.Microseconds(), slotsPerRound, r.blocked.mask(time.Now()))
 	if err != nil {
 		return nil, fmt.Errorf("lease slots: %w", err)
 	}
 	return leased, nil
 }
 
-// work takes as much of every slot, so that a full one leaves room for others.
-func (r *Relay) work(ctx context.Context, leased []int, until time.Time) ([]mark, error) {
-	each := (r.cfg.Batch + len(leased) - 1) / len(leased)
-	var batch []Message
-	bytes := 0
-	for _, slot := range leased {
-		of, err := r.waiting(ctx, slot, each, &bytes)
-		if err != nil {
-			return nil, err
-		}
-		batch = append(batch, of...)
-	}
-	if err := r.confirm(ctx, batch); err != nil {
-		return nil, err
-	}
-	return r.send(ctx, batch, until)
-}
-
-func (r *Relay) waiting(ctx context.Context, slot, limit int, bytes *int) (all []Message, err error) {
-	waits := 0
-	if r.cfg.Parking == KeyWaits {
-		waits = 1
-	}
-	err = r.each(ctx, func(rows sqltx.Rows) error {
-		if *bytes >= batchBytesMax {
-			return nil
-		}
-		m, err := scan(rows)
-		*bytes += len(m.Body)
-		all = append(all, m)
-		return err
-	}, r.sql.batch, slot, waits, limit)
-	if err != nil {
-		return nil, fmt.Errorf("read slot %d: %w", slot, err)
-	}
-	return all, nil
-}
-
-func scan(row sqltx.Row) (m Message, err error) {
-	var headers string
-	var made int64
-	err = row.Scan(&m.ID, &m.Key, &m.Position, &m.Topic, &m.Body, &m.ContentType, &headers, &made, &m.Attempt)
-	if err == nil {
-		err = json.Unmarshal([]byte(headers), &m.Headers)
-	}
-	m.Time = fromMicros(made)
-	m.Attempt++ // this one
-	if len(m.Body) == 0 {
-		m.Body = nil // drivers differ
-	}
-	return m, err
-}
-
 // send publishes wave by wave, as long as the lease covers another call. A key
 // whose message was not taken gets no further one.
 func (r *Relay) send(ctx context.Context, batch []Message, until time.Time) ([]mark, error) {
 	var marks []mark
+	var unavailable error
 	stuck := map[string]bool{}
 	for _, wave := range waves(batch) {
 		var next []Message
+		suspended := r.topics.suspended(time.Now())
 		for _, m := range wave {
+			if slices.Contains(suspended, m.Topic) {
+				stuck[m.Key] = m.Key != ""
+				continue
+			}
 			if !stuck[m.Key] {
 				next = append(next, m)
 			}
@@ -129,11 +88,9 @@ func (r *Relay) send(ctx context.Context, batch []Message, until time.Time) ([]m
 		}
 		of, away := r.attempt(ctx, next, stuck)
 		marks = append(marks, of...)
-		if away != nil {
-			return marks, away
-		}
+		unavailable = cmp.Or(unavailable, away)
 	}
-	return marks, nil
+	return marks, unavailable
 }
 
 func (r *Relay) mayPublish(ctx context.Context, until time.Time) bool {
@@ -145,22 +102,30 @@ func (r *Relay) mayPublish(ctx context.Context, until time.Time) bool {
 func (r *Relay) attempt(ctx context.Context, wave []Message, stuck map[string]bool) (marks []mark, away error) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.PublishTimeout)
 	defer cancel()
-	for i, err := range publish(limited, r.cfg.Publisher, wave) {
+	start := time.Now()
+	errs := publish(limited, r.cfg.Publisher, wave)
+	now := time.Now()
+	accepted, sinceSent := r.topics.record(wave, errs, start, now)
+	for i, err := range errs {
 		m := &wave[i]
 		if err != nil {
 			stuck[m.Key] = m.Key != ""
-			if errors.Is(err, ErrUnavailable) || ctx.Err() != nil {
-				away = err
-				continue
-			}
 		}
-		marks = append(marks, r.patience.verdict(m, err, rand.Float64()))
+		if err == nil || ctx.Err() == nil && !errors.Is(err, ErrUnavailable) {
+			marks = append(marks, r.patience.verdict(m, err, sinceSent, rand.Float64()))
+			continue
+		}
+		away = fmt.Errorf("publish event %q to topic %q: %w", m.ID, m.Topic, err)
+		if accepted[m.Topic] && ctx.Err() == nil { // only a part of the topic is down, such as a partition
+			delay := max(r.cfg.DelayMin, cooldown(now.Sub(start)))
+			marks = append(marks, mark{ID: m.ID, Delay: delay.Microseconds(), Error: clean(err.Error()), Uncounted: true})
+		}
 	}
 	return marks, away
 }
 
 // note writes down what became of events, unless the lease has gone to another.
-func (r *Relay) note(ctx context.Context, token string, marks []mark) error {
+func (r *Relay) note(ctx context.Context, token string, batch []Message, marks []mark) error {
 	if len(marks) == 0 {
 		return nil
 	}
@@ -179,5 +144,6 @@ func (r *Relay) note(ctx context.Context, token string, marks []mark) error {
 		return fmt.Errorf("record the publish results of %d events: %w", len(marks), err)
 	}
 	r.counts.add(marks, noted)
+	r.logResults(batch, marks, noted)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -134,18 +135,20 @@ func (w *world) write(t testing.TB, events ...Event) {
 
 func (w *world) relay(t testing.TB, p Publisher, change ...func(*RelayConfig)) *Relay {
 	t.Helper()
-	cfg := RelayConfig{Outbox: w.box, DB: w.pool, Publisher: p}
+	cfg := RelayConfig{Outbox: w.box, DB: w.pool, Publisher: p, Logger: slog.New(slog.DiscardHandler)}
 	for _, c := range change {
 		c(&cfg)
 	}
 	r, err := NewRelay(cfg)
 	mustNil(t, err)
+	r.checkIndex(t.Context())
 	return r
 }
 
 // drain runs rounds until nothing is noted any more.
 func drain(t testing.TB, r *Relay) {
 	t.Helper()
+	r.blocked.reset()
 	for futile := 0; futile < slots/slotsPerRound; {
 		did, err := r.round(t.Context())
 		mustNil(t, err)

@@ -34,8 +34,14 @@ var table = tables.Set{
 	Rename: func(own string) *strings.Replacer { return renamer(own, nowPostgres) },
 }
 
+// The heads index is optional, because older tables lack it.
+const (
+	headsSuffix = "_heads"
+	headsFile   = "schema/3_order_heads.sql"
+)
+
 // indexSuffixes begin with the longest, which is longer than those of tables.
-var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle"}
+var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle", headsSuffix}
 
 // renamer gives the files the table's own name. Other tables have it as a prefix,
 // with its schema; an index is in the schema of its table and named without it.
@@ -70,21 +76,25 @@ func DDL(dialect, tableName string) (string, error) {
 
 // statements are the queries for one dialect, one table, one clock.
 type statements struct {
-	insert, keyNext                          string
-	lease, leaseSweep, batch, mark, giveUp   string
-	backlog, parked, requeue, skip           string
-	sweep, sweepKeys                         string
-	sweepScan, sweepKeysScan, settings, lock string // "" on SQLite
+	insert, keyNext                        string
+	lease, leaseSweep, batch, mark, giveUp string
+	backlog, parked, requeue, skip         string
+	sweep, sweepKeys                       string
+	batchScan, readyKeys, batchKeys        string
+	settings, createSlots, oldest, blocker string
+	indexName, hasIndex, createIndex       string
+	sweepScan, sweepKeysScan, lock         string // "" on SQLite
 }
 
 // source turns a file into a statement.
 type source struct {
 	dialect sqltx.Dialect
+	table   string
 	replace *strings.Replacer
 }
 
 func newSource(d sqltx.Dialect, own, now string) source {
-	return source{dialect: d, replace: renamer(own, now)}
+	return source{dialect: d, table: own, replace: renamer(own, now)}
 }
 
 func (s source) statements() statements {
@@ -93,12 +103,16 @@ func (s source) statements() statements {
 		lease:  s.query("lease"), leaseSweep: s.query("lease_sweep"), batch: s.query("batch"), mark: s.query("mark"), giveUp: s.query("release"),
 		backlog: s.query("backlog"), parked: s.query("parked"), requeue: s.query("requeue"), skip: s.query("skip"),
 		sweep: s.query("sweep"), sweepKeys: s.query("sweep_keys"),
+		batchScan: s.query("batch_scan"), readyKeys: s.query("ready_keys"), batchKeys: s.query("batch_keys"),
+		settings: s.query("settings"), createSlots: s.text(table.Read("schema/9_slots.sql")), oldest: s.query("oldest"), blocker: s.query("blocker"),
+		indexName: s.table + headsSuffix, hasIndex: s.query("has_index"), createIndex: s.text(table.Bare(headsFile)),
 	}
 	if s.dialect == sqltx.DialectSQLite {
 		all.keyNext = s.query("key_next")
 	} else {
 		all.sweepScan, all.sweepKeysScan = s.query("sweep_scan"), s.query("sweep_keys_scan")
-		all.settings, all.lock = s.query("settings"), s.query("lock.postgres")
+		all.lock = s.query("lock.postgres")
+		all.createIndex = strings.Replace(all.createIndex, "INDEX", "INDEX CONCURRENTLY", 1)
 	}
 	return all
 }
@@ -118,11 +132,15 @@ func (s source) query(name string) string {
 var (
 	parameter = regexp.MustCompile(`\$(\d)`)
 	cast      = regexp.MustCompile(`::[A-Z0-9]+`)
+	notInList = regexp.MustCompile(`<> ALL \((\$\d)::TEXT\[\]\)`)
 )
 
 func (s source) text(file string) string {
+	ready := "(" + strings.TrimPrefix(table.Bare("queries/ready.sql"), "SELECT ") + ")"
+	file = strings.NewReplacer("outbox_ready(o)", ready, "outbox_ready(h)", strings.ReplaceAll(ready, "o.", "h.")).Replace(file)
 	text := s.replace.Replace(file)
 	if s.dialect == sqltx.DialectSQLite {
+		text = notInList.ReplaceAllString(text, "NOT IN (SELECT value FROM json_each($1))")
 		text = cast.ReplaceAllString(parameter.ReplaceAllString(text, "?$1"), "")
 	}
 	return strings.TrimSpace(text)

@@ -32,7 +32,7 @@ func (c *counts) add(marks []mark, noted map[string]bool) {
 			c.sent.Add(1)
 		case m.State == stateParked:
 			c.parked.Add(1)
-		default:
+		case !m.Uncounted:
 			c.refused.Add(1)
 		}
 	}

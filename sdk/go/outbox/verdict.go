@@ -25,6 +25,8 @@ type mark struct {
 	State int    `json:"state"`
 	Delay int64  `json:"delay"` // microseconds to the next attempt
 	Error string `json:"error"`
+	// Uncounted delays the event without using one of its attempts.
+	Uncounted bool `json:"uncounted"`
 }
 
 // patience is how often, and how far apart, a message is tried.
@@ -33,13 +35,16 @@ type patience struct {
 	delayMin, delayMax time.Duration
 }
 
-// verdict decides what follows from one attempt; random is in [0, 1).
-func (p patience) verdict(m *Message, err error, random float64) mark {
+// verdict decides what follows from one attempt; random is in [0, 1). sinceSent is the time
+// since the broker last accepted any message.
+func (p patience) verdict(m *Message, err error, sinceSent time.Duration, random float64) mark {
 	if err == nil {
 		return mark{ID: m.ID, State: stateSent}
 	}
 	v := mark{ID: m.ID, State: stateWaiting, Error: clean(err.Error())}
-	if m.Attempt >= p.attemptsMax || errors.Is(err, ErrPoison) {
+	// Without a success since the previous attempt, the credentials may be at fault.
+	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > retryDelay(max(m.Attempt-1, 1), p.delayMin, p.delayMax, 0)
+	if m.Attempt >= p.attemptsMax && !allForbidden || errors.Is(err, ErrPoison) {
 		v.State = stateParked
 		return v
 	}

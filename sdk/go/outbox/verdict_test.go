@@ -26,7 +26,7 @@ func TestVerdict(t *testing.T) {
 		{"the last attempt", 3, broken, mark{ID: "a", State: stateParked, Error: "no  "}},
 		{"poison", 1, fmt.Errorf("bad: %w", ErrPoison), mark{ID: "a", State: stateParked, Error: "bad: " + ErrPoison.Error()}},
 	} {
-		if got := p.verdict(&Message{Event: Event{ID: "a"}, Attempt: c.attempt}, c.err, 0); got != c.want {
+		if got := p.verdict(&Message{Event: Event{ID: "a"}, Attempt: c.attempt}, c.err, time.Hour, 0); got != c.want {
 			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
 		}
 	}

@@ -26,6 +26,7 @@ var outboxExceptions = map[string]string{
 	"queries/mark.sql no-locking":            "the lease must not change hands while its events are marked",
 	"queries/mark.sql functions":             "jsonb_to_recordset: one parameter for marks of several columns, on both databases",
 	"queries/mark.sql types":                 "JSONB: as above, never stored",
+	"queries/has_index.sql functions":        "to_regclass: both databases have it, and the relay works if the query fails",
 	"queries/release.sql write-by-key":       "a table of 65 rows, found by the token",
 }
 
@@ -55,6 +56,8 @@ func TestOutboxSQL(t *testing.T) {
 func outboxFiles(t *testing.T) fstest.MapFS {
 	t.Helper()
 	all := fstest.MapFS{}
+	// outbox_ready stands for queries/ready.sql, which is checked as its own file.
+	macros := strings.NewReplacer(outboxNow, outboxClock, "outbox_ready(o)", "true", "outbox_ready(h)", "true")
 	for folder, as := range map[string]string{"schema/": "migrations/", "queries/": "queries/"} {
 		found, err := fs.Glob(os.DirFS(outboxSQL+folder), "*.sql")
 		if err != nil {
@@ -68,7 +71,7 @@ func outboxFiles(t *testing.T) fstest.MapFS {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all[as+name] = &fstest.MapFile{Data: []byte(strings.ReplaceAll(string(text), outboxNow, outboxClock))}
+			all[as+name] = &fstest.MapFile{Data: []byte(macros.Replace(string(text)))}
 		}
 	}
 	return all

@@ -1,3 +1,4 @@
--- The settings that decide how a round reads. Both can change while a relay runs.
+-- What a round depends on. All of it can change while a relay runs.
 SELECT current_setting('transaction_isolation') <> 'read committed',
-  coalesce(current_setting('synchronous_standby_names', true), '') <> ''
+  coalesce(current_setting('synchronous_standby_names', true), '') <> '',
+  (SELECT count(*) FROM warifu_outbox_leases)

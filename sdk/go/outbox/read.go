@@ -1,0 +1,125 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// read takes an equal share of the batch from each slot. A slot that fails does not
+// hold back the events of the others.
+func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed error) {
+	limit := (r.cfg.Batch + len(leased) - 1) / len(leased)
+	for _, slot := range leased {
+		start := time.Now()
+		messages, err := r.waiting(ctx, slot, limit, batchBytesMax/len(leased))
+		if err != nil {
+			messages, failed = nil, errors.Join(failed, fmt.Errorf("read slot %d: %w", slot, err))
+		}
+		if len(messages) == 0 {
+			r.blocked.add(slot, start, time.Now())
+		}
+		batch = append(batch, messages...)
+	}
+	return batch, failed
+}
+
+// waiting returns a slot's next events. These are the oldest, unless most of those are blocked.
+func (r *Relay) waiting(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
+	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.list(r.topics.suspended(time.Now()))}
+	if r.cfg.Parking == KeyWaits {
+		s.keyWaits = 1
+	}
+	oldest, err := s.page(ctx, r.sql.batch, limit)
+	if err != nil || oldest.rows < limit || oldest.blocked <= limit/2 {
+		return oldest.messages, err
+	}
+	if r.indexed.Load() {
+		return s.byKey(ctx, limit)
+	}
+	scanned, err := s.page(ctx, r.sql.batchScan, limit)
+	return scanned.messages, err
+}
+
+// slotReader runs the queries that use outbox_ready, which share their first parameters.
+type slotReader struct {
+	relay                 *Relay
+	slot, keyWaits, bytes int
+	suspended             string
+}
+
+func (s *slotReader) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
+	return s.relay.each(ctx, take, statement, append([]any{s.slot, s.keyWaits, s.suspended}, args...)...)
+}
+
+func (s *slotReader) page(ctx context.Context, statement string, args ...any) (*page, error) {
+	p := &page{bytesLeft: s.bytes, blockedKeys: map[string]bool{}}
+	return p, s.each(ctx, p.add, statement, args...)
+}
+
+// byKey serves the slot's ready keys in rotation.
+func (s *slotReader) byKey(ctx context.Context, limit int) ([]Message, error) {
+	r := s.relay
+	after, _ := r.cursors[s.slot].Load().(string)
+	var keys []string
+	err := s.each(ctx, func(rows sqltx.Rows) error {
+		keys = append(keys, "")
+		return rows.Scan(&keys[len(keys)-1])
+	}, r.sql.readyKeys, limit, after)
+	if err != nil {
+		return nil, err
+	}
+	if len(keys) < limit {
+		keys = append(keys, "") // events without a key end the rotation
+	}
+	r.cursors[s.slot].Store(keys[len(keys)-1])
+	p, err := s.page(ctx, r.sql.batchKeys, limit/len(keys), r.list(keys))
+	if err == nil && len(p.messages) == 0 && after != "" && keys[0] == "" {
+		return s.byKey(ctx, limit) // once more, from the first key
+	}
+	return p.messages, err
+}
+
+// page collects each key's events up to the first that is not ready.
+type page struct {
+	messages      []Message
+	rows, blocked int
+	bytesLeft     int
+	blockedKeys   map[string]bool
+}
+
+func (p *page) add(row sqltx.Rows) error {
+	if p.bytesLeft <= 0 {
+		return nil
+	}
+	var (
+		m       Message
+		headers string
+		micros  int64
+		ready   bool
+	)
+	if err := row.Scan(&m.ID, &m.Key, &m.Position, &m.Topic, &m.Body, &m.ContentType, &headers, &micros, &m.Attempt, &ready); err != nil {
+		return err
+	}
+	p.rows++
+	if !ready || p.blockedKeys[m.Key] {
+		p.blocked++
+		p.blockedKeys[m.Key] = m.Key != ""
+		return nil
+	}
+	if err := json.Unmarshal([]byte(headers), &m.Headers); err != nil {
+		return fmt.Errorf("decode the headers of event %q: %w", m.ID, err)
+	}
+	m.Time = fromMicros(micros)
+	m.Attempt++ // this one
+	if len(m.Body) == 0 {
+		m.Body = nil // drivers differ
+	}
+	p.bytesLeft -= len(m.Body)
+	p.messages = append(p.messages, m)
+	return nil
+}

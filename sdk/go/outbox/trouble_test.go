@@ -1,0 +1,265 @@
+package outbox
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// fill appends events with the IDs prefix1, prefix2 and so on. key and slot are SQL expressions of n.
+func (w *world) fill(t testing.TB, prefix string, count int, key, slot string, state int) {
+	t.Helper()
+	w.exec(t, fmt.Sprintf(`INSERT INTO box
+		WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < %d)
+		SELECT '%s' || n, %s, n + (SELECT count(*) FROM box), %s, '%[2]s', '%[5]s', '', '{}', 0, %d, 0, 0, 0, '' FROM numbers`,
+		count, prefix, key, slot, strings.Repeat("x", 200), state))
+}
+
+// schemas runs a test on each backend, with and without the heads index.
+func schemas(t *testing.T, test func(t *testing.T, w *world)) {
+	t.Helper()
+	t.Run("index", func(t *testing.T) { backends(t, test) })
+	t.Run("no index", func(t *testing.T) {
+		backends(t, func(t *testing.T, w *world) {
+			t.Helper()
+			w.exec(t, "DROP INDEX box_heads")
+			test(t, w)
+		})
+	})
+}
+
+type logs struct{ bytes.Buffer }
+
+func (l *logs) attach(c *RelayConfig) { c.Logger = slog.New(slog.NewJSONHandler(l, nil)) }
+
+// values returns an attribute of each line at a level.
+func (l *logs) values(t *testing.T, level, name string) (all []string) {
+	t.Helper()
+	for line := range strings.Lines(l.String()) {
+		var record map[string]any
+		mustNil(t, json.Unmarshal([]byte(line), &record))
+		if value, ok := record[name].(string); ok && record["level"] == level {
+			all = append(all, value)
+		}
+	}
+	return all
+}
+
+func TestBlockedKeyDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	schemas(t, func(t *testing.T, w *world) {
+		t.Helper()
+		w.fill(t, "big", 20_001, "'big'", "63", stateWaiting)
+		var s sink
+		r := w.relay(t, &s)
+		for i, failure := range []error{errBroken, ErrPoison} { // the head is delayed, then parked
+			s.fail("big1", failure)
+			w.fill(t, fmt.Sprint("keyed", i), 30, "CASE WHEN n % 2 = 0 THEN 'a' ELSE 'z' END", "63", stateWaiting)
+			w.fill(t, fmt.Sprint("keyless", i), 20, "''", "63", stateWaiting)
+			drain(t, r)
+			if got := r.Stats(); got != (Stats{Sent: uint64(50 * (i + 1)), Refused: 1, Parked: uint64(i)}) {
+				t.Fatalf("%+v", got)
+			}
+			w.advance(t, time.Minute)
+		}
+		mustNil(t, w.box.Skip(t.Context(), w.pool, "big1"))
+		r.blocked.reset()
+		_, err := r.round(t.Context())
+		if mustNil(t, err); !slices.Equal(s.ids()[100:102], []string{"big2", "big3"}) {
+			t.Error(s.ids())
+		}
+	})
+}
+
+// All keys share a slot, so every batch size takes another way past the blocked ones.
+func TestOrderHoldsPastBlockedKeys(t *testing.T) {
+	t.Parallel()
+	schemas(t, func(t *testing.T, w *world) {
+		t.Helper()
+		for _, batch := range []int{1, 3, 16} {
+			w.exec(t, "DELETE FROM box")
+			w.fill(t, "parked", 10, "n || 'p'", "0", stateParked)
+			w.fill(t, "follower", 20, "(n % 10 + 1) || 'p'", "0", stateWaiting)
+			w.fill(t, "delayed", 20, "''", "0", stateWaiting)
+			w.fill(t, "e", 30, "CASE WHEN n % 6 = 0 THEN '' ELSE (n % 6) || ' \"{,' END", "0", stateWaiting)
+			w.exec(t, "UPDATE box SET due_at = 9000000 WHERE topic = 'delayed' OR id = 'e13'") // blocks e19 and e25
+			var s sink
+			drain(t, w.relay(t, &s, func(c *RelayConfig) { c.Batch = batch }))
+			last := map[string]int64{}
+			for _, m := range s.mu.got {
+				if m.Topic != "e" || m.Position <= last[m.Key] || m.ID == "e19" {
+					t.Errorf("batch %d: published %s in %v", batch, m.ID, s.ids())
+				}
+				last[m.Key] = m.Position
+			}
+			if len(s.ids()) != 27 {
+				t.Errorf("batch %d: %v", batch, s.ids())
+			}
+		}
+	})
+}
+
+func TestMissingIndexWarningGivesTheStatement(t *testing.T) {
+	t.Parallel()
+	backends(t, func(t *testing.T, w *world) {
+		t.Helper()
+		var log logs
+		r := w.relay(t, &sink{}, log.attach)
+		w.exec(t, "DROP INDEX box_heads")
+		r.checkIndex(t.Context())
+		r.checkIndex(t.Context())
+		statements := log.values(t, "WARN", "statement")
+		if len(statements) != 1 || r.indexed.Load() {
+			t.Fatal(log.String())
+		}
+		// A concurrent build would wait for the transactions of other tests.
+		w.exec(t, strings.Replace(statements[0], " CONCURRENTLY", "", 1))
+		if r.checkIndex(t.Context()); !r.indexed.Load() {
+			t.Error("the relay does not use the new index")
+		}
+	})
+}
+
+func TestRelayCreatesItsSlotRows(t *testing.T) {
+	t.Parallel()
+	backends(t, func(t *testing.T, w *world) {
+		t.Helper()
+		var s sink
+		r := w.relay(t, &s)
+		for i, which := range []string{"true", "true", fmt.Sprint("slot = ", (&Event{Key: "k"}).slot()), "slot = 64"} {
+			w.exec(t, "DELETE FROM box_leases WHERE "+which)
+			w.write(t, Event{ID: fmt.Sprint(i), Key: "k"})
+			drain(t, r)
+		}
+		s.want(t, "0", "1", "2", "3")
+		if leased, err := r.leaseSweep(t.Context()); err != nil || !leased {
+			t.Errorf("the sweep's lease: %v, %v", leased, err)
+		}
+	})
+}
+
+// The failing topic has more events than a batch, and they come first in each slot.
+func TestFailingTopicDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	schemas(t, func(t *testing.T, w *world) {
+		t.Helper()
+		for _, failure := range []error{ErrUnavailable, ErrForbidden, ErrNoTopic} {
+			w.exec(t, "DELETE FROM box")
+			w.fill(t, "bad", 300, "CASE WHEN n % 3 = 0 THEN '' ELSE 'b' || n END", "n % 2", stateWaiting)
+			w.fill(t, "follower", 1, "'b1'", "1", stateWaiting)
+			w.fill(t, "good", 100, "CASE WHEN n % 3 = 0 THEN '' ELSE 'g' || n END", "n % 2", stateWaiting)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			sent := 0
+			r := w.relay(t, PublisherFunc(func(_ context.Context, messages []Message) []error {
+				errs := make([]error, len(messages))
+				for i, m := range messages {
+					switch m.Topic {
+					case "bad":
+						errs[i] = failure
+					case "follower":
+						t.Error("an event overtook its key's first")
+					default:
+						if sent++; sent == 100 {
+							cancel()
+						}
+					}
+				}
+				return errs
+			}))
+			mustNil(t, r.Run(ctx))
+			if cancel(); r.Stats().Sent != 100 || r.Stats().Parked != 0 {
+				t.Errorf("%v: %+v", failure, r.Stats())
+			}
+		}
+	})
+}
+
+func TestUnavailablePartitionUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	backends(t, func(t *testing.T, w *world) {
+		t.Helper()
+		w.write(t, Event{ID: "a1", Key: "a"}, Event{ID: "a2", Key: "a"}, Event{ID: "b1", Key: "b"}, Event{ID: "b2", Key: "b"})
+		var s sink
+		s.fail("a1", ErrUnavailable)
+		r := w.relay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 1 })
+		if _, err := r.round(t.Context()); !errors.Is(err, ErrUnavailable) {
+			t.Fatal(err)
+		}
+		drain(t, r)
+		s.want(t, "b1", "b2")
+		s.fail("a1", nil)
+		w.advance(t, time.Minute)
+		drain(t, r)
+		if s.want(t, "b1", "b2", "a1", "a2"); s.mu.got[2].Attempt != 1 {
+			t.Error(s.mu.got[2])
+		}
+	})
+}
+
+func TestForbiddenParksOnlyWhileOthersSucceed(t *testing.T) {
+	t.Parallel()
+	w := openSQLite(t)
+	w.write(t, Event{ID: "a", Topic: "secret"})
+	var s sink
+	s.fail("a", ErrForbidden)
+	r := w.relay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 2 })
+	for range 4 {
+		drain(t, r)
+		w.advance(t, time.Hour)
+		clear(r.topics.mu.failed)
+	}
+	w.write(t, Event{ID: "b"})
+	if drain(t, r); r.Stats() != (Stats{Sent: 1, Refused: 4, Parked: 1}) {
+		t.Errorf("%+v", r.Stats())
+	}
+}
+
+func TestSuspendedTopicsAreBoundedAndExpire(t *testing.T) {
+	t.Parallel()
+	b, now := topicBreaker{delayMin: time.Second}, time.Now()
+	for range 2 {
+		for i := range 2 * suspendedMax {
+			b.record([]Message{{Event: Event{Topic: fmt.Sprint(now, i)}}}, []error{ErrUnavailable}, now.Add(-time.Hour), now)
+		}
+		if got := b.suspended(now); len(got) != suspendedMax {
+			t.Error(len(got))
+		}
+		if now = now.Add(pauseMax); b.suspended(now) != nil {
+			t.Error("a suspension outlasts the longest pause")
+		}
+	}
+}
+
+func TestParkedEventsAndStallsAreLogged(t *testing.T) {
+	t.Parallel()
+	backends(t, func(t *testing.T, w *world) {
+		t.Helper()
+		w.write(t, Event{ID: "p1", Key: "k"}, Event{ID: "follower", Key: "k"}, Event{ID: "p2"})
+		var s sink
+		var log logs
+		s.fail("p1", ErrPoison)
+		s.fail("p2", ErrPoison)
+		r := w.relay(t, &s, log.attach)
+		drain(t, r)
+		mustNil(t, r.reportStall(t.Context())) // too early
+		w.advance(t, time.Minute)
+		mustNil(t, r.reportStall(t.Context()))
+		mustNil(t, w.box.Skip(t.Context(), w.pool, "p1"))
+		s.fail("follower", errBroken)
+		drain(t, r)
+		mustNil(t, r.reportStall(t.Context()))
+		parked := log.values(t, "ERROR", "event_id")
+		slices.Sort(parked)
+		got := fmt.Sprint(parked, log.values(t, "WARN", "parked_event_id"), log.values(t, "WARN", "error"), log.values(t, "WARN", "last_error"))
+		if got != "[p1 p2] [p1] [broken] [broken]" {
+			t.Errorf("%s in\n%s", got, log.String())
+		}
+	})
+}

@@ -1,0 +1,92 @@
+package outbox
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+)
+
+// stallAfter is the age at which a waiting event is reported, and the interval between reports.
+const stallAfter = 30 * time.Second
+
+// watch runs beside the rounds, so it also reports a publisher that hangs.
+func (r *Relay) watch(ctx context.Context) {
+	for backoff.Sleep(ctx, stallAfter) == nil {
+		r.checkIndex(ctx)
+		if err := r.reportStall(ctx); err != nil && ctx.Err() == nil {
+			r.cfg.Logger.Warn("outbox: cannot check for stalled events", "error", err)
+		}
+	}
+}
+
+// checkIndex warns once if the heads index is missing.
+func (r *Relay) checkIndex(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	defer cancel()
+	var found bool
+	if r.cfg.DB.QueryRow(ctx, r.sql.hasIndex, r.sql.indexName).Scan(&found) != nil {
+		return // the rounds report a failing database
+	}
+	r.indexed.Store(found)
+	if warned := r.indexWarned.Swap(!found); !found && !warned {
+		r.cfg.Logger.Warn("outbox: an index is missing, so a blocked key slows other keys; run the statement (drop the index first if a failed build left it invalid)",
+			"statement", r.sql.createIndex)
+	}
+}
+
+func (r *Relay) reportStall(ctx context.Context) error {
+	var oldest Event
+	var lastError string
+	var micros int64
+	err := r.each(ctx, func(row sqltx.Rows) error {
+		return row.Scan(&oldest.ID, &oldest.Key, &oldest.Topic, &lastError, &micros)
+	}, r.sql.oldest)
+	age := time.Duration(micros) * time.Microsecond
+	if err != nil || age < stallAfter {
+		return err
+	}
+	var blocker string
+	if r.cfg.Parking == KeyWaits && oldest.Key != "" {
+		err = r.each(ctx, func(row sqltx.Rows) error { return row.Scan(&blocker) }, r.sql.blocker, oldest.Key)
+	}
+	log := r.logger(&oldest).With("age", age.Round(time.Second))
+	if blocker != "" {
+		log.Warn("outbox: events are waiting behind a parked event; retry or discard it", "parked_event_id", blocker)
+	} else {
+		log.Warn("outbox: the oldest event is still unpublished", "last_error", lastError)
+	}
+	return err
+}
+
+// logResults logs each parked event, and one line for all of a batch's retries.
+func (r *Relay) logResults(batch []Message, marks []mark, recorded map[string]bool) {
+	if lost := len(marks) - len(recorded); lost > 0 {
+		r.cfg.Logger.Warn("outbox: the lease was lost during a batch; its events will be published again", "count", lost)
+	}
+	failed := map[string]mark{}
+	for _, result := range marks {
+		if recorded[result.ID] && result.State != stateSent && !result.Uncounted {
+			failed[result.ID] = result
+		}
+	}
+	var retries []*Message
+	for i := range batch {
+		m := &batch[i]
+		if result, ok := failed[m.ID]; result.State == stateParked {
+			r.logger(&m.Event).Error("outbox: event parked; retry or discard it", "attempts", m.Attempt, "error", result.Error)
+		} else if ok {
+			retries = append(retries, m)
+		}
+	}
+	if len(retries) > 0 {
+		m := retries[0]
+		r.logger(&m.Event).Warn("outbox: publish failed; will retry", "attempts", m.Attempt, "error", failed[m.ID].Error, "failed_in_batch", len(retries))
+	}
+}
+
+func (r *Relay) logger(e *Event) *slog.Logger {
+	return r.cfg.Logger.With("event_id", e.ID, "key", e.Key, "topic", e.Topic)
+}
