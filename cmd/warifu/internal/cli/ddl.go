@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/cmd/warifu/internal/outboxcmd"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -33,13 +34,15 @@ It uses a table in your own database and needs no Warifu server.`,
 }
 
 func newOutbox(sys *system.System) *cobra.Command {
-	return newTables(sys, &ownTables{
-		name: "outbox", short: "Print the SQL schema of the SDK's transactional outbox",
+	cmd := newTables(sys, &ownTables{
+		name: "outbox", short: "Print the schema of the SDK's outbox, and manage its parked events",
 		about: `The SDK's outbox writes events in the same database transaction as the change that
 causes them, and publishes them afterwards. It uses tables in your own database
 and needs no Warifu server.`,
 		named: "table name, optionally with a schema; also the prefix of the other tables", table: outbox.DefaultTable, dialects: outbox.Dialects, ddl: outbox.DDL,
 	})
+	cmd.AddCommand(outboxcmd.Commands(sys)...)
+	return cmd
 }
 
 func newTables(sys *system.System, t *ownTables) *cobra.Command {
