@@ -75,8 +75,8 @@ func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64
 		w.exec(b, "VACUUM ANALYZE box")
 	}
 	if statistics == "cached-plans" { // the relay was running while the table was small
-		for range 10 {
-			w.write(b, Event{Key: "early"})
+		for i := range 10 {
+			w.fill(b, fmt.Sprint("early", i), 1, "'early'", "1", stateWaiting)
 			drain(b, w.relay(b, &sink{}))
 		}
 	}

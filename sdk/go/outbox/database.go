@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/bits"
 
 	"github.com/warifu/warifu/sdk/go/internal/replication"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
@@ -15,13 +16,17 @@ import (
 func (r *Relay) prepare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, statementLimit)
 	defer cancel()
-	var strict, synchronous bool
+	var strict, synchronous, postgres bool
 	var leases int
-	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous, &leases); err != nil {
+	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous, &postgres, &leases); err != nil {
 		return fmt.Errorf("read the settings and slot rows: %w", err)
 	}
 	r.strict.Store(strict)
 	r.synchronous.Store(synchronous)
+	var size uint64
+	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // only an optimization
+		r.tableBytes.Store(size)
+	}
 	if leases > slots { // one more is the sweep's
 		return nil
 	}
@@ -30,6 +35,13 @@ func (r *Relay) prepare(ctx context.Context) error {
 	}
 	r.cfg.Logger.Info("outbox: created missing slot rows", "count", slots+1-leases)
 	return nil
+}
+
+// sized changes a statement's text whenever the table has grown fourfold, so that the driver
+// prepares it again. PostgreSQL would keep the full scan that it planned for a tiny table
+// until the next ANALYZE.
+func (r *Relay) sized(statement string) string {
+	return fmt.Sprintf("-- size class %d\n%s", bits.Len64(r.tableBytes.Load())/2, statement)
 }
 
 // list encodes a list parameter.
@@ -63,7 +75,7 @@ func (r *Relay) confirm(ctx context.Context, batch []Message) error {
 	}
 	return replication.Confirm(ctx, r.commit, func(ctx context.Context, tx sqltx.Tx) error {
 		var locked int
-		if err := tx.QueryRow(ctx, r.sql.lock, tables.Array(ids)).Scan(&locked); err != nil {
+		if err := tx.QueryRow(ctx, r.sized(r.sql.lock), tables.Array(ids)).Scan(&locked); err != nil {
 			return err
 		}
 		if locked != len(ids) {
@@ -76,7 +88,7 @@ func (r *Relay) confirm(ctx context.Context, batch []Message) error {
 // each runs a statement and passes its rows to take.
 func (r *Relay) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
 	return r.commit(ctx, func(ctx context.Context, tx sqltx.Tx) error {
-		rows, err := tx.Query(ctx, statement, args...)
+		rows, err := tx.Query(ctx, r.sized(statement), args...)
 		if err != nil {
 			return err
 		}

@@ -58,8 +58,11 @@
 // keep waiting, unless you select [KeyGoesOn]. [ErrUnavailable] does not count as an
 // attempt, so a broker outage parks nothing.
 //
-// Every poll scans the events that wait behind a parked event or a retry. Resolve a parked
-// event before hundreds of thousands accumulate behind it.
+// A relay backs off from each unavailable topic separately, and continues with the others.
+// [ErrForbidden] parks an event only while the broker accepts other events.
+//
+// A relay skips all events of a blocked key in one step. That needs the index whose name ends
+// in "_heads". Without it, the relay scans those events, and logs the statement that creates it.
 //
 // # Databases
 //

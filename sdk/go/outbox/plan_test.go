@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -40,7 +41,7 @@ func TestPlans(t *testing.T) {
 		"lease":       {box.postgres.lease, "'token', 60000000, 8, 0"},
 		"lease_sweep": {box.postgres.leaseSweep, "60000000"},
 		"batch":       {box.postgres.batch, "7, 1, '{}', 13"},
-		"batch_scan":  {box.postgres.batchScan, "7, 1, '{}', 13"},
+		"batch_scan":  {box.postgres.batchScan, "7, 1, '{}', 13, '{}'"},
 		"ready_keys":  {box.postgres.readyKeys, "7, 1, '{}', 13, ''"},
 		"batch_keys":  {box.postgres.batchKeys, "7, 1, '{}', 13, '{1,2}'"},
 		"oldest":      {box.postgres.oldest, ""},
@@ -73,6 +74,25 @@ func TestPlans(t *testing.T) {
 			if whole.MatchString(plan) {
 				t.Errorf("%s, %s:\n%s", name, mode, plan)
 			}
+		}
+	}
+}
+
+func TestSQLitePlans(t *testing.T) {
+	t.Parallel()
+	w := openSQLite(t)
+	q, scan := &w.box.sqlite, regexp.MustCompile(`SCAN [ohp]\b|MATERIALIZE walk`)
+	for statement, want := range map[string]string{
+		q.lease: "box_waiting (slot=?)", q.batch: "box_waiting (slot=?)", q.batchScan: "box_order (order_key=? AND state<?)",
+		q.readyKeys: "box_heads (slot=? AND order_key>?)", q.batchKeys: "box_heads (slot=? AND order_key=?)", q.mark: "(id=?)", q.oldest: "(id=?)",
+	} {
+		var steps []string
+		mustNil(t, w.relay(t, &sink{}).each(t.Context(), func(row sqltx.Rows) error {
+			steps = append(steps, "")
+			return row.Scan(new(int), new(int), new(int), &steps[len(steps)-1])
+		}, "EXPLAIN QUERY PLAN "+statement, 1, 1, 1, 1, 1))
+		if plan := strings.Join(steps, "\n"); scan.MatchString(plan) || !strings.Contains(plan, want) {
+			t.Errorf("%s\n%s", statement, plan)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -41,7 +42,7 @@ func (r *Relay) waiting(ctx context.Context, slot, limit, bytes int) ([]Message,
 	if r.indexed.Load() {
 		return s.byKey(ctx, limit)
 	}
-	scanned, err := s.page(ctx, r.sql.batchScan, limit)
+	scanned, err := s.page(ctx, r.sql.batchScan, limit, r.list(oldest.blockedFromStart()))
 	return scanned.messages, err
 }
 
@@ -90,6 +91,16 @@ type page struct {
 	rows, blocked int
 	bytesLeft     int
 	blockedKeys   map[string]bool
+}
+
+// blockedFromStart returns the keys whose first event is not ready.
+func (p *page) blockedFromStart() (keys []string) {
+	for key, blocked := range p.blockedKeys {
+		if blocked && !slices.ContainsFunc(p.messages, func(m Message) bool { return m.Key == key }) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 func (p *page) add(row sqltx.Rows) error {

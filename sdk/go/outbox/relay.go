@@ -143,8 +143,9 @@ type Relay struct {
 	indexWarned atomic.Bool
 
 	// The database's settings, read at the start of each round.
-	strict      atomic.Bool // the default isolation is above READ COMMITTED
-	synchronous atomic.Bool // a synchronous standby is configured
+	strict      atomic.Bool   // the default isolation is above READ COMMITTED
+	synchronous atomic.Bool   // a synchronous standby is configured
+	tableBytes  atomic.Uint64 // 0 except on PostgreSQL
 }
 
 // NewRelay validates cfg and returns a relay. The error lists every invalid setting. Call

@@ -83,7 +83,7 @@ type statements struct {
 	batchScan, readyKeys, batchKeys        string
 	settings, createSlots, oldest, blocker string
 	indexName, hasIndex, createIndex       string
-	sweepScan, sweepKeysScan, lock         string // "" on SQLite
+	sweepScan, sweepKeysScan, lock, size   string // "" on SQLite
 }
 
 // source turns a file into a statement.
@@ -111,7 +111,7 @@ func (s source) statements() statements {
 		all.keyNext = s.query("key_next")
 	} else {
 		all.sweepScan, all.sweepKeysScan = s.query("sweep_scan"), s.query("sweep_keys_scan")
-		all.lock = s.query("lock.postgres")
+		all.lock, all.size = s.query("lock.postgres"), s.query("size.postgres")
 		all.createIndex = strings.Replace(all.createIndex, "INDEX", "INDEX CONCURRENTLY", 1)
 	}
 	return all

@@ -1,4 +1,5 @@
 -- What a round depends on. All of it can change while a relay runs.
 SELECT current_setting('transaction_isolation') <> 'read committed',
   coalesce(current_setting('synchronous_standby_names', true), '') <> '',
+  current_setting('crdb_version', true) IS NULL,
   (SELECT count(*) FROM warifu_outbox_leases)

@@ -1,2 +1,2 @@
 -- As settings.sql; SQLite has neither isolation levels nor standbys.
-SELECT false, false, count(*) FROM warifu_outbox_leases
+SELECT false, false, false, count(*) FROM warifu_outbox_leases
