@@ -25,21 +25,16 @@ func NewPublisher(dial Dial) *Publisher { return &Publisher{connection{dial: dia
 
 // Publish implements [outbox.Publisher].
 func (p *Publisher) Publish(ctx context.Context, messages []outbox.Message) []error {
-	byAddress := map[string][]int{}
-	for i := range messages {
-		byAddress[messages[i].Topic] = append(byAddress[messages[i].Topic], i)
+	if _, err := p.conn.get(ctx); err != nil { // one dial for all topics
+		return slices.Repeat([]error{adapter.Unavailable(err)}, len(messages))
 	}
-	errs := make([]error, len(messages))
-	for address, indexes := range byAddress {
-		batch := make([]*amqp.Message, len(indexes))
-		for n, i := range indexes {
-			batch[n] = convert(&messages[i])
+	return adapter.PublishByTopic(messages, func(messages []outbox.Message) []error {
+		batch := make([]*amqp.Message, len(messages))
+		for i := range messages {
+			batch[i] = convert(&messages[i])
 		}
-		for n, err := range p.conn.send(ctx, address, batch) {
-			errs[indexes[n]] = err
-		}
-	}
-	return errs
+		return p.conn.send(ctx, messages[0].Topic, batch)
+	})
 }
 
 // Close closes the connection.
@@ -151,7 +146,9 @@ func classify(err error) error {
 	case amqp.ErrCondMessageSizeExceeded:
 		return adapter.Poison(err)
 	case amqp.ErrCondNotFound, amqp.ErrCondInvalidField:
-		return fmt.Errorf("%w: %w", ErrUnroutable, err)
+		return adapter.NoTopic(fmt.Errorf("%w: %w", ErrUnroutable, err))
+	case amqp.ErrCondUnauthorizedAccess:
+		return adapter.Forbidden(err)
 	default:
 		return adapter.Unavailable(err)
 	}

@@ -116,6 +116,8 @@ func syncEveryWrite(t *testing.T, redis *server) {
 	check(t, errors.Join(client.ConfigSet(t.Context(), "appendfsync", "always").Err(), client.Close()))
 }
 
+var rabbitEnv []string // lets rabbitmqctl reach the shared server
+
 var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	prefix, epmdPort := filepath.Join(tools, "brokers/rabbitmq"), local.FreePort(context.Background())
 	config := "listeners.tcp.1 = 127.0.0.1:" + port + "\ndistribution.listener.interface = 127.0.0.1\nmax_message_size = 500000\ndisk_free_limit.absolute = 1MB\n"
@@ -132,6 +134,7 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 		"ERL_AFLAGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none", // busy waiting makes Erlang very slow on a loaded machine
 		"RUNNING_UNDER_SYSTEMD=true",                              // makes the script exec the server, so that it is our child
 	}
+	rabbitEnv = env
 	// RabbitMQ would start epmd as a daemon that outlives the tests.
 	epmd := program("tcp", dir, epmdPort, env, prefix+"/bin/epmd")
 	atExit(epmd.kill)

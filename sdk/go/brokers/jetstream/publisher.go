@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
@@ -14,22 +18,74 @@ import (
 
 // NewPublisher returns an outbox publisher that waits for the stream's acknowledgement.
 // The topic is the subject, and the event ID is the Nats-Msg-Id.
-func NewPublisher(js natsjs.JetStream) outbox.Publisher {
-	return outbox.PublisherFunc(func(ctx context.Context, messages []outbox.Message) []error {
-		return adapter.PublishEach(messages, func(m *outbox.Message) error {
-			msg := &nats.Msg{Subject: m.Topic, Header: nats.Header{}, Data: m.Body}
-			for name, value := range adapter.Headers(m, true) {
-				msg.Header.Set(name, value)
-			}
-			_, err := js.PublishMsg(ctx, msg, natsjs.WithMsgID(m.ID))
-			if errors.Is(err, natsjs.ErrNoStreamResponse) {
-				// A stream that has no leader gives the same error as a missing one.
-				if _, lookup := js.StreamNameBySubject(ctx, m.Topic); errors.Is(lookup, natsjs.ErrStreamNotFound) {
-					return err
+//
+// NATS reports a forbidden subject only to the connection's error handler, so the publisher
+// wraps that handler on first use. If you replace it later, forbidden subjects time out instead.
+func NewPublisher(js natsjs.JetStream) outbox.Publisher { return &publisher{js: js} }
+
+type publisher struct {
+	js       natsjs.JetStream
+	watch    sync.Once
+	inFlight sync.Map // of *pendingPublish
+}
+
+type pendingPublish struct {
+	subject string
+	cancel  context.CancelCauseFunc
+}
+
+func (p *publisher) Publish(ctx context.Context, messages []outbox.Message) []error {
+	p.watch.Do(p.watchDenials)
+	return adapter.PublishEach(messages, func(m *outbox.Message) error { return p.publish(ctx, m) })
+}
+
+func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	pending := &pendingPublish{m.Topic, cancel}
+	p.inFlight.Store(pending, nil)
+	defer p.inFlight.Delete(pending)
+
+	msg := &nats.Msg{Subject: m.Topic, Header: nats.Header{}, Data: m.Body}
+	for name, value := range adapter.Headers(m, true) {
+		msg.Header.Set(name, value)
+	}
+	// The relay retries. The client's own retries would hold up the rest of the batch.
+	_, err := p.js.PublishMsg(ctx, msg, natsjs.WithMsgID(m.ID), natsjs.WithRetryAttempts(0))
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, nats.ErrPermissionViolation) {
+		return adapter.Forbidden(cause)
+	}
+	if errors.Is(err, natsjs.ErrNoStreamResponse) && p.noStream(ctx, m.Topic) {
+		return adapter.NoTopic(err)
+	}
+	return classify(err)
+}
+
+// lookupTimeout is short, because a user who may not list streams gets no response.
+const lookupTimeout = 2 * time.Second
+
+// noStream tells a missing stream from one that has no leader.
+func (p *publisher) noStream(ctx context.Context, subject string) bool {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	_, err := p.js.StreamNameBySubject(ctx, subject)
+	return errors.Is(err, natsjs.ErrStreamNotFound)
+}
+
+func (p *publisher) watchDenials() {
+	conn := p.js.Conn()
+	next := conn.ErrorHandler()
+	conn.SetErrorHandler(func(conn *nats.Conn, sub *nats.Subscription, err error) {
+		if errors.Is(err, nats.ErrPermissionViolation) {
+			for key := range p.inFlight.Range {
+				if pending, ok := key.(*pendingPublish); ok && strings.Contains(err.Error(), "Publish to "+strconv.Quote(pending.subject)) {
+					pending.cancel(err)
 				}
 			}
-			return classify(err)
-		})
+		}
+		if next != nil {
+			next(conn, sub, err)
+		}
 	})
 }
 

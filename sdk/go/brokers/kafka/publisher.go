@@ -1,12 +1,17 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -16,24 +21,70 @@ import (
 // deduplication ID, so consumers read the header consumer.HeaderEventID.
 func NewPublisher(client *kgo.Client) outbox.Publisher {
 	return outbox.PublisherFunc(func(ctx context.Context, messages []outbox.Message) []error {
-		records := make([]*kgo.Record, len(messages))
-		for i := range messages {
-			m := &messages[i]
-			// An empty body must not become a tombstone.
-			records[i] = &kgo.Record{Topic: m.Topic, Value: append([]byte{}, m.Body...), Headers: recordHeaders(adapter.Headers(m, true))}
-			if m.Key != "" {
-				records[i].Key = []byte(m.Key)
-			}
-		}
-		errs := produce(ctx, client, records)
-		for i, err := range errs {
-			// The broker rejects whole batches, so these count as attempts rather than poison.
-			rejected := errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) || errors.Is(err, kerr.InvalidRecord) ||
-				errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.InvalidTopicException) || records[i].Topic == ""
-			if err != nil && !rejected {
-				errs[i] = adapter.Unavailable(err)
-			}
-		}
-		return errs
+		return adapter.PublishByTopic(messages, func(batch []outbox.Message) []error { return publishTopic(ctx, client, batch) })
 	})
+}
+
+func publishTopic(ctx context.Context, client *kgo.Client, messages []outbox.Message) []error {
+	topic, records := messages[0].Topic, make([]*kgo.Record, len(messages))
+	for i := range messages {
+		m := &messages[i]
+		// An empty body must not become a tombstone.
+		records[i] = &kgo.Record{Topic: topic, Value: append([]byte{}, m.Body...), Headers: recordHeaders(adapter.Headers(m, true))}
+		if m.Key != "" {
+			records[i].Key = []byte(m.Key)
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var lookup sync.WaitGroup
+	defer lookup.Wait()
+	defer cancel(nil)
+	lookup.Go(func() {
+		if backoff.Sleep(ctx, topicLookupAfter) != nil {
+			return
+		}
+		if err := unusableTopic(ctx, client, topic); err != nil {
+			cancel(err)
+		}
+	})
+	errs := produce(ctx, client, records)
+	for i, err := range errs {
+		if errors.Is(err, context.Canceled) {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+		if err != nil && records[i].Topic != "" {
+			errs[i] = classifyPublish(err)
+		}
+	}
+	return errs
+}
+
+// topicLookupAfter is when a slow publish checks its topic. The client itself gives up on a
+// topic only after several metadata refreshes, and the whole batch would wait for that.
+const topicLookupAfter = 250 * time.Millisecond
+
+// unusableTopic returns an error only if the broker reports the topic as missing or forbidden.
+func unusableTopic(ctx context.Context, client *kgo.Client, topic string) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	if resp, err := req.RequestWith(ctx, client); err == nil && len(resp.Topics) == 1 {
+		creates, _ := client.OptValue(kgo.AllowAutoTopicCreation).(bool)
+		code := resp.Topics[0].ErrorCode
+		if code == kerr.TopicAuthorizationFailed.Code || code == kerr.UnknownTopicOrPartition.Code && !creates {
+			return kerr.ErrorForCode(code)
+		}
+	}
+	return nil
+}
+
+func classifyPublish(err error) error {
+	switch {
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return adapter.Forbidden(err)
+	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID), errors.Is(err, kerr.InvalidTopicException):
+		return adapter.NoTopic(err)
+	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge), errors.Is(err, kerr.InvalidRecord):
+		return err // the broker rejects whole batches, so this is an attempt rather than poison
+	}
+	return adapter.Unavailable(err)
 }

@@ -32,6 +32,14 @@ func NewPublisher(dial Dial, exchange string) *Publisher {
 
 // Publish implements [outbox.Publisher].
 func (p *Publisher) Publish(ctx context.Context, messages []outbox.Message) []error {
+	if _, err := p.conn.get(); err != nil { // one dial for all topics
+		return slices.Repeat([]error{adapter.Unavailable(err)}, len(messages))
+	}
+	// A forbidden routing key closes its channel, which would lose the confirmations of other keys.
+	return adapter.PublishByTopic(messages, func(batch []outbox.Message) []error { return p.publish(ctx, batch) })
+}
+
+func (p *Publisher) publish(ctx context.Context, messages []outbox.Message) []error {
 	batch := make([]outgoing, len(messages))
 	for i := range messages {
 		m, headers := &messages[i], amqp.Table{}
@@ -148,6 +156,8 @@ func (c *connection) publish(ctx context.Context, exchange string, batch []outgo
 			errs[i] = adapter.Unavailable(err)
 		case cause.Code == amqp.PreconditionFailed: // for example, the message is too large
 			errs[i] = adapter.Poison(cause)
+		case cause.Code == amqp.AccessRefused:
+			errs[i] = adapter.Forbidden(cause)
 		default:
 			errs[i] = adapter.Unavailable(cause)
 		}

@@ -31,6 +31,9 @@ func NewPublisher(client redis.UniversalClient, producerID string) outbox.Publis
 			if err == nil || redis.HasErrorPrefix(err, "WRONGTYPE") {
 				return err
 			}
+			if redis.HasErrorPrefix(err, "NOPERM") {
+				return adapter.Forbidden(err)
+			}
 			return adapter.Unavailable(err)
 		})
 	})

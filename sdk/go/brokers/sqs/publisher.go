@@ -74,11 +74,19 @@ func token(s string) string {
 }
 
 func classify(err error) error {
-	if _, missing := errors.AsType[*types.QueueDoesNotExist](err); missing || err == nil {
-		return err
+	if err == nil {
+		return nil
 	}
-	if api, ok := errors.AsType[smithy.APIError](err); ok && (api.ErrorCode() == "InvalidMessageContents" || api.ErrorCode() == "InvalidParameterValue") {
-		return adapter.Poison(err)
+	if _, missing := errors.AsType[*types.QueueDoesNotExist](err); missing {
+		return adapter.NoTopic(err)
+	}
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
+		switch code := api.ErrorCode(); {
+		case code == "InvalidMessageContents", code == "InvalidParameterValue":
+			return adapter.Poison(err)
+		case strings.Contains(code, "AccessDenied"): // also for the queue's KMS key
+			return adapter.Forbidden(err)
+		}
 	}
 	return adapter.Unavailable(err)
 }
