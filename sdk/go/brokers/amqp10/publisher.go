@@ -29,6 +29,9 @@ func (p *Publisher) Publish(ctx context.Context, messages []outbox.Message) []er
 		return slices.Repeat([]error{adapter.Unavailable(err)}, len(messages))
 	}
 	return adapter.PublishByTopic(messages, func(messages []outbox.Message) []error {
+		if messages[0].Topic == "" {
+			return slices.Repeat([]error{adapter.Poison(errors.New("the event has no topic"))}, len(messages))
+		}
 		batch := make([]*amqp.Message, len(messages))
 		for i := range messages {
 			batch[i] = convert(&messages[i])

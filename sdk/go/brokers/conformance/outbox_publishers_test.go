@@ -64,6 +64,24 @@ func TestOutboxPublishesOrderKeyAndTime(t *testing.T) {
 	})
 }
 
+// The broker may accept an odd event or reject it, but that must not look like an outage.
+func TestOutboxOddEventSparesItsBatch(t *testing.T) {
+	each(t, publisherTargets, func(t *testing.T, g target) {
+		q := newQueue(t, g, queueOptions{})
+		for i, e := range []outbox.Event{
+			{Topic: ""}, {Topic: "not a topic"},
+			{Topic: q.topic, Headers: map[string]string{strings.Repeat("n", 300): "v"}},
+			{Topic: q.topic, Headers: map[string]string{"large": strings.Repeat("v", 200_000)}},
+		} {
+			e.ID, e.Body = uniqueName(), []byte("x")
+			errs := q.publisher.Publish(deadline(t), []outbox.Message{{Event: e}, {Event: outbox.Event{ID: uniqueName(), Topic: q.topic, Body: e.Body}}})
+			if errors.Is(errs[0], outbox.ErrUnavailable) || errs[1] != nil {
+				t.Errorf("event %d: %.300v", i, errs)
+			}
+		}
+	})
+}
+
 func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 	each(t, publisherTargets, func(t *testing.T, g target) {
 		r := restrict[g.adapter](t, newQueue(t, g, queueOptions{}))
@@ -101,7 +119,6 @@ func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 				t.Errorf("parked %+v", e)
 			}
 		}
-		t.Logf("%+v", relay.Stats())
 	})
 }
 

@@ -102,8 +102,18 @@ func (c *connection) close() {
 	}
 }
 
-// shortStringMax is AMQP's limit for a message ID, in bytes.
+// shortStringMax is AMQP's limit for a message ID or a header name, in bytes.
 const shortStringMax = 255
+
+// checkHeaders rejects a message that would close the connection, and so look like an outage.
+func checkHeaders(conn *amqp.Connection, p *amqp.Publishing) error {
+	for name := range p.Headers {
+		if len(name) > shortStringMax {
+			return fmt.Errorf("a header name has %d bytes, and the limit is %d", len(name), shortStringMax)
+		}
+	}
+	return checkFrame(conn, p)
+}
 
 // publish returns one error for each message. Each call has a separate channel, so
 // every return belongs to its batch.
@@ -131,6 +141,10 @@ func (c *connection) publish(ctx context.Context, exchange string, batch []outgo
 		if len(batch[i].MessageId) > shortStringMax {
 			batch[i].MessageId = "" // the event ID header has no such limit
 		}
+		if err := checkHeaders(conn, &batch[i].Publishing); err != nil {
+			errs[i] = adapter.Poison(err)
+			continue
+		}
 		confirms[i], errs[i] = ch.PublishWithDeferredConfirm(exchange, batch[i].key, true, false, batch[i].Publishing)
 	}
 	for i, confirm := range confirms {
@@ -151,7 +165,7 @@ func (c *connection) publish(ctx context.Context, exchange string, batch []outgo
 		switch {
 		case unroutable[batch[i].key]:
 			errs[i] = fmt.Errorf("%w: routing key %q", ErrUnroutable, batch[i].key)
-		case err == nil:
+		case err == nil, errors.Is(err, outbox.ErrPoison):
 		case cause == nil:
 			errs[i] = adapter.Unavailable(err)
 		case cause.Code == amqp.PreconditionFailed: // for example, the message is too large
