@@ -12,6 +12,7 @@ import (
 	"maps"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/Azure/go-amqp"
@@ -68,6 +69,8 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	conn, err := b.dial(ctx)
 	if isLoginDenied(err) {
 		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions", err)
+	} else if errors.Is(err, syscall.ECONNRESET) { // an outage looks the same
+		return consumer.Settings{}, fmt.Errorf("connect: %w; if this persists, check the user's permissions on the virtual host", err)
 	} else if err != nil {
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
 	}

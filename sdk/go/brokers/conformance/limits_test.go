@@ -25,7 +25,7 @@ func TestFailingMessageNearALimit(t *testing.T) {
 		sent := map[string]outbox.Message{}
 		for _, inHeader := range []bool{false, true} {
 			limit := sort.Search(len(noise()), func(size int) bool {
-				m := padded(s.name, fmt.Sprintf("%07d", size), size+1, inHeader)
+				m := s.padded(fmt.Sprintf("%07d", size), size+1, inHeader)
 				m.Topic = trial.topic
 				return trial.publisher.Publish(deadline(t), []outbox.Message{m})[0] != nil
 			})
@@ -33,7 +33,7 @@ func TestFailingMessageNearALimit(t *testing.T) {
 				t.Fatalf("the limit is %d bytes", limit)
 			}
 			for _, room := range []int{0, 100} {
-				m := padded(s.name, fmt.Sprint("large-", len(sent)), limit-room, inHeader)
+				m := s.padded(fmt.Sprint("large-", len(sent)), limit-room, inHeader)
 				sent[m.ID], s.messages = m, append(s.messages, m.ID)
 				s.publish(t, m)
 			}
@@ -69,15 +69,18 @@ func (s *scene) returnAll(n int) {
 	check(s.t, session.Close(ctx))
 }
 
-var noise = sync.OnceValue(func() string {
-	random := make([]byte, 450_000)
+var noise = sync.OnceValue(func() []byte {
+	random := make([]byte, 600_000)
 	_, _ = rand.Read(random)
-	return base64.StdEncoding.EncodeToString(random)
+	return random
 })
 
-// padded returns a failing message with size bytes that hardly compress.
-func padded(queue, id string, size int, inHeader bool) outbox.Message {
-	m, e := outbox.Message{Event: outbox.Event{ID: id}}, event{ID: queue + id, Fault: "bug", Padding: noise()[:size]}
+// padded returns a failing message with size bytes of padding.
+func (s *scene) padded(id string, size int, inHeader bool) outbox.Message {
+	m, e := outbox.Message{Event: outbox.Event{ID: id}}, event{ID: s.name + id, Fault: "bug", Padding: base64.StdEncoding.EncodeToString(noise()[:size])[:size]}
+	if inHeader && s.adapter == "kafka" {
+		e.Padding = string(noise()[:size]) // the adapter would compress text until the copy fits
+	}
 	if inHeader {
 		m.Headers, e.Padding = map[string]string{"padding": e.Padding}, ""
 	}

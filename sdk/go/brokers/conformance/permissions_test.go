@@ -112,7 +112,12 @@ func TestRabbitMQPermissions(t *testing.T) {
 		s := newScene(t, g, queueOptions{})
 		address := s.URL
 		for user, want := range map[string]string{"reader": "write permission", "writer": "read permission", "outsider": "permissions", "unknown": "password"} {
-			t.Log(user)
+			if user == "outsider" && g.adapter == "amqp10" { // RabbitMQ drops the connection without a reason
+				s.URL = withUser(address, user)
+				s.start("")
+				s.wantLogLine(want)
+				continue
+			}
 			s.wantDenial(withUser(address, user), want)
 		}
 	})
