@@ -7,7 +7,7 @@
 import { JetStreamApiCodes, jetstreamManager } from "@nats-io/jetstream";
 import type { ConsumerConfig, ConsumerInfo, JetStreamManager, StreamConfig } from "@nats-io/jetstream";
 import { headers, type NatsConnection } from "@nats-io/transport-node";
-import type { Broker, BrokerSettings, Names, Session, Subscription, Warning } from "../consumer/broker.js";
+import type { Broker, BrokerSettings, CopyWarning, Names, Session, Subscription, Warning } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
 import { Access, failStart } from "./shared.js";
@@ -110,7 +110,7 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
     },
   );
   const settings = settingsOf(stream.config, source.config);
-  const warnings = [...settings.warnings];
+  const warnings: CopyWarning[] = [];
   for (const subject of [names.deadLetter, names.parking]) {
     const [name] = await jsm.streams.names(subject).next();
     if (name === undefined || name === names.source) {
@@ -121,10 +121,10 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
     const copies = await jsm.streams.info(name).catch(() => undefined);
     if (copies !== undefined) warnings.push(...copyWarnings(names, subject, stream.config, copies.config));
   }
-  return { ...settings, ...onlySubject(stream.config, source.config), warnings, replay: true };
+  return { ...settings, ...onlySubject(stream.config, source.config), copyWarnings: warnings, replay: true };
 }
 
-function* copyWarnings(names: Names, subject: string, source: StreamConfig, copies: StreamConfig): Generator<Warning> {
+function* copyWarnings(names: Names, subject: string, source: StreamConfig, copies: StreamConfig): Generator<CopyWarning> {
   if (copies.num_replicas < source.num_replicas) {
     const message = `${subject} has fewer replicas than the source; run: nats stream edit ${copies.name} --replicas ${source.num_replicas}`;
     yield { code: "FEWER_REPLICAS", message };

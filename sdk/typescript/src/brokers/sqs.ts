@@ -6,7 +6,7 @@
  */
 
 import type { SQSClient } from "@aws-sdk/client-sqs";
-import type { Broker, Warning } from "../consumer/broker.js";
+import type { Broker, CopyWarning } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { Access, failStart } from "./shared.js";
 import { delivery, describe, probeReceipts, probeSend, type Queue, receive } from "./sqs-queue.js";
@@ -45,7 +45,7 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
       await Promise.all([probeReceipts(source), probeReceipts(parking), probeSend(dead), probeSend(parking)]).catch(failStart);
       const ms = (2 * source.retentionSeconds + dead.retentionSeconds + source.visibilitySeconds) * 1000;
       const basis = "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout";
-      return { warnings: expiryWarnings(dead), window: { ms, basis }, topic: names.source, replay: true };
+      return { warnings: [], copyWarnings: expiryWarnings(dead), window: { ms, basis }, topic: names.source, replay: true };
     },
     connect: async (subscription, stop) => {
       if (subscription.deadLetters === true) return openReplay(client, names, waitSeconds, stop);
@@ -60,7 +60,7 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
   };
 }
 
-function expiryWarnings({ url, retentionSeconds }: Queue): Warning[] {
+function expiryWarnings({ url, retentionSeconds }: Queue): CopyWarning[] {
   const message = `queue ${url} deletes dead letters after ${retentionSeconds} s; set its MessageRetentionPeriod to the maximum, ${retentionMaxSeconds}`;
   return retentionSeconds < retentionMaxSeconds ? [{ code: "DEAD_LETTERS_EXPIRE", message }] : [];
 }
