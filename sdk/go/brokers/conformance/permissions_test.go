@@ -12,6 +12,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -121,6 +122,31 @@ func TestRabbitMQPermissions(t *testing.T) {
 			s.wantDenial(withUser(address, user), want)
 		}
 	})
+}
+
+// An alarm blocks the permission check's message, and only consumers can end the alarm.
+// The test is not parallel, because the alarm blocks every publisher.
+func TestRabbitMQWorkerStartsDuringAnAlarm(t *testing.T) {
+	var scenes []*scene
+	for _, g := range targetsWhere(func(g target) bool { return g.variant == "quorum" }) {
+		s := newScene(t, g, queueOptions{})
+		s.send(1)
+		scenes = append(scenes, s)
+	}
+	setDiskLimit := func(limit string) {
+		ctl := exec.CommandContext(t.Context(), filepath.Join(tools, "brokers/rabbitmq/lib/rabbitmq/sbin/rabbitmqctl"), "set_disk_free_limit", limit)
+		ctl.Env = rabbitEnv
+		check(t, ctl.Run())
+	}
+	setDiskLimit("1000000GB")
+	defer setDiskLimit("1MB")
+	for _, s := range scenes {
+		s.start("")
+	}
+	for _, s := range scenes {
+		s.verify()
+		s.stop(s.workers[0])
+	}
 }
 
 // natsDenials has a user for each subject prefix that a worker publishes to.

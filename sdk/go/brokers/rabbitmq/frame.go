@@ -9,11 +9,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-const (
-	framingSize = 8
-	// receivedFrameMax is RabbitMQ's default limit for a whole message.
-	receivedFrameMax = 16 << 20
-)
+// receivedFrameMax is RabbitMQ's default limit for a whole message.
+const receivedFrameMax = 16 << 20
 
 // acceptLargeFrames raises the client's private limit on received frames, if it still has one.
 // RabbitMQ exceeds frame_max when it adds its headers to a message near that limit. The
@@ -42,7 +39,7 @@ func checkFrameSize(conn *amqp.Connection, size int) error {
 
 // frameSize returns the size of a message's content header frame. The client does not export its encoder.
 func frameSize(p *amqp.Publishing) int {
-	size := framingSize + 14 // with the class, weight, body size and flags
+	size := 14 // the class, weight, body size and flags; RabbitMQ does not count the framing
 	for _, text := range []string{p.ContentType, p.ContentEncoding, p.CorrelationId, p.ReplyTo, p.Expiration, p.MessageId, p.Type, p.UserId, p.AppId} {
 		if text != "" {
 			size += 1 + len(text)

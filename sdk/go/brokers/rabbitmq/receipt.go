@@ -42,7 +42,7 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	// CC would route the copy to more queues. The count belongs to the source queue.
 	delete(headers, "CC")
 	delete(headers, countHeader)
-	reserve := -framingSize // RabbitMQ tolerates this much, so the original may use it
+	reserve := 0
 	for name, value := range extra {
 		headers[name], reserve = value, brokerHeadersSize
 	}
