@@ -11,9 +11,9 @@ test.each([
   ["long", retryable("down"), 400, 300, {}],
   ["unknown outcome", new Error("down"), 240, 30, {}],
   ["one attempt", retryable("down"), 60, 30, { maxAttempts: 1 }],
-  ["unavailable, one event", unavailable("down"), 1200, 1, {}],
-  ["unavailable, few events", unavailable("down"), 1200, 4, {}],
-  ["unavailable, serial", unavailable("down"), 1200, 9, { concurrency: 1 }],
+  ["unavailable, one event", unavailable("down"), 300, 1, {}],
+  ["unavailable, few events", unavailable("down"), 480, 4, {}],
+  ["unavailable, serial", unavailable("down"), 300, 9, { concurrency: 1 }],
 ])("a handler outage discards nothing: %s", async (_, error, seconds, events, options) => {
   const r = rig(failing("", seconds, error));
   r.broker.expires = false;

@@ -13,6 +13,7 @@ import { failureTests } from "./failure.js";
 import { goTests } from "./go.js";
 import { handleTests } from "./handle.js";
 import { killTests } from "./kill.js";
+import { loopTests } from "./loop.js";
 import type { Database } from "./postgres.js";
 import { openDatabase } from "./postgres.js";
 import { Shop } from "./shop.js";
@@ -42,6 +43,9 @@ describe("the lifetime of tx", () => {
 });
 describe("handlers that hang, fail or crash", () => {
   failureTests(open);
+});
+describe("the consumer loop", () => {
+  loopTests(open);
 });
 describe("a wrong database clock", () => {
   clockTests(open);

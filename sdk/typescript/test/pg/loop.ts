@@ -1,0 +1,30 @@
+/** The consumer loop on the inbox. */
+
+import { expect, it, vi } from "vitest";
+import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
+import { FakeBroker, never, numbered } from "../consumer/rig.js";
+import { hangTimeoutMs } from "../time.js";
+import { inbox, type OpenShop } from "./shop.js";
+import { change } from "./stock.js";
+
+export function loopTests(open: OpenShop): void {
+  it("applies each event once after an outage and a handler that hangs with a row lock", async () => {
+    const shop = await open();
+    const [broker, stop, down] = [new FakeBroker(), new AbortController(), unavailable("down")];
+    let runs = 0;
+    const handler = withInbox(inbox(), shop.pool, async (_, tx) => {
+      await change(tx, "item", -1);
+      if (++runs === 1) await never();
+      if (runs < 8) throw down;
+    });
+    broker.firstCount = 2; // redeliveries have an attempt count, whose row must not stay
+    broker.send(numbered("e", 5));
+    const options = { handlerTimeoutMs: 500, retryDelayMs: 10, maxAttempts: 100, logger: { warn: () => undefined } };
+    const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
+    const running = consumer.run(stop.signal);
+    await vi.waitUntil(() => broker.counts.acked === 5, hangTimeoutMs).finally(() => stop.abort());
+    await running;
+    await shop.want(95, 5);
+    expect(consumer.stats()).toMatchObject({ abandoned: 1, deadLettered: 0 });
+  });
+}
