@@ -23,6 +23,7 @@ func (p *plan) addPrologue() {
 	p.addFailing(at, 1, hangs, 1, "stuck")
 	p.addFailing(at+time.Second, 20, "", 0, "stuck")
 	p.addFailing(at+2*time.Second, 20, failsBeforeEffect, always, "")
+	p.events[len(p.events)-1].large = true
 	for i := range 20 {
 		p.addEvent(p.queue(), at+time.Duration(i+1)*5*time.Second).prompt = true
 	}
