@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 // awaitBalance waits until each member owns a partition and each partition has an owner.
@@ -70,4 +72,27 @@ func TestKafkaTypeScriptJoinsARoundRobinGroup(t *testing.T) {
 	earlier.LeaveGroup()
 	s.send(1)
 	s.verify()
+}
+
+// Deleting the group stands in for the expiry of its offsets.
+func TestKafkaReplayOutlivesItsGroup(t *testing.T) {
+	each(t, bothKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
+		s.topic = s.dead.Name
+		s.send(1)
+		fetch(t, s.dead, len(s.messages))
+		s.start("")
+		admin := kafkaAdmin(t, s.URL)
+		s.await("the backup", func() bool {
+			offsets, _ := admin.FetchOffsets(t.Context(), s.Group+".parked") // none before the group exists
+			return len(offsets[s.dead.Name]) > 0
+		})
+		must(admin.DeleteGroup(t.Context(), s.dead.Group))(t)
+		m := s.message("0", event{ID: s.name + "-new"})
+		s.publish(t, m)
+		s.replay(consumer.ReplayOptions{})
+		if got := s.ledger("delivered", ""); !slices.Equal(got, []string{m.ID}) {
+			t.Errorf("replayed %v", got)
+		}
+	})
 }

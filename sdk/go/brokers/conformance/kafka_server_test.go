@@ -78,6 +78,9 @@ transaction.state.log.replication.factor=%[7]d
 transaction.state.log.min.isr=%[8]d
 min.insync.replicas=%[8]d
 `, id, home, port, controllers[id], extraListeners, strings.Join(voters, ","), len(ports), len(ports)/2+1)
+		if len(ports) > 1 {
+			config += "super.users=User:ANONYMOUS\n" // controllers must vote before they can load ACLs
+		}
 		if err := errors.Join(os.Mkdir(home, 0o700), os.WriteFile(file, []byte(config), 0o600)); err != nil {
 			return nil, err
 		}

@@ -67,11 +67,11 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 		send = s.commitInTransaction
 	}
 	for {
-		err := send(ctx, member, generation, offsets)
+		err := send(ctx, s.topic, member, generation, offsets)
 		switch {
 		case err == nil:
 			return nil
-		case errors.Is(err, kerr.RebalanceInProgress), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.StaleMemberEpoch):
+		case rebalancing(err):
 			return errNotCommitted
 		case errors.Is(err, kerr.OffsetMetadataTooLarge):
 			s.prefixOnly.Store(true)
@@ -82,8 +82,12 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 	}
 }
 
-func (s *session) commitPlain(ctx context.Context, member string, generation int32, offsets []progress) error {
-	topic := kmsg.OffsetCommitRequestTopic{Topic: s.topic}
+func rebalancing(err error) bool {
+	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.StaleMemberEpoch)
+}
+
+func (s *session) commitPlain(ctx context.Context, name, member string, generation int32, offsets []progress) error {
+	topic := kmsg.OffsetCommitRequestTopic{Topic: name}
 	for _, p := range offsets {
 		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{
 			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),
@@ -103,7 +107,7 @@ func (s *session) commitPlain(ctx context.Context, member string, generation int
 	return err
 }
 
-func (s *session) commitInTransaction(ctx context.Context, member string, generation int32, offsets []progress) error {
+func (s *session) commitInTransaction(ctx context.Context, name, member string, generation int32, offsets []progress) error {
 	id, epoch, err := s.client.ProducerID(ctx)
 	if err != nil {
 		return err
@@ -116,7 +120,7 @@ func (s *session) commitInTransaction(ctx context.Context, member string, genera
 	if err := kerr.ErrorForCode(added.ErrorCode); err != nil {
 		return err
 	}
-	topic := kmsg.TxnOffsetCommitRequestTopic{Topic: s.topic}
+	topic := kmsg.TxnOffsetCommitRequestTopic{Topic: name}
 	for _, p := range offsets {
 		topic.Partitions = append(topic.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
 			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),

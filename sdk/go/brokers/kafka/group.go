@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -23,10 +22,14 @@ func (s *session) groupOptions(ctx context.Context) []kgo.Opt {
 		start := kgo.NewOffset().AtStart()
 		opts = append(opts, kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start))
 	}
+	if s.replay != nil {
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(s.restore))
+	}
 	return opts
 }
 
 func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.OffsetFetchResponse) error {
+	committed := checkpoints(offsets, s.topic)
 	member, _ := client.GroupMetadata()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,10 +40,12 @@ func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.Of
 			}
 			p := &partition{
 				id: o.Partition, member: member, end: math.MaxInt64, revoked: make(chan struct{}),
-				committed: parseCheckpoint(o.Offset, *cmp.Or(o.Metadata, new(""))),
+				committed: committed[o.Partition],
 			}
 			if s.replay != nil {
-				p.end = s.replay.ends[p.id]
+				if p.end = s.replay.ends[p.id]; o.Offset < 0 {
+					p.committed = s.replay.starts[p.id]
+				}
 			}
 			s.mu.partitions[p.id] = p
 		}

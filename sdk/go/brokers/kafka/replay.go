@@ -25,12 +25,14 @@ const (
 
 // replay bounds a session on the dead-letter topic.
 type replay struct {
-	ends map[int32]int64 // at Connect
+	starts map[int32]checkpoint // at Connect
+	ends   map[int32]int64      // at Connect
 	// passed is how far each partition is committed or deleted. It is guarded by session.mu.
 	passed map[int32]int64
 }
 
-func newReplay(ctx context.Context, client *kgo.Client, topic string) (*replay, error) {
+func (b *broker) newReplay(ctx context.Context, client *kgo.Client) (*replay, error) {
+	topic := b.topics.DeadLetter
 	topics, err := describeTopics(ctx, client, false, topic)
 	if err != nil {
 		return nil, err
@@ -42,8 +44,12 @@ func newReplay(ctx context.Context, client *kgo.Client, topic string) (*replay, 
 	for _, p := range topics[topic].Partitions {
 		partitions = append(partitions, p.Partition)
 	}
+	starts, err := b.replayed(ctx, client)
+	if err != nil {
+		return nil, err
+	}
 	ends, err := listOffsets(ctx, client, topic, partitions, latest)
-	return &replay{ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
+	return &replay{starts: starts, ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
 }
 
 // watchReplay follows the group's offsets, because another replay may own some of the partitions.
@@ -53,15 +59,12 @@ func (s *session) watchReplay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req := kmsg.OffsetFetchRequest{Group: s.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: s.topic, Partitions: partitions}}}
-	resp, err := req.RequestWith(ctx, s.client)
+	replayed, err := s.replayed(ctx, s.client)
 	if err != nil {
-		return fmt.Errorf("read the offsets of group %s: %w", s.group, err)
+		return err
 	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			passed[p.Partition] = max(passed[p.Partition], p.Offset)
-		}
+	for id, c := range replayed {
+		passed[id] = max(passed[id], c.offset())
 	}
 	s.update(func() { s.replay.passed = passed })
 	return backoff.Sleep(ctx, replayPollInterval)

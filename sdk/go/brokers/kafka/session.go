@@ -65,7 +65,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
 	}
 	s.mu.partitions = map[int32]*partition{}
-	suffix := map[string]string{b.topics.Parking: ".parked", b.topics.DeadLetter: ".dead"}[s.topic]
+	suffix := map[string]string{b.topics.Parking: parkedSuffix, b.topics.DeadLetter: deadSuffix}[s.topic]
 	if s.group = b.cfg.Group + suffix; b.cfg.TransactionalID != "" {
 		s.transactionalID = b.cfg.TransactionalID + suffix
 	}
@@ -78,6 +78,8 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	loops := []func(context.Context) error{s.poll, s.flushWhenDue}
 	if s.replay != nil {
 		loops = append(loops, s.watchReplay)
+	} else if sub.Parked {
+		loops = append(loops, s.backUpReplay)
 	}
 	for _, step := range loops {
 		s.background.Go(func() {
@@ -99,7 +101,7 @@ func (s *session) open(ctx, life context.Context) error {
 	}
 	defer admin.Close()
 	if s.topic == s.topics.DeadLetter {
-		if s.replay, err = newReplay(ctx, admin, s.topic); err != nil {
+		if s.replay, err = s.newReplay(ctx, admin); err != nil {
 			return err
 		}
 	}
@@ -124,8 +126,9 @@ func (s *session) open(ctx, life context.Context) error {
 // fail ends the session. The first cause counts.
 func (s *session) fail(err error) {
 	switch {
+	case errors.Is(err, consumer.ErrConfig):
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		err = consumer.ConfigError("access to group %q is denied; grant READ on it with kafka-acls.sh: %w", s.group, err)
+		err = groupDenied(s.group, err)
 	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		err = consumer.ConfigError("access to transactional ID %q is denied; grant WRITE on it with kafka-acls.sh: %w", s.transactionalID, err)
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
@@ -134,6 +137,10 @@ func (s *session) fail(err error) {
 		err = fmt.Errorf("connection closed: %w", err)
 	}
 	s.cancel(err)
+}
+
+func groupDenied(group string, err error) error {
+	return consumer.ConfigError("access to group %q is denied; grant READ on it with kafka-acls.sh: %w", group, err)
 }
 
 // poll buffers records for Fetch.

@@ -5,6 +5,7 @@
 
 import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
 import { sleep } from "../clock.js";
+import { ConfigError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
 import { assign, decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscription } from "./kafka-assignor.js";
 import { findCode, type Library, Requester } from "./kafka-client.js";
@@ -15,6 +16,12 @@ export interface MemberOptions {
   readonly group: string;
   readonly topic: string;
   readonly membership: Required<Pick<GroupOptions, "sessionTimeout" | "rebalanceTimeout" | "heartbeatInterval">>;
+}
+
+export interface Commit {
+  readonly index: number;
+  readonly offset: bigint;
+  readonly metadata?: string | null;
 }
 
 /** The defaults of franz-go and of @platformatic/kafka. Kafka selects one that every member offers. */
@@ -76,16 +83,20 @@ export class GroupMember {
     });
   }
 
-  async committed(partitionIndexes: number[]): Promise<Map<number, bigint>> {
-    const query = { groupId: this.options.group, memberEpoch: -1, topics: [{ name: this.options.topic, partitionIndexes }] };
+  /** Needs no membership. It omits the partitions that have no committed offset. */
+  async committed(): Promise<Commit[]> {
+    const query = { groupId: this.options.group, memberEpoch: -1, topics: null };
     const { groups } = await this.#request((to) => this.#requester.send(to, "OffsetFetch", [query], false));
-    return new Map(groups[0]?.topics[0]?.partitions.map((p) => [p.partitionIndex, p.committedOffset]));
+    const partitions = groups[0]?.topics.find(({ name }) => name === this.options.topic)?.partitions ?? [];
+    return partitions.map((p) => ({ index: p.partitionIndex, offset: p.committedOffset, metadata: p.metadata ?? null }));
   }
 
-  async commit(offsets: readonly { readonly index: number; readonly offset: bigint }[]): Promise<void> {
-    const { group, topic: name } = this.options;
+  async commit(offsets: readonly Commit[], name = this.options.topic): Promise<void> {
+    const { group } = this.options;
     const [id, generation] = [this.#id, this.#generation]; // a retry must not use a later assignment's
-    const partitions = offsets.map(({ index, offset }) => ({ partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1 }));
+    const partitions = offsets.map(({ index, offset, metadata = null }) => {
+      return { partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1, committedMetadata: metadata };
+    });
     await this.#request((to) => this.#requester.send(to, "OffsetCommit", group, generation, id, null, [{ name, partitions }]));
   }
 
@@ -125,6 +136,9 @@ export class GroupMember {
       try {
         return await within(timeoutMs, attempt, this.ended);
       } catch (error) {
+        if (findCode(error, "GROUP_AUTHORIZATION_FAILED")) {
+          throw new ConfigError(`access to group "${this.options.group}" is denied; grant READ on it with kafka-acls.sh`, { cause: error });
+        }
         this.#id = findCode(error, "UNKNOWN_MEMBER_ID") ? "" : (findCode(error, "MEMBER_ID_REQUIRED")?.memberId ?? this.#id);
         const moved = findCode(error, "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS") !== undefined;
         if (retries === coordinatorRetries || !(moved || error instanceof this.options.library.NetworkError)) throw error;

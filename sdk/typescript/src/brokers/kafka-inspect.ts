@@ -1,7 +1,7 @@
 /** Checks the topics and reads their settings. */
 
 import type { Admin, BaseOptions } from "@platformatic/kafka";
-import { type BrokerSettings, ConfigError, type Names, type Warning } from "../consumer/broker.js";
+import { type BrokerSettings, ConfigError, type CopyWarning, type Names } from "../consumer/broker.js";
 import { explain, findCode, type Library, Requester, type TopicMetadata } from "./kafka-client.js";
 
 type Configs = Readonly<Partial<Record<string, string>>>;
@@ -21,7 +21,7 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
     checkTopic(topics, names.parking, "WRITE");
     const source = windowOf(names.source, await describe(admin, names.source));
     const expiry = expiryWarnings(names.deadLetter, await describe(admin, names.deadLetter));
-    return { ...source, warnings: [...source.warnings, ...expiry, ...replicaWarnings(topics, names)], topic: names.source, replay: true };
+    return { ...source, copyWarnings: [...expiry, ...replicaWarnings(topics, names)], topic: names.source, replay: true };
   } catch (cause) {
     if (!findCode(cause, "SASL_AUTHENTICATION_FAILED", "UNSUPPORTED_SASL_MECHANISM", "ILLEGAL_SASL_STATE")) throw explain(cause);
     throw new ConfigError("Kafka rejected the credentials; check the SASL mechanism, user and password", { cause });
@@ -61,7 +61,7 @@ function windowOf(topic: string, configs: Configs): BrokerSettings {
   return { warnings: [{ code: "UNBOUNDED_WINDOW", message }] };
 }
 
-function expiryWarnings(topic: string, configs: Configs): Warning[] {
+function expiryWarnings(topic: string, configs: Configs): CopyWarning[] {
   const setting = Object.entries(configs).find(([name, value = "-1"]) => {
     if (name === "cleanup.policy") return value.includes("compact");
     return Number(value) >= 0 && (name === "retention.bytes" || (name === "retention.ms" && Number(value) < centuryMs));
@@ -71,7 +71,7 @@ function expiryWarnings(topic: string, configs: Configs): Warning[] {
   return [{ code: "DEAD_LETTERS_EXPIRE", message }];
 }
 
-function replicaWarnings(topics: ReadonlyMap<string, TopicMetadata>, { source, deadLetter, parking }: Names): Warning[] {
+function replicaWarnings(topics: ReadonlyMap<string, TopicMetadata>, { source, deadLetter, parking }: Names): CopyWarning[] {
   const replicas = (name: string): number => Math.min(...(topics.get(name)?.partitions.map((p) => p.replicaNodes.length) ?? []));
   const want = replicas(source);
   return [deadLetter, parking]

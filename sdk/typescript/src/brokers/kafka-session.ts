@@ -5,22 +5,25 @@
 
 import type { ClusterMetadata, Consumer } from "@platformatic/kafka";
 import { sleep } from "../clock.js";
-import { ConfigError, type Delivery, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
+import { type Delivery, type Destination, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
 import { explain, findCode, Requester } from "./kafka-client.js";
 import { positionOf, sendCopy } from "./kafka-copy.js";
-import { GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
+import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
 import { type Delivered, Partition } from "./kafka-partition.js";
 
 interface SessionOptions extends MemberOptions {
   readonly names: Names;
+  /** The groups that read the destinations. */
+  readonly groups: Readonly<Record<Destination, string>>;
   readonly ordered: boolean;
   readonly stop: AbortSignal;
 }
 
 const commitIntervalMs = 250;
 const lastCommitTimeoutMs = 5000;
+const backupIntervalMs = 600_000;
 const idleMs = 50;
 const fetchMaxWaitMs = 500;
 /** Enough for a leader election. */
@@ -30,6 +33,8 @@ const partitionMaxBytes = 1 << 20;
 const readCommitted = 1;
 const earliest = -2n;
 const latest = -1n;
+
+const byIndex = (commits: readonly Commit[]) => new Map(commits.map((commit) => [commit.index, commit]));
 
 export class KafkaSession implements Session {
   readonly #client: Consumer;
@@ -108,12 +113,12 @@ export class KafkaSession implements Session {
     const repeat = async (step: () => Promise<void>): Promise<void> => {
       while (!this.#ended.signal.aborted) await step().catch((error: unknown) => this.#fail(error));
     };
-    this.#background = Promise.all([repeat(() => this.#runGeneration()), repeat(() => this.#poll())]);
+    const steps = [() => this.#runGeneration(), () => this.#poll(), ...(topic === names.parking ? [() => this.#backUpReplay()] : [])];
+    this.#background = Promise.all(steps.map(repeat));
   }
 
   #fail(cause: unknown): void {
-    const denied = `access to group "${this.options.group}" is denied; grant READ on it with kafka-acls.sh`;
-    this.#ended.abort(findCode(cause, "GROUP_AUTHORIZATION_FAILED") ? new ConfigError(denied, { cause }) : explain(cause));
+    this.#ended.abort(explain(cause));
     this.#revoke();
   }
 
@@ -157,15 +162,40 @@ export class KafkaSession implements Session {
     this.#changed.notify();
   }
 
+  /**
+   * Copies the replay group's offsets to the parking group. Kafka drops the offsets of a group that has been empty
+   * for a week, even if they are committed again. A replay would then repeat old events.
+   */
+  async #backUpReplay(): Promise<void> {
+    let joining = this.#partitions.length === 0;
+    try {
+      const offsets = joining ? [] : [...(await this.#replayed()).values()];
+      if (offsets.length > 0) await this.#member.commit(offsets, this.options.names.deadLetter);
+    } catch (error) {
+      joining = needsRejoin(error); // otherwise best effort: a deployment that never replays needs no access to its group
+    }
+    await sleep(joining ? 1000 : backupIntervalMs, this.#ended.signal);
+  }
+
+  /** Returns the progress in the dead-letter topic: the replay group's, or else its backup. */
+  async #replayed(): Promise<Map<number, Commit>> {
+    const { groups, names } = this.options;
+    const read = async (group: string): Promise<Commit[]> => {
+      const reader = new GroupMember({ ...this.options, group, topic: names.deadLetter }, this.#ended.signal);
+      return reader.committed().finally(() => reader.close(this.#requester));
+    };
+    return byIndex([...(await read(groups.parking)), ...(await read(groups.deadLetter))]);
+  }
+
   /** Returns each partition's committed offset, or its first if that is out of range. */
   async #starts(partitions: number[]): Promise<Map<number, bigint>> {
     if (partitions.length === 0) return new Map();
-    const committed = await this.#member.committed(partitions);
+    const committed = this.#replay ? await this.#replayed() : byIndex(await this.#member.committed());
     this.#client.clearMetadata(); // the partitions may be new
     const [first, end] = await Promise.all([this.#offsets(earliest), this.#offsets(latest)]);
     return new Map(
       partitions.map((index) => {
-        const [at = -1n, low = 0n, high = at] = [committed.get(index), first[index], end[index]];
+        const [at = -1n, low = 0n, high = at] = [committed.get(index)?.offset, first[index], end[index]];
         return [index, at >= low && at <= high ? at : low];
       }),
     );

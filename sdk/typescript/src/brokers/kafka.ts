@@ -41,18 +41,15 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
     throw new ConfigError("membership needs 0 <= heartbeatInterval <= sessionTimeout <= rebalanceTimeout");
   }
   const membership = { sessionTimeout, rebalanceTimeout, heartbeatInterval };
-  const shared = { connection, names, membership, ordered: options.orderByPartition ?? false };
-  const groups = new Map([
-    [parking, `${group}.parked`],
-    [deadLetter, `${group}.dead`],
-  ]);
+  const groups = { source: group, parking: `${group}.parked`, deadLetter: `${group}.dead` };
+  const shared = { connection, names, groups, membership, ordered: options.orderByPartition ?? false };
   // The client is an ES module, which a CommonJS program can only import dynamically.
   const load = () => import("@platformatic/kafka");
   return {
     inspect: async () => inspect(await load(), connection, names),
     connect: async (subscription, stop) => {
-      const name = nameFor(names, subscription);
-      return KafkaSession.open({ ...shared, library: await load(), topic: name, group: groups.get(name) ?? group, stop });
+      const selected = { topic: nameFor(names, subscription), group: nameFor(groups, subscription) };
+      return KafkaSession.open({ ...shared, ...selected, library: await load(), stop });
     },
   };
 }

@@ -1,0 +1,89 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/warifu/warifu/sdk/go/backoff"
+)
+
+const (
+	parkedSuffix, deadSuffix = ".parked", ".dead"
+	backupInterval           = 10 * time.Minute
+)
+
+// backUpReplay copies the replay group's offsets to the parking group. Kafka drops the offsets of a group
+// that has been empty for a week, even if they are committed again. A replay would then repeat old events.
+func (s *session) backUpReplay(ctx context.Context) error {
+	member, generation := s.client.GroupMetadata()
+	if generation <= 0 {
+		return backoff.Sleep(ctx, time.Second)
+	}
+	replayed, err := s.replayed(ctx, s.client)
+	if err == nil && len(replayed) > 0 {
+		var offsets []progress
+		for id, c := range replayed {
+			offsets = append(offsets, progress{&partition{id: id}, c, -1})
+		}
+		err = s.commitPlain(ctx, s.topics.DeadLetter, member, generation, offsets)
+	}
+	if rebalancing(err) {
+		return backoff.Sleep(ctx, time.Second)
+	}
+	// A deployment that never replays needs no access to the replay group.
+	if err != nil && ctx.Err() == nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		s.logger().WarnContext(ctx, "warifu: cannot back up the replay offsets; workers need READ on the dead-letter topic", "topic", s.topics.DeadLetter, "error", err)
+	}
+	return backoff.Sleep(ctx, backupInterval)
+}
+
+// replayed returns the progress in the dead-letter topic: the replay group's, or else its backup.
+func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]checkpoint, error) {
+	merged := map[int32]checkpoint{}
+	for _, group := range []string{b.cfg.Group + parkedSuffix, b.cfg.Group + deadSuffix} {
+		resp, err := (&kmsg.OffsetFetchRequest{Group: group}).RequestWith(ctx, client)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if errors.Is(err, kerr.GroupAuthorizationFailed) {
+			return nil, groupDenied(group, err)
+		} else if err != nil {
+			return nil, fmt.Errorf("read the offsets of group %s: %w", group, err)
+		}
+		maps.Copy(merged, checkpoints(resp, b.topics.DeadLetter))
+	}
+	return merged, nil
+}
+
+// checkpoints omits the partitions that have no committed offset.
+func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpoint {
+	found := map[int32]checkpoint{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if t.Topic == topic && p.Offset >= 0 {
+				found[p.Partition] = parseCheckpoint(p.Offset, *cmp.Or(p.Metadata, new("")))
+			}
+		}
+	}
+	return found
+}
+
+// restore starts a replay's partitions at their checkpoints, which may come from the backup.
+func (s *session) restore(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id := range offsets[s.topic] {
+		if p := s.mu.partitions[id]; p != nil && p.committed.offset() > 0 {
+			offsets[s.topic][id] = kgo.NewOffset().At(p.committed.offset())
+		}
+	}
+	return offsets, nil
+}
