@@ -73,7 +73,7 @@ export interface BrokerSettings {
 
 /** A setting that can lose or repeat events, although the consumer can run. */
 export interface Warning {
-  readonly code: "RETENTION_TOO_SHORT" | "PARKING_TOO_LONG" | "UNBOUNDED_WINDOW" | "DELIVERY_LIMIT" | "DEAD_LETTERS_EXPIRE" | "FEWER_REPLICAS";
+  readonly code: "RETENTION_TOO_SHORT" | "PARKING_TOO_LONG" | "UNBOUNDED_WINDOW" | "DELIVERY_LIMIT";
   /** The problem and its fix. */
   readonly message: string;
 }
