@@ -67,11 +67,12 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		return consumer.Settings{}, consumer.ConfigError("amqp10: Dial and Address are required")
 	}
 	conn, err := b.dial(ctx)
-	if isLoginDenied(err) {
+	switch {
+	case isLoginDenied(err):
 		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions", err)
-	} else if errors.Is(err, syscall.ECONNRESET) { // an outage looks the same
+	case errors.Is(err, syscall.ECONNRESET): // an outage looks the same
 		return consumer.Settings{}, fmt.Errorf("connect: %w; if this persists, check the user's permissions on the virtual host", err)
-	} else if err != nil {
+	case err != nil:
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
 	}
 	defer conn.Close() //nolint:errcheck // nothing was sent

@@ -43,8 +43,7 @@ func withDeduplication(b *testing.B) consumer.Handler {
 	})
 }
 
-// benchTargets has one queue type per adapter. kfake runs in this process, so
-// BenchmarkMemory subtracts the heap from before the consumer started.
+// benchTargets has one queue type per adapter.
 var benchTargets = []target{{"rabbitmq", "quorum", false}, {"amqp10", "quorum", false}, {adapter: "kafka"}, {adapter: "jetstream"}, {adapter: "sqs"}, {adapter: "redis"}}
 
 func benchBacklog(g target) int {

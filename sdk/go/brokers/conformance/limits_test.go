@@ -84,7 +84,7 @@ func (s *scene) padded(id string, size int, inHeader bool) outbox.Message {
 	if inHeader {
 		m.Headers, e.Padding = map[string]string{"padding": e.Padding}, ""
 	}
-	m.Body, _ = json.Marshal(e) //nolint:errchkjson // strings always encode
+	m.Body = must(json.Marshal(e))(s.t)
 	return m
 }
 

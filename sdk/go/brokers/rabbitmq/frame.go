@@ -2,9 +2,9 @@ package rabbitmq
 
 import (
 	"fmt"
+	"reflect"
 	"sync/atomic"
 	"time"
-	"reflect"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )

@@ -90,8 +90,8 @@ export class JetStreamSession implements Session {
 
   /** A lost acknowledgement only causes a duplicate. The first ones wait for the server, to reveal a missing permission. */
   async #ack(raw: JsMsg): Promise<void> {
-    if (this.#mayAcknowledge) return raw.ack();
-    await raw.ackAck().catch(explain);
+    if (this.#mayAcknowledge) raw.ack();
+    else await raw.ackAck().catch(explain);
     this.#mayAcknowledge = true;
   }
 

@@ -25,7 +25,7 @@ export interface JetStreamOptions {
 const probeTimeoutMs = 3000;
 const consumerExists = 10148;
 const filterNotUnique = 10100;
-/** When the server deletes the replay's consumer from a work queue, where it keeps other consumers from reading the dead letters. */
+/** When the server deletes the replay's consumer from a work queue, where it blocks other consumers of the dead letters. */
 const replayIdleMaxNanos = 300e9;
 
 /** Creates the adapter for a consumer. Connect with `maxReconnectAttempts: -1`, because a closed connection stops the loop. */
@@ -85,7 +85,11 @@ function ownConsumer(jsm: JetStreamManager, stream: string, config: Partial<Cons
   });
 }
 
-async function replayConsumer(jsm: JetStreamManager, stream: StreamConfig, config: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
+async function replayConsumer(
+  jsm: JetStreamManager,
+  stream: StreamConfig,
+  config: Partial<ConsumerConfig>,
+): Promise<ConsumerInfo> {
   try {
     return await ownConsumer(jsm, stream.name, { ...config, ...(stream.retention === "workqueue" && { inactive_threshold: replayIdleMaxNanos }) });
   } catch (cause) {
@@ -147,7 +151,8 @@ function expiry(c: StreamConfig): string | undefined {
 /** Returns the subject of all of a consumer's messages, unless it can vary. */
 function onlySubject(stream: Partial<StreamConfig>, config: ConsumerConfig): { topic?: string } {
   const stored = stream.sources === undefined && stream.subject_transform === undefined ? stream.subjects : [];
-  const [topic, ...others] = config.filter_subject === undefined ? (config.filter_subjects ?? stored ?? []) : [config.filter_subject];
+  const filters = config.filter_subject === undefined ? config.filter_subjects : [config.filter_subject];
+  const [topic, ...others] = filters ?? stored ?? [];
   return topic === undefined || others.length > 0 || /[*>]/.test(topic) ? {} : { topic };
 }
 

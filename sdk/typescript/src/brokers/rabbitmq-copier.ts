@@ -1,7 +1,9 @@
 /** Publishes the parked and dead-lettered copies of the RabbitMQ adapter. */
 
+import { Duplex } from "node:stream";
 import type { ChannelModel, ConfirmChannel, Message, Options } from "amqplib";
 import { isCopyHeader, TooLargeError } from "../consumer/broker.js";
+import { within } from "../consumer/wait.js";
 import { encodedEntries, frameOverhead, headersOf, isTable, tableOffset } from "./rabbitmq-headers.js";
 
 type Extra = Readonly<Record<string, string>>;
@@ -11,11 +13,19 @@ export const countHeader = "x-delivery-count";
 /** Left free in a copy's frame. The broker adds the count and x-death without checking the frame size. */
 const brokerHeadersSize = 1024;
 const preconditionFailed = 406;
+const closeTimeoutMs = 2000;
 const frameSizeOffset = 3;
 const ignore = (): undefined => undefined;
 
 export function hasCode(error: unknown, code: number): error is Error {
   return error instanceof Error && "code" in error && error.code === code;
+}
+
+/** During a resource alarm, amqplib leaves the socket half open, which would keep the process alive. */
+export async function closePublisher(model: ChannelModel): Promise<void> {
+  await within(closeTimeoutMs, () => model.close()).catch(ignore);
+  const connection: unknown = model.connection;
+  if (isTable(connection) && connection["stream"] instanceof Duplex) connection["stream"].destroy(new Error("closed"));
 }
 
 /** Publishes on a separate connection, because a resource alarm blocks every connection that publishes. */
@@ -38,14 +48,15 @@ export class Copier {
         });
       });
     } catch (cause) {
-      throw hasCode(cause, preconditionFailed) || cause instanceof RangeError ? new TooLargeError(cause.message, { cause }) : cause;
+      const tooLarge = hasCode(cause, preconditionFailed) || cause instanceof RangeError;
+      throw tooLarge ? new TooLargeError(cause.message, { cause }) : cause;
     } finally {
       await channel.close().catch(ignore);
     }
   }
 
   async close(): Promise<void> {
-    await this.#connection?.then((connection) => connection.close()).catch(ignore);
+    await this.#connection?.then(closePublisher).catch(ignore);
   }
 
   #connect(): Promise<ChannelModel> {
@@ -60,7 +71,8 @@ export class Copier {
   }
 }
 
-function send(channel: ConfirmChannel, queue: string, { properties, content }: Message, extra: Extra, confirm: (error: unknown) => void): void {
+function send(channel: ConfirmChannel, queue: string, original: Message, extra: Extra, confirm: (error: unknown) => void): void {
+  const { properties, content } = original;
   // CC would route the copy to more queues. The count belongs to the source queue.
   const inherits = (name: string): boolean => name !== "CC" && name !== countHeader && !isCopyHeader(name) && !Object.hasOwn(extra, name);
   const options: Options.Publish = { ...properties, headers: extra, persistent: true, mandatory: true };
@@ -75,7 +87,8 @@ function send(channel: ConfirmChannel, queue: string, { properties, content }: M
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
   // RabbitMQ does not count the framing, so the original may use those bytes.
-  output.write(addEntries(frames, entries, output.frameMax - (Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead)));
+  const reserve = Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead;
+  output.write(addEntries(frames, entries, output.frameMax - reserve));
 }
 
 interface Output {
@@ -116,7 +129,7 @@ function outputOf(channel: unknown): Output | undefined {
 function addEntries(frames: Buffer, entries: Buffer, frameMax: number): Buffer {
   const start = frameOverhead + frames.readUInt32BE(frameSizeOffset);
   const table = start + tableOffset(frames.subarray(start));
-  for (const length of [start + frameSizeOffset, table]) frames.writeUInt32BE(frames.readUInt32BE(length) + entries.length, length);
+  for (const at of [start + frameSizeOffset, table]) frames.writeUInt32BE(frames.readUInt32BE(at) + entries.length, at);
   const size = frameOverhead + frames.readUInt32BE(start + frameSizeOffset);
   if (size > frameMax) throw new TooLargeError(`the headers and properties need ${size} bytes, and frame_max allows ${frameMax}`);
   return Buffer.concat([frames.subarray(0, table + 4), entries, frames.subarray(table + 4)]);

@@ -71,7 +71,9 @@ function replaceHeaders(properties: Table, frame: Buffer): void {
 /** Locates the header table in a content header frame. */
 export function tableOffset(frame: Buffer): number {
   const flags = frame.readUInt16BE(propertyFlagsOffset);
-  return leadingProperties.reduce((at, flag) => ((flags & flag) === 0 ? at : at + 1 + frame.readUInt8(at)), propertyFlagsOffset + 2);
+  let at = propertyFlagsOffset + 2;
+  for (const flag of leadingProperties) if ((flags & flag) !== 0) at += 1 + frame.readUInt8(at);
+  return at;
 }
 
 /** Returns the selected entries of a table as they were received, if `readExactly` has seen it. */

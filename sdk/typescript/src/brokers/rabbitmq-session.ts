@@ -65,7 +65,7 @@ export class RabbitSession implements Session {
 
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     this.#lost.signal.throwIfAborted();
-    if (this.settings.deadLetters === true) return deliver(await this.#nextDeadLetter());
+    if (this.settings.deadLetters === true) return this.#nextDeadLetter().then(deliver);
     if (this.#window.unacked >= this.settings.maxInFlight) return this.#renew();
     if (this.#received.length === 0) return this.#changed.wait(this.stop);
     for (const message of this.#received.splice(0, limit)) deliver(this.#delivery(message));
@@ -91,7 +91,8 @@ export class RabbitSession implements Session {
 
   /**
    * Replaces a full consumer, because RabbitMQ cannot change a consumer's prefetch. Its messages stay with the channel.
-   * The new one starts first, or an auto-delete queue would vanish. The old one receives nothing meanwhile, which keeps the order.
+   * The new one starts first, or an auto-delete queue would vanish. The old one receives nothing meanwhile,
+   * which keeps the order.
    */
   async #renew(): Promise<void> {
     const old = this.#window;

@@ -5,13 +5,12 @@
  * @module
  */
 
-import { Duplex } from "node:stream";
 import type { ChannelModel } from "amqplib";
 import type { Broker } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
-import { Copier, hasCode } from "./rabbitmq-copier.js";
-import { isTable, readExactly } from "./rabbitmq-headers.js";
+import { closePublisher, Copier, hasCode } from "./rabbitmq-copier.js";
+import { readExactly } from "./rabbitmq-headers.js";
 import { isDenied, RabbitSession } from "./rabbitmq-session.js";
 import { Access } from "./shared.js";
 
@@ -65,7 +64,8 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
         readExactly(connection.connection);
         const channel = (await connection.createChannel()).on("error", ignore);
         const settings = { ...subscription, names, limit: Math.max(deliveryLimit, 0) };
-        return await access.read(nameFor(names, subscription), new RabbitSession(settings, connection, channel, new Copier(open), stop).open());
+        const session = new RabbitSession(settings, connection, channel, new Copier(open), stop);
+        return await access.read(nameFor(names, subscription), session.open());
       } catch (error) {
         await connection.close().catch(ignore);
         throw error;
@@ -93,15 +93,10 @@ async function checkWrite(open: () => Promise<ChannelModel>): Promise<void> {
     channel.publish("", "", Buffer.alloc(0));
     await channel.waitForConfirms();
   }).catch(ignore);
-  await within(probeTimeoutMs, () => connection.close()).catch(() => destroy(connection.connection));
+  await closePublisher(connection);
   if (isDenied(refusal)) {
     throw new ConfigError('the user needs the write permission on exchange "amq.default" to publish copies', { cause: refusal });
   }
-}
-
-/** A blocked connection cannot close, and would keep the process alive. amqplib has no public way to drop it. */
-function destroy(connection: unknown): void {
-  if (isTable(connection) && connection["stream"] instanceof Duplex) connection["stream"].destroy(new Error("the connection is blocked"));
 }
 
 /** Matches text, because amqplib gives handshake errors no code. */

@@ -10,7 +10,7 @@ export function failStart(error: unknown): never {
   throw error instanceof DeniedError ? new ConfigError(error.message, { cause: error.cause }) : error;
 }
 
-/** A denial before the first successful read is a configuration error. A later one is retried, so a brief policy change stops no worker. */
+/** A denial before the first read is a configuration error. A later one is retried, because it may be brief. */
 export class Access {
   readonly #granted = new Set<string>();
 

@@ -85,6 +85,7 @@ export async function describe(client: SQSClient, url: string): Promise<Queue> {
   let nowMs = Date.now();
   command.middlewareStack.add((next) => async (args) => {
     const result = await next(args);
+    // The SDK types its HTTP response as unknown.
     nowMs = Date.parse((result.response as { headers?: { date?: string } }).headers?.date ?? "") || nowMs;
     return result;
   });
@@ -141,6 +142,7 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
 /** SQS has no separate code for size. Fewer headers also fix an error text with forbidden characters. */
 function failCopy(cause: unknown): never {
   if (!(cause instanceof Error)) throw cause;
+  // Only the SDK's own errors have metadata, so each level is optional.
   const status = (cause as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
   throw status === 413 || /^Invalid(?:ParameterValue|MessageContents)/.test(cause.name) ? new TooLargeError(cause.message, { cause }) : cause;
 }

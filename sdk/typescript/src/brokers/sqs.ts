@@ -41,7 +41,7 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
   const waitSeconds = Math.ceil(waitTimeSeconds);
   return {
     inspect: async () => {
-      const [source, dead, parking] = await Promise.all([existing(names.source), existing(names.deadLetter), existing(names.parking)]);
+      const [source, dead, parking] = await Promise.all([existing(queueUrl), existing(deadLetterUrl), existing(parkingUrl)]);
       await Promise.all([probeReceipts(source), probeReceipts(parking), probeSend(dead), probeSend(parking)]).catch(failStart);
       const ms = (2 * source.retentionSeconds + dead.retentionSeconds + source.visibilitySeconds) * 1000;
       const basis = "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout";
@@ -52,7 +52,8 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
       const queue = await describe(client, nameFor(names, subscription));
       return {
         fetch: async (limit, deliver) => {
-          for (const raw of await access.read(queue.url, receive(queue, limit, waitSeconds, stop))) deliver(delivery(queue, names, raw));
+          const messages = await access.read(queue.url, receive(queue, limit, waitSeconds, stop));
+          for (const raw of messages) deliver(delivery(queue, names, raw));
         },
         close: () => Promise.resolve(),
       };

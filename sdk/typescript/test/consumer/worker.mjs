@@ -28,7 +28,8 @@ const adapters = {
   async jetstream() {
     const [{ connect }, { jetstream }] = await Promise.all([import("@nats-io/transport-node"), import("@warifu/client/jetstream")]);
     const { host, username: user, password: pass } = new URL(url);
-    const connection = await connect({ servers: host, user, pass, maxReconnectAttempts: -1, reconnectTimeWait: 200, timeout: 60_000 });
+    const reconnect = { maxReconnectAttempts: -1, reconnectTimeWait: 200 };
+    const connection = await connect({ servers: host, user, pass, ...reconnect, timeout: 60_000 });
     closers.push(() => connection.close());
     return jetstream(connection, { stream: name, consumer: group });
   },
@@ -162,7 +163,8 @@ try {
     await consumer.run(stop.signal);
   } else {
     const { Reasons: reasons, Limit: limit } = tuning.Replay;
-    const { replayed, failed, kept } = await consumer.replay({ ...(reasons && { reasons }), ...(limit > 0 && { limit }) }, stop.signal);
+    const options = { ...(reasons && { reasons }), ...(limit > 0 && { limit }) };
+    const { replayed, failed, kept } = await consumer.replay(options, stop.signal);
     record("replay", `replayed=${replayed},failed=${failed},kept=${kept}`);
   }
 } catch (error) {
