@@ -39,7 +39,7 @@ func TestOutboxToInbox(t *testing.T) {
 		p := newOutboxPipeline(t, g)
 		p.writeHealthy(0, healthy/2)
 		p.start()
-		p.await("the trouble to start", func() bool { return p.hangs.Load() > 0 && p.poisons.Load() > 0 })
+		p.await("the trouble to start", p.troubled)
 		p.down.Store(true)
 		p.writeHealthy(healthy/2, healthy)
 		p.await("the outage to be noticed", func() bool { return p.relay.Stats().Failures >= 4 && p.loop.Stats().Paused > 0 })
@@ -114,8 +114,12 @@ func pipelinePeakHeap(b *testing.B, g target, size int) (peak float64) {
 		}
 		p.box.write(b, events...)
 	}
+	// The backlog must not overtake the poison event.
+	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 3 WHERE length(body) = 1000"))(b)
 	before := heap()
 	p.start()
+	p.await("the trouble to start", p.troubled)
+	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 0 WHERE state = 3"))(b)
 	sampleUntil := func(what string, done func() bool) {
 		p.await(what, func() bool { peak = max(peak, heap()-before); return done() })
 	}
@@ -215,6 +219,8 @@ func (p *outboxPipeline) handle(ctx context.Context, m *consumer.Message, tx pgx
 func (p *outboxPipeline) ledger() []int {
 	return must(pgx.CollectRows(must(p.box.pool.Query(p.t.Context(), "SELECT event FROM ledger ORDER BY position"))(p.t), pgx.RowTo[int]))(p.t)
 }
+
+func (p *outboxPipeline) troubled() bool { return p.hangs.Load() > 0 && p.poisons.Load() > 0 }
 
 // published reports whether only the parked event's follower is waiting.
 func (p *outboxPipeline) published() bool {
