@@ -146,7 +146,7 @@ func (s *session) checkTopics(ctx context.Context, outputs []*output) error {
 
 func (s *session) setWritable(ctx context.Context, topic string, first *output, err error) {
 	if err != nil && !rejectsRecord(err) && first.result == nil && s.writable[topic].err == nil {
-		s.logger().ErrorContext(ctx, "warifu: output waits until its topic is writable", "topic", s.topics.Source, "position", first.receipt.position, "error", err)
+		first.log().ErrorContext(ctx, "warifu: output waits until its topic is writable", "error", err)
 	}
 	s.writable[topic] = topicState{err, time.Now()}
 }

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -40,7 +41,7 @@ func (o *output) confirm(ctx context.Context) {
 	if o.result != nil {
 		o.result <- nil
 	} else if o.reason != "" {
-		o.log(ctx, "warifu: message dead-lettered", o.cause)
+		o.log().ErrorContext(ctx, "warifu: message dead-lettered", "reason", o.reason, "error", o.cause)
 	}
 }
 
@@ -57,7 +58,7 @@ func (o *output) reject(ctx context.Context, err error) {
 	case len(o.headers) > 0:
 		o.shrink()
 	default:
-		o.log(ctx, "warifu: Kafka rejects a dead letter; check the dead-letter topic's max.message.bytes and cleanup.policy", err)
+		o.log().ErrorContext(ctx, "warifu: Kafka rejects a dead letter; check the dead-letter topic's max.message.bytes and cleanup.policy", "error", err)
 		o.deadLetter(o.reason, o.cause)
 		o.state, o.retryAt = queued, time.Now().Add(retryRejectedAfter)
 	}
@@ -78,7 +79,7 @@ func (o *output) shrink() {
 	o.records, o.headers = []*outgoing{o.receipt.copyTo(consumer.DeadLetter, o.headers[0])}, o.headers[1:]
 }
 
-func (o *output) log(ctx context.Context, message string, err error) {
+func (o *output) log() *slog.Logger {
 	s := o.receipt.session
-	s.logger().ErrorContext(ctx, message, "topic", s.topics.Source, "position", o.receipt.position, "reason", o.reason, "error", err)
+	return s.logger().With("topic", s.topics.Source, "position", o.receipt.position)
 }

@@ -131,9 +131,10 @@ func (w *writer) send(ctx context.Context, records []*outgoing) error {
 	}
 	wait := startProducing(ctx, w.client, copies)
 	_ = w.client.Flush(ctx) // fails only with ctx, which wait reports
-	for i, err := range wait() {
-		if records[i].err = err; err != nil && !rejectsRecord(err) && !rejectsTopic(err) {
-			return fmt.Errorf("produce to %s: %w", records[i].record.Topic, err)
+	errs := wait()
+	for i, r := range records {
+		if r.err = errs[i]; r.err != nil && !rejectsRecord(r.err) && !rejectsTopic(r.err) {
+			return fmt.Errorf("produce to %s: %w", r.record.Topic, r.err)
 		}
 	}
 	return nil

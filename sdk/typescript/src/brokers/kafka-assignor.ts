@@ -17,8 +17,12 @@ export interface Member {
  * Deals each topic's partitions to its subscribers. In a cooperative group, a partition that another member still owns
  * stays unassigned. That member gives it up and starts a second rebalance, which deals in the same order.
  */
-export function assign(members: readonly Member[], counts: ReadonlyMap<string, number>, cooperative: boolean): Map<string, Assignment> {
-  const assignments = new Map(members.map(({ id }): [string, Assignment] => [id, new Map()]));
+export function assign(
+  members: readonly Member[],
+  counts: ReadonlyMap<string, number>,
+  cooperative: boolean,
+): Map<string, Assignment> {
+  const assignments = new Map(members.map(({ id }) => [id, new Map<string, number[]>()]));
   for (const [topic, count] of counts) {
     const subscribers = members.filter(({ topics }) => topics.includes(topic)).sort((a, b) => (a.id < b.id ? -1 : 1));
     for (const [first, { id }] of subscribers.entries()) {

@@ -39,6 +39,7 @@ export class Requester {
   /** Unlike the client's `metadata`, this leaves the errors of single topics and partitions in the result. */
   async topics(names: readonly string[]): Promise<Map<string, TopicMetadata>> {
     const { topics } = await this.send("any", "Metadata", [...names], false, true).catch((error: unknown) => {
+      // A ResponseError carries the whole response; other errors have none.
       const { response } = error as { response?: Partial<Response<"Metadata">> };
       if (response?.topics === undefined) throw error;
       return { topics: response.topics };
@@ -48,6 +49,7 @@ export class Requester {
 }
 
 function promised<T>(call: (done: Kafka.Callback<T>) => void): Promise<T> {
+  // The client passes a value whenever it passes no error.
   return new Promise((resolve, reject) => call((error, value) => (error ? reject(error) : resolve(value as T))));
 }
 

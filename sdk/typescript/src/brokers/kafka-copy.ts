@@ -14,6 +14,8 @@ export function positionOf({ topic, partition, offset }: KafkaRecord): string {
   return `${topic}/${partition}/${offset}`;
 }
 
+export type CopyProducer = Producer<Buffer | null, Buffer | null, Buffer, Buffer | null>;
+
 export interface Copy {
   readonly record: KafkaRecord;
   /** The compression of the record's batch. */
@@ -22,9 +24,10 @@ export interface Copy {
   readonly added: Readonly<Record<string, string>>;
 }
 
-export async function sendCopy(producer: Producer<Buffer | null, Buffer | null, Buffer, Buffer | null>, names: Names, copy: Copy): Promise<void> {
+export async function sendCopy(producer: CopyProducer, names: Names, copy: Copy): Promise<void> {
   const { record, codec, to } = copy;
-  const message = { topic: names[to], key: record.key, value: record.value, headers: headersOf(copy, record.topic === names.source) };
+  const headers = headersOf(copy, record.topic === names.source);
+  const message = { topic: names[to], key: record.key, value: record.value, headers };
   let cause: unknown;
   // The original may have fitted only through its producer's compression.
   for (const compression of new Set(["none", "gzip", codecs[codec] ?? "none"] as const)) {
@@ -41,7 +44,7 @@ export async function sendCopy(producer: Producer<Buffer | null, Buffer | null, 
 
 function headersOf({ record, added }: Copy, fromSource: boolean): Map<Buffer, Buffer | null> {
   const extra = fromSource && Object.keys(added).length > 0 ? { ...added, [originHeader]: positionOf(record) } : added;
-  const replaced = (name: string): boolean => Object.hasOwn(extra, name) || isCopyHeader(name) || (fromSource && name === originHeader);
+  const replaced = (name: string) => Object.hasOwn(extra, name) || isCopyHeader(name) || (fromSource && name === originHeader);
   const headers = new Map<Buffer, Buffer | null>();
   for (const [name, value] of record.headers) if (name !== null && !replaced(name.toString())) headers.set(name, value);
   for (const [name, value] of Object.entries(extra)) headers.set(Buffer.from(name), Buffer.from(value));

@@ -113,7 +113,7 @@ export class GroupMember {
   /** Only the leader receives the members, so the others return no assignments. */
   async #plan(joined: joinGroupV9.JoinGroupResponse): Promise<{ memberId: string; assignment: Buffer }[]> {
     const { library } = this.options;
-    const members = joined.members.flatMap(({ memberId, metadata }) => (metadata ? [decodeSubscription(library, memberId, metadata)] : []));
+    const members = joined.members.flatMap((m) => (m.metadata ? [decodeSubscription(library, m.memberId, m.metadata)] : []));
     this.#counts = await this.#countPartitions([...new Set(members.flatMap(({ topics }) => topics))]);
     const assignments = assign(members, this.#counts, joined.protocolName === protocols[0]);
     return [...assignments].map(([memberId, assignment]) => ({ memberId, assignment: encodeAssignment(library, assignment) }));

@@ -33,7 +33,8 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
 export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: string, operation: "READ" | "WRITE"): void {
   const { errorCode, topicAuthorizedOperations: allowed = 0 } = topics.get(name) ?? {};
   // A broker that reports operations at all includes DESCRIBE.
-  if (errorCode === errorCodes.denied || (allowed & (operationBits.DESCRIBE | operationBits[operation])) === operationBits.DESCRIBE) {
+  const omitted = (allowed & operationBits.DESCRIBE) !== 0 && (allowed & operationBits[operation]) === 0;
+  if (errorCode === errorCodes.denied || omitted) {
     throw new ConfigError(`access to topic "${name}" is denied; grant ${operation} and DESCRIBE on it with kafka-acls.sh`);
   }
   if (errorCode === errorCodes.invalidTopic) throw new ConfigError(`"${name}" is not a valid topic name`);
@@ -45,7 +46,8 @@ export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: str
 /** Returns no values without the DESCRIBE_CONFIGS permission. */
 async function describe(admin: Admin, resourceName: string): Promise<Configs> {
   const configurationKeys = ["retention.ms", "retention.bytes", "segment.ms", "cleanup.policy"];
-  const [topic] = await admin.describeConfigs({ resources: [{ resourceType: topicResource, resourceName, configurationKeys }] }).catch(() => []);
+  const resources = [{ resourceType: topicResource, resourceName, configurationKeys } as const];
+  const [topic] = await admin.describeConfigs({ resources }).catch(() => []);
   return Object.fromEntries(topic?.configs.map(({ name, value }) => [name, value ?? undefined]) ?? []);
 }
 

@@ -8,7 +8,7 @@ import { sleep } from "../clock.js";
 import { type Delivery, type Destination, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
 import { explain, findCode, Requester } from "./kafka-client.js";
-import { positionOf, sendCopy } from "./kafka-copy.js";
+import { type CopyProducer, positionOf, sendCopy } from "./kafka-copy.js";
 import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
 import { type Delivered, Partition } from "./kafka-partition.js";
@@ -39,7 +39,7 @@ const byIndex = (commits: readonly Commit[]) => new Map(commits.map((commit) => 
 export class KafkaSession implements Session {
   readonly #client: Consumer;
   readonly #requester: Requester;
-  readonly #producer: Parameters<typeof sendCopy>[0];
+  readonly #producer: CopyProducer;
   readonly #member: GroupMember;
   readonly #changed = new Wakeup();
   readonly #ended = new AbortController();
@@ -113,7 +113,8 @@ export class KafkaSession implements Session {
     const repeat = async (step: () => Promise<void>): Promise<void> => {
       while (!this.#ended.signal.aborted) await step().catch((error: unknown) => this.#fail(error));
     };
-    const steps = [() => this.#runGeneration(), () => this.#poll(), ...(topic === names.parking ? [() => this.#backUpReplay()] : [])];
+    const steps = [() => this.#runGeneration(), () => this.#poll()];
+    if (topic === names.parking) steps.push(() => this.#backUpReplay());
     this.#background = Promise.all(steps.map(repeat));
   }
 
@@ -243,7 +244,8 @@ export class KafkaSession implements Session {
   }
 
   async #commit(partitions: readonly Partition[]): Promise<void> {
-    const offsets = partitions.filter((p) => p.commit > p.committed).map((partition) => ({ partition, index: partition.index, offset: partition.commit }));
+    const advanced = partitions.filter(({ commit, committed }) => commit > committed);
+    const offsets = advanced.map((partition) => ({ partition, index: partition.index, offset: partition.commit }));
     if (offsets.length > 0) await this.#member.commit(offsets);
     for (const { partition, offset } of offsets) partition.committed = offset;
   }

@@ -54,7 +54,7 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
   };
 }
 
-/** Reports whether a message is a Kafka record with a null value. An empty value is not a tombstone. Use it as the consumer's `skip`. */
+/** Reports whether a message is a Kafka record with a null value, not an empty one. Use it as the consumer's `skip`. */
 export function isTombstone({ raw }: Message): boolean {
   return typeof raw === "object" && raw !== null && "value" in raw && raw.value === null;
 }

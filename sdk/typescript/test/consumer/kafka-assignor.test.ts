@@ -1,7 +1,9 @@
 import { expect, test } from "vitest";
 import { assign, type Member } from "../../src/brokers/kafka-assignor.js";
 
-const member = (id: string, topic: string, ...owned: number[]): Member => ({ id, topics: [topic], owned: new Map([[topic, owned]]) });
+function member(id: string, topic: string, ...owned: number[]): Member {
+  return { id, topics: [topic], owned: new Map([[topic, owned]]) };
+}
 
 function plan(cooperative: boolean, ...members: Member[]) {
   const assignments = assign(members, new Map(Object.entries({ x: 3, y: 2 })), cooperative);

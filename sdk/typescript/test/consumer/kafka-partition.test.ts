@@ -48,7 +48,8 @@ test("delivers one record at a time when the partition is ordered", () => {
 
 test("an unsettled record holds back the offset, but not the deliveries", () => {
   const partition = new Partition("t", 0, 0n);
-  partition.add({ records: [...Array.from({ length: 10_000 }, (_, i) => batch(i)), batch(10_000, marker)], abortedTransactions: [] });
+  const records = Array.from({ length: 10_000 }, (_, i) => batch(i));
+  partition.add({ records: [...records, batch(10_000, marker)], abortedTransactions: [] });
   expect(partition.full).toBe(true);
   const [first, ...rest] = deliverAll(partition);
   for (const { settle } of rest) settle();
@@ -67,5 +68,6 @@ test("a replay neither delivers nor commits later records", () => {
 
 test("only a null value is a tombstone", () => {
   const message = { topic: "t", id: "", key: "", headers: {}, body: new Uint8Array() };
-  expect([{ value: null }, { value: Buffer.alloc(0) }, {}, null].map((raw) => isTombstone({ ...message, raw }))).toEqual([true, false, false, false]);
+  const raws = [{ value: null }, { value: Buffer.alloc(0) }, {}, null];
+  expect(raws.map((raw) => isTombstone({ ...message, raw }))).toEqual([true, false, false, false]);
 });
