@@ -170,7 +170,7 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 		case m.queue != s.queue, len(deliveries) == limit, heldElsewhere[m.Key]:
 		case hidden > 0:
 			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.p
-		case m.deliveries == m.event.service.deliveryLimit && s.queue != replayable:
+		case m.deliveries == m.event.service.deliveryLimit:
 			s.world.ledger.note(m.event, "the broker discards message %v at its delivery limit", m.Raw)
 			s.remove(m)
 		default:

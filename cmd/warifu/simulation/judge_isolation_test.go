@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -42,7 +43,7 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) string {
 		return "poison"
 	case is(consumer.ReasonHandlerFailed) && l.lookedLikePoison(h, d):
 		return "too few failures to show an outage"
-	case is(consumer.ReasonCrashed) && h.count(func(r *run) bool { return r.outcome != succeeded }) > 1:
+	case is(consumer.ReasonCrashed) && h.count(func(r *run) bool { return r.outcome == interrupted || r.to >= cmp.Or(l.exits[r.process], never) }) > 1:
 		return "repeated crashes"
 	case is(consumer.ReasonTooOld) && (d.age >= h.service.window || l.believedWrongClock(span{h.sentAt[0], d.at})):
 		return "too old"

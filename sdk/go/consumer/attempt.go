@@ -16,6 +16,8 @@ var ErrHandlerTimeout = errors.New("the handler timed out")
 const (
 	// cancelGrace is how long a cancelled handler has to return before the loop abandons it.
 	cancelGrace = 3 * time.Second
+	// startGrace is added to HandlerTimeout while an inbox waits for its connection and locks.
+	startGrace = 10 * time.Second
 	// abandonedMax bounds leaked goroutines. Further hung handlers keep their slots.
 	abandonedMax = 1024
 )
@@ -106,6 +108,9 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 	j, aborted := a.job, a.aborted
 	defer j.inHandler.Store(false)
 	var timeout, grace <-chan time.Time
+	if j.cfg.HandlerTimeout > 0 {
+		timeout = time.After(j.cfg.HandlerTimeout + startGrace)
+	}
 	for {
 		select {
 		case <-done:

@@ -70,6 +70,7 @@ type loop struct {
 	circuit     *circuit
 	gate        *gate
 	suspects    suspects
+	counting    sync.Map // IDs of the inbox events whose running attempt is counted
 	subscribers []*subscriber
 	settings    Settings
 	replay      *replay // nil in Run

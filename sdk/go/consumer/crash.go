@@ -25,9 +25,7 @@ const (
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
 	// settleTime lets the broker store acknowledgements before a likely crash.
-	settleTime = time.Second
-	// parkAtAttempt follows three crashes and the grant that was released before the third.
-	parkAtAttempt = 5
+	settleTime    = time.Second
 	parkAtCrashes = 3
 	// Without a delivery count, an inbox treats the first messages after a start as possible
 	// redeliveries: up to this many handler runs per slot, and this many deliveries.
@@ -35,17 +33,12 @@ const (
 	earlyDeliveries = 10_000
 )
 
-var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills or hangs the worker")
+var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills the worker")
 
-// suspectGrant judges a delivery by its first grant. The loop releases the grant when it
-// parks a suspect, so a lapsed lease after that means one more crash.
+// suspectGrant judges a delivery by its first grant.
 func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	lapsed := g.Takeover == warifu.LeaseLapsed
 	switch {
-	case quarantined && lapsed:
-		return crashedParked
-	case lapsed && g.Attempt >= parkAtAttempt:
-		return crashedOften
 	case quarantined, lapsed && g.Attempt > 2:
 		return crashedAgain
 	case lapsed:
@@ -83,7 +76,7 @@ func (j *job) prepareIsolation(ctx context.Context) {
 // mayHaveCrashed reports whether an inbox should pay for counting this attempt.
 func (a *attempt) mayHaveCrashed() bool {
 	j := a.job
-	if j == nil || j.ran || j.DeadLetters {
+	if j == nil || j.ran {
 		return false
 	}
 	early := j.handlerRuns.Load() < int64(earlyRuns*j.cfg.Concurrency) && j.stats.received.Load() < earlyDeliveries
@@ -100,9 +93,7 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 		j.granted = true
 		// From the third attempt on, a release by this loop can hide a lapsed lease.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
-		if !j.DeadLetters {
-			j.suspicion = suspectGrant(g, j.quarantined())
-		}
+		j.suspicion = suspectGrant(g, j.quarantined())
 	}
 	if j.lapsed && !g.Unprotected {
 		g.Takeover = warifu.LeaseLapsed
@@ -119,6 +110,16 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	return a.admit()
 }
 
+// convict declines an isolated run, because the previous one crashed.
+func (a *attempt) convict() {
+	j := a.job
+	if j.suspicion = crashedOften; j.quarantined() {
+		j.suspicion = crashedParked
+	}
+	j.compareWithDuplicates(true)
+	a.admit()
+}
+
 // admitCount reports whether an inbox handler may run.
 func (a *attempt) admitCount(unfinished int) bool {
 	a.job.suspicion = suspectCount(unfinished, a.job.quarantined(), a.alone)
@@ -127,6 +128,9 @@ func (a *attempt) admitCount(unfinished int) bool {
 }
 
 func (a *attempt) admit() bool {
+	if a.job.DeadLetters && a.job.suspicion == crashedOften {
+		a.job.suspicion = crashedParked // a replay does not pass it on to the workers
+	}
 	s := a.job.suspicion
 	a.declined = s > crashedAgain || s == crashedAgain && !a.alone
 	return !a.declined

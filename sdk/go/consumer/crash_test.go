@@ -2,6 +2,8 @@ package consumer_test
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,9 +15,12 @@ import (
 // crash leaves the events as a worker does that dies while it handles them.
 func (r *rig) crash(times int, ids ...string) {
 	r.Helper()
-	for range times {
+	for n := range times {
 		for _, id := range ids {
 			r.claimElsewhere(id)
+			if n >= 2 { // it ran alone
+				r.claimElsewhere(fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id))))
+			}
 		}
 		elapse(31 * time.Second)
 	}
@@ -50,13 +55,39 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
 	run(t, func(r *rig) {
 		r.broker.settings.Replay = true
-		r.crash(1, "a")
+		r.crash(4, "a")
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 		r.start()
-		elapse(time.Second)
+		elapse(2 * time.Second)
 		r.wantEffects()
 		r.wantDead(consumer.ReasonCrashed)
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
+	})
+}
+
+func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.limit = 20
+		r.failing("", 9*time.Minute, errHandler)
+		r.send(numbered("e", 6)...)
+		for range 4 {
+			r.start()
+			elapse(3 * time.Minute)
+			if err := r.stop(); err != nil || r.consumer.Stats().Parked > 0 {
+				r.Fatalf("%v; %+v", err, r.consumer.Stats())
+			}
+		}
+		r.wantEffects(numbered("e", 6)...)
+	})
+}
+
+func TestReplayPassesADeadLetterThatCrashedIt(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{{ID: "a"}, {ID: "b"}}
+		r.crash(3, "a")
+		r.start()
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
+		r.wantDead(consumer.ReasonCrashed)
 	})
 }
 

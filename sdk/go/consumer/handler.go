@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// bookkeepingTimeout bounds a late completion or a change to an attempt count.
+// bookkeepingTimeout bounds a late completion, a marker or a change to an attempt count.
 const bookkeepingTimeout = 5 * time.Second
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it.
@@ -104,6 +104,14 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		if !a.admitGrant(ctx, &g) {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
+		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
+			crashed, unmark := mark(ctx, h.client, &e)
+			defer unmark()
+			if crashed {
+				a.convict()
+				return warifu.Completion{}, warifu.Retryable(errCrashed)
+			}
+		}
 		defer func() { ran, cancelled = true, context.Cause(ctx) }()
 		return h.run(ctx, a, m, &g)
 	}, h.opts...)
@@ -160,6 +168,10 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 	if !a.mayHaveCrashed() {
 		return h.run(ctx, a, &e, m)
 	}
+	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
+		return Attempt{Err: warifu.ErrInProgress} // or this duplicate would count as a crash
+	}
+	defer a.job.counting.Delete(e.ID)
 	// A crash rolls back the event's record, so the count has its own transaction.
 	count, err := h.addAttempts(ctx, &e, 1)
 	if err != nil {

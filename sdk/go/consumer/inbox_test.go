@@ -35,6 +35,7 @@ func TestInbox(t *testing.T) {
 			_, err := tx.ExecContext(ctx, "INSERT INTO effects VALUES (?)", m.ID)
 			return warifu.Completion{}, err
 		})
+		r.cfg.HandlerTimeout = time.Second
 		r.send("a", "a", "fails at commit")
 		r.start()
 		elapse(time.Minute)
@@ -53,5 +54,17 @@ func TestInbox(t *testing.T) {
 		if err := db.QueryRow("SELECT count(*) FROM effects").Scan(&effects); err != nil || effects != 1 {
 			r.Errorf("%d effects, %v", effects, err)
 		}
+		if r.logged("runs alone") > 0 {
+			r.Error("a duplicate counted as a crash")
+		}
+
+		taken, err := db.Conn(r.Context())
+		must(taken, err)
+		r.send("gets no connection")
+		elapse(20 * time.Second)
+		if s := r.consumer.Stats(); s.Paused != 1 {
+			r.Errorf("%+v", s)
+		}
+		must(nil, taken.Close())
 	})
 }

@@ -41,7 +41,11 @@ type job struct {
 func (j *job) run(ctx, work context.Context) {
 	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.process(ctx, j.traced(work))
-	if !settled && j.renewable && atLimit(j.Count, j.Limit) {
+	switch {
+	case settled || !atLimit(j.Count, j.Limit):
+	case j.DeadLetters:
+		settled = j.keep(ctx, work)
+	case j.renewable:
 		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
 	}
 	j.setPaused(nil)
@@ -60,11 +64,11 @@ func (j *job) run(ctx, work context.Context) {
 // ctx ends or the delivery is revoked. Both also stop the jobs queued behind it, so
 // none of them overtakes this one.
 func (j *job) process(ctx, work context.Context) bool {
-	if j.DeadLetters && !j.replay.selects(&j.Message) {
-		j.awaitTurn()
+	if j.DeadLetters && !j.replay.selects(j.Delivery) {
+		j.awaitTurnBriefly(work)
 		return j.keep(ctx, work)
 	}
-	if callOr(j.cfg.Skip, &j.Message, false) {
+	if callOr(j, "Skip", j.cfg.Skip, false) {
 		j.stats.skipped.Add(1)
 		return true
 	}
@@ -73,9 +77,7 @@ func (j *job) process(ctx, work context.Context) bool {
 	// A new copy would vouch for an uncertain event ID.
 	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(err, errIdentityLost)
 	if j.renewable && nearLimit(j.Count, j.Limit) {
-		if j.place.turn != nil { // copies keep their order, unless the key is stuck
-			j.wait(work, blockAfter, j.place.turn)
-		}
+		j.awaitTurnBriefly(work)
 		if atLimit(j.Count, j.Limit) {
 			return j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
 		}
@@ -89,6 +91,13 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	j.warnIfRenamed()
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
+}
+
+// awaitTurnBriefly keeps copies in order, unless their key is stuck.
+func (j *job) awaitTurnBriefly(ctx context.Context) {
+	if j.place.turn != nil {
+		j.wait(ctx, blockAfter, j.place.turn)
+	}
 }
 
 func (j *job) awaitTurn() {
@@ -170,10 +179,14 @@ func (j *job) traced(ctx context.Context) context.Context {
 
 // callOr calls an optional function of the configuration. It returns fallback after a
 // panic, so that the message is handled normally.
-func callOr[T any](fn func(*Message) T, m *Message, fallback T) (result T) {
+func callOr[T any](j *job, setting string, fn func(*Message) T, fallback T) (result T) {
 	if result = fallback; fn == nil {
 		return result
 	}
-	defer func() { _ = recover() }()
-	return fn(m)
+	defer func() {
+		if p := recover(); p != nil {
+			j.log().Warn("warifu: a configured function failed, and its default applies", "setting", setting, "error", p)
+		}
+	}()
+	return fn(&j.Message)
 }

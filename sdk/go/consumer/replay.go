@@ -23,7 +23,7 @@ type ReplayResult struct {
 	Replayed int // handled, skipped or found to be duplicates
 	Failed   int // dead-lettered again
 	Parked   int // in doubt
-	Kept     int // put back, because Reasons excludes them
+	Kept     int // put back, because of Reasons or the delivery limit
 }
 
 var errReplayEnded = errors.New("no more dead letters")
@@ -68,8 +68,9 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	return result, fmt.Errorf("consumer %s: replay: %w", c.cfg.Name, err)
 }
 
-func (r *replay) selects(m *Message) bool {
-	return len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(m.Header(HeaderReason)))
+// selects excludes a dead letter that interrupted replays have brought near the delivery limit.
+func (r *replay) selects(d *Delivery) bool {
+	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
 }
 
 // keep moves a dead letter to the end of its queue, since not every broker can skip a message.
@@ -80,9 +81,12 @@ func (j *job) keep(ctx, work context.Context) bool {
 			headers[name] = value
 		}
 	}
-	if ctx.Err() != nil || !j.store(ctx, work, headers) {
+	if !j.store(ctx, work, headers) {
 		return false
 	}
 	j.replay.kept.Add(1)
+	if nearLimit(j.Count, j.Limit) {
+		j.log().WarnContext(work, "warifu: dead letter put back to restart its delivery count", "fix", "replay again")
+	}
 	return true
 }

@@ -52,6 +52,15 @@ func TestInterruptedReplayLosesNothing(t *testing.T) {
 	})
 }
 
+func TestReplayRestartsTheDeliveryCount(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.settings.Replay, r.broker.limit, r.broker.dead = true, 5, []consumer.Message{{ID: "a", Raw: 3}}
+		r.start()
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Kept: 1})
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
+	})
+}
+
 func TestReplayKeepsABrokerAssignedID(t *testing.T) {
 	for name, c := range map[string]struct {
 		room int

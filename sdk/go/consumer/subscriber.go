@@ -100,13 +100,13 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	if s.Parked {
 		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
 	}
-	d.OrderKey = callOr(s.cfg.OrderKey, m, cmp.Or(d.OrderKey, m.Header(HeaderOrderKey)))
+	d.OrderKey = callOr(j, "OrderKey", s.cfg.OrderKey, cmp.Or(d.OrderKey, m.Header(HeaderOrderKey)))
 	return j
 }
 
 func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	s.stats.received.Add(1)
-	if s.DeadLetters && s.replay.selects(&d.Message) {
+	if s.DeadLetters && s.replay.selects(d) {
 		s.replay.left--
 	}
 	j := s.newJob(d)

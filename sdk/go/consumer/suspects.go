@@ -8,7 +8,7 @@ import (
 
 const suspectsMax = 1024
 
-// suspects remembers the events that this loop has moved because of crashes. Only the first
+// suspects remembers the events that this loop has isolated or moved because of crashes. Only the first
 // delivery of an event sees its lapsed lease, so a duplicate would crash the worker again.
 type suspects struct {
 	mu   sync.Mutex
@@ -17,7 +17,7 @@ type suspects struct {
 
 type verdict struct {
 	suspicion suspicion
-	lapsedAt  int64 // when the loop saw the lapsed lease, in Unix milliseconds; 0 for an inbox
+	lapsedAt  int64 // when the loop saw the lapsed marker, in Unix milliseconds; 0 for an inbox
 }
 
 // compareWithDuplicates exchanges j's suspicion with other deliveries of its event.
@@ -30,13 +30,13 @@ func (j *job) compareWithDuplicates(leased bool) {
 		parkedAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
 		j.suspicion = max(j.suspicion, v.inherited(j.quarantined(), parkedAt))
 	}
-	if j.suspicion < crashedOften {
+	if j.suspicion < crashedAgain || j.suspicion == crashedAgain && !leased {
 		return
 	}
 	if s.byID == nil || len(s.byID) == suspectsMax {
 		s.byID = map[string]verdict{}
 	}
-	if v.suspicion = j.suspicion; leased && !known {
+	if v.suspicion = max(v.suspicion, j.suspicion); leased && v.suspicion == crashedOften && v.lapsedAt == 0 {
 		v.lapsedAt = time.Now().UnixMilli()
 	}
 	s.byID[j.identity.ID] = v

@@ -78,8 +78,6 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
 		return nil, err
 	}
 	defer c.mu.tree.reap()()
-	// What Wait says beyond the state is about pipes that a grandchild still
-	// holds; the command's answer stands all the same.
 	err := cmd.Wait()
 	pipes.close()
 	r.state, r.told = cmd.ProcessState, c.ended()
