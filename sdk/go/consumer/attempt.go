@@ -13,6 +13,8 @@ import (
 // ErrHandlerTimeout is the [context.Cause] of a handler's context after Config.HandlerTimeout.
 var ErrHandlerTimeout = errors.New("the handler timed out")
 
+var errStartTimeout = errors.New("the transaction did not start in time")
+
 const (
 	// cancelGrace is how long a cancelled handler has to return before the loop abandons it.
 	cancelGrace = 3 * time.Second
@@ -56,6 +58,7 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	a.message.attempt = a
 	if alone {
 		a.leave = j.gate.enterAlone(ctx, fullIsolation)
+		j.wait(ctx, j.suspects.untilSettled(), nil)
 	} else {
 		a.leave = j.gate.enter(ctx)
 	}
@@ -97,8 +100,8 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 		j.log().WarnContext(ctx, "warifu: handler abandoned, because it ignores its cancellation")
 		return *new(T), context.Cause(ctx)
 	}
-	if err != nil && errors.Is(context.Cause(ctx), ErrHandlerTimeout) && !errors.Is(err, ErrHandlerTimeout) {
-		return result, fmt.Errorf("%w: %w", ErrHandlerTimeout, err)
+	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
+		return result, fmt.Errorf("%w: %w", cause, err)
 	}
 	return result, err
 }
@@ -107,6 +110,7 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCauseFunc) bool {
 	j, aborted := a.job, a.aborted
 	defer j.inHandler.Store(false)
+	cause := errStartTimeout
 	var timeout, grace <-chan time.Time
 	if j.cfg.HandlerTimeout > 0 {
 		timeout = time.After(j.cfg.HandlerTimeout + startGrace)
@@ -119,10 +123,10 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 			j.inHandler.Store(true)
 			j.setPaused(nil) // fetching need not wait for a long handler
 			if started = nil; j.cfg.HandlerTimeout > 0 {
-				timeout = time.After(j.cfg.HandlerTimeout)
+				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}
 		case <-timeout:
-			cancel(ErrHandlerTimeout)
+			cancel(cause)
 			grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
 		case <-aborted:
 			cancel(nil)

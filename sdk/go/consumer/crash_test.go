@@ -42,7 +42,7 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 				r.crash(crashes, numbered("s", 8)...)
 				r.send(append(numbered("s", 8), numbered("z", 50)...)...)
 				r.start()
-				elapse(5 * time.Second)
+				elapse(15 * time.Second)
 				r.wantEffects(append(numbered("s", 8), numbered("z", 50)...)...)
 				if got := r.consumer.Stats().Parked; (got == 8) != (crashes == 4) {
 					r.Errorf("parked = %d", got)
@@ -88,6 +88,19 @@ func TestReplayPassesADeadLetterThatCrashedIt(t *testing.T) {
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
 		r.wantDead(consumer.ReasonCrashed)
+	})
+}
+
+func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(3, "a")
+		r.crash(2, "b")
+		r.sendKeyed("k", "a", "b")
+		r.start()
+		elapse(900 * time.Millisecond)
+		r.wantEffects()
+		elapse(time.Second)
+		r.wantEffects("a", "b")
 	})
 }
 

@@ -107,8 +107,10 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
 			crashed, unmark := mark(ctx, h.client, &e)
 			defer unmark()
-			if crashed {
+			if a.declined = ctx.Err() != nil; crashed {
 				a.convict()
+			}
+			if a.declined {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 		}

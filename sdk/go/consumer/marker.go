@@ -14,14 +14,14 @@ const markerLease = time.Second
 
 // mark claims a marker for an isolated run, and reports whether the last such run left its
 // marker behind. The event's own lease cannot show that, because it also lapses after an error.
-// Without an answer, the run goes ahead unmarked.
+// Without a grant, the run goes ahead unmarked.
 func mark(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID))), Digests: e.Digests, Time: e.Time}
 	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
 	if err != nil || c.Decision != warifu.Granted && c.Decision != warifu.Unprotected {
-		return c.Decision == warifu.InDoubt, func() {}
+		return false, func() {}
 	}
 	return c.Grant.Takeover == warifu.LeaseLapsed, func() {
 		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)

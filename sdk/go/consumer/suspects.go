@@ -11,8 +11,9 @@ const suspectsMax = 1024
 // suspects remembers the events that this loop has isolated or moved because of crashes. Only the first
 // delivery of an event sees its lapsed lease, so a duplicate would crash the worker again.
 type suspects struct {
-	mu   sync.Mutex
-	byID map[string]verdict
+	mu      sync.Mutex
+	byID    map[string]verdict
+	movedAt time.Time
 }
 
 type verdict struct {
@@ -39,7 +40,16 @@ func (j *job) compareWithDuplicates(leased bool) {
 	if v.suspicion = max(v.suspicion, j.suspicion); leased && v.suspicion == crashedOften && v.lapsedAt == 0 {
 		v.lapsedAt = time.Now().UnixMilli()
 	}
-	s.byID[j.identity.ID] = v
+	if s.byID[j.identity.ID] = v; j.suspicion >= crashedOften {
+		s.movedAt = time.Now()
+	}
+}
+
+// untilSettled is how long another crash could still undo the latest move.
+func (s *suspects) untilSettled() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Until(s.movedAt.Add(settleTime))
 }
 
 // inherited is the suspicion of another delivery of the event.
