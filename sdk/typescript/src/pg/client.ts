@@ -1,5 +1,6 @@
 /** What the inbox needs of a driver: node-postgres, or what has its shape. */
 
+import { onAbort } from "../abort.js";
 import { sleep } from "../clock.js";
 import { WarifuError } from "../error.js";
 
@@ -107,19 +108,19 @@ export async function bounded<T>(work: Promise<T>, ms: number, what: string): Pr
 /** Waits for `work`, or until the signal is aborted, and calls `left` then. */
 export async function unlessGone<T>(work: Promise<T>, signal: AbortSignal | undefined, left: () => void): Promise<T> {
   if (signal === undefined) return work;
-  const over = new AbortController();
+  let removeListener: (() => void) | undefined;
   const aborted = new Promise<never>((_, reject) => {
     const leave = (): void => {
       left();
       reject(gone(signal, true));
     };
     if (signal.aborted) leave();
-    signal.addEventListener("abort", leave, { once: true, signal: over.signal });
+    else removeListener = onAbort(signal, leave);
   });
   work.catch(() => undefined);
   try {
     return await Promise.race([work, aborted]);
   } finally {
-    over.abort();
+    removeListener?.();
   }
 }

@@ -1,5 +1,6 @@
 /** Whole transactions, run again where the database asks for that. */
 
+import { onAbort } from "../abort.js";
 import { backoff, sleep } from "../clock.js";
 import { WarifuError } from "../error.js";
 import type { WarifuEvent } from "../event.js";
@@ -174,21 +175,21 @@ class Connection {
     const { signal } = this;
     if (signal === undefined) return handling;
     let timer: ReturnType<typeof setTimeout> | undefined;
-    let onAbort = ignore;
+    let startTimer = ignore;
     const abandoned = new Promise<never>((_, reject) => {
-      onAbort = () => {
+      startTimer = () => {
         timer = setTimeout(() => {
           this.abandoned = true;
           reject(gone(signal, true));
         }, abandonAfterMs);
       };
     });
-    if (signal.aborted) onAbort();
-    signal.addEventListener("abort", onAbort);
+    if (signal.aborted) startTimer();
+    const removeListener = onAbort(signal, startTimer);
     try {
       return await Promise.race([handling, abandoned]);
     } finally {
-      signal.removeEventListener("abort", onAbort);
+      removeListener();
       clearTimeout(timer);
     }
   }

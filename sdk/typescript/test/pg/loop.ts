@@ -1,5 +1,6 @@
 /** The consumer loop on the inbox. */
 
+import { getEventListeners } from "node:events";
 import { expect, it, vi } from "vitest";
 import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
 import { FakeBroker, never, numbered } from "../consumer/rig.js";
@@ -8,6 +9,20 @@ import { inbox, type OpenShop } from "./shop.js";
 import { change } from "./stock.js";
 
 export function loopTests(open: OpenShop): void {
+  it("shares one abort listener between transactions, because Node warns above ten", async () => {
+    const shop = await open();
+    const { signal } = new AbortController();
+    const listeners: number[] = [];
+    const run = (id: string) =>
+      inbox().run(shop.pool, { consumer: "orders", id }, async (tx) => {
+        await change(tx, "item", -1);
+        listeners.push(getEventListeners(signal, "abort").length);
+      }, { signal });
+    await Promise.all(numbered("e", 16).map(run));
+    expect(Math.max(...listeners)).toBe(1);
+    expect(getEventListeners(signal, "abort")).toEqual([]);
+  });
+
   it("applies each event once after an outage and a handler that hangs with a row lock", async () => {
     const shop = await open();
     const [broker, stop, down] = [new FakeBroker(), new AbortController(), unavailable("down")];
