@@ -13,6 +13,8 @@ import { unlessAborted } from "./wait.js";
 
 /** How long a cancelled handler has to return before the loop abandons it. */
 export const cancelGraceMs = 3000;
+/** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
+const startGraceMs = 10_000;
 /** Bounds what abandoned handlers can leak. Further hung handlers keep their slots. */
 const abandonedMax = 1024;
 
@@ -30,6 +32,10 @@ export class AttemptRunner implements Supervisor {
 
   get suspicion(): Suspicion {
     return this.job.suspicion;
+  }
+
+  get counting(): Set<string> {
+    return this.job.loop.counting;
   }
 
   /**
@@ -62,7 +68,7 @@ export class AttemptRunner implements Supervisor {
     if (job.lapsed === undefined && !grant.unprotected) {
       // From the third attempt on, a release by this loop can hide a lapsed lease.
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
-      if (job.from !== "deadLetter") job.suspicion = suspectGrant(grant, job.quarantined());
+      job.suspicion = suspectGrant(grant, job.quarantined());
     }
     this.#compareWithDuplicates(true);
     if (job.suspicion === "crashedOnce") {
@@ -78,9 +84,19 @@ export class AttemptRunner implements Supervisor {
     return job.lapsed === true && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
   }
 
+  needsMarker(): boolean {
+    return this.alone && this.suspicion === "crashedAgain";
+  }
+
+  convict(): void {
+    this.job.suspicion = this.job.quarantined() ? "crashedParked" : "crashedOften";
+    this.#compareWithDuplicates(true);
+    this.#admit();
+  }
+
   mayHaveCrashed(): boolean {
     const { loop, ran, from, delivery: { count = 0 } } = this.job;
-    if (ran || from === "deadLetter") return false;
+    if (ran) return false;
     const early = loop.handlerRuns < earlyRuns * loop.settings.concurrency && loop.stats.received < earlyDeliveries;
     return this.alone || from === "parking" || count > 1 || (count === 0 && early);
   }
@@ -124,6 +140,8 @@ export class AttemptRunner implements Supervisor {
   }
 
   #admit(): boolean {
+    // A replay does not pass the message on to the workers.
+    if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
     this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
     return !this.declined;
   }
@@ -146,6 +164,7 @@ class Timeout {
   readonly cancel = new AbortController();
   readonly abandon = new AbortController();
   readonly #listeners: (() => void)[];
+  #started = false;
   #stopTimer: (() => void) | undefined;
 
   constructor(
@@ -153,19 +172,26 @@ class Timeout {
     outer: AbortSignal,
   ) {
     this.#listeners = [follow(outer, this.cancel), follow(job.loop.abandon.signal, this.abandon)];
+    this.#cancelAfter(startGraceMs, "the transaction did not start in time");
   }
 
   start(): void {
-    const ms = this.job.loop.settings.handlerTimeoutMs;
-    this.#stopTimer ??= after(ms, () => {
-      this.#abandonAfter(Math.min(cancelGraceMs, ms));
-      this.cancel.abort(new HandlerTimeoutError("the handler timed out"));
-    });
+    if (!this.#started && !this.cancel.signal.aborted) this.#cancelAfter(0, "the handler timed out");
+    this.#started = true;
   }
 
   clear(): void {
     this.#stopTimer?.();
     for (const remove of this.#listeners) remove();
+  }
+
+  #cancelAfter(extraMs: number, reason: string): void {
+    const ms = this.job.loop.settings.handlerTimeoutMs;
+    this.#stopTimer?.();
+    this.#stopTimer = after(ms + extraMs, () => {
+      this.#abandonAfter(Math.min(cancelGraceMs, ms));
+      this.cancel.abort(new HandlerTimeoutError(reason));
+    });
   }
 
   #abandonAfter(ms: number): void {

@@ -12,13 +12,17 @@ import type { ProtectedGrant } from "../event.js";
  */
 export type Suspicion = "unsuspected" | "crashedOnce" | "crashedAgain" | "crashedOften" | "crashedParked";
 
+const ascending: readonly Suspicion[] = ["unsuspected", "crashedOnce", "crashedAgain", "crashedOften", "crashedParked"];
+
+export function stronger(a: Suspicion, b: Suspicion): Suspicion {
+  return ascending.indexOf(a) > ascending.indexOf(b) ? a : b;
+}
+
 /** Most single crashes have another cause, so they delay other messages only briefly. */
 export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
 /** Lets the broker store acknowledgements before a likely crash. */
 export const settleTimeMs = 1000;
-/** Follows three crashes and the grant that was released before the third. */
-const parkAtAttempt = 5;
 const parkAtCrashes = 3;
 /**
  * Without a delivery count, an inbox treats the first messages after a start as possible
@@ -27,16 +31,12 @@ const parkAtCrashes = 3;
 export const earlyRuns = 4;
 export const earlyDeliveries = 10_000;
 
-export const crashed = "attempts at this event keep ending without an outcome; its handler probably kills or hangs the worker";
+export const crashed = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 
-/**
- * Judges a delivery by its first grant. The loop releases the grant when it parks a suspect,
- * so a lapsed lease after that means one more crash.
- */
+/** Judges a delivery by its first grant. */
 export function suspectGrant({ takeover, attempt }: ProtectedGrant, quarantined: boolean): Suspicion {
-  if (takeover !== "LEASE_LAPSED") return quarantined ? "crashedAgain" : "unsuspected";
-  if (quarantined) return "crashedParked";
-  if (attempt >= parkAtAttempt) return "crashedOften";
+  if (quarantined) return "crashedAgain";
+  if (takeover !== "LEASE_LAPSED") return "unsuspected";
   return attempt > 2 ? "crashedAgain" : "crashedOnce";
 }
 

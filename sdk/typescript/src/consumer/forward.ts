@@ -2,7 +2,7 @@
 
 import { messageOf } from "../text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
-import { delay, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
+import { delay, nearLimit, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
@@ -25,9 +25,10 @@ export async function deadLetter(job: Job, reason: Reason, cause: unknown): Prom
 /** Moves a dead letter to the end of its queue, since not every broker can skip a message. */
 export async function keep(job: Job): Promise<boolean> {
   const headers = Object.values(copyHeaders).map((name) => [name, job.header(name)] as const);
-  const kept = job.active() && (await store(job, Object.fromEntries(headers.filter(([, value]) => value !== ""))));
-  if (kept && job.loop.replay) job.loop.replay.kept++;
-  return kept;
+  if (!(await store(job, Object.fromEntries(headers.filter(([, value]) => value !== ""))))) return false;
+  if (job.loop.replay) job.loop.replay.kept++;
+  if (nearLimit(job.delivery)) job.warn("dead letter put back to restart its delivery count", { fix: "replay again" });
+  return true;
 }
 
 /** Dead-letters a message that has no room for the headers that parking needs. */

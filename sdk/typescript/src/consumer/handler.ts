@@ -13,10 +13,8 @@ import { messageOf } from "../text.js";
 import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../verdict.js";
 import type { Message } from "./broker.js";
 import { crashed } from "./crash.js";
+import { bookkeepingTimeoutMs, mark } from "./marker.js";
 import { supervisorOf, type Work } from "./supervisor.js";
-
-/** Bounds a late completion or a change to an attempt count. */
-const bookkeepingTimeoutMs = 5000;
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
 export interface MessageHandler {
@@ -93,19 +91,19 @@ export function isUnavailable(error: unknown): boolean {
 }
 
 /** Starts at the causes, because `found` skips an error that `do` has thrown. */
-function hasMark(error: unknown, mark: new () => Error): boolean {
+function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
-  return [error.cause, ...others].some((cause) => found(cause, (e): e is Error => e instanceof mark) !== undefined);
+  return [error.cause, ...others].some((cause) => found(cause, (e): e is Error => e instanceof type) !== undefined);
 }
 
 /**
  * Deduplicates with `client.do`; `handler` follows its rules. Throw `retryable(error)` if the
  * handler had no effect. Otherwise the next attempt waits for the lease to expire, or under
- * HOLD for an operator.
+ * HOLD for an operator. The loop needs `claim` and `release` to park a message that kills the process.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "complete">>,
+  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "claim" | "complete" | "release">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> = {},
 ): MessageHandler {
@@ -124,6 +122,13 @@ export function withService(
         const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
         const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
         if (grant === undefined) throw retryable(crashed);
+        const marked = !lost && !grant.unprotected && supervisor.needsMarker();
+        const marker = marked ? await mark(client, event, lease) : undefined;
+        if (marker?.crashed === true) supervisor.convict();
+        if (marker?.crashed === true || (marked && lease.aborted)) {
+          await marker?.release();
+          throw retryable(lease.reason ?? crashed);
+        }
         try {
           // Not retryable: after a release, a redelivery would pass as the second attempt.
           if (lost) throw new IdentityLostError();
@@ -133,6 +138,8 @@ export function withService(
           state.failed = true;
           if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
           throw error;
+        } finally {
+          await marker?.release();
         }
       };
       try {
@@ -200,7 +207,14 @@ export function withInbox<P extends ConnectionPool>(
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
-    handle: (call) => (supervisorOf(call).mayHaveCrashed() ? counted(inbox, pool, call, attempt) : attempt(call)),
+    handle: async (call) => {
+      const supervisor = supervisorOf(call);
+      if (!supervisor.mayHaveCrashed()) return attempt(call);
+      const { counting } = supervisor;
+      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // or this duplicate would count as a crash
+      counting.add(call.event.id);
+      return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
+    },
   };
 }
 

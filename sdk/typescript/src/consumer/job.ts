@@ -41,7 +41,7 @@ export class Job {
     const { message, orderKey = "" } = delivery;
     const { settings } = loop;
     this.message = from === "source" ? message : { ...message, topic: headerOf(message, copyHeaders.topic) || loop.topic };
-    this.orderKey = callOr(settings.orderKey, this.message, orderKey || this.header(eventHeaders.orderKey)) ?? "";
+    this.orderKey = this.callOr("orderKey", settings.orderKey, orderKey || this.header(eventHeaders.orderKey)) ?? "";
     this.bytes = message.body.length;
     // The wait is capped, because another machine's clock wrote the header.
     const dueMs = from === "parking" ? Number(this.header(copyHeaders.retryAt)) - Date.now() || 0 : 0;
@@ -94,6 +94,16 @@ export class Job {
     return this.loop.call(operation, run, this);
   }
 
+  /** Calls an optional function of the options. Returns `fallback` if it throws, so that the message is handled normally. */
+  callOr<T>(setting: string, option: ((message: Message) => T) | undefined, fallback: T): T {
+    try {
+      return option === undefined ? fallback : option(this.message);
+    } catch (error) {
+      this.warn("a configured function failed, and its default applies", { setting, error });
+      return fallback;
+    }
+  }
+
   /** Logs a line that leads to the message and its event. The fields have the same names as in the Go SDK. */
   warn(text: string, fields?: Fields): void {
     const { id } = this.identity;
@@ -104,14 +114,5 @@ export class Job {
       ...(position !== "" && { position }),
       ...fields,
     });
-  }
-}
-
-/** Calls an optional function of the options. Returns `fallback` if it throws, so that the message is handled normally. */
-export function callOr<T>(option: ((message: Message) => T) | undefined, message: Message, fallback: T): T {
-  try {
-    return option === undefined ? fallback : option(message);
-  } catch {
-    return fallback;
   }
 }

@@ -28,6 +28,8 @@ export class Loop {
   readonly abandon = new AbortController();
   readonly gate = new Gate();
   readonly suspects = new Suspects();
+  /** IDs of the inbox events whose running attempt is counted. */
+  readonly counting = new Set<string>();
   readonly handlers: Semaphore;
   readonly guard: IdGuard;
   readonly circuit: Circuit;

@@ -2,8 +2,8 @@
 
 import { brand } from "../dual-package.js";
 import { messageOf } from "../text.js";
-import { ConfigError, copyHeaders, type Message } from "./broker.js";
-import type { Reason } from "./decide.js";
+import { ConfigError, copyHeaders, type Delivery } from "./broker.js";
+import { nearLimit, type Reason } from "./decide.js";
 import { headerOf } from "./id.js";
 
 /** Selects the dead letters for `Consumer.replay`. */
@@ -22,7 +22,7 @@ export interface ReplayResult {
   readonly failed: number;
   /** In doubt. */
   readonly parked: number;
-  /** Put back, because `reasons` excludes them. */
+  /** Put back, because of `reasons` or the delivery limit. */
   readonly kept: number;
 }
 
@@ -52,7 +52,9 @@ export class Replay {
     if (!Array.isArray(reasons)) throw new ConfigError("reasons must be an array");
   }
 
-  selects(message: Message): boolean {
-    return this.#reasons.size === 0 || this.#reasons.has(headerOf(message, copyHeaders.reason));
+  /** Excludes a dead letter that interrupted replays have brought near the delivery limit. */
+  selects(delivery: Delivery): boolean {
+    if (nearLimit(delivery)) return false;
+    return this.#reasons.size === 0 || this.#reasons.has(headerOf(delivery.message, copyHeaders.reason));
   }
 }

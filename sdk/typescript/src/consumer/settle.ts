@@ -6,7 +6,7 @@ import { deadLetter, keep, park, tryPark } from "./forward.js";
 import { guardGraceMs } from "./guard.js";
 import { IdentityLostError } from "./handler.js";
 import { identify, isRenamed } from "./identity.js";
-import { callOr, type Job } from "./job.js";
+import type { Job } from "./job.js";
 import { handle } from "./retry.js";
 import { sleepUnless, startHeartbeat, unlessAborted } from "./wait.js";
 import { blockAfterMs } from "./watchdog.js";
@@ -21,7 +21,10 @@ export async function settle(job: Job): Promise<void> {
   // Only the user's options, such as `around` or a custom handler, can throw here.
   const fail = (cause: unknown): false => loop.optionThrew(cause);
   let settled = await advance(job).catch(fail);
-  if (!settled && atLimit(delivery) && mayCopy(job)) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
+  if (!settled && atLimit(delivery)) {
+    if (job.from === "deadLetter") settled = await keep(job);
+    else if (mayCopy(job)) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
+  }
   job.resume();
   await stopHeartbeat?.();
   if (job.revoked()) return;
@@ -34,12 +37,12 @@ export async function settle(job: Job): Promise<void> {
  */
 async function advance(job: Job): Promise<boolean> {
   const { loop, message, delivery } = job;
-  if (loop.replay?.selects(message) === false) {
-    await awaitTurn(job);
+  if (loop.replay?.selects(delivery) === false) {
+    await awaitTurnBriefly(job);
     return keep(job);
   }
   // Strictly true: an async function's promise must not skip every message.
-  if (callOr<unknown>(loop.settings.skip, message, false) === true) {
+  if (job.callOr<unknown>("skip", loop.settings.skip, false) === true) {
     loop.stats.skipped++;
     return true;
   }
@@ -48,8 +51,7 @@ async function advance(job: Job): Promise<boolean> {
   const { id, content, copied = false } = job.identity;
   if (!copied) loop.guard.observe(content !== undefined);
   if (nearLimit(delivery) && mayCopy(job)) {
-    // Copies keep their order, unless the key is stuck.
-    if (job.place.turn) await sleepUnless(blockAfterMs, [job.place.turn.signal, loop.abort.signal, delivery.revoked]);
+    await awaitTurnBriefly(job);
     const parked = await (atLimit(delivery) ? park : tryPark)(job, "DELIVERY_LIMIT", deliveryLimit);
     if (!(parked instanceof TooLargeError)) return parked;
   }
@@ -66,6 +68,11 @@ async function advance(job: Job): Promise<boolean> {
 /** Excludes a copy whose event ID is uncertain, because a new copy would vouch for it. */
 function mayCopy({ from, identity }: Job): boolean {
   return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);
+}
+
+/** Keeps copies in order, unless their key is stuck. */
+async function awaitTurnBriefly({ place, loop, delivery }: Job): Promise<void> {
+  if (place.turn) await sleepUnless(blockAfterMs, [place.turn.signal, loop.abort.signal, delivery.revoked]);
 }
 
 async function awaitTurn({ place, history, loop, delivery }: Job): Promise<void> {

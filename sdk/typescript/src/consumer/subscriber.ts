@@ -82,7 +82,7 @@ export class Subscriber {
   #dispatch(delivery: Delivery): void {
     const { loop, window } = this;
     loop.stats.received++;
-    if (loop.replay?.selects(delivery.message) === true) loop.replay.left--;
+    if (loop.replay?.selects(delivery) === true) loop.replay.left--;
     const job = new Job(loop, window, this.from, delivery);
     window.add(job);
     const settling: Promise<void> = settle(job).then(() => {

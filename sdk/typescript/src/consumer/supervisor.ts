@@ -16,10 +16,16 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 /** Links one `MessageHandler.handle` call to the loop. */
 export interface Supervisor {
   readonly suspicion: Suspicion;
+  /** See `Loop.counting`. */
+  readonly counting: Set<string>;
   /** The handler failed and may have had an effect. */
   outcomeUnknown: boolean;
   /** Returns the grant for the handler, or undefined if the caller must release it. */
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
+  /** Whether the admitted run needs a crash marker. */
+  needsMarker(): boolean;
+  /** Declines an isolated run, because the previous one crashed. */
+  convict(): void;
   /** Whether an inbox should pay for counting this attempt. */
   mayHaveCrashed(): boolean;
   /** Whether an inbox handler may run. */
@@ -39,8 +45,11 @@ export function supervisorOf(call: { readonly granted: () => void; readonly [sup
   return (
     call[supervisorKey] ?? {
       suspicion: "unsuspected",
+      counting: new Set(),
       outcomeUnknown: false,
       admitGrant: (grant) => Promise.resolve(grant),
+      needsMarker: () => false,
+      convict: () => undefined,
       mayHaveCrashed: () => false,
       admitCount: () => true,
       supervise: (signal, work) => work(signal, () => undefined),

@@ -1,12 +1,12 @@
 /** Shares a suspicion between the deliveries of one event. */
 
-import type { Suspicion } from "./crash.js";
+import { stronger, type Suspicion } from "./crash.js";
 
 const suspectsMax = 1024;
 
 interface Verdict {
-  readonly suspicion: "crashedOften" | "crashedParked";
-  /** When the loop saw the lapsed lease, in Unix milliseconds; 0 for an inbox. */
+  readonly suspicion: Suspicion;
+  /** When the loop saw the lapsed marker, in Unix milliseconds; 0 for an inbox. */
   readonly lapsedAt: number;
 }
 
@@ -19,7 +19,7 @@ interface Suspect {
 }
 
 /**
- * The events that this loop has moved because of crashes. Only the first delivery of an event
+ * The events that this loop has isolated or moved because of crashes. Only the first delivery of an event
  * sees its lapsed lease, so a duplicate would crash the worker again.
  */
 export class Suspects {
@@ -27,11 +27,12 @@ export class Suspects {
 
   /** Returns the delivery's suspicion, given what the loop knows about its duplicates. */
   compare(id: string, suspect: Suspect): Suspicion {
-    const known = this.#byId.get(id);
-    const suspicion = known ? inherited(known, suspect) : suspect.suspicion;
-    if (suspicion === "crashedOften" || suspicion === "crashedParked") {
+    const known = this.#byId.get(id) ?? { suspicion: "unsuspected", lapsedAt: 0 };
+    const suspicion = stronger(suspect.suspicion, inherited(known, suspect));
+    if (suspicion === "crashedOften" || suspicion === "crashedParked" || (suspicion === "crashedAgain" && suspect.leased)) {
       if (this.#byId.size === suspectsMax) this.#byId.clear();
-      this.#byId.set(id, { suspicion, lapsedAt: known?.lapsedAt ?? (suspect.leased ? Date.now() : 0) });
+      const lapsedAt = known.lapsedAt || (suspect.leased && suspicion === "crashedOften" ? Date.now() : 0);
+      this.#byId.set(id, { suspicion: stronger(known.suspicion, suspicion), lapsedAt });
     }
     return suspicion;
   }

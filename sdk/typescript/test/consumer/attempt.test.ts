@@ -1,7 +1,8 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/clock.js";
-import { ConfigError, HandlerTimeoutError } from "../../src/consumer.js";
+import { ConfigError, HandlerTimeoutError, withInbox } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
+import { createInbox } from "../../src/pg.js";
 import { elapse, failing, never, numbered, poisoned, rig } from "./rig.js";
 
 // A second copy, as in an application that both imports and requires the package.
@@ -82,6 +83,25 @@ test("a wrapped handler from another copy of the package times out and reports o
   r.start({ handler: { ...inner, handle: (call) => inner.handle({ ...call }) }, handlerTimeoutMs: 1000, maxAttempts: 1 });
   await elapse(60);
   expect(r.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["hung"]);
+});
+
+test("the timeout bounds an inbox's wait for a connection", async () => {
+  const r = rig();
+  const connect = vi.fn(never);
+  const handler = withInbox(createInbox({ redeliveryWindowMs: 3_600_000 }), { connect }, () => undefined);
+  r.broker.send(["a"]);
+  const { consumer } = r.start({ handler: { ...handler, retention: () => Promise.resolve(undefined) }, handlerTimeoutMs: 1000 });
+  await elapse(20);
+  expect(consumer.stats()).toMatchObject({ paused: 1, failures: 0 });
+});
+
+test.each(["skip", "orderKey"])("a %s option that throws is logged", async (setting) => {
+  const r = rig();
+  r.broker.send(["a"]);
+  r.start({ [setting]: failing("") });
+  await elapse(1);
+  r.expectEffects(["a"]);
+  expect(r.logged(`"setting":"${setting}"`)).toBe(1);
 });
 
 test("a handler may throw any value", async () => {

@@ -1,17 +1,22 @@
+import { createHash } from "node:crypto";
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/clock.js";
 import { withInbox, withService } from "../../src/consumer.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/client.js";
 import type { Inbox } from "../../src/pg/inbox.js";
-import { elapse, never, numbered, rig } from "./rig.js";
+import { elapse, failing, never, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
+
+/** The Go SDK uses the same ID. */
+const marker = (id: string) => `warifu/crash/${createHash("sha256").update(id).digest("hex")}`;
 
 /** Leaves the events as a worker does that dies while it handles them. */
 async function crash(r: ReturnType<typeof rig>, times: number, ids: string[]) {
   for (let n = 0; n < times; n++) {
     for (const id of ids) await r.claimElsewhere(id);
+    if (n >= 2) for (const id of ids) await r.claimElsewhere(marker(id)); // it ran alone
     await elapse(31);
   }
 }
@@ -37,13 +42,48 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
 test("a crash after parking ends in a dead letter, which a replay runs", async () => {
   const r = rig();
   r.broker.settings = { warnings: [], replay: true };
-  await crash(r, 1, ["a"]);
+  await crash(r, 4, ["a"]);
   r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
   const { consumer } = r.start();
-  await elapse(1);
+  await elapse(2);
   r.expectEffects([]);
   r.expectDead(["CRASHED"]);
-  await Promise.all([consumer.replay(), elapse(1)]);
+  await Promise.all([consumer.replay(), elapse(5)]);
+  r.expectEffects(["a"]);
+});
+
+test("restarts during an outage are not crashes", async () => {
+  const fail = failing("", 700, new Error("database down"));
+  const r = rig((message) => sleep(3000).then(() => fail(message))); // outlasts the marker's lease
+  r.broker.limit = 20;
+  r.broker.expires = false;
+  r.broker.send(numbered("e", 6));
+  for (let n = 0; n < 4; n++) {
+    const { consumer, stop } = r.start();
+    await elapse(180);
+    expect(await stop()).toBeUndefined();
+    expect(consumer.stats().parked).toBe(0);
+  }
+  r.expectEffects(numbered("e", 6));
+});
+
+test("a replay passes a dead letter that crashed it", async () => {
+  const r = rig();
+  r.broker.settings = { warnings: [], replay: true };
+  r.broker.send(["注文", "b"], {}, "deadLetter");
+  await crash(r, 3, ["注文"]);
+  const [result] = await Promise.all([r.start().consumer.replay(), elapse(5)]);
+  expect(result).toEqual({ replayed: 1, failed: 1, parked: 0, kept: 0 });
+  r.expectDead(["CRASHED"]);
+});
+
+test("a marker in doubt does not block the replay of its event", async () => {
+  const r = rig();
+  r.server.consumer("orders", { hold: true });
+  r.broker.settings = { warnings: [], replay: true };
+  r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "deadLetter");
+  await crash(r, 1, [marker("a")]);
+  await Promise.all([r.start().consumer.replay(), elapse(5)]);
   r.expectEffects(["a"]);
 });
 
@@ -70,23 +110,37 @@ test("hung handlers do not prolong the isolation", async () => {
   r.expectEffects(["a", "b"]);
 });
 
+function fakeInbox(count: number) {
+  const inbox = {
+    run: () => sleep(100).then(() => ({ decision: "GRANTED" })),
+    [attemptCounter]: (...call: [unknown, string, string, number]) => Promise.resolve((count += call[3])),
+  } as unknown as Inbox;
+  const pool = { connect: () => Promise.resolve({ release: () => undefined }) } as unknown as ConnectionPool;
+  return { handler: withInbox(inbox, pool, () => undefined), count: () => count };
+}
+
 test.each([
   [1, { applied: 1, parked: 0 }],
   [3, { applied: 1, parked: 1 }],
   [4, { applied: 0, parked: 1, deadLettered: 1 }],
 ])("an inbox event with %i unfinished attempts", async (unfinished, stats) => {
   const r = rig();
-  let count = unfinished;
-  const inbox = {
-    run: () => Promise.resolve({ decision: "GRANTED" }),
-    [attemptCounter]: (...call: [unknown, string, string, number]) => Promise.resolve((count += call[3])),
-  } as unknown as Inbox;
-  const pool = { connect: () => Promise.resolve({ release: () => undefined }) } as unknown as ConnectionPool;
+  const { handler, count } = fakeInbox(unfinished);
   r.broker.firstCount = 2;
   r.broker.send(["a"]);
-  const { consumer } = r.start({ handler: withInbox(inbox, pool, () => undefined) });
+  const { consumer } = r.start({ handler });
   await elapse(2);
   expect(consumer.stats()).toMatchObject(stats);
   expect(r.logged("runs alone")).toBeGreaterThan(0);
-  expect(count).toBe(0);
+  expect(count()).toBe(0);
+});
+
+test("duplicates in an inbox are not crashes", async () => {
+  const r = rig();
+  r.broker.firstCount = 2;
+  r.broker.send(["a", "a", "a"]);
+  r.start({ handler: fakeInbox(0).handler });
+  await elapse(5);
+  r.expectBroker(3, 3, 0);
+  expect(r.logged("runs alone")).toBe(0);
 });

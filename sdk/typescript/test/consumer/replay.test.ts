@@ -1,6 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { deadline, sleep } from "../../src/clock.js";
-import { ConfigError, type Consumer, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "../../src/consumer.js";
+import { ConfigError, type Consumer, ReplayInterruptedError, type ReplayOptions, type ReplayResult, unavailable } from "../../src/consumer.js";
 import { elapse, failing, numbered, rig, sequence } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -39,6 +39,27 @@ test("an interrupted replay loses nothing", async () => {
   r.broker.failing.fetch = false;
   expect(await replay(consumer)).toEqual(counts({ replayed: 7 }));
   expect(r.effects).toEqual(numbered("e", 10));
+});
+
+test("a replay restarts the delivery count", async () => {
+  const r = replayRig();
+  r.broker.limit = 5;
+  r.broker.firstCount = 4;
+  r.broker.send(["a"], {}, "deadLetter");
+  const { consumer } = r.start();
+  expect(await replay(consumer)).toEqual(counts({ kept: 1 }));
+  expect(r.logged("put back")).toBe(1);
+  r.broker.firstCount = 1;
+  expect(await replay(consumer)).toEqual(counts({ replayed: 1 }));
+});
+
+test.each([1, 2, 5])("interrupted replays stay within a delivery limit of %i", async (limit) => {
+  const r = replayRig(failing("", Infinity, unavailable("down")));
+  r.broker.limit = limit;
+  r.broker.send(["a", "b"], { key: "k" }, "deadLetter");
+  const { consumer } = r.start();
+  for (let n = 0; n < 7; n++) await replay(consumer, {}, deadline(2500).signal);
+  expect(r.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["a", "b"]);
 });
 
 test.each([

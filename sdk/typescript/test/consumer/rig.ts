@@ -92,7 +92,7 @@ export class FakeBroker implements Broker {
       ack: touch("acked"),
       release: () => {
         touch("released")();
-        if (from === "deadLetter") this.queues[from].push(message);
+        if (from === "deadLetter" && count !== this.limit) this.queues[from].push(message);
         else if (count < this.limit) this.queues[from].unshift(message);
       },
       forward: (to, headers) => {
