@@ -48,6 +48,7 @@ export class AttemptRunner implements Supervisor {
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     try {
       this.#leaveGate = await (this.alone ? gate.enterAlone(stop.signal, fullIsolationMs) : gate.enter(stop.signal));
+      if (this.alone) await job.wait(job.loop.suspects.untilSettledMs());
       if (!job.active()) return undefined;
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };

@@ -1,6 +1,6 @@
 /** Shares a suspicion between the deliveries of one event. */
 
-import { stronger, type Suspicion } from "./crash.js";
+import { settleTimeMs, stronger, type Suspicion } from "./crash.js";
 
 const suspectsMax = 1024;
 
@@ -24,6 +24,7 @@ interface Suspect {
  */
 export class Suspects {
   readonly #byId = new Map<string, Verdict>();
+  #movedAt = -Infinity;
 
   /** Returns the delivery's suspicion, given what the loop knows about its duplicates. */
   compare(id: string, suspect: Suspect): Suspicion {
@@ -33,8 +34,14 @@ export class Suspects {
       if (this.#byId.size === suspectsMax) this.#byId.clear();
       const lapsedAt = known.lapsedAt || (suspect.leased && suspicion === "crashedOften" ? Date.now() : 0);
       this.#byId.set(id, { suspicion: stronger(known.suspicion, suspicion), lapsedAt });
+      if (suspicion !== "crashedAgain") this.#movedAt = performance.now();
     }
     return suspicion;
+  }
+
+  /** How long another crash could still undo the latest move. */
+  untilSettledMs(): number {
+    return this.#movedAt + settleTimeMs - performance.now();
   }
 
   acquit(id: string): void {

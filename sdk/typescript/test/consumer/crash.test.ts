@@ -34,7 +34,7 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
   await crash(r, crashes, numbered("s", 8));
   r.broker.send([...numbered("s", 8), ...numbered("z", 50)]);
   const { consumer } = r.start({ handler });
-  await elapse(5);
+  await elapse(15);
   expect(suspects).toEqual(numbered("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));
   expect(consumer.stats()).toMatchObject({ applied: 58, failures: 0, parked: crashes === 4 ? 8 : 0 });
 });
@@ -85,6 +85,18 @@ test("a marker in doubt does not block the replay of its event", async () => {
   await crash(r, 1, [marker("a")]);
   await Promise.all([r.start().consumer.replay(), elapse(5)]);
   r.expectEffects(["a"]);
+});
+
+test("a move settles before the next isolated run", async () => {
+  const r = rig();
+  await crash(r, 3, ["a"]);
+  await crash(r, 2, ["b"]);
+  r.broker.send(["a", "b"], { key: "k" });
+  r.start();
+  await elapse(0.9);
+  r.expectEffects([]);
+  await elapse(1);
+  r.expectEffects(["a", "b"]);
 });
 
 test("duplicates share the verdict", async () => {
