@@ -24,14 +24,13 @@ flag --log-level is log_level in the file. An unknown name is an error.
 
 The file can also define tenants. They take precedence over tenants in the store,
 and the API cannot change them. 'warifu keys new' generates their keys.
-makes the key lines):
 
   listen: 127.0.0.1:8080
   data: /var/lib/warifu
+  tenants:
     - id: 1                    # never reuse an ID, even for the same name
-    - id: 1                    # never reused, not even for the same name
+      name: shop
       strict: true             # reject undeclared consumers
-      strict: true             # only declared consumers
       keys:
         - id: "3v8kq2m4x7np5rwt"
           secret_sha256: "64 hexadecimal digits"
