@@ -65,6 +65,18 @@ func TestPublisherReportsBadMessages(t *testing.T) {
 	})
 }
 
+// The broker rejects whole batches, so only the client's limit identifies a record.
+func TestKafkaPublisherReportsPoison(t *testing.T) {
+	t.Parallel()
+	q := newQueue(t, target{adapter: "kafka"}, queueOptions{sizeLimit: 200_000})
+	for poison, body := range map[bool][]byte{true: make([]byte, 1<<20), false: noise()} {
+		err := q.publisher.Publish(deadline(t), []outbox.Message{{Event: outbox.Event{ID: "large", Topic: q.topic, Body: body}}})[0]
+		if err == nil || errors.Is(err, outbox.ErrPoison) != poison {
+			t.Errorf("%d bytes: %v", len(body), err)
+		}
+	}
+}
+
 func TestPublisherReportsAnOutage(t *testing.T) {
 	for _, g := range goTargets { // not parallel: it stops the shared brokers
 		if g.adapter == "rabbitmq" || g.adapter == "amqp10" || g.variant != "" {

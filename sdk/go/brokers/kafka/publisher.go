@@ -52,11 +52,19 @@ func publishTopic(ctx context.Context, client *kgo.Client, messages []outbox.Mes
 		if errors.Is(err, context.Canceled) {
 			err = cmp.Or(context.Cause(ctx), err)
 		}
-		if err != nil && records[i].Topic != "" {
+		if exceedsSize(err) && exceedsBatch(client, records[i]) {
+			errs[i] = adapter.Poison(err)
+		} else if err != nil && records[i].Topic != "" {
 			errs[i] = classifyPublish(err)
 		}
 	}
 	return errs
+}
+
+// exceedsBatch reports whether the client refuses the record even in a batch of its own.
+func exceedsBatch(client *kgo.Client, r *kgo.Record) bool {
+	limit, ok := client.OptValue(kgo.ProducerBatchMaxBytesFn).(func(string) int32)
+	return ok && recordBytes(r)-recordOverhead > int(limit(r.Topic))
 }
 
 // topicLookupAfter is when a slow publish checks its topic. The client itself gives up on a
