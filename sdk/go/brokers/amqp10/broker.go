@@ -27,7 +27,9 @@ type Dial func(context.Context) (*amqp.Conn, error)
 
 // URL returns a Dial for an amqp:// or amqps:// URL.
 func URL(url string) Dial {
-	return func(ctx context.Context) (*amqp.Conn, error) { return amqp.Dial(ctx, url, nil) }
+	return func(ctx context.Context) (*amqp.Conn, error) {
+		return amqp.Dial(ctx, url, &amqp.ConnOptions{IdleTimeout: idleTimeout})
+	}
 }
 
 // Config names the addresses. All three must exist.
@@ -50,6 +52,7 @@ func New(dial Dial, cfg Config) consumer.Broker {
 
 const (
 	connectTimeout  = 30 * time.Second
+	idleTimeout     = 30 * time.Second // without a frame or heartbeat from the broker
 	countAnnotation = "x-delivery-count"
 	defaultPriority = 4 // takes no space in a header
 )

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
 	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -56,6 +58,27 @@ func TestFailingMessageNearALimit(t *testing.T) {
 		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
 		s.wantLogLine("headers were dropped")
 		s.stop(w)
+	})
+}
+
+func TestMaxAckPendingIsLogged(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{ackTimeout: local.Timeout})
+		js := must(connectNATS(s.URL))(t)
+		defer js.Conn().Close()
+		setLimit := func(n int) {
+			must(js.UpdateConsumer(t.Context(), s.name, natsjs.ConsumerConfig{Durable: group, AckWait: s.ackTimeout, MaxAckPending: n}))(t)
+		}
+		setLimit(1)
+		s.sendFaulty(1, consumer.ReasonHandlerFailed, event{Fault: "hang"})
+		s.send(1)
+		s.start("")
+		s.wantLogLine("MaxAckPending")
+		setLimit(-1)
+		s.awaitEffects()
+		if got := s.ledger("delivered", ""); len(got) != len(s.messages) {
+			t.Errorf("the report caused a redelivery: %v", got)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -134,10 +135,11 @@ func connectSQS(url string) *awssqs.Client {
 }
 
 func connectRedis(url string) *redis.Client {
-	options, err := redis.ParseURL(url + "?read_timeout=1m")
+	options, err := redis.ParseURL(url)
 	if err != nil {
 		panic(err)
 	}
+	options.ReadTimeout = cmp.Or(options.ReadTimeout, time.Minute)
 	return redis.NewClient(options)
 }
 

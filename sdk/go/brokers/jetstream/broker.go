@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -55,6 +56,8 @@ type broker struct {
 	cfg      Config
 	subjects adapter.Names
 	access   adapter.Access
+
+	limitReported atomic.Pointer[time.Time]
 }
 
 func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {

@@ -18,9 +18,12 @@ import (
 )
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
+	if err := b.ping(ctx); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	s := &session{broker: b, name: b.subjects.From(sub), lastError: b.js.Conn().LastError()}
+	s := &session{broker: b, name: b.subjects.From(sub), lastError: b.js.Conn().LastError(), idleSince: time.Now()}
 	err := b.permitted(ctx, func(ctx context.Context) (err error) {
 		s.pull, err = b.js.Consumer(ctx, b.cfg.Stream, b.cfg.Consumer)
 		switch {
@@ -55,9 +58,10 @@ type session struct {
 	*broker
 	pull      natsjs.Consumer
 	limits    natsjs.ConsumerConfig
-	name      string  // of the source or destination
-	lastError error   // of the connection, at Connect
-	replay    *replay // nil unless the session reads dead letters
+	idleSince time.Time // the last message or check
+	name      string    // of the source or destination
+	lastError error     // of the connection, at Connect
+	replay    *replay   // nil unless the session reads dead letters
 }
 
 // Fetch lets the pull request end by itself. Messages sent to an abandoned one would
@@ -66,7 +70,14 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	if s.replay != nil {
 		return s.fetchDeadLetters(ctx, limit, deliver)
 	}
-	return s.receive(limit, func(m natsjs.Msg) { deliver(s.delivery(m)) })
+	err := s.receive(limit, func(m natsjs.Msg) {
+		s.idleSince = time.Now()
+		deliver(s.delivery(m))
+	})
+	if err != nil {
+		return err
+	}
+	return s.checkIdle(ctx)
 }
 
 func (s *session) receive(limit int, each func(natsjs.Msg)) error {

@@ -4,6 +4,8 @@ import { type Consumer, type ConsumerInfo, jetstream, JetStreamApiError, type Js
 import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-node";
 import type { Delivery, Names, Session } from "../consumer/broker.js";
 import { EndOfReplayError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
+import { within } from "../consumer/wait.js";
+import { type AckLimitWatch, ping, responseTimeoutMs } from "./jetstream-health.js";
 import { DeniedError } from "./shared.js";
 
 export const nanosPerMs = 1e6;
@@ -41,6 +43,7 @@ export class JetStreamSession implements Session {
     private readonly connection: NatsConnection,
     private readonly names: Names,
     private readonly info: ConsumerInfo,
+    private readonly ackLimit: AckLimitWatch | undefined,
     private readonly last = Infinity,
   ) {
     this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
@@ -52,12 +55,21 @@ export class JetStreamSession implements Session {
     const { max_batch: batchMax = 0 } = this.info.config;
     const batch = await this.#pull.fetch({ max_messages: batchMax > 0 ? Math.min(limit, batchMax) : limit, expires: pullWaitMs });
     const newer: JsMsg[] = [];
-    let empty = true;
-    for await (const message of batch) {
-      empty = false;
-      if (message.seq > this.last) newer.push(message);
-      else deliver(this.#delivery(message));
-    }
+    const receive = async (): Promise<boolean> => {
+      let none = true;
+      for await (const message of batch) {
+        none = false;
+        if (message.seq > this.last) newer.push(message);
+        else deliver(this.#delivery(message));
+      }
+      return none;
+    };
+    // While the client is disconnected, a pull never ends.
+    const empty = await within(pullWaitMs + responseTimeoutMs, receive).catch((error: unknown) => {
+      batch.stop();
+      throw error;
+    });
+    if (empty) await this.ackLimit?.check(this.#pull);
     if (this.last === Infinity) return;
     for (const message of newer) message.nak(); // only now, or the open pull request would receive them again
     // A pull is also empty at MaxAckPending and during an outage.
@@ -65,7 +77,7 @@ export class JetStreamSession implements Session {
   }
 
   close(): Promise<void> {
-    return this.connection.flush();
+    return ping(this.connection);
   }
 
   #delivery(raw: JsMsg): Delivery {

@@ -9,6 +9,7 @@ import type { ConsumerConfig, ConsumerInfo, JetStreamManager, StreamConfig } fro
 import { headers, type NatsConnection } from "@nats-io/transport-node";
 import type { Broker, BrokerSettings, CopyWarning, Names, Session, Subscription, Warning } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
+import { AckLimitWatch, ping } from "./jetstream-health.js";
 import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
 import { Access, failStart } from "./shared.js";
 
@@ -37,8 +38,10 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
     if (connection.isClosed()) throw new ConfigError("the NATS connection is closed; connect with maxReconnectAttempts: -1");
     return jetstreamManager(connection, { checkAPI: false });
   };
-  const connect = async (subscription: Subscription): Promise<Session> => {
+  const ackLimit = new AckLimitWatch();
+  const connect = async (subscription: Subscription, stop: AbortSignal): Promise<Session> => {
     const jsm = await manager();
+    await ping(connection, stop);
     let info = await jsm.consumers.info(stream, consumer);
     let last: number | undefined;
     const own = (suffix: string): Partial<ConsumerConfig> => ({
@@ -55,7 +58,7 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
       info = await ownConsumer(jsm, await jsm.streams.find(parking), own("parked"));
     }
     await probe(connection, `$JS.API.CONSUMER.MSG.NEXT.${info.stream_name}.${info.name}`, "{", stream);
-    return new JetStreamSession(connection, names, info, last);
+    return new JetStreamSession(connection, names, info, info.stream_name === stream ? ackLimit : undefined, last);
   };
   const access = new Access();
   return {
@@ -64,7 +67,7 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
       for (const subject of [deadLetter, parking]) await probe(connection, subject, "", stream).catch(failStart);
       return settings;
     },
-    connect: (subscription) => access.read(nameFor(names, subscription), connect(subscription).catch(explain)),
+    connect: (subscription, stop) => access.read(nameFor(names, subscription), connect(subscription, stop).catch(explain)),
   };
 }
 

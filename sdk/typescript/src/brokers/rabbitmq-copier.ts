@@ -21,8 +21,8 @@ export function hasCode(error: unknown, code: number): error is Error {
   return error instanceof Error && "code" in error && error.code === code;
 }
 
-/** During a resource alarm, amqplib leaves the socket half open, which would keep the process alive. */
-export async function closePublisher(model: ChannelModel): Promise<void> {
+/** During a resource alarm or an outage, amqplib leaves the socket half open, which would keep the process alive. */
+export async function disconnect(model: ChannelModel): Promise<void> {
   await within(closeTimeoutMs, () => model.close()).catch(ignore);
   const connection: unknown = model.connection;
   if (isTable(connection) && connection["stream"] instanceof Duplex) connection["stream"].destroy(new Error("closed"));
@@ -56,7 +56,7 @@ export class Copier {
   }
 
   async close(): Promise<void> {
-    await this.#connection?.then(closePublisher).catch(ignore);
+    await this.#connection?.then(disconnect).catch(ignore);
   }
 
   #connect(): Promise<ChannelModel> {

@@ -2,15 +2,20 @@
 
 import type { Channel, ChannelModel, Message } from "amqplib";
 import { onAbort } from "../abort.js";
+import { after } from "../clock.js";
 import type { Delivery, Names, Session, Subscription } from "../consumer/broker.js";
 import { EndOfReplayError, nameFor } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
-import { type Copier, countHeader, hasCode } from "./rabbitmq-copier.js";
+import { type Copier, countHeader, disconnect, hasCode } from "./rabbitmq-copier.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
 import { DeniedError, failStart } from "./shared.js";
 
 const accessRefused = 403;
 const callTimeoutMs = 15_000;
+const idleCheckIntervalMs = 5000;
+/** Generous, because a new connection costs every held message a delivery. */
+const silenceMaxMs = 25_000;
+const closeTimeoutMs = 10_000;
 const ignore = (): undefined => undefined;
 
 /** Excludes another client's exclusive consumer, which has the same code. */
@@ -67,7 +72,7 @@ export class RabbitSession implements Session {
     this.#lost.signal.throwIfAborted();
     if (this.settings.deadLetters === true) return this.#nextDeadLetter().then(deliver);
     if (this.#window.unacked >= this.settings.maxInFlight) return this.#renew();
-    if (this.#received.length === 0) return this.#changed.wait(this.stop);
+    if (this.#received.length === 0) return this.#awaitMessage();
     for (const message of this.#received.splice(0, limit)) deliver(this.#delivery(message));
   }
 
@@ -75,8 +80,18 @@ export class RabbitSession implements Session {
   async close(): Promise<void> {
     this.#removeListener();
     this.#lose();
-    await this.channel.close().catch(ignore); // waits for the broker to process the acknowledgements
-    await Promise.all([this.connection.close().catch(ignore), this.copier.close()]);
+    // Waits for the broker to process the acknowledgements.
+    await within(closeTimeoutMs, () => this.channel.close()).catch(ignore);
+    await Promise.all([disconnect(this.connection), this.copier.close()]);
+  }
+
+  /** Tests an idle connection with a call that changes nothing. The default heartbeat takes minutes to fail. */
+  async #awaitMessage(): Promise<void> {
+    const stopTimer = after(idleCheckIntervalMs, () => this.#changed.notify());
+    await this.#changed.wait(this.stop);
+    stopTimer();
+    if (this.#received.length > 0 || this.stop.aborted || this.#lost.signal.aborted) return;
+    await within(silenceMaxMs, () => this.channel.prefetch(this.settings.maxInFlight), this.stop);
   }
 
   async #consume(): Promise<void> {

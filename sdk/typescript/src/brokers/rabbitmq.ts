@@ -9,7 +9,7 @@ import type { ChannelModel } from "amqplib";
 import type { Broker } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
-import { closePublisher, Copier, hasCode } from "./rabbitmq-copier.js";
+import { Copier, disconnect, hasCode } from "./rabbitmq-copier.js";
 import { readExactly } from "./rabbitmq-headers.js";
 import { isDenied, RabbitSession } from "./rabbitmq-session.js";
 import { Access } from "./shared.js";
@@ -31,6 +31,7 @@ export interface RabbitMQOptions {
 const notFound = 404;
 /** Lets a worker start during a resource alarm, which blocks publishing. */
 const probeTimeoutMs = 3000;
+const connectTimeoutMs = 30_000;
 const ignore = (): undefined => undefined;
 
 /**
@@ -45,8 +46,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
   const names = checkNames({ source: queue, deadLetter, parking });
   if (!Number.isInteger(deliveryLimit) || deliveryLimit === 0) throw new ConfigError("deliveryLimit must be a positive integer, or -1 for none");
   const access = new Access();
-  // An unhandled "error" event would end the process. The failed call reports the error too.
-  const open = async (): Promise<ChannelModel> => (await connect()).on("error", ignore);
+  const open = (): Promise<ChannelModel> => dial(connect);
   return {
     inspect: async () => {
       const connection = await open().catch(failLogin);
@@ -62,16 +62,26 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
       const connection = await open();
       try {
         readExactly(connection.connection);
-        const channel = (await connection.createChannel()).on("error", ignore);
+        const channel = (await within(connectTimeoutMs, () => connection.createChannel())).on("error", ignore);
         const settings = { ...subscription, names, limit: Math.max(deliveryLimit, 0) };
         const session = new RabbitSession(settings, connection, channel, new Copier(open), stop);
-        return await access.read(nameFor(names, subscription), session.open());
+        return await access.read(nameFor(names, subscription), within(connectTimeoutMs, () => session.open()));
       } catch (error) {
-        await connection.close().catch(ignore);
+        await disconnect(connection);
         throw error;
       }
     },
   };
+}
+
+/** By default, amqplib waits for the handshake without a limit. */
+async function dial(connect: () => Promise<ChannelModel>): Promise<ChannelModel> {
+  // An unhandled "error" event would end the process. The failed call reports the error too.
+  const opening = connect().then((connection) => connection.on("error", ignore));
+  return within(connectTimeoutMs, () => opening).catch((error: unknown) => {
+    opening.then(disconnect).catch(ignore);
+    throw error;
+  });
 }
 
 async function checkQueue(connection: ChannelModel, name: string): Promise<void> {
@@ -93,7 +103,7 @@ async function checkWrite(open: () => Promise<ChannelModel>): Promise<void> {
     channel.publish("", "", Buffer.alloc(0));
     await channel.waitForConfirms();
   }).catch(ignore);
-  await closePublisher(connection);
+  await disconnect(connection);
   if (isDenied(refusal)) {
     throw new ConfigError('the user needs the write permission on exchange "amq.default" to publish copies', { cause: refusal });
   }

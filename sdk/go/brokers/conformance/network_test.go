@@ -1,0 +1,122 @@
+package conformance
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+var onePerAdapter = targetsWhere(func(g target) bool { return g.variant == "" || g.variant == "quorum" })
+
+func TestUnreachableBrokerIsLogged(t *testing.T) {
+	each(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *network) { n.down.Store(true) }) })
+}
+
+func TestSilentConnectionIsReplaced(t *testing.T) {
+	each(t, onePerAdapter, func(t *testing.T, g target) {
+		if g.adapter != "jetstream" && g.adapter != "rabbitmq" && os.Getenv("WARIFU_SOAK") == "" {
+			t.Skip("soak tier: waits for the client's own timeouts")
+		}
+		testNetworkFault(t, g, func(n *network) { n.epoch.Add(1) })
+	})
+}
+
+func TestFrozenBrokerIsLogged(t *testing.T) {
+	if os.Getenv("WARIFU_SOAK") == "" {
+		t.Skip("soak tier: waits for the clients' timeouts")
+	}
+	each(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *network) { n.frozen.Store(true) }) })
+}
+
+func testNetworkFault(t *testing.T, g target, inject func(*network)) {
+	t.Helper()
+	s := newScene(t, g, queueOptions{})
+	direct := s.URL
+	address := direct[strings.LastIndex(direct, "/")+1:]
+	n := newNetwork(t, address)
+	s.URL = strings.Replace(direct, address, n.address, 1)
+	if g.adapter == "redis" {
+		s.URL += "?read_timeout=5s" // the client's default is that short too
+	}
+	w := s.start("")
+	s.URL = direct
+	s.send(1)
+	s.drain()
+	s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
+
+	before, started := len(w.Output()), time.Now()
+	inject(n)
+	s.send(1)
+	// Some clients replace a silent connection before any call fails.
+	s.await("a log line or progress", func() bool {
+		return strings.Contains(w.Output()[before:], "retrying") || len(s.ledger("effect", "")) == len(s.events)
+	})
+	t.Log("noticed after", time.Since(started))
+	n.down.Store(false)
+	n.frozen.Store(false)
+	s.verify()
+	t.Log("recovered after", time.Since(started))
+	s.stop(w)
+}
+
+// network is a TCP proxy in front of a broker.
+type network struct {
+	address string
+	down    atomic.Bool  // closes every connection that carries data
+	frozen  atomic.Bool  // delays all data
+	epoch   atomic.Int32 // the clients of earlier epochs receive nothing, not even a close
+}
+
+func newNetwork(t *testing.T, broker string) *network {
+	t.Helper()
+	listener := must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)
+	n := &network{address: listener.Addr().String()}
+	var all sync.WaitGroup
+	t.Cleanup(func() { n.frozen.Store(false); _ = listener.Close(); all.Wait() })
+	all.Go(func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			server, err := new(net.Dialer).DialContext(t.Context(), "tcp", broker)
+			if err != nil {
+				_ = client.Close()
+				continue
+			}
+			epoch := n.epoch.Load()
+			for to, from := range map[net.Conn]net.Conn{client: server, server: client} {
+				all.Go(func() {
+					n.relay(to, from, epoch)
+					if _ = server.Close(); n.epoch.Load() == epoch {
+						_ = client.Close()
+					}
+				})
+			}
+			all.Go(func() { <-t.Context().Done(); _, _ = client.Close(), server.Close() })
+		}
+	})
+	return n
+}
+
+// relay also replaces the address that Kafka advertises, or its clients would bypass the proxy.
+func (n *network) relay(to, from net.Conn, epoch int32) {
+	encode := func(address string) []byte {
+		a := netip.MustParseAddrPort(address)
+		return binary.BigEndian.AppendUint32([]byte(a.Addr().String()), uint32(a.Port()))
+	}
+	advertised, own, buffer := encode(from.RemoteAddr().String()), encode(n.address), make([]byte, 64<<10)
+	for {
+		size, err := from.Read(buffer)
+		for n.frozen.Load() {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if err != nil || n.down.Load() || n.epoch.Load() != epoch {
+			return
+		}
+		_, _ = to.Write(bytes.ReplaceAll(buffer[:size], advertised, own)) // the other direction notices a close
+	}
+}

@@ -1,0 +1,64 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+const (
+	// idleCheckInterval is how often a session that receives nothing looks for the cause.
+	idleCheckInterval = 10 * time.Second
+	pingTimeout       = 10 * time.Second
+	// limitReportInterval spaces the reports of a consumer at its MaxAckPending.
+	limitReportInterval = time.Minute
+)
+
+// checkIdle tells a stall from an empty stream, since a pull ends without an error in both.
+// Its errors cost no delivery, because receipts outlive their session.
+func (s *session) checkIdle(ctx context.Context) error {
+	if time.Since(s.idleSince) < idleCheckInterval {
+		return nil
+	}
+	s.idleSince = time.Now()
+	if err := s.ping(ctx); err != nil || s.name != s.subjects.Source {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	before := s.pull.CachedInfo().Delivered.Stream
+	info, err := s.pull.Info(ctx)
+	if err != nil {
+		return fmt.Errorf("read the consumer's state: %w", err)
+	}
+	limit := info.Config.MaxAckPending
+	stalled := limit > 0 && info.NumAckPending >= limit && info.NumPending > 0 && info.Delivered.Stream == before
+	if last := s.limitReported.Load(); !stalled || last != nil && time.Since(*last) < limitReportInterval {
+		return nil
+	}
+	s.limitReported.Store(new(time.Now()))
+	return fmt.Errorf("the consumer has reached its MaxAckPending of %d, so %d other messages wait; set MaxAckPending to -1", limit, info.NumPending)
+}
+
+// ping replaces a connection that does not respond. By default, the client takes minutes to notice.
+func (b *broker) ping(ctx context.Context) error {
+	conn := b.js.Conn()
+	if conn.IsConnected() {
+		reply, cancel := context.WithTimeout(ctx, pingTimeout)
+		defer cancel()
+		err := conn.FlushWithContext(reply)
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if reply.Err() != nil {
+			_ = conn.ForceReconnect() // fails only if it is closed
+		}
+	}
+	if conn.IsClosed() { // a flush also returns this error when a reconnect interrupts it
+		return fatalIfClosed(nats.ErrConnectionClosed)
+	}
+	return errors.New("the NATS server does not respond; the client is reconnecting")
+}
