@@ -39,6 +39,7 @@ type queue struct {
 type queueOptions struct {
 	name, group   string
 	deliveryLimit int
+	deadLimit     int // the delivery limit of a quorum dead-letter queue
 	ackTimeout    time.Duration
 	noDeadLetter  bool
 	server        func() (*server, error) // replaces the shared one
@@ -127,6 +128,9 @@ func createRabbit(t testing.TB, q *queue) {
 		args := amqp.Table{"x-queue-type": q.variant}
 		if name == q.name && q.variant == "quorum" {
 			args["x-delivery-limit"], args["x-dead-letter-exchange"], args["x-dead-letter-routing-key"] = q.deliveryLimit, "", q.dead.Name
+		}
+		if name == q.dead.Name && q.deadLimit > 0 {
+			args["x-delivery-limit"] = q.deadLimit
 		}
 		if name != q.dead.Name || !q.noDeadLetter {
 			must(withChannel(q.URL, func(ch *amqp.Channel) (amqp.Queue, error) {

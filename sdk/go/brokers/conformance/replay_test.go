@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -48,6 +49,35 @@ func TestReplay(t *testing.T) {
 		s.verifyDeadLetters()
 		if n := s.backlog(); n != 0 {
 			t.Errorf("the source has %d new messages, which other groups would see", n)
+		}
+	})
+}
+
+func TestInterruptedReplaysLoseNothing(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
+		const limit, letters = 5, 3
+		s := newScene(t, g, queueOptions{deadLimit: limit})
+		s.useInbox()
+		w := s.start("")
+		s.events = s.sendFaulty(letters, consumer.ReasonHandlerFailed, event{Fault: "bug"})
+		s.drain()
+		s.stop(w)
+
+		s.tuning.Outage, s.tuning.Replay = filepath.Join(s.dir, "outage"), &consumer.ReplayOptions{}
+		check(t, os.WriteFile(s.tuning.Outage, []byte("unavailable"), 0o600))
+		for run := range 2 * limit {
+			w := s.start("")
+			s.await("a failure", func() bool { return w.Exited() || len(s.ledger("failed", strconv.Itoa(run+1))) > 0 })
+			_ = w.Terminate() // it ends by itself if it puts all dead letters back
+			s.await("the replay to stop", w.Exited)
+		}
+		check(t, os.Remove(s.tuning.Outage))
+		s.await("the dead letters to return", func() bool { return s.deadLetters() >= letters })
+		for range 2 { // the first may only put them back
+			s.replay(consumer.ReplayOptions{})
+		}
+		if effects := s.ledger("effect", ""); len(effects) != letters || len(missing(s.events, effects)) > 0 {
+			t.Errorf("effects: %v; deliveries: %v", effects, s.ledger("count", ""))
 		}
 	})
 }
