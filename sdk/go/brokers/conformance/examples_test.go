@@ -52,7 +52,7 @@ func consumeOrders(ctx context.Context, client *warifu.Client, broker consumer.B
 }
 
 func transform(m *consumer.Message) (warifu.Completion, error) {
-	return kafka.Output(m, &kgo.Record{Topic: "out", Key: []byte(m.Key), Value: bytes.ToUpper(m.Body)})
+	return kafka.Output(m, &kgo.Record{Topic: m.Topic + "-out", Key: m.Body, Value: bytes.ToUpper(m.Body)})
 }
 
 func exampleBroker(t *testing.T, q *queue) (broker consumer.Broker) {

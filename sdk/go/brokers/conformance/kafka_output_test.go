@@ -48,6 +48,8 @@ func (p *pipeline) handle(_ context.Context, m *consumer.Message, _ warifu.Grant
 		r.Value = make([]byte, 300<<10)
 	case "forbidden", "missing":
 		r.Topic = p.name + "-" + body
+	default:
+		return transform(m)
 	}
 	_, _ = rand.Read(r.Value)
 	return kafka.Output(m, r)
