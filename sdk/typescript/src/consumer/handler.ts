@@ -13,7 +13,7 @@ import { messageOf } from "../text.js";
 import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../verdict.js";
 import type { Message } from "./broker.js";
 import { crashed } from "./crash.js";
-import { bookkeepingTimeoutMs, mark } from "./marker.js";
+import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./marker.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
@@ -122,13 +122,7 @@ export function withService(
         const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
         const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
         if (grant === undefined) throw retryable(crashed);
-        const marked = !lost && !grant.unprotected && supervisor.needsMarker();
-        const marker = marked ? await mark(client, event, lease) : undefined;
-        if (marker?.crashed === true) supervisor.convict();
-        if (marker?.crashed === true || (marked && lease.aborted)) {
-          await marker?.release();
-          throw retryable(lease.reason ?? crashed);
-        }
+        const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease);
         try {
           // Not retryable: after a release, a redelivery would pass as the second attempt.
           if (lost) throw new IdentityLostError();
@@ -152,6 +146,17 @@ export function withService(
       }
     },
   };
+}
+
+/** Throws if the handler must not run: its last isolated run crashed, or the lease ended during the claim. */
+async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: AbortSignal): Promise<Marker | undefined> {
+  const supervisor = supervisorOf(call);
+  if (!supervisor.needsMarker()) return undefined;
+  const marker = await mark(client, call.event, lease);
+  if (marker?.crashed === true) supervisor.convict();
+  else if (!lease.aborted) return marker;
+  await marker?.release();
+  throw retryable(lease.reason ?? crashed);
 }
 
 /** Turns a rejection into its completion, so that a late one is stored too. */

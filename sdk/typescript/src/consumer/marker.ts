@@ -10,7 +10,9 @@ export const bookkeepingTimeoutMs = 5000;
 /** Short, so that the marker has lapsed by the time its event has. */
 const leaseMs = 1000;
 
-interface Marker {
+export type MarkerClient = Partial<Pick<Client, "claim" | "release">>;
+
+export interface Marker {
   /** The last isolated run left its marker behind. */
   readonly crashed: boolean;
   /** Never rejects. */
@@ -21,11 +23,7 @@ interface Marker {
  * Claims the marker for an isolated run. Without a grant, the run goes ahead unmarked. That includes a marker in doubt:
  * the loop cannot clear it, and the same policy stops the event after a crash.
  */
-export async function mark(
-  client: Partial<Pick<Client, "claim" | "release">>,
-  event: WarifuEvent,
-  signal: AbortSignal,
-): Promise<Marker | undefined> {
+export async function mark(client: MarkerClient, event: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
   const id = `warifu/crash/${sha256Hex(utf8(event.id))}`; // as in the Go SDK
   const limit = { timeoutMs: bookkeepingTimeoutMs };
