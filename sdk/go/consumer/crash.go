@@ -47,8 +47,8 @@ func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	return unsuspected
 }
 
-// suspectCount judges an inbox event by its unfinished attempts. Those include running
-// duplicates unless the attempt is alone.
+// suspectCount judges an inbox event by its unfinished attempts. Those can include
+// duplicates that are running on other workers.
 func suspectCount(unfinished int, quarantined, alone bool) suspicion {
 	switch {
 	case unfinished == 0:
