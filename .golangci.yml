@@ -77,7 +77,6 @@ linters:
           # Drivers and decorators know the contract and not each other.
           files: ["**/storage/pebble/*.go", "**/storage/bloom/*.go", "**/storage/observe/*.go", "**/storage/sealed/*.go", "**/storage/sqlstore/*.go", "!$test"]
           list-mode: lax
-          allow: [github.com/warifu/warifu/sdk/go/backoff]
           deny:
             - { pkg: github.com/warifu/warifu/api, desc: "drivers do not know the wire" }
             - { pkg: github.com/warifu/warifu/server, desc: "drivers do not know the server" }
@@ -93,7 +92,7 @@ linters:
           allow:
             - $gostd
             - github.com/warifu/warifu/retention
-            - github.com/warifu/warifu/sdk/go/backoff
+            - github.com/warifu/warifu/internal/backoff
             - github.com/warifu/warifu/storage$
             - github.com/warifu/warifu/storage/claim
             - github.com/warifu/warifu/storage/registry
@@ -103,22 +102,21 @@ linters:
           allow: [$gostd, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
         shared:
           # The server and the drivers import these, so they must not pull in the client.
-          files: ["**/sdk/go/backoff/*.go", "**/sdk/go/breaker/*.go", "!$test"]
+          files: ["**/internal/backoff/*.go", "**/internal/breaker/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd]
         journal:
           # Two users of one crash-safe file format; no client code comes with it.
           files: ["**/server/journal/*.go", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/sdk/go/filelog]
+          allow: [$gostd, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/internal/filelog]
         filelog:
-          files: ["**/sdk/go/filelog/**", "!$test"]
+          files: ["**/internal/filelog/**", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/sdk/go/filelog]
+          allow: [$gostd, github.com/warifu/warifu/internal/filelog]
         server:
           files: ["**/server/**", "!**/server/journal/*.go", "!$test"]
           list-mode: lax
-          allow: [github.com/warifu/warifu/sdk/go/backoff, github.com/warifu/warifu/sdk/go/breaker]
           deny:
             - { pkg: github.com/warifu/warifu/storage/pebble, desc: "cmd picks the driver" }
             - { pkg: github.com/warifu/warifu/storage/sqlstore, desc: "cmd picks the driver" }

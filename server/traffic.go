@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server/internal/activitysvc"
 	"github.com/warifu/warifu/server/internal/traffic"
 )

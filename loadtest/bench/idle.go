@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // counters are running totals of a server's work, by their label in the report.

@@ -8,9 +8,9 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/backoff"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )

@@ -13,9 +13,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/process"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // folder is where one experiment keeps its data, and what it has started.

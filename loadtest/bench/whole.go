@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // builder prepares an experiment.

@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/arrival"
 	"github.com/warifu/warifu/loadtest/oracle"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Stream is one kind of traffic of one process, for a whole run.

@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/scenario"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // check names what of a scenario this lab cannot do.

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/process"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Plan says how an operation is run.

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/drive"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 	"github.com/warifu/warifu/loadtest/scrape"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Config is a run. All is required unless it says otherwise.

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/drive"
 	"github.com/warifu/warifu/loadtest/latency"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // watch writes down every second what happened. What came after the last whole second

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/breaker"
+	"github.com/warifu/warifu/internal/breaker"
 )
 
 // While next to nothing is answered, claims are not sent, but for probes: each would

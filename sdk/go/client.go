@@ -14,7 +14,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/sdk/go/breaker"
+	"github.com/warifu/warifu/internal/breaker"
 	"github.com/warifu/warifu/sdk/go/internal/holding"
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )

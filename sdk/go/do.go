@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // Handler processes one event. Its context is canceled when the caller's context is

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // How a lease is kept.

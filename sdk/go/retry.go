@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // persist tries until there is an answer, a refusal, no more tries, or the server

@@ -1,5 +1,5 @@
 // Package breaker keeps claims from waiting for a store that answers nobody, by the
-// rules of sdk/go/breaker, which it holds to a store.
+// rules of internal/breaker, which it holds to a store.
 //
 // Completions, extensions and releases always ask, and close the breaker too. Reads
 // say nothing in either direction: a database without a quorum for writes may go on
@@ -19,7 +19,7 @@ package breaker
 import (
 	"fmt"
 
-	"github.com/warifu/warifu/sdk/go/breaker"
+	"github.com/warifu/warifu/internal/breaker"
 	"github.com/warifu/warifu/storage"
 )
 

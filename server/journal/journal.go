@@ -28,8 +28,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/internal/filelog/disk"
 	"github.com/warifu/warifu/storage/claim"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
+	"github.com/warifu/warifu/internal/filelog"
 )
 
 // Record is an entry and its place.

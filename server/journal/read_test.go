@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 // TestFront: the oldest file's entries come with their places, batches or not,

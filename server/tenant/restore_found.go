@@ -9,7 +9,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/storage/registry"
 )
 

@@ -36,34 +36,34 @@ var rules = []rule{
 	// os, net and the clock come with time and crypto; import lines are depguard's.
 	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
 	{packages: []string{"storage"}, ours: []string{"storage/claim"}, std: true},
-	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "sdk/go/backoff"}},
+	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff"}},
 	{packages: []string{"storage/transfer"}, ours: []string{"storage/claim", "storage/registry"}, std: true},
 	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
 	{
 		packages: []string{"storage/sqlstore/migrate"},
-		ours:     []string{"storage", "storage/claim", "sdk/go/backoff"},
+		ours:     []string{"storage", "storage/claim", "internal/backoff"},
 		never:    []string{"testing"},
 	},
 	// The capacity model is pure arithmetic.
 	{packages: []string{"retention/capacity", "retention/capacity/model"}, ours: []string{"retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, std: true},
 	{
 		packages: []string{"retention/*", "retention/*/*"},
-		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*", "sdk/go/backoff"},
+		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff"},
 		std:      true,
 	},
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "sdk/go/backoff", "sdk/go/breaker", "sdk/go/filelog", "sdk/go/filelog/disk"},
+		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/filelog", "internal/filelog/disk"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
-	// What the server takes from the client, and what knows no wire.
-	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, std: true},
-	{packages: []string{"sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runs"}, ours: []string{"sdk/go/filelog", "sdk/go/filelog/*"}, std: true},
+	// Shared utilities depend on no other layer.
+	{packages: []string{"internal/backoff", "internal/breaker"}, std: true},
+	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog/*", "sdk/go/internal/runs"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
 	{packages: []string{"sdk/go/internal/memory", "sdk/go/internal/holding"}, ours: []string{"sdk/go/internal/memory"}, std: true},
 	{
 		packages: []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
-		ours:     []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "sdk/go/filelog/*"},
+		ours:     []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
 		never:    []string{"github.com/cockroachdb/", "github.com/jackc/pgx", "github.com/prometheus/", "testing"},
 	},
 }
@@ -156,7 +156,7 @@ func TestImportRuleNotices(t *testing.T) {
 		{"server/tenant", module + "/sdk/go"},
 		{"server/breaker", module + "/sdk/go/sqltx"},
 		{"sdk/go", module + "/storage/claim"},
-		{"sdk/go/breaker", module + "/sdk/go"},
+		{"internal/breaker", module + "/sdk/go"},
 		{"sdk/go/internal/memory", "github.com/maypok86/otter/v2"},
 		{"sdk/go/internal/runs", module + "/storage"},
 		{"sdk/go", "github.com/cockroachdb/pebble/v2"},

@@ -45,7 +45,7 @@ func TestUpgradesNameFormats(t *testing.T) {
 			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_keys.go", "adminFormat"),
 			constant("storage/pebble/open.go", "formatVersion")),
 		fmt.Sprintf("Backups (manifest %s)", constant("storage/pebble/backup.go", "manifestFormat")),
-		fmt.Sprintf("Server and SDK journals (format %s)", constant("sdk/go/filelog/frame.go", "formatVersion")),
+		fmt.Sprintf("Server and SDK journals (format %s)", constant("internal/filelog/frame.go", "formatVersion")),
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("docs/upgrades.md does not say %q", want)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // progressBound is how soon after the last fault and the last send every event must have

@@ -1,39 +1,24 @@
-// Package backoff computes retry delays and waits for them. It uses only the
-// standard library, so the server, the storage drivers and the Go client can
-// all share it.
+// Package backoff forwards to Warifu's internal retry delays.
+//
+// Deprecated: This package is an implementation detail and remains only for compatibility.
 package backoff
 
 import (
 	"context"
 	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Sleep waits for d and returns nil, or returns context.Cause(ctx) if ctx is
-// done first. If both are ready, either result is possible.
-func Sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+// Sleep waits for d, or returns context.Cause(ctx) if ctx is done first.
+func Sleep(ctx context.Context, d time.Duration) error { return backoff.Sleep(ctx, d) }
 
-// Exponential returns min(base·2ⁿ, limit) without overflowing. A negative n
-// counts as 0. The durations must not be negative.
+// Exponential returns min(base·2ⁿ, limit).
 func Exponential(base, limit time.Duration, n int) time.Duration {
-	n = max(n, 0)
-	if base > limit>>n {
-		return limit
-	}
-	return base << n
+	return backoff.Exponential(base, limit, n)
 }
 
-// Jitter maps random, a value in [0,1), linearly to a delay: 0 gives from, and
-// values near 1 approach to, which may be less than from. The caller supplies
-// random so that tests can fix it.
+// Jitter maps random, a value in [0,1), linearly to a delay between from and to.
 func Jitter(from, to time.Duration, random float64) time.Duration {
-	return from + time.Duration(random*float64(to-from))
+	return backoff.Jitter(from, to, random)
 }

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Reason is why a message was parked or dead-lettered: the value of [HeaderReason].

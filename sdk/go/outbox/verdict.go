@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // The states of an event.

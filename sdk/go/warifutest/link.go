@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 // Link is a simulated connection between clients and the server, on which a test

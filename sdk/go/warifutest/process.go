@@ -11,7 +11,7 @@ import (
 	"connectrpc.com/connect/v2/connectinprocess"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage"

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"

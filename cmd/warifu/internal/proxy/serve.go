@@ -17,7 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"

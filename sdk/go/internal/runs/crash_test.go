@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 

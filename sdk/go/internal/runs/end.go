@@ -3,7 +3,7 @@ package runs
 import (
 	"fmt"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
+	"github.com/warifu/warifu/internal/filelog"
 )
 
 // Begun is a run under way. It is ended once: by Ran, Void or Unknown. It is safe for

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
+	"github.com/warifu/warifu/internal/filelog"
 )
 
 // Journal is safe for concurrent use.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 // known is what the model knows of a run.

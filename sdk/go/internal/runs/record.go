@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
+	"github.com/warifu/warifu/internal/filelog"
 )
 
 // A record is a kind and, each with its length, what belongs to it. The first two

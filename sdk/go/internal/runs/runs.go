@@ -41,8 +41,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
 // Errors.

@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 // childPath makes this process the one that TestKilled kills.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/warifu/warifu/sdk/go/filelog"
+	"github.com/warifu/warifu/internal/filelog"
 )
 
 // moveBytesMax bounds what is moved with one write.

@@ -11,7 +11,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/backoff"
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )

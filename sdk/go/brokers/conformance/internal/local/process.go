@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/process"
-	"github.com/warifu/warifu/sdk/go/backoff"
 )
 
 // Timeout only ends a wait that hangs. It is far above what a busy machine needs.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 // TestLock: on the real file system, one process has one directory, in one that

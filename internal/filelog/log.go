@@ -31,7 +31,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
 // Errors returned by this package.

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 func newerVersion(b []byte) []byte {

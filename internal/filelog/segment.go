@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disk"
+	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
 // segment is one file. Sizes and cursors count what is durable.

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
 // front reads the oldest file and checks which records it holds.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/filelog/disktest"
+	"github.com/warifu/warifu/internal/filelog/disktest"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 

@@ -1,0 +1,39 @@
+// Package backoff computes retry delays and waits for them. It uses only the
+// standard library, so the server, the storage drivers and the Go client can
+// all share it.
+package backoff
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep waits for d and returns nil, or returns context.Cause(ctx) if ctx is
+// done first. If both are ready, either result is possible.
+func Sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Exponential returns min(base·2ⁿ, limit) without overflowing. A negative n
+// counts as 0. The durations must not be negative.
+func Exponential(base, limit time.Duration, n int) time.Duration {
+	n = max(n, 0)
+	if base > limit>>n {
+		return limit
+	}
+	return base << n
+}
+
+// Jitter maps random, a value in [0,1), linearly to a delay: 0 gives from, and
+// values near 1 approach to, which may be less than from. The caller supplies
+// random so that tests can fix it.
+func Jitter(from, to time.Duration, random float64) time.Duration {
+	return from + time.Duration(random*float64(to-from))
+}
