@@ -7,14 +7,14 @@ import (
 	"github.com/warifu/warifu/server/backup"
 )
 
-// backupConfig is what is configured of backups that a server makes of its own store.
+// backupConfig holds the settings for online backups of the embedded store.
 type backupConfig struct {
 	BackupDir   string        `yaml:"backup_dir"`
 	BackupEvery time.Duration `yaml:"backup_every"`
 	BackupKeep  int32         `yaml:"backup_keep"`
 }
 
-// validateBackups checks what can be checked without the folder.
+// validateBackups checks the settings without accessing the directory.
 func (c *Config) validateBackups() error {
 	var p problems
 	if c.BackupEvery != 0 && c.BackupEvery < backup.EveryMin {

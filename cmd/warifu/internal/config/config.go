@@ -68,14 +68,13 @@ func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) stri
 	return c, nil
 }
 
-// problems collects validation errors.
 type problems []error
 
 func (p *problems) addf(key, format string, args ...any) {
 	*p = append(*p, fmt.Errorf(key+": "+format, args...))
 }
 
-// choose replaces value with the choice that it names.
+// choose checks that value is one of the choices, and normalizes its spelling.
 func (p *problems) choose(key string, value *string, choices ...string) {
 	var err error
 	if *value, err = input.Choice(*value, choices...); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/server/console"
 )
 
-// consoleConfig is what is configured of the admin console.
+// consoleConfig holds the settings for the admin console and its single sign-on.
 type consoleConfig struct {
 	Console       bool   `yaml:"console"`
 	Docs          bool   `yaml:"docs"`
@@ -24,7 +24,7 @@ type consoleConfig struct {
 	OIDCGroupKeys string `yaml:"oidc_group_keys"`
 }
 
-// validateConsole checks what can be checked without files.
+// validateConsole checks the settings without reading the secret file.
 func (c *Config) validateConsole() error {
 	if err := server.CheckPublicPath(c.PublicPath); err != nil {
 		return fmt.Errorf("public_path: %w", err)
@@ -48,10 +48,10 @@ func (c *Config) validateConsole() error {
 	return err
 }
 
-// groupKeys reads who has the rights of which key.
+// parseGroupKeys parses group=KEY_ID pairs, which give a group an API key's permissions.
 func groupKeys(text string) (grants []console.Grant, err error) {
 	for _, part := range splitCommas(text) {
-		at := strings.LastIndex(part, "=") // groups of a directory are paths with equals signs
+		at := strings.LastIndex(part, "=") // LDAP group names contain "="
 		if at < 1 || at == len(part)-1 {
 			return nil, fmt.Errorf("oidc_group_keys: %q is not group=KEY_ID", strings.TrimSpace(part))
 		}
@@ -60,8 +60,7 @@ func groupKeys(text string) (grants []console.Grant, err error) {
 	return grants, nil
 }
 
-// splitCommas splits at commas, but for those that follow a backslash: names of groups
-// may have some.
+// splitCommas splits at commas. A backslash escapes a comma inside a group name.
 func splitCommas(text string) (parts []string) {
 	part := ""
 	for rest := text; ; {
@@ -78,7 +77,7 @@ func splitCommas(text string) (parts []string) {
 	}
 }
 
-// signOn is the sign-on with that secret; nil where there is none.
+// signOn builds and validates the OpenID Connect settings. It returns nil if OIDC is off.
 func (c *Config) signOn(secret string) (*console.SignOn, error) {
 	if c.OIDCIssuer == "" {
 		return nil, nil

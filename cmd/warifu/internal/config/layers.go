@@ -19,10 +19,10 @@ import (
 // fileBytesMax is checked before parsing, which needs about 100 times the file's size.
 const fileBytesMax = 4 << 20
 
-// value is a setting as it was written.
+// value is an unparsed setting.
 type value struct {
 	node   *yaml.Node
-	line   int    // of its key in the file
+	line   int    // line of the key in the YAML file
 	source string // file, variable or flag; empty for a default
 }
 
@@ -104,7 +104,7 @@ func readFile(path string) (layer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	lines := map[string]int{} // keys that come from a merge have none
+	lines := map[string]int{} // lacks keys that come from a YAML merge (<<)
 	for pair := range slices.Chunk(root.Content, 2) {
 		lines[pair[0].Value] = pair[0].Line
 	}
@@ -118,7 +118,7 @@ func readFile(path string) (layer, error) {
 	return values, nil
 }
 
-// otherVariables are those that clients read, and those that `once` sets for its command.
+// otherVariables are not server settings. Clients read them, or `once` sets them.
 var otherVariables = []string{
 	"WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_FILE", "WARIFU_CONFIG", "WARIFU_CONTEXT",
 	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",

@@ -22,11 +22,11 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// journalOff is the journal of a server that has none.
+// journalOff is the value of the journal setting that disables the journal.
 const journalOff = "off"
 
-// platformConfig is what is configured of who may use how much, of what is kept
-// secret, and of what happens when the store is away.
+// platformConfig holds the settings for TLS, the fail-open journal, encryption, default quotas and
+// the tenant cache.
 type platformConfig struct {
 	TLSCert      string        `yaml:"tls_cert_file"`
 	TLSKey       string        `yaml:"tls_key_file"`
@@ -81,9 +81,8 @@ func (c *Config) validatePlatform() error {
 	return errors.Join(p...)
 }
 
-// CheckServing finds what would keep a server from starting, without opening the
-// store. Store maintenance commands skip it: they share the configuration but may
-// run on another machine.
+// CheckServing checks the listen address, certificates and key files without opening the store.
+// Store maintenance commands skip it: they share the configuration but may run on another machine.
 func (c *Config) CheckServing(sys *system.System) error {
 	var faults []error
 	if c.TLSCert == "" {
@@ -109,7 +108,7 @@ func (c *Config) tlsFiles() tlsfiles.Server {
 	return tlsfiles.Server{Cert: c.TLSCert, Key: c.TLSKey, ClientCA: c.TLSClientCA}
 }
 
-// Quotas returns the limits for tenants that have none of their own.
+// Quotas returns the default per-tenant limits.
 func (c *Config) Quotas() quotas.Limits {
 	return quotas.Limits{Requests: c.Requests, Items: c.Items, LiveLeases: c.LiveLeases, Keys: c.Keys, Bytes: c.Bytes, InDoubt: c.InDoubt}
 }
@@ -126,7 +125,7 @@ func (c *Config) JournalDir() string {
 	return c.Journal
 }
 
-// sealFile is a key-encryption key and where it is.
+// kekFile is the ID and path of a key-encryption key.
 type sealFile struct{ id, path string }
 
 func sealFiles(text string) (files []sealFile, err error) {
@@ -167,17 +166,16 @@ func (c *Config) KEKs() ([]sealed.KEK, error) {
 	return keks, nil
 }
 
-// privateFileBytesMax is more than any key has.
 const privateFileBytesMax = 64 << 10
 
-// readPrivateFile reads a file that nobody but its owner may change, and nobody
-// but its owner and its group may read: that is how orchestrators mount secrets.
+// readPrivateFile reads a secret file, and rejects it if the permissions are too open. Group read
+// access is allowed, because orchestrators mount secrets that way.
 func readPrivateFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() //nolint:errcheck // it is only read
+	defer f.Close() //nolint:errcheck // read-only file
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err

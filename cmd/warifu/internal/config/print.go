@@ -83,7 +83,7 @@ func printSettings(sys *system.System) error {
 	})
 }
 
-// masked is a copy of the configuration as it was written, without secrets.
+// masked returns a deep copy of a decoded YAML value with its secrets masked.
 func masked(value any) any {
 	switch v := value.(type) {
 	case map[string]any:

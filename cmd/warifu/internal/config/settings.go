@@ -181,11 +181,11 @@ func bindConfigFlag(cmd *cobra.Command) {
 	cmdline.ShowType(cmd.Flags(), "file", "config")
 }
 
-// bind adds a flag that keeps its text, so that Load parses all layers alike.
+// bind adds the setting as a string flag, so that Load parses all layers alike.
 func (s Setting) bind(cmd *cobra.Command, defaultOf func(Setting) string) {
 	value := defaultOf(s)
 	if value == "0s" {
-		value = "0" // pflag leaves it out of the help
+		value = "0" // pflag omits a default of "0" from the help
 	}
 	cmd.Flags().String(s.Flag(), value, s.Help+" ("+s.Variable()+")")
 	cmdline.ShowType(cmd.Flags(), s.Type(), s.Flag())

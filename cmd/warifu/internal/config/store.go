@@ -14,22 +14,22 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// The values of filter.
+// The values of the filter setting.
 const (
 	FilterOn  = "on"
 	FilterOff = "off"
 )
 
-// Bounds of what is configured of SQL stores.
+// Limits for the SQL store's settings.
 const (
 	connsMax        = 1000
 	storeTimeoutMin = 10 * time.Millisecond
-	storeTimeoutMax = time.Minute // the server gives a batch no more
+	storeTimeoutMax = time.Minute // the server's limit for one batch
 	filterMemoryMin = 1 << 20
 	filterMemoryMax = 64 << 30
 )
 
-// memoryLimitMin leaves room for requests beside the embedded store.
+// memoryLimitMin covers the embedded store plus requests in flight.
 const memoryLimitMin = 128 << 20
 
 // validateStore also resolves the target.

@@ -8,25 +8,25 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// sweepConfig is what is configured of the deletion of expired records.
+// sweepConfig holds the settings for deleting expired records.
 type sweepConfig struct {
 	SweepGrace  time.Duration `yaml:"sweep_grace"`
 	SweepPeriod time.Duration `yaml:"sweep_period"`
 }
 
 const (
-	// sweepGraceMin is what an embedded store bears: one process writes it, by one
-	// clock, and no statement of anybody is under way that began before a sweep.
+	// sweepGraceMin applies only to the embedded store. It has a single writing process, so neither
+	// clock skew nor a delayed SQL statement can race with a sweep.
 	sweepGraceMin = time.Second
 	sweepGraceMax = 30 * 24 * time.Hour
 )
 
-// validateSweep comes after validateStore, which finds the store.
+// validateSweep must run after validateStore, which sets c.target.
 func (c *Config) validateSweep() error {
 	var p problems
 	least := sweepGraceMin
 	if c.target.IsSQL() {
-		least = claim.SweepGrace // clocks of several servers, and statements that are late
+		least = claim.SweepGrace // covers clock skew and delayed statements
 	}
 	p.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
 	p.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)

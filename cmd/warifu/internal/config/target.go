@@ -16,7 +16,7 @@ import (
 
 // Target is the location of a store. It prints without its password.
 type Target struct {
-	Dir string // of the embedded store; empty: a database
+	Dir string // the embedded store's directory; empty for a SQL store
 	URL string
 }
 
@@ -66,7 +66,7 @@ func (t Target) WrapError(action string, err error) error {
 	return fmt.Errorf("%s %s: %w", action, t, err)
 }
 
-// hidden is an error in whose text secrets are masked.
+// maskedError hides secrets in an error's message.
 type hidden struct {
 	cause   error
 	secrets []string
@@ -82,15 +82,14 @@ func (h hidden) Error() string {
 
 func (h hidden) Unwrap() error { return h.cause }
 
-// maskedPassword stands in a URL, where asterisks would be taken for a pattern
-// by a shell.
+// maskedPassword avoids asterisks, which a shell would expand in a pasted URL.
 const maskedPassword = "xxxxx"
 
-// secretMin is the shortest password that is looked for in other texts: masking
-// "a" everywhere would leave nothing to read.
+// maskedLengthMin is the length of the shortest password that is masked in error messages. Masking
+// every "a" would make them unreadable.
 const secretMin = 4
 
-// maskURL is a database's URL without its passwords.
+// maskURL masks the passwords in a database URL.
 func maskURL(raw string) string {
 	for _, s := range passwordsIn(raw) {
 		raw = raw[:s.from] + maskedPassword + raw[s.to:]
@@ -98,8 +97,7 @@ func maskURL(raw string) string {
 	return raw
 }
 
-// secretsOf are the passwords of a URL, as they are written in it and as they
-// are.
+// secretsOf returns a URL's passwords, both percent-encoded and decoded.
 func secretsOf(raw string) []string {
 	var out []string
 	for _, s := range passwordsIn(raw) {
@@ -119,9 +117,9 @@ func secretsOf(raw string) []string {
 
 type span struct{ from, to int }
 
-// passwordsIn finds passwords, from the last to the first. It reads more
-// generously than drivers do: what a typo or an unescaped character has turned
-// into a host or a path is still taken for a part of the password.
+// passwordsIn returns the positions of a URL's passwords, last first. It is more lenient than a URL
+// parser, so it finds the whole password even if an unescaped character would turn part of it into
+// a host or path.
 func passwordsIn(raw string) []span {
 	var found []span
 	begin := strings.Index(raw, "://") + len("://")

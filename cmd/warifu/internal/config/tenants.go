@@ -24,7 +24,7 @@ type Tenant struct {
 	Consumers []consumerConfig `yaml:"consumers"`
 }
 
-// keyConfig is a credential. `warifu keys new` prints both halves.
+// keyConfig is an API key. `warifu keys new` prints the secret and the matching entry.
 type keyConfig struct {
 	ID           string    `yaml:"id"`
 	SecretSHA256 string    `yaml:"secret_sha256"`
@@ -39,7 +39,7 @@ type consumerConfig struct {
 	Policy policyConfig `yaml:",inline"`
 }
 
-// policyConfig has the names of the API's Policy.
+// policyConfig uses the same field names as the API's Policy message.
 type policyConfig struct {
 	OnLeaseLoss          string        `yaml:"on_lease_loss"`
 	OnUnavailable        string        `yaml:"on_unavailable"`

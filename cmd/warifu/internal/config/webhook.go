@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/retention/webhook"
 )
 
-// webhookConfig is who is told of claims that are in doubt.
+// webhookConfig holds the settings for notifications about in-doubt claims.
 type webhookConfig struct {
 	WebhookURL      string `yaml:"webhook_url"`
 	WebhookSecrets  string `yaml:"webhook_secret_file"`
@@ -19,8 +19,8 @@ type webhookConfig struct {
 	WebhookEventIDs bool   `yaml:"webhook_include_event_ids"`
 }
 
-// validateWebhook checks what can be checked without files: commands that look after
-// a store run with the same configuration, perhaps on another machine.
+// validateWebhook does not read the secret file, because store maintenance commands load the same
+// configuration, possibly on another machine.
 func (c *Config) validateWebhook() error {
 	switch {
 	case c.WebhookURL == "" && (c.WebhookSecrets != "" || c.WebhookAllow != "" || c.WebhookEventIDs):
@@ -53,7 +53,7 @@ func (c *Config) Webhook(sys *system.System) (*webhook.Sender, error) {
 	return webhook.New(webhook.Config{URL: c.WebhookURL, Secrets: secrets, Allow: allow, Clock: sys.Now})
 }
 
-// maskWebhook is a webhook's URL without what may be a secret: its path.
+// maskWebhook keeps only a URL's scheme and host, since the rest may contain a secret.
 func maskWebhook(raw string) string {
 	u, err := url.Parse(raw)
 	switch {

@@ -14,12 +14,11 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// backupRate is how fast a backup reads beside traffic, in bytes a second. With it one
-// writer on two busy cores kept 0.82-0.89 of its claims, and 0.49-0.53 without a bound
-// (BenchmarkBackup).
+// backupBytesPerSecond throttles an online backup. In BenchmarkBackup (one writer, two busy cores),
+// claims kept 82-89% of their throughput with this limit and 49-53% without.
 const backupRate = 64 << 20
 
-// openBackups prepares backups of an embedded store, where some are configured.
+// openBackups sets up online backups of the embedded store if backup_dir is set.
 func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
 	if d.config.BackupDir == "" {
 		return nil
@@ -39,7 +38,7 @@ func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
 	return err
 }
 
-// backupFolder is where the backups of a store lie.
+// backupDir manages the embedded store's backups, one per subdirectory of dir.
 type backupFolder struct {
 	store *pebble.Store
 	fs    vfs.FS
@@ -60,8 +59,8 @@ func wholeOf(name string, m *pebble.Manifest) backup.Made {
 	return backup.Made{Name: name, Whole: true, Of: m.Of.Std(), Files: len(m.Files), Bytes: m.Bytes()}
 }
 
-// List takes a folder for whole whose manifest is: looking at all files, which `backups
-// verify` does, would read all that was ever backed up.
+// List treats a backup as complete if its manifest is valid. Checking every file, as `backups
+// verify` does, would read all backups in full.
 func (f *backupFolder) List() ([]backup.Made, error) {
 	names, err := f.fs.List(f.dir)
 	if err != nil {
@@ -87,9 +86,9 @@ func (f *backupFolder) List() ([]backup.Made, error) {
 
 func (f *backupFolder) Delete(name string) error { return pebble.RemoveBackup(f.fs, f.path(name)) }
 
-// Room wants as much as the store takes: tables that a backup shares with it stay when
-// the store has written them anew, and on another disk nothing is shared. What is free
-// then is still enough for claims to be taken.
+// Room returns the free disk space and the space that a backup needs: the store's full size plus
+// the reserve for new claims. Hard-linked tables count too, because the backup keeps them after
+// compaction replaces them, and cannot link them across disks.
 func (f *backupFolder) Room() (free, needs int64, err error) {
 	stats, err := f.store.Stats(context.Background())
 	if err != nil {
@@ -97,7 +96,7 @@ func (f *backupFolder) Room() (free, needs int64, err error) {
 	}
 	needs = stats.DiskBytes + pebble.FreeClaimsMinDefault
 	usage, err := f.fs.GetDiskUsage(f.dir)
-	if errors.Is(err, vfs.ErrUnsupported) { // a file system of tests
+	if errors.Is(err, vfs.ErrUnsupported) { // in-memory file system in tests
 		return needs, needs, nil
 	}
 	return int64(min(usage.AvailBytes, 1<<62)), needs, err //nolint:gosec // min keeps it in range

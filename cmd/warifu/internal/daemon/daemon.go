@@ -31,20 +31,19 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// daemon is one server process from its first file to its last.
+// daemon runs one server from startup to shutdown.
 type daemon struct {
 	sys    *system.System
 	config *config.Config
 	log    *slog.Logger
-	// table is asked for once the store is open: whoever keeps a key in the data
-	// folder is then, with an embedded store, the only process there.
+	// loadTenants returns the tenants of the configuration file. It runs after the store opens, so
+	// an embedded store's data directory is already locked.
 	table func() (*tenant.Table, error)
-	// prepare is told of what the store keeps beside claims, before anybody calls.
+	// prepareRegistry may seed the registry before the server accepts requests.
 	prepare func(context.Context, registry.Registry) error
-	// ready is told where the API listens, once it answers.
+	// onReady receives the API's address once the server is serving.
 	ready func(address net.Addr) error
-	// metricsBeside: without an address of their own, metrics are served on the API's
-	// where that is loopback.
+	// metricsOnAPI serves /metrics on a loopback API address if metrics_listen is empty.
 	metricsBeside bool
 }
 
@@ -59,15 +58,15 @@ func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
 	}, nil
 }
 
-// gcPercent is GOGC where the environment sets none. What a request allocates is
-// gone with it; what stays is the store's memory, up to 256 MiB that hold no
-// pointers, its filter and, without cgo, its block cache. Collecting
-// half as often costs as much memory again and saves some of the CPU of a claim.
+// gcPercent is the default GOGC. Request allocations are short-lived, so the live heap is mostly
+// the store's: up to 256 MiB of pointer-free memtables, the Bloom filter and, without cgo, the
+// block cache. Collecting half as often saves CPU per claim, and costs extra memory equal to the
+// live heap.
 const gcPercent = 200
 
-// run serves until the first SIGINT or SIGTERM and then ends in order: not
-// ready, requests under way, loops, store. A second signal ends the process at
-// once, which loses nothing that was acknowledged.
+// run serves until SIGINT or SIGTERM. It then fails readiness, finishes requests in flight, stops
+// the background loops and closes the store. A second signal exits immediately, which loses no
+// acknowledged write.
 func (d *daemon) run(ctx context.Context) error {
 	stop, forget := stopSignals(ctx, d.log)
 	defer forget()
@@ -106,7 +105,7 @@ func Serve(ctx context.Context, sys *system.System, c *config.Config, public net
 	return d.serve(ctx, public, store)
 }
 
-// serve runs everything above an open store and returns when all of it ended.
+// serve runs the server and its background loops on an open store until all have stopped.
 func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.Store) error {
 	table, err := d.table()
 	if err != nil {
@@ -155,8 +154,8 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err != nil {
 		return errors.Join(fmt.Errorf("build the server: %w", err), p.close())
 	}
-	// What is above ends first: listeners, then the server's loop, which answers
-	// what it has accepted, then the store's.
+	// Shutdown order: the listeners, then the server's loops, which finish the requests that they
+	// accepted, then the store's loop.
 	ended := make(chan error, workers.EndedBuffer)
 	engine, loop, doors := workers.New(ended), workers.New(ended), workers.New(ended)
 	engine.Start("store", store.Run)
@@ -180,14 +179,14 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err == nil {
 		d.keepServing(ended)
 	}
-	// Calls that wait for somebody else's attempt are answered as things stand.
+	// After the grace period, claims waiting on another attempt return the current state.
 	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
 	return errors.Join(err, doors.Stop(), loop.Stop(), p.close(), engine.Stop())
 }
 
-// secure puts TLS in front of a listener, where it is configured.
+// withTLS wraps the listener in TLS if a certificate is configured.
 func (d *daemon) secure(l net.Listener, t *telemetry) (net.Listener, error) {
 	if d.config.TLSCert == "" {
 		return l, nil
@@ -203,15 +202,14 @@ func (d *daemon) secure(l net.Listener, t *telemetry) (net.Listener, error) {
 // LongPollGrace is how long in-flight long polls may continue during shutdown.
 const LongPollGrace = time.Second
 
-// How long a start waits to be ready, and how often it looks.
 const (
 	readyWait  = 10 * time.Second
 	readyPause = 5 * time.Millisecond
 )
 
-// awaitReady returns when claims are answered, so that what is printed next is
-// true. A server that stays unready, for want of disk space for one, is left
-// running: it may recover, and completions are still taken.
+// awaitReady waits until the server can serve claims, so that the startup message is true. If it
+// stays unready, for example because the disk is full, it keeps running: it may recover, and it
+// still accepts completions.
 func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
@@ -223,8 +221,7 @@ func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
 	}
 }
 
-// handler is what the API's listener serves: the API, and metrics where they are
-// wanted there. A network sees none of them.
+// handler returns the API listener's handler. It exposes /metrics only on loopback.
 func (d *daemon) handler(srv *server.Server, public net.Addr) http.Handler {
 	calls := srv.Handler()
 	if !d.metricsBeside || d.config.MetricsListen != "" || !isLoopback(public) {
@@ -240,7 +237,7 @@ func (d *daemon) handler(srv *server.Server, public net.Addr) http.Handler {
 	})
 }
 
-// openMetrics serves /metrics on a listener of its own; nil when it is off.
+// openMetrics serves /metrics on metrics_listen. It returns nil if that setting is empty.
 func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *workers.Group) (*http.Server, error) {
 	if d.config.MetricsListen == "" {
 		return nil, nil
@@ -251,7 +248,7 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *wor
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", srv.MetricsHandler())
-	if isLoopback(listener.Addr()) { // profiles show memory: never to a network
+	if isLoopback(listener.Addr()) { // profiles expose process memory
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
 		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
@@ -266,8 +263,7 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *wor
 
 const metricsHeaderTimeout = 5 * time.Second
 
-// wait returns nil when the process was asked to stop, and what went wrong
-// when a part of it ended by itself.
+// wait returns nil once stop is done, or the error of a worker that exited early.
 func (d *daemon) wait(stop context.Context, ended <-chan error) error {
 	select {
 	case <-stop.Done():
@@ -278,8 +274,7 @@ func (d *daemon) wait(stop context.Context, ended <-chan error) error {
 	}
 }
 
-// keepServing gives whoever looks at /readyz the time to send requests
-// elsewhere, while requests that still come are answered.
+// waitDrainDelay keeps serving while load balancers notice that /readyz fails.
 func (d *daemon) keepServing(ended <-chan error) {
 	timer := time.NewTimer(d.config.DrainDelay)
 	defer timer.Stop()
@@ -290,8 +285,8 @@ func (d *daemon) keepServing(ended <-chan error) {
 	}
 }
 
-// shutdown lets requests under way finish. Those that take longer are cut off:
-// their clients resend with the same attempt ID.
+// shutdown waits for requests in flight, and closes their connections after shutdown_timeout.
+// Clients then retry with the same attempt ID.
 func (d *daemon) shutdown(servers ...*http.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d.config.ShutdownTimeout)
 	defer cancel()
@@ -312,8 +307,7 @@ func (d *daemon) shutdown(servers ...*http.Server) error {
 	return errors.Join(faults...)
 }
 
-// stopSignals returns a context that ends with the first signal. The second
-// one ends the process.
+// stopSignals returns a context that the first signal cancels. A second exits the process.
 func stopSignals(ctx context.Context, log *slog.Logger) (context.Context, func()) {
 	stop, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 2)
@@ -337,7 +331,7 @@ func stopSignals(ctx context.Context, log *slog.Logger) (context.Context, func()
 	}
 }
 
-// listen says what to do when an address cannot be had.
+// listen opens a TCP listener. If the address is in use, the error suggests a fix.
 func listen(ctx context.Context, address string) (net.Listener, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
@@ -358,19 +352,19 @@ func isLoopback(a net.Addr) bool {
 // closeQuietly closes a listener that Serve has usually closed before.
 func closeQuietly(l net.Listener) { _ = l.Close() }
 
-// warnOfOpenData tells that others can look into a folder that was there before.
-// New ones are made for their owner alone.
+// warnIfNotPrivate warns if other users can access an existing directory. Directories that Warifu
+// creates are private already.
 func warnOfOpenData(log *slog.Logger, dir string) {
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
-		return // whoever opens it says what is wrong with it
+		return // if Stat failed, opening the directory reports the problem
 	}
 	log.Warn("other users can read the data directory, which holds keys and results; restrict its permissions", "data", dir,
 		"mode", fmt.Sprintf("%04o", info.Mode().Perm()), "run", "chmod 700 "+output.ShellWord(system.Absolute(dir)))
 }
 
-// warnOfShortGrace: what is left of a key after its expiry is what answers packets
-// that are late.
+// warnIfGraceTooShort warns if an expired record could be deleted while a delayed request for it is
+// still in flight.
 func warnOfShortGrace(log *slog.Logger, c *config.Config) {
 	if c.SweepGrace < claim.SweepGrace {
 		log.Warn("sweep_grace is too short to cover delayed requests; use this value only for demos", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)

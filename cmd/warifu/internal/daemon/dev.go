@@ -90,7 +90,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	if err != nil {
 		return err
 	}
-	warnOfOpenData(d.log, c.Data) // with a database, too: the keys are there
+	warnOfOpenData(d.log, c.Data) // holds the key files even with a SQL store
 	warnOfShortGrace(d.log, c)
 	var key string
 	d.metricsBeside = true
@@ -152,8 +152,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	return d.run(cmd.Context())
 }
 
-// devTenantStays refuses a store whose development tenant is being deleted: the
-// key that would be printed could do nothing.
+// checkDevTenantNotDeleting avoids printing an API key that would not work.
 func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config) error {
 	known, err := reg.Load(ctx, 0)
 	if err != nil {
@@ -169,7 +168,7 @@ func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config
 	return nil
 }
 
-// where is how people call a store's place.
+// storeLocation returns the store's directory or masked URL, for display.
 func where(t config.Target) string {
 	if t.IsSQL() {
 		return t.String()
@@ -177,8 +176,8 @@ func where(t config.Target) string {
 	return t.Dir
 }
 
-// devKey returns the key kept in a file of dir, or makes it. With a database for a store,
-// several processes may do so at once: they come to the same key.
+// loadOrCreateDevKey reads an API key from dir/file, or generates and saves one. Servers that share
+// a SQL store may race here, and all get the same key.
 func devKey(dir, file string) (string, tenant.Key, error) {
 	path := filepath.Join(dir, file)
 	text, err := system.ReadSecretFile(path)
@@ -187,7 +186,7 @@ func devKey(dir, file string) (string, tenant.Key, error) {
 		if err = system.WriteSecretFile(path, made); !errors.Is(err, fs.ErrExist) {
 			return made, key, err
 		}
-		text, err = system.ReadSecretFile(path) // another process was faster
+		text, err = system.ReadSecretFile(path) // another process created it first
 	}
 	if err != nil {
 		return "", tenant.Key{}, err
@@ -199,10 +198,10 @@ func devKey(dir, file string) (string, tenant.Key, error) {
 	return text, tenant.Key{ID: id, SecretSHA256: sha256.Sum256([]byte(secret))}, nil
 }
 
-// welcome is what `warifu dev` says first.
+// welcome holds the values for the startup message of `warifu dev`.
 type welcome struct {
 	URL, Key, KeyFile, Data, Program, EventID, AttemptID string
-	Console, Docs                                        string // "": there is none
+	Console, Docs                                        string // URLs; empty if disabled
 	Examples                                             []demo.Example
 }
 
@@ -253,7 +252,7 @@ pass it to '{{sh $.Program}} claims explain':
 Stop with Ctrl-C. Acknowledged claims survive a restart.
 `))
 
-// urlOf is where a client on this machine finds the listener.
+// localURL returns the listener's URL for clients on this machine.
 func urlOf(address net.Addr, secure bool) string {
 	scheme := "http://"
 	if secure {

@@ -5,17 +5,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// devConsumers are declared in the tenant of `warifu dev`: load tests load no
-// consumer that is not labelled for it, and here nothing is in the way of one.
-// Other names stay open.
+// devConsumers let load tests run against `warifu dev` without setup, since a load test only uses
+// consumers labelled "loadtest". The tenant also accepts undeclared consumers.
 var devConsumers = []registry.Consumer{
 	{Name: "loadtest"},
 	{Name: "loadtest-hold", Hold: true},
 	{Name: "loadtest-other", Sliding: true},
 }
 
-// missingConsumers are those of devConsumers of which nothing is known. One that
-// somebody has changed, deleted, or damaged stays as it is.
+// missingConsumers returns the devConsumers that were never declared. Consumers that are modified,
+// deleted or corrupt are left alone.
 func missingConsumers(known *registry.Changes, dev claim.TenantID) (out []registry.Consumer) {
 	seen := map[registry.Ref]bool{}
 	for i := range known.Consumers {

@@ -16,7 +16,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// openDoubt prepares the lease monitor, and the webhook where there is one.
+// openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
+// the webhook dispatcher if one is configured.
 func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error {
 	hashKey, err := d.config.EventHashKey()
 	if err != nil {

@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// historyLossPoll is the delay between checks of the store's memory, and
-	// between tries to record a loss.
+	// historyLossPoll is the interval for polling the store's in-memory list of losses, and for
+	// retrying a failed attempt to record one.
 	historyLossPoll = 500 * time.Millisecond
 )
 
 // lossReporter turns commits that PostgreSQL lost into a finding, metrics and,
 // if configured, a restore mark.
 type lossReporter struct {
-	store   *sqlstore.Store // nil: the embedded store, which cannot fail over
+	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
 	mark    bool
-	refresh func(context.Context) error // reloads the marks
-	// drain keeps claims paused after the mark, until the requests that were
-	// validated without it have failed.
+	refresh func(context.Context) error // reloads the restore marks
+	// drain is how long claims stay paused after the restore mark is set, so that requests
+	// validated before the mark have failed by the time claims resume.
 	drain time.Duration
 	log   *slog.Logger
 
@@ -87,7 +87,7 @@ func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryL
 	if err != nil {
 		return err
 	}
-	leases, err := reg.Leases(ctx) // for the store's time
+	leases, err := reg.Leases(ctx) // called only to read the store's clock
 	if err != nil {
 		return err
 	}

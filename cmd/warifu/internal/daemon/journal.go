@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// openSettle prepares what settles the server's own journal, where it has one.
+// openReconciler creates the job that reconciles the fail-open journal with the store.
 func (d *daemon) openSettle(p *platform, store *stores.Store) (err error) {
 	if p.journal == nil {
 		return nil
@@ -26,7 +26,7 @@ func (d *daemon) openSettle(p *platform, store *stores.Store) (err error) {
 	return err
 }
 
-// startSettle settles once the tenants are known, and with them their policies.
+// startReconciler waits for the tenants to load, because it needs their policies.
 func (p *platform) startSettle(loop *workers.Group) {
 	if p.settler == nil {
 		return
@@ -41,8 +41,8 @@ func (p *platform) startSettle(loop *workers.Group) {
 	})
 }
 
-// watchSettle registers what became of journaled runs; the server has the metrics
-// of what waits.
+// registerReconciler registers the reconciliation metrics. Package server exports the journal's
+// backlog.
 func (t *telemetry) watchSettle(s *settle.Settler) error {
 	if s == nil {
 		return nil

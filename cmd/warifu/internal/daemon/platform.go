@@ -29,8 +29,8 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// platform is who may call this server and how much they may use: tenants and
-// keys of the store, beside those of the configuration.
+// platform holds the components around the claim service: the tenant and key cache, quotas,
+// encryption, the fail-open journal and the background monitors.
 type platform struct {
 	directory *tenant.Directory
 	syncer    *tenant.Syncer
@@ -38,17 +38,17 @@ type platform struct {
 	census    *quotas.Census
 	losses    *lossReporter
 	doubt     *doubt.Monitor
-	courier   *webhook.Courier // nil: there is no webhook
-	journal   *journal.Journal // nil: there is none
-	settler   *settle.Settler  // of the journal; nil where that is
-	ring      *sealed.Ring     // nil: results are not sealed
-	store     storage.Store    // what the server uses
-	backups   io.Closer        // keeps others out of their folder; nil: there is none
+	courier   *webhook.Courier // nil without a webhook
+	journal   *journal.Journal // nil if the journal is off
+	settler   *settle.Settler  // nil if the journal is off
+	ring      *sealed.Ring     // nil if encryption is off
+	store     storage.Store    // wrapped in the encryption layer
+	backups   io.Closer        // locks backup_dir; nil if backups are off
 	admin     *server.Platform
 }
 
-// openPlatform prepares all of it and starts nothing. The directory is empty but
-// for the configuration until the syncer has loaded.
+// openPlatform creates the components without starting them. Until the syncer's first load, the
+// tenant cache holds only the tenants of the configuration file.
 func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*platform, error) {
 	p := &platform{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
@@ -84,8 +84,8 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 	return p, nil
 }
 
-// openSealed puts the seal in front of the store. It is there without keys too:
-// what was sealed once must not be given out as it lies there.
+// openEncryption wraps the store in the encryption layer. It does so even without keys, so that a
+// result encrypted earlier is never returned as ciphertext.
 func (d *daemon) openSealed(p *platform, store *stores.Store) error {
 	keks, err := d.config.KEKs()
 	if err != nil {
@@ -149,7 +149,7 @@ func (d *daemon) openJournal(p *platform) (err error) {
 	return nil
 }
 
-// close ends what has no loop.
+// close closes the journal and unlocks the backup directory.
 func (p *platform) close() error {
 	var faults []error
 	if p.journal != nil {
@@ -165,7 +165,7 @@ func (p *platform) close() error {
 	return errors.Join(faults...)
 }
 
-// start has the loops run. Nothing is counted before the tenants are known.
+// start launches the background loops. The usage scan waits for the tenants to load.
 func (p *platform) start(loop *workers.Group) {
 	loop.Start("directory", p.syncer.Run)
 	loop.Start("lease monitor", p.doubt.Run)
@@ -186,10 +186,8 @@ func (p *platform) start(loop *workers.Group) {
 	p.startSettle(loop)
 }
 
-// directoryPause is between looks at whether the tenants are known.
 const directoryPause = 100 * time.Millisecond
 
-// largest is the largest ID of the configured tenants.
 func largest(t *tenant.Table) (id claim.TenantID) {
 	for c := range t.Tenants() {
 		id = max(id, c.ID)
@@ -197,12 +195,10 @@ func largest(t *tenant.Table) (id claim.TenantID) {
 	return id
 }
 
-// seedTriesMax bounds how often processes that start at once get in each
-// other's way.
+// seedAttemptsMax limits retries after conflicts with servers that start concurrently.
 const seedTriesMax = 8
 
-// seed makes the tenant of `warifu dev`, its consumers and its two keys, if they are
-// not there.
+// seed creates the tenant of `warifu dev`, its consumers and its two keys, if missing.
 func seed(ctx context.Context, reg registry.Registry, team, operator tenant.Key) error {
 	for try := 1; ; try++ {
 		c, err := missing(ctx, reg, team, operator)
@@ -216,7 +212,7 @@ func seed(ctx context.Context, reg registry.Registry, team, operator tenant.Key)
 	}
 }
 
-// missing is the change that makes what is not there.
+// seedChange builds the registry change that creates the missing rows.
 func missing(ctx context.Context, reg registry.Registry, team, operator tenant.Key) (registry.Change, error) {
 	c := registry.Change{ID: registry.ID(uuid.New())}
 	known, err := reg.Load(ctx, 0)
@@ -228,7 +224,7 @@ func missing(ctx context.Context, reg registry.Registry, team, operator tenant.K
 	}
 	for i := range known.Unreadable {
 		if f := &known.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
-			return c, f.Err // it has the name
+			return c, f.Err // a corrupt row holds the tenant's name
 		}
 	}
 	dev := claim.TenantID(0)

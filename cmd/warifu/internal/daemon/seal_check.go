@@ -10,12 +10,12 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// checkSeal refuses to start where results are sealed with a key that is not
-// configured, or is another one under the same name: such a server would write
-// plain results beside sealed ones, and answer duplicates without theirs.
+// checkEncryptionKeys fails if stored results need a key-encryption key that is missing, or that
+// differs from the configured key with the same ID. Such a server could not replay those results,
+// and might store new ones in plaintext.
 //
-// known is all that the registry has, and the ring has been told of it. Rows that
-// cannot be read are passed over: whoever they are of gets no answer anyway.
+// snapshot is the whole registry, and ring must already have loaded it. Corrupt rows are skipped,
+// because the server rejects requests for them anyway.
 func (d *daemon) checkSeal(ctx context.Context, known *registry.Changes, ring *sealed.Ring) error {
 	keks, err := d.config.KEKs()
 	if err != nil {

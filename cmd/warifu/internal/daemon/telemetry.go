@@ -24,21 +24,19 @@ import (
 	"github.com/warifu/warifu/storage/observe"
 )
 
-// telemetry is what this process tells about itself: metrics always, traces
-// where OTEL_* variables ask for them.
+// telemetry holds the metrics registry, and a tracer if OTEL_* variables enable one.
 type telemetry struct {
 	registry *prometheus.Registry
-	tracer   trace.TracerProvider // nil: nothing is traced
+	tracer   trace.TracerProvider // nil if tracing is off
 	flush    func(context.Context) error
 	log      *slog.Logger
-	tls      atomic.Pointer[tlsfiles.Reloader] // nil: there is no TLS, or not yet
+	tls      atomic.Pointer[tlsfiles.Reloader] // nil until TLS is set up
 }
 
-// flushTimeout bounds how long an ending process waits for its last spans to be
-// taken.
+// flushTimeout limits the export of the remaining spans at shutdown.
 const flushTimeout = 5 * time.Second
 
-// openTelemetry prepares metrics and traces, and has the store measured.
+// openTelemetry sets up metrics and tracing, and instruments store.Store in place.
 func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telemetry, error) {
 	t := &telemetry{registry: prometheus.NewRegistry(), log: d.log, flush: func(context.Context) error { return nil }}
 	on, err := tracing(d.sys)
@@ -63,7 +61,7 @@ func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telem
 	return t, nil
 }
 
-// close sends the last spans. That they are not taken is no fault of the server.
+// close exports the remaining spans. A failure is logged and does not fail the shutdown.
 func (t *telemetry) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
@@ -72,9 +70,8 @@ func (t *telemetry) close() {
 	}
 }
 
-// tracing reports whether the variables of OpenTelemetry ask for traces. What
-// they say of endpoint, headers, sampling and service name, its library reads by
-// itself.
+// tracingEnabled reports whether the OTEL_* variables enable tracing. The OpenTelemetry SDK reads
+// the endpoint, headers, sampler and service name itself.
 func tracing(sys *system.System) (bool, error) {
 	exporter := sys.Env("OTEL_TRACES_EXPORTER")
 	endpoint := sys.Env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") + sys.Env("OTEL_EXPORTER_OTLP_ENDPOINT")
@@ -94,8 +91,7 @@ func tracing(sys *system.System) (bool, error) {
 	return true, nil
 }
 
-// newTracer exports by OTLP over HTTP, in the background and in batches; what
-// cannot be sent is dropped.
+// newTracer exports batches over OTLP/HTTP in the background, and drops failed batches.
 func newTracer(ctx context.Context, version string) (*sdktrace.TracerProvider, error) {
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
@@ -103,18 +99,18 @@ func newTracer(ctx context.Context, version string) (*sdktrace.TracerProvider, e
 	}
 	about, err := resource.New(ctx,
 		resource.WithAttributes(attribute.String("service.name", "warifu"), attribute.String("service.version", version)),
-		resource.WithTelemetrySDK(), resource.WithFromEnv()) // the environment goes before ours
+		resource.WithTelemetrySDK(), resource.WithFromEnv()) // last, so that the environment takes precedence
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("describe the service: %w", err), exporter.Shutdown(ctx))
 	}
 	return sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about)), nil
 }
 
-// exportFaults logs that spans are not taken, once a minute at most.
+// exportErrorLogger logs span export errors, at most once a minute.
 type exportFaults struct {
 	log  *slog.Logger
 	now  func() time.Time
-	last atomic.Int64 // the minute of the last line
+	last atomic.Int64 // minutes since the Unix epoch
 }
 
 // Handle implements otel.ErrorHandler.

@@ -11,9 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// watch registers the metrics of what only this program knows: the process, pools
-// of connections, the census, sealed results, and the certificate. The server has
-// those of everything else.
+// registerMetrics registers the metrics of the components that this package creates. Package server
+// registers the rest.
 func (t *telemetry) watch(store *stores.Store, p *platform) error {
 	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.watchLosses(p.losses), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.Pools})}
 	if s, ok := p.store.(*sealed.Store); ok {
@@ -22,9 +21,7 @@ func (t *telemetry) watch(store *stores.Store, p *platform) error {
 	return errors.Join(faults...)
 }
 
-// watchProcess registers what Go and the system say of every process: memory,
-// garbage collection, goroutines, open files. Their names are those that
-// dashboards expect.
+// registerProcess registers the standard Go runtime and process metrics.
 func (t *telemetry) watchProcess() error {
 	return errors.Join(t.registry.Register(collectors.NewGoCollector()), t.registry.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})))
 }
@@ -57,7 +54,7 @@ func (t *telemetry) watchSealed(s *sealed.Store) error {
 	)
 }
 
-// certificate shows when the certificate in force ends, once there is one.
+// certificateCollector exports the expiry time of the active TLS certificate, if any.
 type certificate struct{ t *telemetry }
 
 var certificateDesc = prometheus.NewDesc("warifu_tls_certificate_expiry_timestamp_seconds", "Expiry time of the active TLS certificate; absent without TLS.", nil, nil)
@@ -72,9 +69,9 @@ func (c certificate) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// pools shows the connections of a SQL store; nothing of another one.
+// poolCollector exports a SQL store's connection pool statistics.
 type pools struct {
-	stats func() []sqlstore.PoolStats // nil: there are none
+	stats func() []sqlstore.PoolStats // nil for the embedded store
 }
 
 func poolDesc(name, help string, more ...string) *prometheus.Desc {

@@ -24,7 +24,7 @@ const (
 	copyMemTableBytes = 32 << 20
 )
 
-// CopyRole says what OpenCopy demands of a store.
+// CopyRole selects the checks that OpenCopy applies to a store.
 type CopyRole int
 
 // The roles. A source or target must have exactly this program's schema, since
@@ -32,7 +32,7 @@ type CopyRole int
 const (
 	CopySource CopyRole = iota
 	CopyTarget          // an embedded store is created if it is missing
-	CopyLock            // only the mark and the lock are used
+	CopyLock            // the caller only reads or changes the copy's progress mark and lock
 )
 
 // OpenCopy opens a store for 'warifu store', even if a copy has locked it. The

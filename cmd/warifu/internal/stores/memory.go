@@ -10,7 +10,7 @@ func withMemoryLimit(c pebble.Config, limit int64) pebble.Config {
 		return c
 	}
 	const mib = 1 << 20
-	memTable := min(limit/16/mib*mib, pebble.MemTableBytesDefault)  // larger ones would slow a restart
+	memTable := min(limit/16/mib*mib, pebble.MemTableBytesDefault)  // larger memtables would slow a restart
 	c.MemTableBytes, c.LogSegmentBytes = uint64(memTable), memTable //nolint:gosec // the limit is not negative
 	c.CacheBytes, c.FilterBytesMax = limit/8, limit/8
 	return c

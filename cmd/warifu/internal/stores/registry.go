@@ -36,7 +36,7 @@ func OpenRegistry(ctx context.Context, sys *system.System, c *config.Config) (re
 		return nil, nil, exit.With(exit.Precondition, fmt.Errorf(
 			"a running server has locked the embedded store in %s; stop the server and run this command again", c.Target().Dir))
 	}
-	var fatal string // a disk error, after which the store takes nothing more
+	var fatal string // set by a disk error, after which the store rejects writes
 	store, err := pebble.Open(pebble.Config{
 		Dir: c.Target().Dir, Clock: sys.Now, Logger: sys.Logger(c.LogFormat, level), Monotonic: monotonicOf(sys),
 		Fatal: func(cause string) { fatal = cause },
@@ -82,7 +82,7 @@ func Locked(dir string) bool {
 	if err != nil {
 		return true
 	}
-	_ = lock.Close() // if the lock stays, opening the store reports it
+	_ = lock.Close() // if unlocking fails, opening the store reports it
 	return false
 }
 

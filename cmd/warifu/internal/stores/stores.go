@@ -26,15 +26,15 @@ import (
 // Store is an open store with its registry and its background work.
 type Store struct {
 	storage.Store
-	Registry  registry.Registry // in the same place
+	Registry  registry.Registry
 	Time      storetime.Keeper
 	Activity  activity.Store
 	Consumers storage.ConsumerIndex
-	Run       func(context.Context) error // until its context ends
-	Embedded  *pebble.Store               // the same; nil: it is a database
-	Database  *sqlstore.Store             // the same; nil: it is embedded
-	Arbiter   arbiter.Config              // what suits it
-	Pools     func() []sqlstore.PoolStats // nil: it has no connections
+	Run       func(context.Context) error // runs background work until the context is done
+	Embedded  *pebble.Store               // the underlying driver; nil for a SQL store
+	Database  *sqlstore.Store             // the underlying driver; nil for the embedded store
+	Arbiter   arbiter.Config              // batching settings tuned for the driver
+	Pools     func() []sqlstore.PoolStats // nil for the embedded store
 }
 
 // Open opens the configured store. The caller runs Run and closes the store. A
@@ -56,12 +56,13 @@ func Open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog
 	return &Store{Store: store, Time: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store, Run: store.Run, Embedded: store}, nil
 }
 
-// A database answers a batch after one or two round trips of the network: more
-// batches under way than with a disk on the same machine keep it busy.
+// A SQL batch takes one or two network round trips, so keeping a database busy needs more batches
+// in flight than the embedded store does.
 const (
 	sqlSenders     = 8
 	sqlSendersFull = 16
-	// sqlFalsePositives: each costs the whole batch that it is in a trip.
+	// sqlFalsePositives is low because one Bloom filter false positive costs its whole batch an
+	// extra round trip.
 	sqlFalsePositives = 0.001
 )
 
@@ -96,8 +97,7 @@ func untilDone(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// filtered is a store behind the filter, whose state is that of the filter in
-// front.
+// filteredStore adds the Bloom filter's statistics to the store's.
 type filtered struct{ *bloom.Store }
 
 func (f filtered) Stats(ctx context.Context) (storage.Stats, error) {

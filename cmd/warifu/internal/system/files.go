@@ -29,7 +29,7 @@ func WriteSecretFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("save the API key: %w", err)
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // 0600
+	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // created with mode 0600
 	if err != nil {
 		return fmt.Errorf("save the API key: %w", err)
 	}
@@ -46,8 +46,8 @@ func WriteSecretFile(path, text string) error {
 	return nil
 }
 
-// place gives a file its name, unless another has it. Where the file system has
-// no hard links, which is how to find that out, the other is replaced.
+// renameNoReplace renames a file, or returns fs.ErrExist if the target exists. On file systems
+// without hard links, it falls back to a plain rename, which does replace.
 func place(from, to string) error {
 	err := os.Link(from, to)
 	if err != nil && !errors.Is(err, fs.ErrExist) {

@@ -19,13 +19,13 @@ import (
 // System holds the inputs and outputs of one run of the program. Tests supply
 // their own to run commands in process.
 type System struct {
-	Version        string // set at link time; empty: the module version
+	Version        string // set at link time; defaults to the module version
 	Args           []string
 	Environ        []string // NAME=value
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Now            func() time.Time
-	Disk           vfs.FS // of embedded stores; nil: the machine's
+	Disk           vfs.FS // file system for embedded stores; nil selects the real one
 
 	// CompletionTimeout is how long shell completion waits for a server. Zero
 	// means one second.
@@ -34,7 +34,7 @@ type System struct {
 
 // Env returns an environment variable's value, or "" if it is unset.
 func (s *System) Env(name string) string {
-	for _, entry := range slices.Backward(s.Environ) { // as in exec: the last one counts
+	for _, entry := range slices.Backward(s.Environ) { // the last entry wins, as in os/exec
 		if n, v, ok := strings.Cut(entry, "="); ok && n == name {
 			return v
 		}
@@ -42,8 +42,8 @@ func (s *System) Env(name string) string {
 	return ""
 }
 
-// IsTerminal reports whether stream is a terminal. A stream that is not a file can
-// say so with a method of the same name.
+// IsTerminal reports whether stream is a terminal. A fake stream can override the result by
+// implementing IsTerminal.
 func IsTerminal(stream any) bool {
 	if t, ok := stream.(interface{ IsTerminal() bool }); ok {
 		return t.IsTerminal()
@@ -82,7 +82,7 @@ func Program() string {
 	if strings.ContainsRune(os.Args[0], filepath.Separator) {
 		return Absolute(os.Args[0])
 	}
-	return os.Args[0] // found in PATH, and will be again
+	return os.Args[0] // a bare name, resolved through PATH
 }
 
 // HostName returns the machine's name, or "unknown host".

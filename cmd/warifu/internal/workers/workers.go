@@ -14,9 +14,9 @@ type Group struct {
 	// Cancel tells the goroutines to stop, without waiting for them.
 	Cancel context.CancelFunc
 
-	ctx   context.Context //nolint:containedctx // it is what Stop cancels
+	ctx   context.Context //nolint:containedctx // shared by the goroutines and canceled by Stop
 	group sync.WaitGroup
-	ended chan<- error // told about one that ended by itself
+	ended chan<- error // receives an error when a goroutine exits early
 	mu    struct {
 		sync.Mutex
 		faults []error
@@ -27,8 +27,7 @@ type Group struct {
 // to stop the process.
 const EndedBuffer = 1
 
-// New returns an empty group. It sends to ended, without blocking, when a
-// goroutine exits early.
+// New returns an empty group. It sends to exited, without blocking, when a goroutine exits early.
 func New(ended chan<- error) *Group {
 	w := &Group{ended: ended}
 	w.ctx, w.Cancel = context.WithCancel(context.Background())
@@ -57,7 +56,7 @@ func (w *Group) Start(name string, f func(context.Context) error) {
 		}
 		select {
 		case w.ended <- err:
-		default: // somebody has been told already
+		default: // an earlier exit is already queued
 		}
 	})
 }
