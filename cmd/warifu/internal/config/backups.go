@@ -16,7 +16,7 @@ type backupConfig struct {
 
 // validateBackups checks the settings without accessing the directory.
 func (c *Config) validateBackups() error {
-	var p problems
+	var p validationErrors
 	if c.BackupEvery != 0 && c.BackupEvery < backup.EveryMin {
 		p.addf("backup_every", "must be 0 or at least %v, not %v", backup.EveryMin, c.BackupEvery)
 	}

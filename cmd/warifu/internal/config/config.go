@@ -48,14 +48,14 @@ type Config struct {
 	consoleConfig   `yaml:",inline"`
 	backupConfig    `yaml:",inline"`
 
-	written layer  // the settings before parsing
-	target  Target // the store that data, store and store_file select
+	raw    layer  // the settings before parsing
+	target Target // the store that data, store and store_file select
 }
 
 // Load reads and validates the configuration, and reports all errors together.
 func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string) (*Config, error) {
 	written, err := readLayers(sys, flags, defaultOf)
-	c := &Config{written: written}
+	c := &Config{raw: written}
 	if err == nil {
 		err = written.decode(c)
 	}
@@ -68,21 +68,21 @@ func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) stri
 	return c, nil
 }
 
-type problems []error
+type validationErrors []error
 
-func (p *problems) addf(key, format string, args ...any) {
+func (p *validationErrors) addf(key, format string, args ...any) {
 	*p = append(*p, fmt.Errorf(key+": "+format, args...))
 }
 
 // choose checks that value is one of the choices, and normalizes its spelling.
-func (p *problems) choose(key string, value *string, choices ...string) {
+func (p *validationErrors) choose(key string, value *string, choices ...string) {
 	var err error
 	if *value, err = input.Choice(*value, choices...); err != nil {
 		p.addf(key, "%w", err)
 	}
 }
 
-func (p *problems) between(key string, d, least, most time.Duration) {
+func (p *validationErrors) between(key string, d, least, most time.Duration) {
 	if d < least || d > most {
 		p.addf(key, "must be between %s and %s, not %s", input.FormatDuration(least), input.FormatDuration(most), input.FormatDuration(d))
 	}
@@ -90,7 +90,7 @@ func (p *problems) between(key string, d, least, most time.Duration) {
 
 // validate checks the server's own settings. TenantTable checks the tenants.
 func (c *Config) validate() error {
-	var p problems
+	var p validationErrors
 	if _, _, err := net.SplitHostPort(c.Listen); err != nil {
 		p.addf("listen", "%q is not host:port", c.Listen)
 	}

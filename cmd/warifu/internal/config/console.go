@@ -41,7 +41,7 @@ func (c *Config) validateConsole() error {
 	if c.OIDCSecret == "" {
 		return errors.New("oidc_client_secret_file: is required when oidc_issuer is set")
 	}
-	_, err := groupKeys(c.OIDCGroupKeys)
+	_, err := parseGroupKeys(c.OIDCGroupKeys)
 	if err == nil {
 		_, err = c.signOn("unread")
 	}
@@ -49,7 +49,7 @@ func (c *Config) validateConsole() error {
 }
 
 // parseGroupKeys parses group=KEY_ID pairs, which give a group an API key's permissions.
-func groupKeys(text string) (grants []console.Grant, err error) {
+func parseGroupKeys(text string) (grants []console.Grant, err error) {
 	for _, part := range splitCommas(text) {
 		at := strings.LastIndex(part, "=") // LDAP group names contain "="
 		if at < 1 || at == len(part)-1 {
@@ -82,7 +82,7 @@ func (c *Config) signOn(secret string) (*console.SignOn, error) {
 	if c.OIDCIssuer == "" {
 		return nil, nil
 	}
-	grants, err := groupKeys(c.OIDCGroupKeys)
+	grants, err := parseGroupKeys(c.OIDCGroupKeys)
 	if err != nil {
 		return nil, err
 	}

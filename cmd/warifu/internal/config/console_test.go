@@ -22,7 +22,7 @@ func TestGroupKeys(t *testing.T) {
 		`a=k\,b=l`:               {{Group: `a=k,b`, KeyID: "l"}},
 		"":                       nil,
 	} {
-		got, err := groupKeys(text)
+		got, err := parseGroupKeys(text)
 		if (err == nil) != (want != nil) || err == nil && !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}

@@ -124,16 +124,16 @@ var otherVariables = []string{
 	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",
 }
 
-// injected matches the variables that Kubernetes sets for a service whose name starts
+// kubernetesVariable matches the variables that Kubernetes sets for a service whose name starts
 // with "warifu".
-var injected = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_.*)?$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
+var kubernetesVariable = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_.*)?$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 
 func readEnvironment(sys *system.System) (layer, error) {
 	values := layer{}
 	var errs []error
 	for _, entry := range sys.Environ {
 		name, text, _ := strings.Cut(entry, "=")
-		if !strings.HasPrefix(name, EnvPrefix) || slices.Contains(otherVariables, name) || injected.MatchString(name) {
+		if !strings.HasPrefix(name, EnvPrefix) || slices.Contains(otherVariables, name) || kubernetesVariable.MatchString(name) {
 			continue
 		}
 		i := slices.IndexFunc(Settings, func(s Setting) bool { return s.Variable() == name })

@@ -48,7 +48,7 @@ type platformConfig struct {
 }
 
 func (c *Config) validatePlatform() error {
-	var p problems
+	var p validationErrors
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		p.addf("tls_cert_file", "must be set together with tls_key_file")
 	}
@@ -72,7 +72,7 @@ func (c *Config) validatePlatform() error {
 	if age := c.DirectoryMaxAge; age != 0 && age < tenant.AgeMaxMin {
 		p.addf("directory_max_age", "must be 0 or at least %v, not %v", tenant.AgeMaxMin, age)
 	}
-	if _, err := sealFiles(c.SealKeys); err != nil {
+	if _, err := parseKEKFiles(c.SealKeys); err != nil {
 		p.addf("seal_key_files", "%w", err)
 	}
 	if c.SealKeys != "" && len(c.Tenants) > 0 {
@@ -84,21 +84,21 @@ func (c *Config) validatePlatform() error {
 // CheckServing checks the listen address, certificates and key files without opening the store.
 // Store maintenance commands skip it: they share the configuration but may run on another machine.
 func (c *Config) CheckServing(sys *system.System) error {
-	var faults []error
+	var errs []error
 	if c.TLSCert == "" {
 		if err := tlsfiles.CheckPlaintext(c.Listen, c.Insecure); err != nil {
-			faults = append(faults, fmt.Errorf("listen: %w", err))
+			errs = append(errs, fmt.Errorf("listen: %w", err))
 		}
 	} else if _, err := tlsfiles.NewReloader(c.tlsFiles(), sys.Now, slog.New(slog.DiscardHandler)); err != nil {
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	_, kekFault := c.KEKs()
-	_, tokenFault := c.PageTokenKey()
-	_, hashFault := c.EventHashKey()
-	_, webhookFault := c.Webhook(sys)
-	_, signOnFault := c.ReadSignOn()
-	faults = append(faults, kekFault, tokenFault, hashFault, webhookFault, signOnFault)
-	if err := errors.Join(faults...); err != nil {
+	_, kekErr := c.KEKs()
+	_, tokenErr := c.PageTokenKey()
+	_, hashErr := c.EventHashKey()
+	_, webhookErr := c.Webhook(sys)
+	_, signOnErr := c.ReadSignOn()
+	errs = append(errs, kekErr, tokenErr, hashErr, webhookErr, signOnErr)
+	if err := errors.Join(errs...); err != nil {
 		return exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	return nil
@@ -126,9 +126,9 @@ func (c *Config) JournalDir() string {
 }
 
 // kekFile is the ID and path of a key-encryption key.
-type sealFile struct{ id, path string }
+type kekFile struct{ id, path string }
 
-func sealFiles(text string) (files []sealFile, err error) {
+func parseKEKFiles(text string) (files []kekFile, err error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -137,17 +137,17 @@ func sealFiles(text string) (files []sealFile, err error) {
 		if !ok || id == "" || path == "" {
 			return nil, fmt.Errorf("%q is not id=path", part)
 		}
-		if slices.ContainsFunc(files, func(f sealFile) bool { return f.id == id }) {
+		if slices.ContainsFunc(files, func(f kekFile) bool { return f.id == id }) {
 			return nil, fmt.Errorf("two keys have the ID %q; IDs must be unique", id)
 		}
-		files = append(files, sealFile{id, path})
+		files = append(files, kekFile{id, path})
 	}
 	return files, nil
 }
 
 // KEKs reads the key-encryption keys. The first one is used for new results.
 func (c *Config) KEKs() ([]sealed.KEK, error) {
-	files, err := sealFiles(c.SealKeys)
+	files, err := parseKEKFiles(c.SealKeys)
 	if err != nil {
 		return nil, err
 	}

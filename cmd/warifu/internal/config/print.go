@@ -59,14 +59,14 @@ key files and plain HTTP listeners. It does not bind the address or open the sto
 // print writes the settings as a file that --config accepts, except for masked secrets.
 func (c *Config) print(w io.Writer) error {
 	values := map[string]any{}
-	for key, v := range c.written {
+	for key, v := range c.raw {
 		var plain any
 		if err := v.node.Decode(&plain); err != nil {
 			return fmt.Errorf("print %s: %w", key, err)
 		}
 		values[key] = plain
 	}
-	if !c.written["data"].isSet() && (c.Store != "" || c.StoreFile != "") {
+	if !c.raw["data"].isSet() && (c.Store != "" || c.StoreFile != "") {
 		delete(values, "data") // its default would conflict with the store
 	}
 	return output.WriteYAML(w, masked(values))

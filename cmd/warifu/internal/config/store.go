@@ -34,7 +34,7 @@ const memoryLimitMin = 128 << 20
 
 // validateStore also resolves the target.
 func (c *Config) validateStore() error {
-	p := problems{c.findTarget()}
+	p := validationErrors{c.resolveTarget()}
 	for key, n := range map[string]int32{"store_conns": c.Conns, "store_sweep_conns": c.SweepConns} {
 		if n < 1 || n > connsMax {
 			p.addf(key, "must be between 1 and %d, not %d", connsMax, n)
@@ -61,8 +61,8 @@ func (c *Config) validateStore() error {
 // Target returns the store that data, store and store_file select.
 func (c *Config) Target() Target { return c.target }
 
-// findTarget sets the target from store, store_file and data.
-func (c *Config) findTarget() error {
+// resolveTarget sets the target from store, store_file and data.
+func (c *Config) resolveTarget() error {
 	name := c.Store
 	if c.StoreFile != "" {
 		var err error
@@ -81,7 +81,7 @@ func (c *Config) findTarget() error {
 	if c.target, err = ParseTarget(name); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	if c.written["data"].isSet() && (c.target.IsSQL() || filepath.Clean(c.target.Dir) != filepath.Clean(c.Data)) {
+	if c.raw["data"].isSet() && (c.target.IsSQL() || filepath.Clean(c.target.Dir) != filepath.Clean(c.Data)) {
 		return fmt.Errorf("store (%s) and data (%s) name different stores; set only one", c.target, c.Data)
 	}
 	if !c.target.IsSQL() {

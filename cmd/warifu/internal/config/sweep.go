@@ -23,7 +23,7 @@ const (
 
 // validateSweep must run after validateStore, which sets c.target.
 func (c *Config) validateSweep() error {
-	var p problems
+	var p validationErrors
 	least := sweepGraceMin
 	if c.target.IsSQL() {
 		least = claim.SweepGrace // covers clock skew and delayed statements

@@ -56,7 +56,7 @@ func ParseTarget(name string) (Target, error) {
 // WrapError adds the action, the store and an exit code to a database error, and
 // masks passwords in it.
 func (t Target) WrapError(action string, err error) error {
-	err = hidden{err, secretsOf(t.URL)}
+	err = maskedError{err, secretsOf(t.URL)}
 	switch {
 	case errors.Is(err, migrate.ErrOld):
 		return exit.With(exit.Schema, fmt.Errorf("%s %s: %w; for this store, run: %s migrate up --store %s", action, t, err, output.ShellWord(system.Program()), output.ShellWord(t.String())))
@@ -67,12 +67,12 @@ func (t Target) WrapError(action string, err error) error {
 }
 
 // maskedError hides secrets in an error's message.
-type hidden struct {
+type maskedError struct {
 	cause   error
 	secrets []string
 }
 
-func (h hidden) Error() string {
+func (h maskedError) Error() string {
 	text := h.cause.Error()
 	for _, s := range h.secrets {
 		text = strings.ReplaceAll(text, s, maskedPassword)
@@ -80,14 +80,14 @@ func (h hidden) Error() string {
 	return text
 }
 
-func (h hidden) Unwrap() error { return h.cause }
+func (h maskedError) Unwrap() error { return h.cause }
 
 // maskedPassword avoids asterisks, which a shell would expand in a pasted URL.
 const maskedPassword = "xxxxx"
 
 // maskedLengthMin is the length of the shortest password that is masked in error messages. Masking
 // every "a" would make them unreadable.
-const secretMin = 4
+const maskedLengthMin = 4
 
 // maskURL masks the passwords in a database URL.
 func maskURL(raw string) string {
@@ -107,7 +107,7 @@ func secretsOf(raw string) []string {
 			plain = text
 		}
 		for _, secret := range []string{text, plain} {
-			if len(secret) >= secretMin {
+			if len(secret) >= maskedLengthMin {
 				out = append(out, secret)
 			}
 		}

@@ -65,15 +65,15 @@ type policyConfig struct {
 // violations.
 func TenantTable(configured []Tenant) (*tenant.Table, error) {
 	var built []tenant.Config
-	var faults []error
+	var errs []error
 	for i := range configured {
 		t, err := configured[i].build()
 		if err != nil {
-			faults = append(faults, fmt.Errorf("tenant %q: %w", configured[i].Name, err))
+			errs = append(errs, fmt.Errorf("tenant %q: %w", configured[i].Name, err))
 		}
 		built = append(built, t)
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
 	}
 	table, err := tenant.NewTable(built)
@@ -85,27 +85,27 @@ func TenantTable(configured []Tenant) (*tenant.Table, error) {
 
 func (c *Tenant) build() (tenant.Config, error) {
 	out := tenant.Config{ID: claim.TenantID(c.ID), Name: c.Name, Strict: c.Strict}
-	var faults []error
+	var errs []error
 	var err error
 	if out.Default, err = c.Default.build(""); err != nil {
-		faults = append(faults, fmt.Errorf("default: %w", err))
+		errs = append(errs, fmt.Errorf("default: %w", err))
 	}
 	for i := range c.Keys {
 		k, err := c.Keys[i].build()
 		if err != nil {
-			faults = append(faults, fmt.Errorf("key %q: %w", c.Keys[i].ID, err))
+			errs = append(errs, fmt.Errorf("key %q: %w", c.Keys[i].ID, err))
 		}
 		out.Keys = append(out.Keys, k)
 	}
 	for i := range c.Consumers {
 		cc, err := c.Consumers[i].Policy.build(c.Consumers[i].Name)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("consumer %q: %w", c.Consumers[i].Name, err))
+			errs = append(errs, fmt.Errorf("consumer %q: %w", c.Consumers[i].Name, err))
 		}
 		cc.Labels = c.Consumers[i].Labels
 		out.Consumers = append(out.Consumers, cc)
 	}
-	return out, errors.Join(faults...)
+	return out, errors.Join(errs...)
 }
 
 func (k *keyConfig) build() (tenant.Key, error) {

@@ -16,7 +16,7 @@ import (
 
 // backupBytesPerSecond throttles an online backup. In BenchmarkBackup (one writer, two busy cores),
 // claims kept 82-89% of their throughput with this limit and 49-53% without.
-const backupRate = 64 << 20
+const backupBytesPerSecond = 64 << 20
 
 // openBackups sets up online backups of the embedded store if backup_dir is set.
 func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
@@ -27,41 +27,41 @@ func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
-	if p.backups, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
+	if p.backupLock, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("backup_dir: %w", err))
 	}
-	warnOfOpenData(d.log, d.config.BackupDir)
+	warnIfNotPrivate(d.log, d.config.BackupDir)
 	p.admin.Backups, err = backup.New(backup.Config{
-		Store: &backupFolder{store: store.Embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
+		Store: &backupDir{store: store.Embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 	})
 	return err
 }
 
 // backupDir manages the embedded store's backups, one per subdirectory of dir.
-type backupFolder struct {
+type backupDir struct {
 	store *pebble.Store
 	fs    vfs.FS
 	dir   string
 }
 
-func (f *backupFolder) path(name string) string { return f.fs.PathJoin(f.dir, name) }
+func (f *backupDir) path(name string) string { return f.fs.PathJoin(f.dir, name) }
 
-func (f *backupFolder) Backup(ctx context.Context, name string) (backup.Made, error) {
-	m, err := f.store.Backup(ctx, f.path(name), backupRate)
+func (f *backupDir) Backup(ctx context.Context, name string) (backup.Made, error) {
+	m, err := f.store.Backup(ctx, f.path(name), backupBytesPerSecond)
 	if err != nil {
 		return backup.Made{}, err
 	}
-	return wholeOf(name, m), nil
+	return completeBackup(name, m), nil
 }
 
-func wholeOf(name string, m *pebble.Manifest) backup.Made {
+func completeBackup(name string, m *pebble.Manifest) backup.Made {
 	return backup.Made{Name: name, Whole: true, Of: m.Of.Std(), Files: len(m.Files), Bytes: m.Bytes()}
 }
 
 // List treats a backup as complete if its manifest is valid. Checking every file, as `backups
 // verify` does, would read all backups in full.
-func (f *backupFolder) List() ([]backup.Made, error) {
+func (f *backupDir) List() ([]backup.Made, error) {
 	names, err := f.fs.List(f.dir)
 	if err != nil {
 		return nil, fmt.Errorf("backup_dir: %w", err)
@@ -75,21 +75,21 @@ func (f *backupFolder) List() ([]backup.Made, error) {
 		if err != nil {
 			return nil, fmt.Errorf("backup_dir: %w", err)
 		}
-		made := backup.Made{Name: name, Unended: !ended}
+		entry := backup.Made{Name: name, Unended: !ended}
 		if m, err := pebble.ReadManifest(f.fs, f.path(name)); err == nil {
-			made = wholeOf(name, m)
+			entry = completeBackup(name, m)
 		}
-		all = append(all, made)
+		all = append(all, entry)
 	}
 	return all, nil
 }
 
-func (f *backupFolder) Delete(name string) error { return pebble.RemoveBackup(f.fs, f.path(name)) }
+func (f *backupDir) Delete(name string) error { return pebble.RemoveBackup(f.fs, f.path(name)) }
 
 // Room returns the free disk space and the space that a backup needs: the store's full size plus
 // the reserve for new claims. Hard-linked tables count too, because the backup keeps them after
 // compaction replaces them, and cannot link them across disks.
-func (f *backupFolder) Room() (free, needs int64, err error) {
+func (f *backupDir) Room() (free, needs int64, err error) {
 	stats, err := f.store.Stats(context.Background())
 	if err != nil {
 		return 0, 0, err

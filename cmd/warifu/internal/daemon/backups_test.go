@@ -33,7 +33,7 @@ func TestBackupFolder(t *testing.T) {
 	if _, err := pebble.HoldBackups(fs, "deep/backups"); err == nil {
 		t.Error("two have the folder")
 	}
-	f := &backupFolder{store: store, fs: fs, dir: "deep/backups"}
+	f := &backupDir{store: store, fs: fs, dir: "deep/backups"}
 	const whole, other, begun = "backup-20260301T120000Z", "backup-20260301T120001Z", "backup-20260301T120002Z"
 	for _, name := range []string{whole, other, begun} {
 		if _, err := f.Backup(t.Context(), name); err != nil {

@@ -38,13 +38,13 @@ type daemon struct {
 	log    *slog.Logger
 	// loadTenants returns the tenants of the configuration file. It runs after the store opens, so
 	// an embedded store's data directory is already locked.
-	table func() (*tenant.Table, error)
+	loadTenants func() (*tenant.Table, error)
 	// prepareRegistry may seed the registry before the server accepts requests.
-	prepare func(context.Context, registry.Registry) error
+	prepareRegistry func(context.Context, registry.Registry) error
 	// onReady receives the API's address once the server is serving.
-	ready func(address net.Addr) error
+	onReady func(address net.Addr) error
 	// metricsOnAPI serves /metrics on a loopback API address if metrics_listen is empty.
-	metricsBeside bool
+	metricsOnAPI bool
 }
 
 func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
@@ -54,7 +54,7 @@ func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
 	}
 	return &daemon{
 		sys: sys, config: c, log: stores.Redacted(sys.Logger(c.LogFormat, level)),
-		prepare: func(context.Context, registry.Registry) error { return nil },
+		prepareRegistry: func(context.Context, registry.Registry) error { return nil },
 	}, nil
 }
 
@@ -68,8 +68,8 @@ const gcPercent = 200
 // the background loops and closes the store. A second signal exits immediately, which loses no
 // acknowledged write.
 func (d *daemon) run(ctx context.Context) error {
-	stop, forget := stopSignals(ctx, d.log)
-	defer forget()
+	stop, releaseSignals := stopSignals(ctx, d.log)
+	defer releaseSignals()
 
 	public, err := listen(ctx, d.config.Listen)
 	if err != nil {
@@ -100,14 +100,14 @@ func Serve(ctx context.Context, sys *system.System, c *config.Config, public net
 	if err != nil {
 		return err
 	}
-	d.table = func() (*tenant.Table, error) { return config.TenantTable(c.Tenants) }
-	d.ready = func(net.Addr) error { return nil }
+	d.loadTenants = func() (*tenant.Table, error) { return config.TenantTable(c.Tenants) }
+	d.onReady = func(net.Addr) error { return nil }
 	return d.serve(ctx, public, store)
 }
 
 // serve runs the server and its background loops on an open store until all have stopped.
 func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.Store) error {
-	table, err := d.table()
+	table, err := d.loadTenants()
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err != nil {
 		return err
 	}
-	if err := d.prepare(stop, store.Registry); err != nil {
+	if err := d.prepareRegistry(stop, store.Registry); err != nil {
 		return err
 	}
 	hashKey, err := d.config.EventHashKey()
@@ -135,14 +135,14 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err != nil {
 		return err
 	}
-	known, err := p.syncer.First(stop)
+	snapshot, err := p.syncer.First(stop)
 	if err == nil {
-		err = d.checkSeal(stop, &known, p.ring)
+		err = d.checkEncryptionKeys(stop, &snapshot, p.ring)
 	}
 	if err != nil {
 		return errors.Join(err, p.close())
 	}
-	if err := t.watch(store, p); err != nil {
+	if err := t.registerMetrics(store, p); err != nil {
 		return errors.Join(err, p.close())
 	}
 	srv, err := server.New(server.Config{
@@ -156,38 +156,38 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	}
 	// Shutdown order: the listeners, then the server's loops, which finish the requests that they
 	// accepted, then the store's loop.
-	ended := make(chan error, workers.EndedBuffer)
-	engine, loop, doors := workers.New(ended), workers.New(ended), workers.New(ended)
+	exited := make(chan error, workers.ExitedBuffer)
+	engine, loop, listeners := workers.New(exited), workers.New(exited), workers.New(exited)
 	engine.Start("store", store.Run)
 	loop.Start("server", srv.Run)
 	p.start(loop)
-	public, err = d.secure(public, t)
+	public, err = d.withTLS(public, t)
 	if err != nil {
 		return errors.Join(err, loop.Stop(), engine.Stop(), p.close())
 	}
 	api := server.NewHTTPServer(d.handler(srv, public.Addr()))
-	doors.Start("listener", func(context.Context) error { return api.Serve(public) })
-	metrics, err := d.openMetrics(stop, srv, doors)
+	listeners.Start("listener", func(context.Context) error { return api.Serve(public) })
+	metrics, err := d.openMetrics(stop, srv, listeners)
 	if err == nil {
 		d.awaitReady(stop, srv)
-		err = d.ready(public.Addr())
+		err = d.onReady(public.Addr())
 	}
 	if err == nil {
-		err = d.wait(stop, ended)
+		err = d.wait(stop, exited)
 	}
 	srv.Drain()
 	if err == nil {
-		d.keepServing(ended)
+		d.waitDrainDelay(exited)
 	}
 	// After the grace period, claims waiting on another attempt return the current state.
 	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
-	return errors.Join(err, doors.Stop(), loop.Stop(), p.close(), engine.Stop())
+	return errors.Join(err, listeners.Stop(), loop.Stop(), p.close(), engine.Stop())
 }
 
 // withTLS wraps the listener in TLS if a certificate is configured.
-func (d *daemon) secure(l net.Listener, t *telemetry) (net.Listener, error) {
+func (d *daemon) withTLS(l net.Listener, t *telemetry) (net.Listener, error) {
 	if d.config.TLSCert == "" {
 		return l, nil
 	}
@@ -203,18 +203,18 @@ func (d *daemon) secure(l net.Listener, t *telemetry) (net.Listener, error) {
 const LongPollGrace = time.Second
 
 const (
-	readyWait  = 10 * time.Second
-	readyPause = 5 * time.Millisecond
+	readyTimeout      = 10 * time.Second
+	readyPollInterval = 5 * time.Millisecond
 )
 
 // awaitReady waits until the server can serve claims, so that the startup message is true. If it
 // stays unready, for example because the disk is full, it keeps running: it may recover, and it
 // still accepts completions.
 func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
-	ctx, cancel := context.WithTimeout(ctx, readyWait)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for srv.Ready(ctx) != nil {
-		if backoff.Sleep(ctx, readyPause) != nil {
+		if backoff.Sleep(ctx, readyPollInterval) != nil {
 			d.log.Warn("not ready yet", "checks", srv.Ready(context.WithoutCancel(ctx)))
 			return
 		}
@@ -224,7 +224,7 @@ func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
 // handler returns the API listener's handler. It exposes /metrics only on loopback.
 func (d *daemon) handler(srv *server.Server, public net.Addr) http.Handler {
 	calls := srv.Handler()
-	if !d.metricsBeside || d.config.MetricsListen != "" || !isLoopback(public) {
+	if !d.metricsOnAPI || d.config.MetricsListen != "" || !isLoopback(public) {
 		return calls
 	}
 	metrics := srv.MetricsHandler()
@@ -238,7 +238,7 @@ func (d *daemon) handler(srv *server.Server, public net.Addr) http.Handler {
 }
 
 // openMetrics serves /metrics on metrics_listen. It returns nil if that setting is empty.
-func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *workers.Group) (*http.Server, error) {
+func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, listeners *workers.Group) (*http.Server, error) {
 	if d.config.MetricsListen == "" {
 		return nil, nil
 	}
@@ -256,7 +256,7 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *wor
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
 	h := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
-	doors.Start("metrics listener", func(context.Context) error { return h.Serve(listener) })
+	listeners.Start("metrics listener", func(context.Context) error { return h.Serve(listener) })
 	d.log.Info("metrics", "listen", listener.Addr().String())
 	return h, nil
 }
@@ -264,23 +264,23 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, doors *wor
 const metricsHeaderTimeout = 5 * time.Second
 
 // wait returns nil once stop is done, or the error of a worker that exited early.
-func (d *daemon) wait(stop context.Context, ended <-chan error) error {
+func (d *daemon) wait(stop context.Context, exited <-chan error) error {
 	select {
 	case <-stop.Done():
 		d.log.Info("stopping", "cause", context.Cause(stop).Error())
 		return nil
-	case err := <-ended:
+	case err := <-exited:
 		return err
 	}
 }
 
 // waitDrainDelay keeps serving while load balancers notice that /readyz fails.
-func (d *daemon) keepServing(ended <-chan error) {
+func (d *daemon) waitDrainDelay(exited <-chan error) {
 	timer := time.NewTimer(d.config.DrainDelay)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case err := <-ended:
+	case err := <-exited:
 		d.log.Error("server stopped while draining", "error", err)
 	}
 }
@@ -290,7 +290,7 @@ func (d *daemon) keepServing(ended <-chan error) {
 func (d *daemon) shutdown(servers ...*http.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d.config.ShutdownTimeout)
 	defer cancel()
-	var faults []error
+	var errs []error
 	for _, s := range servers {
 		if s == nil {
 			continue
@@ -301,10 +301,10 @@ func (d *daemon) shutdown(servers ...*http.Server) error {
 			err = s.Close()
 		}
 		if err != nil {
-			faults = append(faults, fmt.Errorf("shut down: %w", err))
+			errs = append(errs, fmt.Errorf("shut down: %w", err))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // stopSignals returns a context that the first signal cancels. A second exits the process.
@@ -354,7 +354,7 @@ func closeQuietly(l net.Listener) { _ = l.Close() }
 
 // warnIfNotPrivate warns if other users can access an existing directory. Directories that Warifu
 // creates are private already.
-func warnOfOpenData(log *slog.Logger, dir string) {
+func warnIfNotPrivate(log *slog.Logger, dir string) {
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
 		return // if Stat failed, opening the directory reports the problem
@@ -365,7 +365,7 @@ func warnOfOpenData(log *slog.Logger, dir string) {
 
 // warnIfGraceTooShort warns if an expired record could be deleted while a delayed request for it is
 // still in flight.
-func warnOfShortGrace(log *slog.Logger, c *config.Config) {
+func warnIfGraceTooShort(log *slog.Logger, c *config.Config) {
 	if c.SweepGrace < claim.SweepGrace {
 		log.Warn("sweep_grace is too short to cover delayed requests; use this value only for demos", "sweep_grace", c.SweepGrace, "safe", claim.SweepGrace)
 	}

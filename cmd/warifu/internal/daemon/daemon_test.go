@@ -27,7 +27,7 @@ func TestMetricsStayOffTheNetwork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &daemon{config: &config.Config{}, metricsBeside: true}
+	d := &daemon{config: &config.Config{}, metricsOnAPI: true}
 	for ip, metrics := range map[string]int{"127.0.0.1": http.StatusOK, "0.0.0.0": http.StatusNotFound, "192.0.2.1": http.StatusNotFound} {
 		handler := d.handler(srv, &net.TCPAddr{IP: net.ParseIP(ip)})
 		for path, want := range map[string]int{"/metrics": metrics, "/debug/pprof/": http.StatusNotFound, "/livez": http.StatusOK} {

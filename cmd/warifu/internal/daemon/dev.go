@@ -90,25 +90,25 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	if err != nil {
 		return err
 	}
-	warnOfOpenData(d.log, c.Data) // holds the key files even with a SQL store
-	warnOfShortGrace(d.log, c)
+	warnIfNotPrivate(d.log, c.Data) // holds the key files even with a SQL store
+	warnIfGraceTooShort(d.log, c)
 	var key string
-	d.metricsBeside = true
-	d.table = func() (*tenant.Table, error) { return tenant.NewTable(nil) }
-	d.prepare = func(ctx context.Context, reg registry.Registry) error {
-		if err := devTenantStays(ctx, reg, c); err != nil {
+	d.metricsOnAPI = true
+	d.loadTenants = func() (*tenant.Table, error) { return tenant.NewTable(nil) }
+	d.prepareRegistry = func(ctx context.Context, reg registry.Registry) error {
+		if err := checkDevTenantNotDeleting(ctx, reg, c); err != nil {
 			return err
 		}
-		text, team, err := devKey(c.Data, devKeyFile)
+		text, tenantKey, err := loadOrCreateDevKey(c.Data, devKeyFile)
 		if err != nil {
 			return err
 		}
 		key = text
-		_, operator, err := devKey(c.Data, devOperatorFile)
+		_, platformKey, err := loadOrCreateDevKey(c.Data, devOperatorFile)
 		if err != nil {
 			return err
 		}
-		if err := seed(ctx, reg, team, operator); err != nil {
+		if err := seed(ctx, reg, tenantKey, platformKey); err != nil {
 			return fmt.Errorf("create the tenant %q: %w", devTenantName, err)
 		}
 		return nil
@@ -118,11 +118,11 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	var traffic sync.WaitGroup
 	defer traffic.Wait()
 	defer stopDemo()
-	d.ready = func(address net.Addr) error {
+	d.onReady = func(address net.Addr) error {
 		if !isLoopback(address) && c.TLSCert == "" {
 			d.log.Warn("the API is reachable from the network without TLS; only the API key protects it", "listen", address.String())
 		}
-		url, page, documents := urlOf(address, c.TLSCert != ""), "", ""
+		url, page, documents := localURL(address, c.TLSCert != ""), "", ""
 		if c.Console {
 			page = url + c.PublicPath + console.Path
 		}
@@ -144,8 +144,8 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 				shop.Run(demoCtx)
 			})
 		}
-		return greet(sys.Stdout, welcome{
-			URL: url, Console: page, Docs: documents, Key: key, Data: where(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
+		return printWelcome(sys.Stdout, welcome{
+			URL: url, Console: page, Docs: documents, Key: key, Data: storeLocation(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
 			Program: system.Program(), EventID: "order-" + uuid.NewString()[:8], AttemptID: uuid.NewString(), Examples: examples,
 		})
 	}
@@ -153,13 +153,13 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 }
 
 // checkDevTenantNotDeleting avoids printing an API key that would not work.
-func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config) error {
-	known, err := reg.Load(ctx, 0)
+func checkDevTenantNotDeleting(ctx context.Context, reg registry.Registry, c *config.Config) error {
+	snapshot, err := reg.Load(ctx, 0)
 	if err != nil {
 		return fmt.Errorf("load the tenant %q: %w", devTenantName, err)
 	}
-	for i := range known.Tenants {
-		if t := &known.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State == registry.TenantDeleting {
+	for i := range snapshot.Tenants {
+		if t := &snapshot.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State == registry.TenantDeleting {
 			return exit.With(exit.Precondition, fmt.Errorf(
 				"the tenant %q of %s is being deleted; run 'warifu serve --store %s' until the deletion finishes (a minute or more), or choose another --data or --store",
 				devTenantName, c.Target(), output.ShellWord(c.Target().String())))
@@ -169,7 +169,7 @@ func devTenantStays(ctx context.Context, reg registry.Registry, c *config.Config
 }
 
 // storeLocation returns the store's directory or masked URL, for display.
-func where(t config.Target) string {
+func storeLocation(t config.Target) string {
 	if t.IsSQL() {
 		return t.String()
 	}
@@ -178,13 +178,13 @@ func where(t config.Target) string {
 
 // loadOrCreateDevKey reads an API key from dir/file, or generates and saves one. Servers that share
 // a SQL store may race here, and all get the same key.
-func devKey(dir, file string) (string, tenant.Key, error) {
+func loadOrCreateDevKey(dir, file string) (string, tenant.Key, error) {
 	path := filepath.Join(dir, file)
 	text, err := system.ReadSecretFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		made, key := tenant.NewKey(devTenantName)
-		if err = system.WriteSecretFile(path, made); !errors.Is(err, fs.ErrExist) {
-			return made, key, err
+		generated, key := tenant.NewKey(devTenantName)
+		if err = system.WriteSecretFile(path, generated); !errors.Is(err, fs.ErrExist) {
+			return generated, key, err
 		}
 		text, err = system.ReadSecretFile(path) // another process created it first
 	}
@@ -205,8 +205,8 @@ type welcome struct {
 	Examples                                             []demo.Example
 }
 
-func greet(w io.Writer, about welcome) error {
-	if err := welcomeText.Execute(w, about); err != nil {
+func printWelcome(w io.Writer, data welcome) error {
+	if err := welcomeText.Execute(w, data); err != nil {
 		return fmt.Errorf("print the startup message: %w", err)
 	}
 	return nil
@@ -253,7 +253,7 @@ Stop with Ctrl-C. Acknowledged claims survive a restart.
 `))
 
 // localURL returns the listener's URL for clients on this machine.
-func urlOf(address net.Addr, secure bool) string {
+func localURL(address net.Addr, secure bool) string {
 	scheme := "http://"
 	if secure {
 		scheme = "https://"

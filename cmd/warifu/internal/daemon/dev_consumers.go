@@ -15,13 +15,13 @@ var devConsumers = []registry.Consumer{
 
 // missingConsumers returns the devConsumers that were never declared. Consumers that are modified,
 // deleted or corrupt are left alone.
-func missingConsumers(known *registry.Changes, dev claim.TenantID) (out []registry.Consumer) {
+func missingConsumers(snapshot *registry.Changes, dev claim.TenantID) (out []registry.Consumer) {
 	seen := map[registry.Ref]bool{}
-	for i := range known.Consumers {
-		seen[registry.ConsumerRef(known.Consumers[i].Tenant, known.Consumers[i].Name)] = true
+	for i := range snapshot.Consumers {
+		seen[registry.ConsumerRef(snapshot.Consumers[i].Tenant, snapshot.Consumers[i].Name)] = true
 	}
-	for i := range known.Unreadable {
-		seen[known.Unreadable[i].Ref] = true
+	for i := range snapshot.Unreadable {
+		seen[snapshot.Unreadable[i].Ref] = true
 	}
 	for _, c := range devConsumers {
 		if seen[registry.ConsumerRef(dev, c.Name)] {

@@ -92,7 +92,7 @@ func TestDevKeyRace(t *testing.T) {
 	keys := make(chan string, processes)
 	for range processes {
 		go func() {
-			key, _, err := devKey(dir, devKeyFile)
+			key, _, err := loadOrCreateDevKey(dir, devKeyFile)
 			if err != nil {
 				key = err.Error()
 			}

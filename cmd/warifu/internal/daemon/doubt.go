@@ -18,7 +18,7 @@ import (
 
 // openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
 // the webhook dispatcher if one is configured.
-func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error {
+func (d *daemon) openLeaseMonitor(p *platform, store *stores.Store, owner string) error {
 	hashKey, err := d.config.EventHashKey()
 	if err != nil {
 		return exit.With(exit.Usage, err)
@@ -45,45 +45,45 @@ func (d *daemon) openDoubt(p *platform, store *stores.Store, owner string) error
 		return exit.With(exit.Usage, err)
 	}
 	if sender != nil {
-		if p.courier, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: backoff.Sleep, Logger: d.log}); err != nil {
+		if p.webhooks, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: backoff.Sleep, Logger: d.log}); err != nil {
 			return err
 		}
-		c.Courier = p.courier
+		c.Courier = p.webhooks
 		d.log.Info("webhook notifications for in-doubt claims are enabled", "host", sender.Host())
 	}
-	p.doubt, err = doubt.New(c)
+	p.leaseMonitor, err = doubt.New(c)
 	return err
 }
 
-// watchDoubt registers the metrics of the lease monitor and of the webhook.
-func (t *telemetry) watchDoubt(p *platform) error {
-	m := p.doubt
-	faults := []error{
+// registerLeaseMonitor registers the metrics of the lease monitor and of the webhook.
+func (t *telemetry) registerLeaseMonitor(p *platform) error {
+	m := p.leaseMonitor
+	errs := []error{
 		t.counter("warifu_in_doubt_put_total", "Claims that this process marked as in doubt because a lease expired under HOLD or on the last allowed attempt.", func() int64 { return m.Counters().Put }),
 		t.counter("warifu_in_doubt_looked_total", "Leases that the lease monitor of this process checked.", func() int64 { return m.Counters().Looked }),
 		t.counter("warifu_in_doubt_failures_total", "Failed scans and writes of the lease monitor.", func() int64 { return m.Counters().Failures }),
 		t.counter("warifu_in_doubt_untold_total", "In-doubt claims for which no webhook notification was delivered.", func() int64 { return m.Counters().Untold }),
-		t.level("warifu_in_doubt_lag_seconds", "Longest time since a lease expired under HOLD without its claim being marked as in doubt.", func() float64 { return m.Counters().Lag.Seconds() }),
-		t.level("warifu_in_doubt_shards", "Shards whose leases this process watches.", func() float64 { return float64(m.Counters().Shards) }),
-		t.level("warifu_in_doubt_clock_suspect", "1 while the lease monitor is suspended because the store's clock jumped.", func() float64 {
+		t.gauge("warifu_in_doubt_lag_seconds", "Longest time since a lease expired under HOLD without its claim being marked as in doubt.", func() float64 { return m.Counters().Lag.Seconds() }),
+		t.gauge("warifu_in_doubt_shards", "Shards whose leases this process watches.", func() float64 { return float64(m.Counters().Shards) }),
+		t.gauge("warifu_in_doubt_clock_suspect", "1 while the lease monitor is suspended because the store's clock jumped.", func() float64 {
 			if m.Counters().ClockSuspect {
 				return 1
 			}
 			return 0
 		}),
 	}
-	if c := p.courier; c != nil {
-		faults = append(
-			faults,
+	if c := p.webhooks; c != nil {
+		errs = append(
+			errs,
 			t.counter("warifu_webhook_delivered_total", "Webhook messages that the receiver accepted.", func() int64 { return c.Counters().Delivered }),
 			t.counter("warifu_webhook_given_up_total", "Webhook messages dropped after the last retry.", func() int64 { return c.Counters().GivenUp }),
 			t.counter("warifu_webhook_failures_total", "Failed webhook delivery attempts.", func() int64 { return c.Counters().Failures }),
-			t.level("warifu_webhook_waiting", "Webhook messages queued for delivery.", func() float64 { return float64(c.Counters().Waiting) }),
+			t.gauge("warifu_webhook_waiting", "Webhook messages queued for delivery.", func() float64 { return float64(c.Counters().Waiting) }),
 		)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-func (t *telemetry) level(name, help string, read func() float64) error {
+func (t *telemetry) gauge(name, help string, read func() float64) error {
 	return t.registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
 }

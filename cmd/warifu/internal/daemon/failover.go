@@ -131,11 +131,11 @@ func describeLoss(l sqlstore.HistoryLoss) lossDetails {
 	return d
 }
 
-func (t *telemetry) watchLosses(r *lossReporter) error {
+func (t *telemetry) registerHistoryLoss(r *lossReporter) error {
 	latest := func() *sqlstore.HistoryLoss { return cmp.Or(r.latest.Load(), &sqlstore.HistoryLoss{}) }
 	return errors.Join(
 		t.counter("warifu_history_lost_total", "Failovers and restarts after which PostgreSQL lacked, or could not prove that it had, commits that it acknowledged to this server.", r.count.Load),
-		t.level("warifu_history_lost_from_timestamp_seconds", "Start of the latest lost interval; 0 if there is none or its start is unknown.", func() float64 { return float64(latest().From) / 1e6 }),
-		t.level("warifu_history_lost_until_timestamp_seconds", "End of the latest lost interval; 0 if there is none.", func() float64 { return float64(latest().Until) / 1e6 }),
+		t.gauge("warifu_history_lost_from_timestamp_seconds", "Start of the latest lost interval; 0 if there is none or its start is unknown.", func() float64 { return float64(latest().From) / 1e6 }),
+		t.gauge("warifu_history_lost_until_timestamp_seconds", "End of the latest lost interval; 0 if there is none.", func() float64 { return float64(latest().Until) / 1e6 }),
 	)
 }

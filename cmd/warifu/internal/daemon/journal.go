@@ -15,11 +15,11 @@ import (
 )
 
 // openReconciler creates the job that reconciles the fail-open journal with the store.
-func (d *daemon) openSettle(p *platform, store *stores.Store) (err error) {
+func (d *daemon) openReconciler(p *platform, store *stores.Store) (err error) {
 	if p.journal == nil {
 		return nil
 	}
-	p.settler, err = settle.New(settle.Config{
+	p.reconciler, err = settle.New(settle.Config{
 		Journal: p.journal, Store: store, Registry: store.Registry, Lenient: stores.Lenient(p.directory.Table),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log, Grace: d.config.JournalGrace,
 	})
@@ -27,36 +27,36 @@ func (d *daemon) openSettle(p *platform, store *stores.Store) (err error) {
 }
 
 // startReconciler waits for the tenants to load, because it needs their policies.
-func (p *platform) startSettle(loop *workers.Group) {
-	if p.settler == nil {
+func (p *platform) startReconciler(loop *workers.Group) {
+	if p.reconciler == nil {
 		return
 	}
 	loop.Start("journal", func(ctx context.Context) error {
 		for p.syncer.Ready() != nil {
-			if err := backoff.Sleep(ctx, directoryPause); err != nil {
+			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {
 				return err
 			}
 		}
-		return p.settler.Run(ctx)
+		return p.reconciler.Run(ctx)
 	})
 }
 
 // registerReconciler registers the reconciliation metrics. Package server exports the journal's
 // backlog.
-func (t *telemetry) watchSettle(s *settle.Settler) error {
+func (t *telemetry) registerReconciler(s *settle.Settler) error {
 	if s == nil {
 		return nil
 	}
-	faults := []error{
+	errs := []error{
 		t.counter("warifu_journal_settled_files_total", "Journal files that were reconciled and deleted.", func() int64 { return s.Stats().Files }),
 		t.counter("warifu_journal_findings_total", "Findings raised about unprotected runs.", func() int64 { return s.Stats().Findings }),
 		t.counter("warifu_journal_settle_failures_total", "Journal reconciliations that failed because the store or the registry was unavailable.", func() int64 { return s.Stats().Failures }),
 	}
 	for _, k := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
-		faults = append(faults, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		errs = append(errs, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "warifu_journal_settled_runs_total", Help: "Unprotected runs that were reconciled, by outcome.",
 			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(k.String())},
 		}, func() float64 { return float64(s.Stats().Settled[k]) })))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

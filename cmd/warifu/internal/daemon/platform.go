@@ -32,19 +32,19 @@ import (
 // platform holds the components around the claim service: the tenant and key cache, quotas,
 // encryption, the fail-open journal and the background monitors.
 type platform struct {
-	directory *tenant.Directory
-	syncer    *tenant.Syncer
-	quotas    *quotas.Quotas
-	census    *quotas.Census
-	losses    *lossReporter
-	doubt     *doubt.Monitor
-	courier   *webhook.Courier // nil without a webhook
-	journal   *journal.Journal // nil if the journal is off
-	settler   *settle.Settler  // nil if the journal is off
-	ring      *sealed.Ring     // nil if encryption is off
-	store     storage.Store    // wrapped in the encryption layer
-	backups   io.Closer        // locks backup_dir; nil if backups are off
-	admin     *server.Platform
+	directory    *tenant.Directory
+	syncer       *tenant.Syncer
+	quotas       *quotas.Quotas
+	usageScan    *quotas.Census
+	losses       *lossReporter
+	leaseMonitor *doubt.Monitor
+	webhooks     *webhook.Courier // nil without a webhook
+	journal      *journal.Journal // nil if the journal is off
+	reconciler   *settle.Settler  // nil if the journal is off
+	ring         *sealed.Ring     // nil if encryption is off
+	store        storage.Store    // wrapped in the encryption layer
+	backupLock   io.Closer        // locks backup_dir; nil if backups are off
+	admin        *server.Platform
 }
 
 // openPlatform creates the components without starting them. Until the syncer's first load, the
@@ -52,11 +52,11 @@ type platform struct {
 func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*platform, error) {
 	p := &platform{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
-	err := errors.Join(d.openSealed(p, store), d.openSyncer(p, store, configured), d.openQuotas(p, store, owner))
+	err := errors.Join(d.openEncryption(p, store), d.openSyncer(p, store, configured), d.openQuotas(p, store, owner))
 	if err != nil {
 		return nil, err
 	}
-	if err := d.openDoubt(p, store, owner); err != nil {
+	if err := d.openLeaseMonitor(p, store, owner); err != nil {
 		return nil, err
 	}
 	p.losses = &lossReporter{
@@ -64,7 +64,7 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 		drain: d.config.StoreTimeout + arbiter.PollMax, log: d.log,
 	}
 	p.admin = &server.Platform{
-		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: p.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: largest(configured),
+		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: p.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod, Activity: store.Activity, Consumers: store.Consumers,
 	}
@@ -76,7 +76,7 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 		err = d.openJournal(p)
 	}
 	if err == nil {
-		err = d.openSettle(p, store)
+		err = d.openReconciler(p, store)
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.close())
@@ -86,7 +86,7 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 
 // openEncryption wraps the store in the encryption layer. It does so even without keys, so that a
 // result encrypted earlier is never returned as ciphertext.
-func (d *daemon) openSealed(p *platform, store *stores.Store) error {
+func (d *daemon) openEncryption(p *platform, store *stores.Store) error {
 	keks, err := d.config.KEKs()
 	if err != nil {
 		return exit.With(exit.Usage, err)
@@ -116,13 +116,13 @@ func (d *daemon) openSyncer(p *platform, store *stores.Store, configured *tenant
 }
 
 func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err error) {
-	began := d.sys.Now()
-	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(began) }})
+	start := d.sys.Now()
+	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(start) }})
 	if err != nil {
 		return err
 	}
 	defaults := d.config.Quotas()
-	p.census, err = quotas.NewCensus(quotas.CensusConfig{
+	p.usageScan, err = quotas.NewCensus(quotas.CensusConfig{
 		Quotas: p.quotas, Registry: store.Registry, Store: store.Store, Owner: owner, Logger: d.log,
 		Tenants: func() (all []quotas.Tenant) {
 			for t := range p.directory.Table().Tenants() {
@@ -151,44 +151,44 @@ func (d *daemon) openJournal(p *platform) (err error) {
 
 // close closes the journal and unlocks the backup directory.
 func (p *platform) close() error {
-	var faults []error
+	var errs []error
 	if p.journal != nil {
 		if err := p.journal.Close(); err != nil {
-			faults = append(faults, fmt.Errorf("close the journal: %w", err))
+			errs = append(errs, fmt.Errorf("close the journal: %w", err))
 		}
 	}
-	if p.backups != nil {
-		if err := p.backups.Close(); err != nil {
-			faults = append(faults, fmt.Errorf("close the backup directory: %w", err))
+	if p.backupLock != nil {
+		if err := p.backupLock.Close(); err != nil {
+			errs = append(errs, fmt.Errorf("close the backup directory: %w", err))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // start launches the background loops. The usage scan waits for the tenants to load.
 func (p *platform) start(loop *workers.Group) {
 	loop.Start("directory", p.syncer.Run)
-	loop.Start("lease monitor", p.doubt.Run)
+	loop.Start("lease monitor", p.leaseMonitor.Run)
 	if p.losses.store != nil {
 		loop.Start("failover monitor", p.losses.run)
 	}
-	if p.courier != nil {
-		loop.Start("webhook", p.courier.Run)
+	if p.webhooks != nil {
+		loop.Start("webhook", p.webhooks.Run)
 	}
 	loop.Start("census", func(ctx context.Context) error {
 		for p.syncer.Ready() != nil {
-			if err := backoff.Sleep(ctx, directoryPause); err != nil {
+			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {
 				return err
 			}
 		}
-		return p.census.Run(ctx)
+		return p.usageScan.Run(ctx)
 	})
-	p.startSettle(loop)
+	p.startReconciler(loop)
 }
 
-const directoryPause = 100 * time.Millisecond
+const tenantsPollInterval = 100 * time.Millisecond
 
-func largest(t *tenant.Table) (id claim.TenantID) {
+func maxTenantID(t *tenant.Table) (id claim.TenantID) {
 	for c := range t.Tenants() {
 		id = max(id, c.ID)
 	}
@@ -196,63 +196,63 @@ func largest(t *tenant.Table) (id claim.TenantID) {
 }
 
 // seedAttemptsMax limits retries after conflicts with servers that start concurrently.
-const seedTriesMax = 8
+const seedAttemptsMax = 8
 
 // seed creates the tenant of `warifu dev`, its consumers and its two keys, if missing.
-func seed(ctx context.Context, reg registry.Registry, team, operator tenant.Key) error {
+func seed(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) error {
 	for try := 1; ; try++ {
-		c, err := missing(ctx, reg, team, operator)
+		c, err := seedChange(ctx, reg, tenantKey, platformKey)
 		if err != nil || len(c.Audit) == 0 {
 			return err
 		}
 		_, err = reg.Apply(ctx, c)
-		if err == nil || !errors.Is(err, registry.ErrConflict) || try == seedTriesMax {
+		if err == nil || !errors.Is(err, registry.ErrConflict) || try == seedAttemptsMax {
 			return err
 		}
 	}
 }
 
 // seedChange builds the registry change that creates the missing rows.
-func missing(ctx context.Context, reg registry.Registry, team, operator tenant.Key) (registry.Change, error) {
+func seedChange(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) (registry.Change, error) {
 	c := registry.Change{ID: registry.ID(uuid.New())}
-	known, err := reg.Load(ctx, 0)
+	snapshot, err := reg.Load(ctx, 0)
 	if err != nil {
 		return c, err
 	}
-	note := func(of claim.TenantID, action, target string) {
-		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: of, Actor: "warifu dev", Action: action, Target: target, Reason: "initial setup"})
+	audit := func(tenantID claim.TenantID, action, target string) {
+		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: tenantID, Actor: "warifu dev", Action: action, Target: target, Reason: "initial setup"})
 	}
-	for i := range known.Unreadable {
-		if f := &known.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
+	for i := range snapshot.Unreadable {
+		if f := &snapshot.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
 			return c, f.Err // a corrupt row holds the tenant's name
 		}
 	}
 	dev := claim.TenantID(0)
-	for i := range known.Tenants {
-		if t := &known.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State != registry.TenantDeleted {
+	for i := range snapshot.Tenants {
+		if t := &snapshot.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State != registry.TenantDeleted {
 			dev = t.ID
 		}
 	}
 	if dev == 0 {
-		dev = known.LastTenant + 1
+		dev = snapshot.LastTenant + 1
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: dev, Name: devTenantName, State: registry.TenantActive})}
-		note(dev, "tenant.create", devTenantName)
+		audit(dev, "tenant.create", devTenantName)
 	}
-	for _, consumer := range missingConsumers(&known, dev) {
+	for _, consumer := range missingConsumers(&snapshot, dev) {
 		c.Consumers = append(c.Consumers, registry.Put(consumer))
-		note(dev, "consumer.put", consumer.Name)
+		audit(dev, "consumer.put", consumer.Name)
 	}
 	stored := map[string]bool{}
-	for i := range known.Keys {
-		stored[known.Keys[i].ID] = !known.Keys[i].Deleted
+	for i := range snapshot.Keys {
+		stored[snapshot.Keys[i].ID] = !snapshot.Keys[i].Deleted
 	}
 	for _, k := range []struct {
 		key    tenant.Key
 		of     claim.TenantID
 		scopes tenant.Scope
 	}{
-		{team, dev, tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant},
-		{operator, 0, tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant | tenant.ScopeAdminPlatform},
+		{tenantKey, dev, tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant},
+		{platformKey, 0, tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant | tenant.ScopeAdminPlatform},
 	} {
 		if stored[k.key.ID] {
 			continue
@@ -260,7 +260,7 @@ func missing(ctx context.Context, reg registry.Registry, team, operator tenant.K
 		c.Keys = append(c.Keys, registry.Put(registry.Key{
 			ID: k.key.ID, Tenant: k.of, Secret: registry.Hash(k.key.SecretSHA256), Scopes: k.scopes.Names(), Note: "created by warifu dev",
 		}))
-		note(k.of, "key.create", k.key.ID)
+		audit(k.of, "key.create", k.key.ID)
 	}
 	return c, nil
 }

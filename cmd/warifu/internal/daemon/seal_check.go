@@ -16,7 +16,7 @@ import (
 //
 // snapshot is the whole registry, and ring must already have loaded it. Corrupt rows are skipped,
 // because the server rejects requests for them anyway.
-func (d *daemon) checkSeal(ctx context.Context, known *registry.Changes, ring *sealed.Ring) error {
+func (d *daemon) checkEncryptionKeys(ctx context.Context, snapshot *registry.Changes, ring *sealed.Ring) error {
 	keks, err := d.config.KEKs()
 	if err != nil {
 		return exit.With(exit.Usage, err)
@@ -25,7 +25,7 @@ func (d *daemon) checkSeal(ctx context.Context, known *registry.Changes, ring *s
 	for _, k := range keks {
 		configured[k.ID()] = true
 	}
-	needed := stores.LiveKeys(known)
+	needed := stores.LiveKeys(snapshot)
 	for kek := range needed {
 		if !configured[kek] {
 			return exit.With(exit.Usage, fmt.Errorf("results in this store are encrypted with the key %q, which is not in seal_key_files; add the key or shred the results", kek))

@@ -71,11 +71,11 @@ acknowledged write is lost.`,
 			return err
 		}
 		if !c.Target().IsSQL() {
-			warnOfOpenData(d.log, c.Data)
+			warnIfNotPrivate(d.log, c.Data)
 		}
-		warnOfShortGrace(d.log, c)
-		d.table = func() (*tenant.Table, error) { return table, nil }
-		d.ready = func(address net.Addr) error {
+		warnIfGraceTooShort(d.log, c)
+		d.loadTenants = func() (*tenant.Table, error) { return table, nil }
+		d.onReady = func(address net.Addr) error {
 			d.log.Info("ready", "listen", address.String(), "store", c.Target().String(), "tenants", len(c.Tenants), "version", d.sys.Build().Version)
 			return nil
 		}

@@ -39,7 +39,7 @@ const flushTimeout = 5 * time.Second
 // openTelemetry sets up metrics and tracing, and instruments store.Store in place.
 func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telemetry, error) {
 	t := &telemetry{registry: prometheus.NewRegistry(), log: d.log, flush: func(context.Context) error { return nil }}
-	on, err := tracing(d.sys)
+	on, err := tracingEnabled(d.sys)
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
@@ -49,7 +49,7 @@ func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telem
 		if err != nil {
 			return nil, fmt.Errorf("trace: %w", err)
 		}
-		otel.SetErrorHandler(&exportFaults{log: d.log, now: d.sys.Now})
+		otel.SetErrorHandler(&exportErrorLogger{log: d.log, now: d.sys.Now})
 		t.tracer, t.flush, cfg.Tracer = provider, provider.Shutdown, provider
 		d.log.Info("tracing is enabled")
 	}
@@ -72,7 +72,7 @@ func (t *telemetry) close() {
 
 // tracingEnabled reports whether the OTEL_* variables enable tracing. The OpenTelemetry SDK reads
 // the endpoint, headers, sampler and service name itself.
-func tracing(sys *system.System) (bool, error) {
+func tracingEnabled(sys *system.System) (bool, error) {
 	exporter := sys.Env("OTEL_TRACES_EXPORTER")
 	endpoint := sys.Env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") + sys.Env("OTEL_EXPORTER_OTLP_ENDPOINT")
 	switch {
@@ -97,26 +97,26 @@ func newTracer(ctx context.Context, version string) (*sdktrace.TracerProvider, e
 	if err != nil {
 		return nil, fmt.Errorf("create the trace exporter: %w", err)
 	}
-	about, err := resource.New(ctx,
+	res, err := resource.New(ctx,
 		resource.WithAttributes(attribute.String("service.name", "warifu"), attribute.String("service.version", version)),
 		resource.WithTelemetrySDK(), resource.WithFromEnv()) // last, so that the environment takes precedence
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("describe the service: %w", err), exporter.Shutdown(ctx))
 	}
-	return sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about)), nil
+	return sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(res)), nil
 }
 
 // exportErrorLogger logs span export errors, at most once a minute.
-type exportFaults struct {
-	log  *slog.Logger
-	now  func() time.Time
-	last atomic.Int64 // minutes since the Unix epoch
+type exportErrorLogger struct {
+	log              *slog.Logger
+	now              func() time.Time
+	lastLoggedMinute atomic.Int64 // minutes since the Unix epoch
 }
 
 // Handle implements otel.ErrorHandler.
-func (e *exportFaults) Handle(err error) {
+func (e *exportErrorLogger) Handle(err error) {
 	minute := e.now().Unix() / int64(time.Minute/time.Second)
-	if e.last.Swap(minute) != minute {
+	if e.lastLoggedMinute.Swap(minute) != minute {
 		e.log.Warn("failed to export spans", "error", err)
 	}
 }

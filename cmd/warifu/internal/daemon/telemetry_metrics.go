@@ -13,16 +13,16 @@ import (
 
 // registerMetrics registers the metrics of the components that this package creates. Package server
 // registers the rest.
-func (t *telemetry) watch(store *stores.Store, p *platform) error {
-	faults := []error{t.watchProcess(), t.watchCensus(p), t.watchSettle(p.settler), t.watchDoubt(p), t.watchLosses(p.losses), t.registry.Register(certificate{t}), t.registry.Register(&pools{stats: store.Pools})}
+func (t *telemetry) registerMetrics(store *stores.Store, p *platform) error {
+	errs := []error{t.registerProcess(), t.registerUsageScan(p), t.registerReconciler(p.reconciler), t.registerLeaseMonitor(p), t.registerHistoryLoss(p.losses), t.registry.Register(certificateCollector{t}), t.registry.Register(&poolCollector{stats: store.Pools})}
 	if s, ok := p.store.(*sealed.Store); ok {
-		faults = append(faults, t.watchSealed(s))
+		errs = append(errs, t.registerEncryption(s))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // registerProcess registers the standard Go runtime and process metrics.
-func (t *telemetry) watchProcess() error {
+func (t *telemetry) registerProcess() error {
 	return errors.Join(t.registry.Register(collectors.NewGoCollector()), t.registry.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})))
 }
 
@@ -30,8 +30,8 @@ func (t *telemetry) counter(name, help string, read func() int64) error {
 	return t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
 }
 
-func (t *telemetry) watchCensus(p *platform) error {
-	c := p.census
+func (t *telemetry) registerUsageScan(p *platform) error {
+	c := p.usageScan
 	return errors.Join(
 		t.counter("warifu_census_rounds_total", "Rounds of usage audits over all tenants that this server finished.", func() int64 { return c.Stats().Rounds }),
 		t.counter("warifu_census_tenants_total", "Usage audits of one tenant that this server finished.", func() int64 { return c.Stats().Tenants }),
@@ -41,7 +41,7 @@ func (t *telemetry) watchCensus(p *platform) error {
 	)
 }
 
-func (t *telemetry) watchSealed(s *sealed.Store) error {
+func (t *telemetry) registerEncryption(s *sealed.Store) error {
 	return errors.Join(
 		t.counter("warifu_sealed_results_total", "Results encrypted before storage.", func() int64 { return s.SealStats().Sealed }),
 		t.counter("warifu_sealed_opened_total", "Results decrypted.", func() int64 { return s.SealStats().Opened }),
@@ -55,22 +55,22 @@ func (t *telemetry) watchSealed(s *sealed.Store) error {
 }
 
 // certificateCollector exports the expiry time of the active TLS certificate, if any.
-type certificate struct{ t *telemetry }
+type certificateCollector struct{ t *telemetry }
 
 var certificateDesc = prometheus.NewDesc("warifu_tls_certificate_expiry_timestamp_seconds", "Expiry time of the active TLS certificate; absent without TLS.", nil, nil)
 
 // Describe implements prometheus.Collector.
-func (certificate) Describe(out chan<- *prometheus.Desc) { out <- certificateDesc }
+func (certificateCollector) Describe(out chan<- *prometheus.Desc) { out <- certificateDesc }
 
 // Collect implements prometheus.Collector.
-func (c certificate) Collect(out chan<- prometheus.Metric) {
+func (c certificateCollector) Collect(out chan<- prometheus.Metric) {
 	if r := c.t.tls.Load(); r != nil {
 		out <- prometheus.MustNewConstMetric(certificateDesc, prometheus.GaugeValue, float64(r.Expires().Unix()))
 	}
 }
 
 // poolCollector exports a SQL store's connection pool statistics.
-type pools struct {
+type poolCollector struct {
 	stats func() []sqlstore.PoolStats // nil for the embedded store
 }
 
@@ -83,20 +83,20 @@ var (
 	poolMax      = poolDesc("limit_connections", "Maximum number of database connections.")
 	poolAcquired = poolDesc("acquired_total", "Calls that acquired a database connection.")
 	poolWaited   = poolDesc("waited_total", "Calls that waited because no database connection was idle.")
-	poolLeft     = poolDesc("left_total", "Calls canceled while waiting for a database connection.")
+	poolCanceled = poolDesc("left_total", "Calls canceled while waiting for a database connection.")
 	poolWait     = poolDesc("wait_seconds_total", "Total time that calls have waited for a database connection.")
-	poolMade     = poolDesc("connections_made_total", "Database connections opened.")
+	poolOpened   = poolDesc("connections_made_total", "Database connections opened.")
 )
 
 // Describe implements prometheus.Collector.
-func (*pools) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{poolConns, poolMax, poolAcquired, poolWaited, poolLeft, poolWait, poolMade} {
+func (*poolCollector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{poolConns, poolMax, poolAcquired, poolWaited, poolCanceled, poolWait, poolOpened} {
 		out <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (p *pools) Collect(out chan<- prometheus.Metric) {
+func (p *poolCollector) Collect(out chan<- prometheus.Metric) {
 	if p.stats == nil {
 		return
 	}
@@ -113,8 +113,8 @@ func (p *pools) Collect(out chan<- prometheus.Metric) {
 		gauge(poolMax, s.Max)
 		counter(poolAcquired, float64(s.Acquired))
 		counter(poolWaited, float64(s.Waited))
-		counter(poolLeft, float64(s.Left))
+		counter(poolCanceled, float64(s.Left))
 		counter(poolWait, s.Wait.Seconds())
-		counter(poolMade, float64(s.Made))
+		counter(poolOpened, float64(s.Made))
 	}
 }

@@ -24,14 +24,14 @@ import (
 func TestProcessMetricsConflict(t *testing.T) {
 	t.Parallel()
 	m := &telemetry{registry: prometheus.NewPedanticRegistry()}
-	if err := m.watchProcess(); err != nil {
+	if err := m.registerProcess(); err != nil {
 		t.Fatal(err)
 	}
 	families, err := m.registry.Gather()
 	if err != nil || len(families) < 20 {
 		t.Errorf("%d families, %v", len(families), err)
 	}
-	if err := m.watchProcess(); err == nil {
+	if err := m.registerProcess(); err == nil {
 		t.Error("two that conflict are taken")
 	}
 }
@@ -57,7 +57,7 @@ func TestTracingVariables(t *testing.T) {
 		{"OTEL_TRACES_EXPORTER=zipkin", false, "OTEL_TRACES_EXPORTER"},
 		{"OTEL_SERVICE_NAME=claims", false, ""},
 	} {
-		on, err := tracing(&system.System{Environ: strings.Fields(c.environ)})
+		on, err := tracingEnabled(&system.System{Environ: strings.Fields(c.environ)})
 		if on != c.on || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
 			t.Errorf("%q: %v, %v", c.environ, on, err)
 		}
@@ -69,7 +69,7 @@ func TestPoolMetrics(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewPedanticRegistry()
 	tel := &telemetry{registry: registry}
-	registry.MustRegister(certificate{tel}, &pools{stats: func() []sqlstore.PoolStats {
+	registry.MustRegister(certificateCollector{tel}, &poolCollector{stats: func() []sqlstore.PoolStats {
 		return []sqlstore.PoolStats{{Name: "traffic", Max: 16, Idle: 3, Used: 4, Making: 5, Acquired: 6, Waited: 7, Left: 8, Wait: 9 * time.Second, Made: 10}}
 	}})
 	end := time.Unix(1_800_000_000, 0)

@@ -74,7 +74,7 @@ func (w *journalWork) settle(ctx context.Context, c *config.Config) (err error) 
 	if err != nil {
 		return err
 	}
-	engine := workers.New(make(chan error, workers.EndedBuffer))
+	engine := workers.New(make(chan error, workers.ExitedBuffer))
 	engine.Start("store", store.Run)
 	defer func() { err = errors.Join(err, engine.Stop(), store.Close()) }()
 	j, err := w.open(c)

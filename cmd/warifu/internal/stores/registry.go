@@ -116,7 +116,7 @@ type DataKey struct {
 // wraps.
 func LiveKeys(c *registry.Changes) map[string]DataKey {
 	found := map[string]DataKey{}
-	note := func(t claim.TenantID, consumer string, keys []registry.DataKey) {
+	add := func(t claim.TenantID, consumer string, keys []registry.DataKey) {
 		for _, k := range keys {
 			if k.Shredded == 0 {
 				found[k.KEK] = DataKey{t, consumer, k.ID}
@@ -125,12 +125,12 @@ func LiveKeys(c *registry.Changes) map[string]DataKey {
 	}
 	for i := range c.Tenants {
 		if t := &c.Tenants[i]; !t.Deleted {
-			note(t.ID, "", t.DataKeys)
+			add(t.ID, "", t.DataKeys)
 		}
 	}
 	for i := range c.Consumers {
 		if row := &c.Consumers[i]; !row.Deleted {
-			note(row.Tenant, row.Name, row.DataKeys)
+			add(row.Tenant, row.Name, row.DataKeys)
 		}
 	}
 	return found

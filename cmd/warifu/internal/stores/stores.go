@@ -88,7 +88,7 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create the Bloom filter: %w", err), store.Close())
 	}
-	out.Store, out.Run = filtered{filter}, filter.Run
+	out.Store, out.Run = filteredStore{filter}, filter.Run
 	return out, nil
 }
 
@@ -98,9 +98,9 @@ func untilDone(ctx context.Context) error {
 }
 
 // filteredStore adds the Bloom filter's statistics to the store's.
-type filtered struct{ *bloom.Store }
+type filteredStore struct{ *bloom.Store }
 
-func (f filtered) Stats(ctx context.Context) (storage.Stats, error) {
+func (f filteredStore) Stats(ctx context.Context) (storage.Stats, error) {
 	out, err := f.Store.Stats(ctx)
 	out.Filter = f.FilterStats()
 	return out, err

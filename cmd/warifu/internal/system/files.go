@@ -36,7 +36,7 @@ func WriteSecretFile(path, text string) error {
 	_, err = f.WriteString(text + "\n")
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
-		err = place(f.Name(), path)
+		err = renameNoReplace(f.Name(), path)
 	} else {
 		err = errors.Join(err, os.Remove(f.Name()))
 	}
@@ -48,7 +48,7 @@ func WriteSecretFile(path, text string) error {
 
 // renameNoReplace renames a file, or returns fs.ErrExist if the target exists. On file systems
 // without hard links, it falls back to a plain rename, which does replace.
-func place(from, to string) error {
+func renameNoReplace(from, to string) error {
 	err := os.Link(from, to)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return os.Rename(from, to)

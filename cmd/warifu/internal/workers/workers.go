@@ -14,22 +14,22 @@ type Group struct {
 	// Cancel tells the goroutines to stop, without waiting for them.
 	Cancel context.CancelFunc
 
-	ctx   context.Context //nolint:containedctx // shared by the goroutines and canceled by Stop
-	group sync.WaitGroup
-	ended chan<- error // receives an error when a goroutine exits early
-	mu    struct {
+	ctx    context.Context //nolint:containedctx // shared by the goroutines and canceled by Stop
+	group  sync.WaitGroup
+	exited chan<- error // receives an error when a goroutine exits early
+	mu     struct {
 		sync.Mutex
-		faults []error
+		errs []error
 	}
 }
 
-// EndedBuffer is the capacity to give the channel of New: one early exit is enough
+// ExitedBuffer is the capacity to give the channel of New: one early exit is enough
 // to stop the process.
-const EndedBuffer = 1
+const ExitedBuffer = 1
 
 // New returns an empty group. It sends to exited, without blocking, when a goroutine exits early.
-func New(ended chan<- error) *Group {
-	w := &Group{ended: ended}
+func New(exited chan<- error) *Group {
+	w := &Group{exited: exited}
 	w.ctx, w.Cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -45,7 +45,7 @@ func (w *Group) Start(name string, f func(context.Context) error) {
 		case err != nil:
 			err = fmt.Errorf("%s: %w", name, err)
 			w.mu.Lock()
-			w.mu.faults = append(w.mu.faults, err)
+			w.mu.errs = append(w.mu.errs, err)
 			w.mu.Unlock()
 		}
 		if w.ctx.Err() != nil {
@@ -55,7 +55,7 @@ func (w *Group) Start(name string, f func(context.Context) error) {
 			err = fmt.Errorf("%s stopped unexpectedly", name)
 		}
 		select {
-		case w.ended <- err:
+		case w.exited <- err:
 		default: // an earlier exit is already queued
 		}
 	})
@@ -67,5 +67,5 @@ func (w *Group) Stop() error {
 	w.group.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return errors.Join(w.mu.faults...)
+	return errors.Join(w.mu.errs...)
 }
