@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/workers"
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -59,4 +61,17 @@ func (t *telemetry) registerReconciler(s *settle.Settler) error {
 		}, func() float64 { return float64(s.Stats().Settled[k]) })))
 	}
 	return errors.Join(errs...)
+}
+
+func (d *daemon) openJournal(p *platform) (err error) {
+	dir := d.config.JournalDir()
+	if dir == "" {
+		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")
+		return nil
+	}
+	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: d.config.JournalSize, Clock: d.sys.Now, Logger: d.log})
+	if err != nil {
+		return fmt.Errorf("open the journal of unprotected runs in %s: %w", dir, err)
+	}
+	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/workers"
@@ -84,25 +83,6 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 	return p, nil
 }
 
-// openEncryption wraps the store in the encryption layer. It does so even without keys, so that a
-// result encrypted earlier is never returned as ciphertext.
-func (d *daemon) openEncryption(p *platform, store *stores.Store) error {
-	keks, err := d.config.KEKs()
-	if err != nil {
-		return exit.With(exit.Usage, err)
-	}
-	c := sealed.Config{Store: store.Store, WritePlain: len(keks) == 0, Logger: d.log, Clock: d.sys.Now}
-	if len(keks) > 0 {
-		p.ring, err = sealed.NewRing(sealed.RingConfig{Registry: store.Registry, KEKs: keks, Clock: d.sys.Now, Logger: d.log})
-		if err != nil {
-			return err
-		}
-		c.Keys = p.ring
-	}
-	p.store, err = sealed.New(c)
-	return err
-}
-
 func (d *daemon) openSyncer(p *platform, store *stores.Store, configured *tenant.Table) (err error) {
 	p.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
 		Registry: store.Registry, Directory: p.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
@@ -134,19 +114,6 @@ func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err
 		},
 	})
 	return err
-}
-
-func (d *daemon) openJournal(p *platform) (err error) {
-	dir := d.config.JournalDir()
-	if dir == "" {
-		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")
-		return nil
-	}
-	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: d.config.JournalSize, Clock: d.sys.Now, Logger: d.log})
-	if err != nil {
-		return fmt.Errorf("open the journal of unprotected runs in %s: %w", dir, err)
-	}
-	return nil
 }
 
 // close closes the journal and unlocks the backup directory.
@@ -193,74 +160,4 @@ func maxTenantID(t *tenant.Table) (id claim.TenantID) {
 		id = max(id, c.ID)
 	}
 	return id
-}
-
-// seedAttemptsMax limits retries after conflicts with servers that start concurrently.
-const seedAttemptsMax = 8
-
-// seed creates the tenant of `warifu dev`, its consumers and its two keys, if missing.
-func seed(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) error {
-	for try := 1; ; try++ {
-		c, err := seedChange(ctx, reg, tenantKey, platformKey)
-		if err != nil || len(c.Audit) == 0 {
-			return err
-		}
-		_, err = reg.Apply(ctx, c)
-		if err == nil || !errors.Is(err, registry.ErrConflict) || try == seedAttemptsMax {
-			return err
-		}
-	}
-}
-
-// seedChange builds the registry change that creates the missing rows.
-func seedChange(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) (registry.Change, error) {
-	c := registry.Change{ID: registry.ID(uuid.New())}
-	snapshot, err := reg.Load(ctx, 0)
-	if err != nil {
-		return c, err
-	}
-	audit := func(tenantID claim.TenantID, action, target string) {
-		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: tenantID, Actor: "warifu dev", Action: action, Target: target, Reason: "initial setup"})
-	}
-	for i := range snapshot.Unreadable {
-		if f := &snapshot.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
-			return c, f.Err // a corrupt row holds the tenant's name
-		}
-	}
-	dev := claim.TenantID(0)
-	for i := range snapshot.Tenants {
-		if t := &snapshot.Tenants[i]; !t.Deleted && t.Name == devTenantName && t.State != registry.TenantDeleted {
-			dev = t.ID
-		}
-	}
-	if dev == 0 {
-		dev = snapshot.LastTenant + 1
-		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: dev, Name: devTenantName, State: registry.TenantActive})}
-		audit(dev, "tenant.create", devTenantName)
-	}
-	for _, consumer := range missingConsumers(&snapshot, dev) {
-		c.Consumers = append(c.Consumers, registry.Put(consumer))
-		audit(dev, "consumer.put", consumer.Name)
-	}
-	stored := map[string]bool{}
-	for i := range snapshot.Keys {
-		stored[snapshot.Keys[i].ID] = !snapshot.Keys[i].Deleted
-	}
-	for _, k := range []struct {
-		key    tenant.Key
-		of     claim.TenantID
-		scopes tenant.Scope
-	}{
-		{tenantKey, dev, tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant},
-		{platformKey, 0, tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant | tenant.ScopeAdminPlatform},
-	} {
-		if stored[k.key.ID] {
-			continue
-		}
-		c.Keys = append(c.Keys, registry.Put(registry.Key{
-			ID: k.key.ID, Tenant: k.of, Secret: registry.Hash(k.key.SecretSHA256), Scopes: k.scopes.Names(), Note: "created by warifu dev",
-		}))
-		audit(k.of, "key.create", k.key.ID)
-	}
-	return c, nil
 }

@@ -118,3 +118,7 @@ func (p *poolCollector) Collect(out chan<- prometheus.Metric) {
 		counter(poolOpened, float64(s.Made))
 	}
 }
+
+func (t *telemetry) gauge(name, help string, read func() float64) error {
+	return t.registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
+}

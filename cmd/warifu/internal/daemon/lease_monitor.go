@@ -4,8 +4,6 @@ import (
 	"crypto/rand"
 	"errors"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/internal/backoff"
@@ -82,8 +80,4 @@ func (t *telemetry) registerLeaseMonitor(p *platform) error {
 		)
 	}
 	return errors.Join(errs...)
-}
-
-func (t *telemetry) gauge(name, help string, read func() float64) error {
-	return t.registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
 }
