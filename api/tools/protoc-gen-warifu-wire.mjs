@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 // The TypeScript client's own codec: for each message its shape and straight code that reads
-// and writes it by way of src/wire.ts. It knows what our messages have, and refuses the rest.
+// and writes it by way of src/encoding/protobuf.ts. It rejects features that our messages do not use.
 
 import { readFileSync, writeSync } from "node:fs";
 import { create, createFileRegistry, fromBinary, ScalarType, toBinary } from "@bufbuild/protobuf";
@@ -27,8 +27,8 @@ function fileOf(file) {
   const body = [...file.messages.flatMap((m) => messageOf(m, asked.has(m))), ...file.services.flatMap(serviceOf)];
   const used = (name) => body.some((line) => new RegExp(`\\b${name}\\b`).test(line));
   const wire = ["Reader", "Writer"].filter(used);
-  const imports = [`import type { ${wire.join(", ")} } from "../../../wire.js";`];
-  if (used("Span")) imports.unshift('import type { Span } from "../../../span.js";');
+  const imports = [`import type { ${wire.join(", ")} } from "../../../encoding/protobuf.js";`];
+  if (used("Span")) imports.unshift('import type { Span } from "../../../encoding/time.js";');
   for (const other of file.dependencies.filter((d) => !d.name.startsWith("google/"))) {
     const names = other.messages.flatMap((m) => [`read${m.name}`, `type ${m.name}`]).filter((name) => used(name.replace("type ", "")));
     imports.push(`import { ${names.join(", ")} } from "./${other.name.split("/").pop()}_wire.js";`);

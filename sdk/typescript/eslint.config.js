@@ -75,7 +75,7 @@ export default tseslint.config(
   },
   {
     // They work with what is Node's too, and need nothing of it elsewhere.
-    files: ["src/webhook.ts", "src/node-post.ts"],
+    files: ["src/webhook.ts", "src/transport/node-post.ts"],
     rules: { "@typescript-eslint/no-restricted-imports": ["error", { patterns: [typesOnly, { ...noNode, allowTypeImports: true }] }] },
   },
   {

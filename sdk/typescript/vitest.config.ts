@@ -5,7 +5,7 @@ import { soak } from "./test/soak.js";
 const release = "test/package/**/*.test.ts";
 const integration = "test/**/*.integration.test.ts";
 /** Part of the default tier. It measures the heap, so it needs its own flags. */
-const heap = "test/core/recent.test.ts";
+const heap = "test/core/completed-cache.test.ts";
 /** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
 const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
 const all = "test/**/*.test.ts";

@@ -1,32 +1,32 @@
 /** The client: all calls, and their life. */
 
-import { Abandoned } from "./abandoned.js";
-import { Asker } from "./ask.js";
-import type { FailOpen } from "./away.js";
-import { Breaker } from "./breaker.js";
-import { Budget } from "./budget.js";
-import type { CallOptions, ClaimOptions, Doer, Handler } from "./call.js";
-import { Core } from "./core.js";
-import { run, runAlone } from "./do.js";
-import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, Stored, UnprotectedGrant, WarifuEvent } from "./event.js";
-import { failOpenOf } from "./failopen.js";
-import { Failure, answered, invalid, type Try } from "./failure.js";
-import { Gate } from "./gate.js";
-import { Keeper, Lease } from "./lease.js";
-import type { Attempt, Draft } from "./message.js";
-import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./message.js";
-import type { ClientOptions } from "./options.js";
-import { configOf } from "./options.js";
-import { Pending, conclusive } from "./pending.js";
-import { Policies } from "./policies.js";
-import type { Policy } from "./policy.js";
-import type { Scope } from "./scope.js";
-import { unbounded } from "./scope.js";
-import type { UnprotectedStats } from "./settlement.js";
-import { handlerOf, spanOf, within, withTrace } from "./tracing.js";
-import type { Left } from "./transition.js";
-import { Transitions, checkGrant } from "./transition.js";
-import { type Way, wayOf } from "./way.js";
+import { Abandoned } from "./failure-policy/abandoned-attempts.js";
+import { Asker } from "./retry/claim-calls.js";
+import type { FailOpen } from "./failure-policy/interface.js";
+import { Breaker } from "./transport/breaker.js";
+import { Budget } from "./retry/retry-budget.js";
+import type { CallOptions, ClaimOptions, Doer, Handler } from "./api/call.js";
+import { Core } from "./retry/call-runner.js";
+import { run, runAlone } from "./do/do.js";
+import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, Stored, UnprotectedGrant, WarifuEvent } from "./api/event.js";
+import { failOpenOf } from "./failure-policy/failure-policy.js";
+import { Failure, answered, invalid, type Try } from "./transport/errors.js";
+import { Gate } from "./claim/call-gate.js";
+import { Keeper, Lease } from "./do/lease-renewal.js";
+import type { Attempt, Draft } from "./transport/request.js";
+import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./transport/request.js";
+import type { ClientOptions } from "./api/options.js";
+import { configOf } from "./api/options.js";
+import { Pending, conclusive } from "./failure-policy/pending-completions.js";
+import { Policies } from "./failure-policy/policy-cache.js";
+import type { Policy } from "./api/policy.js";
+import type { Scope } from "./runtime/call-scope.js";
+import { unbounded } from "./runtime/call-scope.js";
+import type { UnprotectedStats } from "./api/settlement.js";
+import { handlerOf, spanOf, within, withTrace } from "./tracing/tracing.js";
+import type { Left } from "./retry/lifecycle-calls.js";
+import { Transitions, checkGrant } from "./retry/lifecycle-calls.js";
+import { type Way, wayOf } from "./transport/select.js";
 
 /**
  * Creates a client for one server and one tenant. Share it across the process, because it batches concurrent calls.

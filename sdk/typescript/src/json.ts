@@ -1,12 +1,12 @@
 /** A variant of `do` for handlers that return a value. The value is stored as JSON and returned to duplicates. */
 
-import type { ClaimOptions, Doer } from "./call.js";
-import { WarifuError } from "./error.js";
-import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal, Stored, WarifuEvent } from "./event.js";
-import { invalid } from "./failure.js";
-import { checkText } from "./message.js";
-import { messageOf, textOf, utf8 } from "./text.js";
-import { found, reject, verdictOf } from "./verdict.js";
+import type { ClaimOptions, Doer } from "./api/call.js";
+import { WarifuError } from "./api/error.js";
+import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal, Stored, WarifuEvent } from "./api/event.js";
+import { invalid } from "./transport/errors.js";
+import { checkText } from "./transport/request.js";
+import { messageOf, textOf, utf8 } from "./encoding/text.js";
+import { found, reject, verdictOf } from "./do/handler-error.js";
 
 /** The content type of what is stored. */
 const jsonType = "application/json";

@@ -16,9 +16,9 @@
 
 import { context, propagation, type TracerProvider, trace } from "@opentelemetry/api";
 import { newTracing } from "./otel/spans.js";
-import type { Tracing } from "./tracing.js";
+import type { Tracing } from "./tracing/tracing.js";
 
-export type { Tracing, TracingOutcome, TracingSpan } from "./tracing.js";
+export type { Tracing, TracingOutcome, TracingSpan } from "./tracing/tracing.js";
 
 /** Options for `tracing`. */
 export interface TracingOptions {

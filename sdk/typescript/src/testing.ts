@@ -4,7 +4,7 @@
  */
 
 export type { TestClock } from "./testing/clock.js";
-export type { Call, Fault, Link } from "./testing/link.js";
-export type { MemoryServer, MemoryServerOptions } from "./testing/memory.js";
-export { createMemoryServer } from "./testing/memory.js";
+export type { Call, Fault, Link } from "./testing/network-link.js";
+export type { MemoryServer, MemoryServerOptions } from "./testing/memory-server.js";
+export { createMemoryServer } from "./testing/memory-server.js";
 export type { ConsumerPolicy } from "./testing/policy.js";

@@ -6,7 +6,7 @@
  */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { Grant, Result } from "./event.js";
+import type { Grant, Result } from "./api/event.js";
 import { type BodyRead, unread } from "./http/unread.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
@@ -19,9 +19,9 @@ import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply,
 import { digestOf, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/scope.js";
 import { readStream } from "./http/read-stream.js";
 import { readWebBody, toResponse, webStatusMax, webView } from "./http/web.js";
-import { messageOf, utf8, wellFormed } from "./text.js";
-import { traceIdOf } from "./traceparent.js";
-import { isRetryable, retryable } from "./verdict.js";
+import { messageOf, utf8, wellFormed } from "./encoding/text.js";
+import { traceIdOf } from "./tracing/traceparent.js";
+import { isRetryable, retryable } from "./do/handler-error.js";
 
 export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, pointerKey, type RequestView } from "./http/key.js";
 export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/scope.js";

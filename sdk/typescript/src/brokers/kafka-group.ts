@@ -4,7 +4,7 @@
  */
 
 import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
-import { sleep } from "../clock.js";
+import { sleep } from "../runtime/clock.js";
 import { ConfigError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
 import { assign, decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscription } from "./kafka-assignor.js";

@@ -4,7 +4,7 @@
  */
 
 import type { ClusterMetadata, Consumer } from "@platformatic/kafka";
-import { sleep } from "../clock.js";
+import { sleep } from "../runtime/clock.js";
 import { type Delivery, type Destination, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
 import { explain, findCode, Requester } from "./kafka-client.js";

@@ -1,8 +1,8 @@
 /** Reads one RabbitMQ queue. */
 
 import type { Channel, ChannelModel, Message } from "amqplib";
-import { onAbort } from "../abort.js";
-import { after } from "../clock.js";
+import { onAbort } from "../runtime/abort.js";
+import { after } from "../runtime/clock.js";
 import type { Delivery, Names, Session, Subscription } from "../consumer/broker.js";
 import { EndOfReplayError, nameFor } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";

@@ -11,10 +11,10 @@ import {
   SendMessageCommand,
   type SQSClient,
 } from "@aws-sdk/client-sqs";
-import { deadline } from "../clock.js";
+import { deadline } from "../runtime/clock.js";
 import type { Delivery, Names } from "../consumer/broker.js";
 import { TooLargeError } from "../consumer/broker.js";
-import { utf8 } from "../text.js";
+import { utf8 } from "../encoding/text.js";
 import { DeniedError, originalHeaders } from "./shared.js";
 import { pack, textAttributes, unpack } from "./sqs-attributes.js";
 

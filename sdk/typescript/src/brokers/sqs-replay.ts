@@ -1,7 +1,7 @@
 /** Delivers the dead letters that were sent before a replay started. */
 
 import type { SQSClient } from "@aws-sdk/client-sqs";
-import { sleep } from "../clock.js";
+import { sleep } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
 import { failStart } from "./shared.js";
 import { delivery, describe, hide, probeReceipts, type Queue, receive } from "./sqs-queue.js";

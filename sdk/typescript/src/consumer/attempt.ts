@@ -1,9 +1,9 @@
 /** Runs one attempt: its slot, its isolation and its timeout. */
 
-import { onAbort } from "../abort.js";
-import { after, deadline } from "../clock.js";
-import type { Grant, WarifuEvent } from "../event.js";
-import { messageOf } from "../text.js";
+import { onAbort } from "../runtime/abort.js";
+import { after, deadline } from "../runtime/clock.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
+import { messageOf } from "../encoding/text.js";
 import { copyHeaders } from "./broker.js";
 import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash.js";
 import type { Attempt } from "./handler.js";

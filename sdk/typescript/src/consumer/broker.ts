@@ -1,6 +1,6 @@
 /** What a broker adapter implements. It contains no retry or deduplication policy. */
 
-import { brand } from "../dual-package.js";
+import { brand } from "../runtime/dual-package.js";
 
 /** One delivery from a broker. */
 export interface Message {

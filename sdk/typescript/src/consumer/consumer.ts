@@ -1,10 +1,10 @@
 /** Starts, checks and drains a consumer. */
 
-import { onAbort } from "../abort.js";
-import { after } from "../clock.js";
+import { onAbort } from "../runtime/abort.js";
+import { after } from "../runtime/clock.js";
 import { cancelGraceMs } from "./attempt.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
-import { check } from "./check.js";
+import { check } from "./check-settings.js";
 import { Loop } from "./loop.js";
 import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
 import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";

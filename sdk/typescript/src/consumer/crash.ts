@@ -1,6 +1,6 @@
 /** Finds a message that kills the process. A crash interrupts every running event, so the loop runs them one at a time. */
 
-import type { ProtectedGrant } from "../event.js";
+import type { ProtectedGrant } from "../api/event.js";
 
 /**
  * How likely it is that a message kills the process.

@@ -1,8 +1,8 @@
 /** The loop's decisions, as pure functions. */
 
-import { backoff } from "../clock.js";
-import { WarifuError } from "../error.js";
-import type { WarifuEvent } from "../event.js";
+import { backoff } from "../runtime/clock.js";
+import { WarifuError } from "../api/error.js";
+import type { WarifuEvent } from "../api/event.js";
 import type { BrokerSettings, Delivery, Destination, Warning } from "./broker.js";
 import { crashed, type Suspicion } from "./crash.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";

@@ -1,6 +1,6 @@
 /** Parks and dead-letters messages. The functions return true once the copy is stored, and false if the job gave up. */
 
-import { messageOf } from "../text.js";
+import { messageOf } from "../encoding/text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
 import { delay, nearLimit, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import { IdentityLostError } from "./handler.js";

@@ -1,19 +1,19 @@
 /** Deduplicates messages with the service or with the transactional inbox. */
 
-import { brand } from "../dual-package.js";
-import type { ClaimOptions, Handler } from "../call.js";
+import { brand } from "../runtime/dual-package.js";
+import type { ClaimOptions, Handler } from "../api/call.js";
 import type { Client } from "../client.js";
-import { deadline } from "../clock.js";
-import { WarifuError } from "../error.js";
-import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
+import { deadline } from "../runtime/clock.js";
+import { WarifuError } from "../api/error.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/client.js";
 import type { Inbox } from "../pg/inbox.js";
-import { messageOf } from "../text.js";
-import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../verdict.js";
+import { messageOf } from "../encoding/text.js";
+import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashed } from "./crash.js";
-import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./marker.js";
+import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./crash-marker.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */

@@ -1,7 +1,7 @@
 /** The sources of event IDs. */
 
 import { lookUp, parsePointer } from "../http/pointer.js";
-import { utf8, wellFormed } from "../text.js";
+import { utf8, wellFormed } from "../encoding/text.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**

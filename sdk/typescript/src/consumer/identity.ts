@@ -3,8 +3,8 @@
  * sdk/vectors/README.md defines the format.
  */
 
-import type { Digest } from "../event.js";
-import { hex, messageOf } from "../text.js";
+import type { Digest } from "../api/event.js";
+import { hex, messageOf } from "../encoding/text.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
 import { IdentityLostError } from "./handler.js";
 import { checkId, headerOf, type IdSource, isValidId } from "./id.js";

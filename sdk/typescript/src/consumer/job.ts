@@ -1,6 +1,6 @@
 /** The state of one delivery, from fetch to settlement. */
 
-import { messageOf } from "../text.js";
+import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import type { History } from "./circuit.js";
 import type { Suspicion } from "./crash.js";

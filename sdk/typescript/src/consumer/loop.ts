@@ -1,15 +1,15 @@
 /** The state that the subscriptions of one run or replay share. */
 
-import { sleep } from "../clock.js";
-import { messageOf } from "../text.js";
+import { sleep } from "../runtime/clock.js";
+import { messageOf } from "../encoding/text.js";
 import { ConfigError, TooLargeError } from "./broker.js";
 import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
-import { Gate } from "./gate.js";
-import { IdGuard } from "./guard.js";
+import { Gate } from "./isolation-lock.js";
+import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
-import { Suspects } from "./suspects.js";
+import { Suspects } from "./crash-suspects.js";
 import { Semaphore, within } from "./wait.js";
 
 /** Bounds one keep-alive, acknowledgement, release, copy or close. */

@@ -1,8 +1,8 @@
 /** A consumer's options and metrics. */
 
 import { raw } from "../digest/scheme.js";
-import type { Digest } from "../event.js";
-import type { Logger } from "../options.js";
+import type { Digest } from "../api/event.js";
+import type { Logger } from "../api/options.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
 import type { IdSource } from "./id.js";

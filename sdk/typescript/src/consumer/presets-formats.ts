@@ -2,8 +2,8 @@
 
 import { key } from "../digest/key.js";
 import { lookUp, members } from "../http/pointer.js";
-import { sha256Hex } from "../sha256.js";
-import { base64Decode, utf8, wellFormed } from "../text.js";
+import { sha256Hex } from "../encoding/sha256.js";
+import { base64Decode, utf8, wellFormed } from "../encoding/text.js";
 import type { Message } from "./broker.js";
 import { headerOf, isValidId } from "./id.js";
 

@@ -3,8 +3,8 @@
 import { canonicalText } from "../digest/canonical.js";
 import { parse } from "../digest/parse.js";
 import { raw } from "../digest/scheme.js";
-import type { Digest } from "../event.js";
-import { utf8 } from "../text.js";
+import type { Digest } from "../api/event.js";
+import { utf8 } from "../encoding/text.js";
 import type { Message } from "./broker.js";
 import { checkId, headerOf, type IdSource } from "./id.js";
 import { openCloudEvent, type Opened, openEventBridge, openSns } from "./presets-formats.js";

@@ -1,7 +1,7 @@
 /** The options, state and result of a replay of dead letters. */
 
-import { brand } from "../dual-package.js";
-import { messageOf } from "../text.js";
+import { brand } from "../runtime/dual-package.js";
+import { messageOf } from "../encoding/text.js";
 import { ConfigError, copyHeaders, type Delivery } from "./broker.js";
 import { nearLimit, type Reason } from "./decide.js";
 import { headerOf } from "./id.js";

@@ -1,8 +1,8 @@
 /** Makes attempts at one event, and waits between them. */
 
-import { WarifuError } from "../error.js";
-import type { WarifuEvent } from "../event.js";
-import { messageOf } from "../text.js";
+import { WarifuError } from "../api/error.js";
+import type { WarifuEvent } from "../api/event.js";
+import { messageOf } from "../encoding/text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
 import { settleTimeMs } from "./crash.js";

@@ -3,7 +3,7 @@
 import { ConfigError, TooLargeError } from "./broker.js";
 import { atLimit, nearLimit } from "./decide.js";
 import { deadLetter, keep, park, tryPark } from "./forward.js";
-import { guardGraceMs } from "./guard.js";
+import { guardGraceMs } from "./missing-id-guard.js";
 import { IdentityLostError } from "./handler.js";
 import { identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";

@@ -1,7 +1,7 @@
 /** Fetches from one subscription, and starts a job for each message. */
 
-import { onAbort } from "../abort.js";
-import { after } from "../clock.js";
+import { onAbort } from "../runtime/abort.js";
+import { after } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Origin, type Session } from "./broker.js";
 import { pauseDelays } from "./decide.js";
 import { Job } from "./job.js";

@@ -1,7 +1,7 @@
 /** The loop's services to `withService` and `withInbox`. */
 
-import { brand } from "../dual-package.js";
-import type { Grant } from "../event.js";
+import { brand } from "../runtime/dual-package.js";
+import type { Grant } from "../api/event.js";
 import type { Suspicion } from "./crash.js";
 
 /** The reason of a handler's signal after `handlerTimeoutMs`. */

@@ -1,7 +1,7 @@
 /** Waiting primitives of the loop and the adapters. */
 
-import { onAbort } from "../abort.js";
-import { after, deadline } from "../clock.js";
+import { onAbort } from "../runtime/abort.js";
+import { after, deadline } from "../runtime/clock.js";
 
 export type Signals = readonly (AbortSignal | undefined)[];
 

@@ -1,6 +1,6 @@
 /** Logs pauses and slow messages. */
 
-import { durationText } from "../text.js";
+import { durationText } from "../encoding/text.js";
 import type { Pause } from "./circuit.js";
 import type { Job } from "./job.js";
 import type { Loop } from "./loop.js";

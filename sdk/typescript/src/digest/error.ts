@@ -1,4 +1,4 @@
-import { utf8 } from "../text.js";
+import { utf8 } from "../encoding/text.js";
 
 /**
  * Why a document cannot be digested. All SDKs use the same kinds, which the cases in `sdk/vectors` define.

@@ -32,7 +32,7 @@
  * @module
  */
 
-export type { Digest } from "../event.js";
+export type { Digest } from "../api/event.js";
 export { DigestError, type DigestErrorFacts, type DigestErrorKind } from "./error.js";
 export { key } from "./key.js";
 export { depthMax } from "./node.js";

@@ -1,4 +1,4 @@
-import { utf8, wellFormed } from "../text.js";
+import { utf8, wellFormed } from "../encoding/text.js";
 import { DigestError } from "./error.js";
 
 /**

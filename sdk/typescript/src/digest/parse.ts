@@ -1,4 +1,4 @@
-import { utf8 } from "../text.js";
+import { utf8 } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
 import { depthMax, type Node, type NumberText } from "./node.js";
 

@@ -1,5 +1,5 @@
-import type { Digest } from "../event.js";
-import { isBytes, utf8, wellFormed } from "../text.js";
+import type { Digest } from "../api/event.js";
+import { isBytes, utf8, wellFormed } from "../encoding/text.js";
 import { canonicalText } from "./canonical.js";
 import { DigestError } from "./error.js";
 import type { Node } from "./node.js";

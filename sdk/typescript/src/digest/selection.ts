@@ -1,4 +1,4 @@
-import { wellFormed } from "../text.js";
+import { wellFormed } from "../encoding/text.js";
 import { DigestError, quote } from "./error.js";
 import { isArray, isObject, type Node } from "./node.js";
 

@@ -1,4 +1,4 @@
-import { wellFormed } from "../text.js";
+import { wellFormed } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
 import { depthMax, type Node } from "./node.js";
 

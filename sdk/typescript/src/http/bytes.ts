@@ -1,6 +1,6 @@
 /** Bytes, texts, and their hashes. */
 
-import { utf8, wellFormed } from "../text.js";
+import { utf8, wellFormed } from "../encoding/text.js";
 
 /** Bytes in memory of their own, as WebCrypto and fetch want them. */
 export type Bytes = Uint8Array<ArrayBuffer>;

@@ -1,9 +1,9 @@
 /** One request and its response, whatever the framework. */
 
-import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
-import { reject, retryable, verdictOf } from "../verdict.js";
-import { messageOf, wellFormed } from "../text.js";
-import { traceIdOf } from "../traceparent.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
+import { reject, retryable, verdictOf } from "../do/handler-error.js";
+import { messageOf, wellFormed } from "../encoding/text.js";
+import { traceIdOf } from "../tracing/traceparent.js";
 import { type Bytes, copyOf } from "./bytes.js";
 import { canonicalForm } from "./canonical-form.js";
 import { decodeFor } from "./encoding.js";

@@ -4,7 +4,7 @@
  * end: with it the client would have the whole response before it is stored.
  */
 
-import { Sha256 } from "../sha256.js";
+import { Sha256 } from "../encoding/sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
 import type { Response } from "./stored.js";
 

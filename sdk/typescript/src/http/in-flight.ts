@@ -3,10 +3,10 @@
  * retry, and then reject the first run's completion.
  */
 
-import type { Doer, Handler } from "../call.js";
-import { sleep } from "../clock.js";
-import type { Completion, WarifuEvent } from "../event.js";
-import { RejectError, retryable, verdictOf } from "../verdict.js";
+import type { Doer, Handler } from "../api/call.js";
+import { sleep } from "../runtime/clock.js";
+import type { Completion, WarifuEvent } from "../api/event.js";
+import { RejectError, retryable, verdictOf } from "../do/handler-error.js";
 
 /** How long such a handler blocks retries, counted from the first one. After that it is presumed to hang. */
 const overdueMaxMs = 15 * 60_000;

@@ -1,7 +1,7 @@
 /** What a response means for its key, and what a handler may say of it. */
 
-import { sharedMap } from "../dual-package.js";
-import type { Grant, WarifuEvent } from "../event.js";
+import { sharedMap } from "../runtime/dual-package.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 
 /**
  * What happens to a key when its handler responds with 5xx.

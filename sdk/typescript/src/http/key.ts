@@ -1,7 +1,7 @@
 /** Where a request's key is. */
 
 import { key as joinParts } from "../digest/key.js";
-import { messageOf, utf8, wellFormed } from "../text.js";
+import { messageOf, utf8, wellFormed } from "../encoding/text.js";
 import { canonicalName, isToken } from "./headers.js";
 import { lookUp, parsePointer } from "./pointer.js";
 

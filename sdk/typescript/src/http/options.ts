@@ -1,8 +1,8 @@
 /** What the middleware is made with. */
 
-import type { ClaimOptions, Doer } from "../call.js";
-import type { Logger } from "../options.js";
-import type { Policy } from "../policy.js";
+import type { ClaimOptions, Doer } from "../api/call.js";
+import type { Logger } from "../api/options.js";
+import type { Policy } from "../api/policy.js";
 import { canonicalName, isToken } from "./headers.js";
 import { guardInFlight } from "./in-flight.js";
 import type { ServerErrors, StatusRules } from "./judge.js";

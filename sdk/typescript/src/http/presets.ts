@@ -1,6 +1,6 @@
 /** Webhook presets: how each sender signs a delivery, and where its ID is. */
 
-import { base64Decode, hex, utf8 } from "../text.js";
+import { base64Decode, hex, utf8 } from "../encoding/text.js";
 import { type Bytes, concat, copyOf, latin1, latin1Text } from "./bytes.js";
 import { headerKey, type KeySource, pointerKey, type RequestView } from "./key.js";
 import { type Fingerprint, idOnly } from "./scope.js";

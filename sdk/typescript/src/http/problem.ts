@@ -1,9 +1,9 @@
 /** The answers that do not come from the service's own handler. They are described in PROBLEMS.md of the Go package. */
 
-import { WarifuError } from "../error.js";
-import type { ErrorKind } from "../error.js";
-import type { Refusal } from "../event.js";
-import { utf8 } from "../text.js";
+import { WarifuError } from "../api/error.js";
+import type { ErrorKind } from "../api/error.js";
+import type { Refusal } from "../api/event.js";
+import { utf8 } from "../encoding/text.js";
 import type { Bytes } from "./bytes.js";
 import { bodyAllowed, type HeaderLines, set } from "./headers.js";
 

@@ -1,8 +1,8 @@
 /** What a key belongs to, and what must be the same in every try. */
 
 import type { Scheme } from "../digest/index.js";
-import type { Digest, Result, WarifuEvent } from "../event.js";
-import { hex, messageOf, utf8 } from "../text.js";
+import type { Digest, Result, WarifuEvent } from "../api/event.js";
+import { hex, messageOf, utf8 } from "../encoding/text.js";
 import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
 import { percent } from "./form.js";
 import type { RequestView } from "./key.js";

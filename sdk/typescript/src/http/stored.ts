@@ -5,7 +5,7 @@
  * lines are form-encoded, which takes any bytes.
  */
 
-import type { Completion, Omission, Stored } from "../event.js";
+import type { Completion, Omission, Stored } from "../api/event.js";
 import { type Bytes, copyOf, latin1 } from "./bytes.js";
 import { decodeForm, encodeForm } from "./form.js";
 import { canonicalName, type HeaderLines, joined, namesIn, set } from "./headers.js";

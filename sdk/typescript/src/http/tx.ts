@@ -1,6 +1,6 @@
 /** Responses that are stored in the handler's own transaction. */
 
-import type { Completion, Grant, Result, WarifuEvent } from "../event.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { runOf } from "./judge.js";
 import type { Backend } from "./options.js";
 

@@ -1,14 +1,14 @@
 import { Buffer } from "node:buffer";
 import { join } from "node:path";
-import { WarifuError } from "../error.js";
-import type { Journal, JournalEntry, JournalOptions } from "../journal.js";
-import { journalBytes, journalError } from "../journal.js";
+import { WarifuError } from "../api/error.js";
+import type { Journal, JournalEntry, JournalOptions } from "../journal/journal.js";
+import { journalBytes, journalError } from "../journal/journal.js";
 import type { Disk, DiskFile } from "./journal-disk.js";
 import { codeOf, disk as osDisk, makeDirectory } from "./journal-disk.js";
 import type { Change, Place } from "./journal-format.js";
 import { FormatError, frameOf, headerBytes, headerOf, newNonce, placesOf, scan } from "./journal-format.js";
 import { lock } from "./journal-lock.js";
-import { messageOf } from "../text.js";
+import { messageOf } from "../encoding/text.js";
 
 const fileName = "runs.journal";
 /** How much one write carries, one change excepted. */

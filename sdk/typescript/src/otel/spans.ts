@@ -13,10 +13,10 @@ import {
   diag,
   trace,
 } from "@opentelemetry/api";
-import type { Op } from "../error.js";
-import type { Tracing, TracingOutcome, TracingSpan } from "../tracing.js";
-import { isOurs, textOf, typeOf } from "./ending.js";
-import { headersOf, relate } from "./relate.js";
+import type { Op } from "../api/error.js";
+import type { Tracing, TracingOutcome, TracingSpan } from "../tracing/tracing.js";
+import { isOurs, textOf, typeOf } from "./error-attributes.js";
+import { headersOf, relate } from "./propagation.js";
 
 /** The seam of a client, on one tracer. */
 export function newTracing(tracer: Tracer): Tracing {

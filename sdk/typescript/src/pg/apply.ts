@@ -1,7 +1,7 @@
 /** One event in one open transaction. */
 
-import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../event.js";
-import { RejectError, RetryableError, spend, verdictOf } from "../verdict.js";
+import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
+import { RejectError, RetryableError, spend, verdictOf } from "../do/handler-error.js";
 import type { Answer, Ask, TransactionClient } from "./client.js";
 import { bounded } from "./client.js";
 import { clockToleranceMs, isTooOldByBoth } from "./clocks.js";

@@ -1,8 +1,8 @@
 /** What the inbox needs of a driver: node-postgres, or what has its shape. */
 
-import { onAbort } from "../abort.js";
-import { sleep } from "../clock.js";
-import { WarifuError } from "../error.js";
+import { onAbort } from "../runtime/abort.js";
+import { sleep } from "../runtime/clock.js";
+import { WarifuError } from "../api/error.js";
 
 /** The result of a statement. */
 export interface Answer {

@@ -1,6 +1,6 @@
 /** Compares the database's clock with this process's. Either can be wrong. */
 
-import { WarifuError } from "../error.js";
+import { WarifuError } from "../api/error.js";
 import { ageOf, isTooOld } from "./event.js";
 
 /** How far the two clocks can differ before the local one counts. */

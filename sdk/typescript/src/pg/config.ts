@@ -1,7 +1,7 @@
 /** What an inbox is made with. */
 
-import type { Logger } from "../options.js";
-import { durationText } from "../text.js";
+import type { Logger } from "../api/options.js";
+import { durationText } from "../encoding/text.js";
 import type { Statements } from "./table.js";
 import { defaultTable, nameFault, statementsOf } from "./table.js";
 

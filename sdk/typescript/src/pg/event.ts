@@ -3,9 +3,9 @@
  * so that an event can move from one to the other.
  */
 
-import { WarifuError } from "../error.js";
-import type { Completion, Digest, WarifuEvent } from "../event.js";
-import { hex, isBytes, utf8, wellFormed } from "../text.js";
+import { WarifuError } from "../api/error.js";
+import type { Completion, Digest, WarifuEvent } from "../api/event.js";
+import { hex, isBytes, utf8, wellFormed } from "../encoding/text.js";
 
 const eventIdMax = 512;
 const digestsMax = 8;

@@ -1,6 +1,6 @@
 /** The inbox's surface. */
 
-import type { WarifuEvent } from "../event.js";
+import type { WarifuEvent } from "../api/event.js";
 import type { Application, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall, checkTransaction } from "./apply.js";
 import { attemptCounter, type CountsAttempts } from "./attempts.js";

@@ -1,7 +1,7 @@
 /** A row of the table, and what it says. */
 
-import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../event.js";
-import { isBytes, utf8 } from "../text.js";
+import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
+import { isBytes, utf8 } from "../encoding/text.js";
 import { agree, decodeMap, encodeMap } from "./event.js";
 
 /** By their numbers, as the Go SDK writes them; 0 is a record without an outcome. */

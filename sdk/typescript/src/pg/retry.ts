@@ -1,7 +1,7 @@
 /** Which errors mean: run the whole transaction again. */
 
-import { sharedMap } from "../dual-package.js";
-import { WarifuError } from "../error.js";
+import { sharedMap } from "../runtime/dual-package.js";
+import { WarifuError } from "../api/error.js";
 
 /**
  * The SQLSTATEs after which the same transaction may succeed when it is run again as a

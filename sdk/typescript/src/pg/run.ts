@@ -1,9 +1,9 @@
 /** Whole transactions, run again where the database asks for that. */
 
-import { onAbort } from "../abort.js";
-import { backoff, sleep } from "../clock.js";
-import { WarifuError } from "../error.js";
-import type { WarifuEvent } from "../event.js";
+import { onAbort } from "../runtime/abort.js";
+import { backoff, sleep } from "../runtime/clock.js";
+import { WarifuError } from "../api/error.js";
+import type { WarifuEvent } from "../api/event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
 import { cancelStatement } from "./cancel.js";
@@ -13,7 +13,7 @@ import { microseconds, type Settings } from "./config.js";
 import { keyHash } from "./event.js";
 import { reader } from "./record.js";
 import { isRejectedCommit, isRetryable } from "./retry.js";
-import { messageOf } from "../text.js";
+import { messageOf } from "../encoding/text.js";
 
 /**
  * The pause before transaction n is run again is a random part of 2ⁿ times this, at most

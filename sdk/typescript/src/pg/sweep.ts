@@ -1,6 +1,6 @@
 /** Forgets what has been kept for long enough. */
 
-import { sleep } from "../clock.js";
+import { sleep } from "../runtime/clock.js";
 import type { Queryable } from "./client.js";
 import { bounded, throwIfGone, unlessGone } from "./client.js";
 import type { Settings } from "./config.js";

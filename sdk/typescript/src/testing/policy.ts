@@ -1,8 +1,8 @@
 /** How claims of a consumer are decided. */
 
-import type { OnUnavailable } from "../error.js";
-import type { History } from "./rules/horizon.js";
-import { skewOf } from "./rules/horizon.js";
+import type { OnUnavailable } from "../api/error.js";
+import type { History } from "./rules/event-age.js";
+import { skewOf } from "./rules/event-age.js";
 import type { Micros, Terms } from "./rules/record.js";
 
 /**

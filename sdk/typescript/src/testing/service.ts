@@ -9,16 +9,16 @@ import {
   OnUnavailable, Settlement, State, Status,
 } from "../gen/warifu/v1/claim_pb.js";
 import type { ServerClock } from "./clock.js";
-import { asked, checkBatch, checkConsumer, checkEvent, completion, leaseOf, owner, resent, resultBytesMax, runOf, waitOf } from "./edge.js";
+import { asked, checkBatch, checkConsumer, checkEvent, completion, leaseOf, owner, resent, resultBytesMax, runOf, waitOf } from "./validate.js";
 import type { InForce } from "./policy.js";
-import { attemptEnded, callerGone, invalid, keySeen, refusalOf, storeUnavailable, unauthenticated } from "./refusal.js";
-import type { ClaimAnswer } from "./reply.js";
-import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./reply.js";
+import { attemptEnded, callerGone, invalid, keySeen, refusalOf, storeUnavailable, unauthenticated } from "./errors.js";
+import type { ClaimAnswer } from "./response.js";
+import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./response.js";
 import type { Answer, Asked } from "./rules/claims.js";
 import { claim } from "./rules/claims.js";
 import type { Entry, Micros } from "./rules/record.js";
 import { effective, expired, live } from "./rules/record.js";
-import { doubtful, reconcile } from "./rules/runs.js";
+import { doubtful, reconcile } from "./rules/reconcile.js";
 import type { Reply } from "./rules/transitions.js";
 import { transition } from "./rules/transitions.js";
 import type { Store } from "./store.js";

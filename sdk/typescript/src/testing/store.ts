@@ -1,8 +1,8 @@
 /** What the in-memory server keeps. One change of one key at a time, in the order of the calls. */
 
-import { onAbort } from "../abort.js";
+import { onAbort } from "../runtime/abort.js";
 import type { ServerClock } from "./clock.js";
-import { storeUnavailable } from "./refusal.js";
+import { storeUnavailable } from "./errors.js";
 import type { Found, Micros } from "./rules/record.js";
 import { sweepable } from "./rules/record.js";
 

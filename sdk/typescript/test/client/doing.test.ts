@@ -2,10 +2,10 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Handler } from "../../src/index.js";
 import { disposition, dispositionOf, isRetryable, reject, retryable, RetryableError, WarifuError } from "../../src/index.js";
-import { nextRound } from "../../src/do.js";
+import { nextRound } from "../../src/do/do.js";
 import type * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { ended, event, failing, leaseMs, refusal, Scene, settle, thrown, unavailable } from "./scene.js";

@@ -2,14 +2,14 @@ import { expect, it, vi } from "vitest";
 import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
 import { Run, runsUnder } from "../../src/http/judge.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
-import { settle, verdictOf } from "../../src/verdict.js";
+import { settle, verdictOf } from "../../src/do/handler-error.js";
 import { grantFor } from "../http/memory.js";
 
 // A second copy, as in an application that both imports and requires the package.
 vi.resetModules();
 const other = {
   ...(await import("../../src/index.js")),
-  ...(await import("../../src/verdict.js")),
+  ...(await import("../../src/do/handler-error.js")),
   ...(await import("../../src/consumer/handler.js")),
   ...(await import("../../src/http/judge.js")),
 };

@@ -10,7 +10,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import type { ClientOptions } from "../../src/index.js";
 import { createClient, WarifuError } from "../../src/index.js";
 import type { ErrorKind } from "../../src/index.js";
-import { nodePost } from "../../src/node-post.js";
+import { nodePost } from "../../src/transport/node-post.js";
 import { BatchClaimResponseSchema, Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { hangTimeoutMs } from "../time.js";

@@ -4,9 +4,9 @@ import { create } from "@bufbuild/protobuf";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { textOf } from "../../src/index.js";
 import type { ProtectedGrant } from "../../src/index.js";
-import { Failure } from "../../src/failure.js";
+import { Failure } from "../../src/transport/errors.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
-import { readClaim, readLookup } from "../../src/reply.js";
+import { readClaim, readLookup } from "../../src/transport/response.js";
 import { event, Scene, thrown } from "./scene.js";
 
 beforeEach(() => { vi.useFakeTimers(); });

@@ -8,8 +8,8 @@ import type { Claim, Client, ClientOptions, ProtectedGrant, WarifuEvent } from "
 import { createClient, WarifuError } from "../../src/index.js";
 import type { BatchClaimRequest, ClaimRequest } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import type { MemoryServer } from "../../src/testing/memory.js";
-import { createMemoryServer } from "../../src/testing/memory.js";
+import type { MemoryServer } from "../../src/testing/memory-server.js";
+import { createMemoryServer } from "../../src/testing/memory-server.js";
 
 /** The server's lease when nobody asks for another. */
 export const leaseMs = 30_000;

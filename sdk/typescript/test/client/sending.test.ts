@@ -2,21 +2,21 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { Batcher } from "../../src/batch.js";
-import { Breaker } from "../../src/breaker.js";
-import { Budget } from "../../src/budget.js";
-import { leaseClock } from "../../src/clock.js";
-import { Core } from "../../src/core.js";
+import { Batcher } from "../../src/batch/batcher.js";
+import { Breaker } from "../../src/transport/breaker.js";
+import { Budget } from "../../src/retry/retry-budget.js";
+import { leaseClock } from "../../src/runtime/clock.js";
+import { Core } from "../../src/retry/call-runner.js";
 import type { ProtectedGrant } from "../../src/index.js";
 import { writeBatchClaimRequest } from "../../src/gen/warifu/v1/claim_wire.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { configOf } from "../../src/options.js";
-import { rpcOver } from "../../src/rpc.js";
-import { unbounded } from "../../src/scope.js";
-import { Writer } from "../../src/wire.js";
-import { attemptOf, claimOf, draftOf, sizeOfClaim } from "../../src/message.js";
-import { Failure } from "../../src/failure.js";
+import { configOf } from "../../src/api/options.js";
+import { rpcOver } from "../../src/transport/rpc.js";
+import { unbounded } from "../../src/runtime/call-scope.js";
+import { Writer } from "../../src/encoding/protobuf.js";
+import { attemptOf, claimOf, draftOf, sizeOfClaim } from "../../src/transport/request.js";
+import { Failure } from "../../src/transport/errors.js";
 import { ended, event, failing, like, refusal, Scene, settle, thrown, unavailable } from "./scene.js";
 
 beforeEach(() => { vi.useFakeTimers(); });

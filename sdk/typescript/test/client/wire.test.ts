@@ -8,8 +8,8 @@ import { BatchClaimRequestSchema, ClaimService, ReconcileItemSchema } from "../.
 import { methods, readReconcileItem, writeReconcileItem } from "../../src/gen/warifu/v1/claim_wire.js";
 import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
 import { readErrorInfo } from "../../src/gen/warifu/v1/error_wire.js";
-import { instantOf, msOf, spanOf } from "../../src/span.js";
-import { Reader, Writer } from "../../src/wire.js";
+import { instantOf, msOf, spanOf } from "../../src/encoding/time.js";
+import { Reader, Writer } from "../../src/encoding/protobuf.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { ConfigError, HandlerTimeoutError, withInbox } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { createInbox } from "../../src/pg.js";

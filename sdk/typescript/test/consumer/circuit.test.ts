@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { unavailable } from "../../src/consumer.js";
 import { retryable } from "../../src/index.js";
 import { elapse, failing, numbered, poisoned, rig } from "./rig.js";

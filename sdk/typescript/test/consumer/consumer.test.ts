@@ -1,7 +1,7 @@
 import { context, propagation, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { ConfigError, createConsumer, header, jsonField, type Message, permanent, withService } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { continueTrace } from "../../src/otel.js";

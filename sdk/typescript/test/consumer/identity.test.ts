@@ -2,7 +2,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { type ConsumerOptions, jsonField, type Message, messageId } from "../../src/consumer.js";
 import { checkId } from "../../src/consumer/id.js";
 import { decodeIdentity, encodeIdentity } from "../../src/consumer/identity.js";
-import { hex, utf8 } from "../../src/text.js";
+import { hex, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
 import { elapse, rig, sequence } from "./rig.js";
 

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { headersOf } from "../../src/brokers/rabbitmq-headers.js";
 import { cloudEvents, type Envelope, eventBridge, headerTime, jsonField, type Message, sns } from "../../src/consumer.js";
 import { raw } from "../../src/digest/scheme.js";
-import { hex, textOf, utf8 } from "../../src/text.js";
+import { hex, textOf, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
 
 const input = { name: "string", preset: "string", body: "string" } as const;

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import { deadline, sleep } from "../../src/clock.js";
+import { deadline, sleep } from "../../src/runtime/clock.js";
 import { ConfigError, type Consumer, ReplayInterruptedError, type ReplayOptions, type ReplayResult, unavailable } from "../../src/consumer.js";
 import { elapse, failing, numbered, rig, sequence } from "./rig.js";
 

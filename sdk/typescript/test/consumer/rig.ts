@@ -1,7 +1,7 @@
 /** A consumer on a fake broker and the in-memory server. It needs fake timers. */
 
 import { expect, onTestFinished, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Broker, BrokerSettings, ConsumerOptions, Delivery, Message, Subscription } from "../../src/consumer.js";
 import { createConsumer, EndOfReplayError, isCopyHeader, messageId, TooLargeError, withService } from "../../src/consumer.js";
 import type { Origin } from "../../src/consumer/broker.js";

@@ -1,6 +1,6 @@
 import { getEventListeners } from "node:events";
 import { beforeEach, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { type Message, type MessageHandler, unavailable } from "../../src/consumer.js";
 import { WarifuError } from "../../src/index.js";
 import { elapse, failing, numbered, rig } from "./rig.js";

@@ -1,6 +1,6 @@
 import { getEventListeners } from "node:events";
 import { expect, test } from "vitest";
-import { onAbort } from "../../src/abort.js";
+import { onAbort } from "../../src/runtime/abort.js";
 import { createMemoryServer } from "../../src/testing.js";
 
 test("however many wait, a signal has one listener, and each is called once", () => {

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
-import { Breaker } from "../../src/breaker.js";
-import type { BreakerState, Trip } from "../../src/breaker.js";
+import { Breaker } from "../../src/transport/breaker.js";
+import type { BreakerState, Trip } from "../../src/transport/breaker.js";
 import fc from "../fast-check.js";
 
 const s = 1000;

@@ -2,7 +2,7 @@ import { getEventListeners } from "node:events";
 
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
-import { alarm, clockOf, deadline, leaseClock, sleep, unref } from "../../src/clock.js";
+import { alarm, clockOf, deadline, leaseClock, sleep, unref } from "../../src/runtime/clock.js";
 import fc from "../fast-check.js";
 import { stopClocks } from "../time.js";
 
@@ -76,7 +76,7 @@ describe("the clock", () => {
     vi.useRealTimers();
     vi.resetModules();
     const resumeClocks = stopClocks();
-    const fresh = await import("../../src/clock.js");
+    const fresh = await import("../../src/runtime/clock.js");
     const differenceMs = fresh.leaseClock() - Date.now();
     resumeClocks();
     expect(differenceMs).toBeCloseTo(0);

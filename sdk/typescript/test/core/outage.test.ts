@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 
-import { Breaker } from "../../src/breaker.js";
-import { Budget } from "../../src/budget.js";
-import type { Failing } from "../../src/budget.js";
-import { backoff, sleep } from "../../src/clock.js";
+import { Breaker } from "../../src/transport/breaker.js";
+import { Budget } from "../../src/retry/retry-budget.js";
+import type { Failing } from "../../src/retry/retry-budget.js";
+import { backoff, sleep } from "../../src/runtime/clock.js";
 
 const second = 1000;
 const [tries, delayMinMs, delayMaxMs, timeoutMs] = [3, 50, 2000, 5000];

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import { Breaker } from "../../src/breaker.js";
-import { Budget } from "../../src/budget.js";
-import { Core } from "../../src/core.js";
-import { Failure } from "../../src/failure.js";
-import { encode } from "../../src/message.js";
-import { configOf } from "../../src/options.js";
-import { Pending } from "../../src/pending.js";
-import { wayOf } from "../../src/way.js";
+import { Breaker } from "../../src/transport/breaker.js";
+import { Budget } from "../../src/retry/retry-budget.js";
+import { Core } from "../../src/retry/call-runner.js";
+import { Failure } from "../../src/transport/errors.js";
+import { encode } from "../../src/transport/request.js";
+import { configOf } from "../../src/api/options.js";
+import { Pending } from "../../src/failure-policy/pending-completions.js";
+import { wayOf } from "../../src/transport/select.js";
 import { Fake } from "../failopen/fake.js";
 
 test("pending completions are bounded in memory: bodies go first", async () => {

@@ -2,15 +2,15 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import type { Handler } from "../../src/call.js";
+import type { Handler } from "../../src/api/call.js";
 import type { Client } from "../../src/client.js";
-import { WarifuError } from "../../src/error.js";
-import type { Claim, Completion, Grant, UnprotectedGrant, WarifuEvent } from "../../src/event.js";
+import { WarifuError } from "../../src/api/error.js";
+import type { Claim, Completion, Grant, UnprotectedGrant, WarifuEvent } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { memoryJournal } from "../../src/journal.js";
-import type { ClientOptions } from "../../src/options.js";
-import { reject, retryable } from "../../src/verdict.js";
+import { memoryJournal } from "../../src/journal/journal.js";
+import type { ClientOptions } from "../../src/api/options.js";
+import { reject, retryable } from "../../src/do/handler-error.js";
 import type { Fake } from "./fake.js";
 import {
   digested, event, failingOpen, fakeTime, leaseMs, pass, rpcError, settleAll, setup, windowMs,

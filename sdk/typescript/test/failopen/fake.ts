@@ -10,13 +10,13 @@ import type { Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
 import type { Client } from "../../src/client.js";
 import { createClient } from "../../src/client.js";
-import { over } from "../../src/connect.js";
-import type { Digest, WarifuEvent } from "../../src/event.js";
+import { over } from "../../src/transport/connect.js";
+import type { Digest, WarifuEvent } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { ErrorInfoSchema, ItemErrorSchema } from "../../src/gen/warifu/v1/error_pb.js";
-import type { ClientOptions } from "../../src/options.js";
-import { useConnect } from "../../src/rpc.js";
+import type { ClientOptions } from "../../src/api/options.js";
+import { useConnect } from "../../src/transport/rpc.js";
 
 export const leaseMs = 30_000;
 export const refreshMs = 20_000;

@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
-import { journalBytesMin } from "../../src/journal.js";
-import type { Journal } from "../../src/journal.js";
+import { journalBytesMin } from "../../src/journal/journal.js";
+import type { Journal } from "../../src/journal/journal.js";
 import { openOn } from "../../src/node/journal.js";
 import { FormatError, frameOf, headerOf, newNonce, scan } from "../../src/node/journal-format.js";
 import { MemoryDisk, osError } from "./disk.js";

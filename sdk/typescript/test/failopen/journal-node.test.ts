@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Journal } from "../../src/journal.js";
+import type { Journal } from "../../src/journal/journal.js";
 import { fileJournal } from "../../src/node/journal.js";
 import { bundleForNode } from "../bundle.js";
 

@@ -2,10 +2,10 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { OnUnavailable } from "../../src/gen/warifu/v1/claim_pb.js";
-import type { JournalEntry } from "../../src/journal.js";
-import type { ClientOptions } from "../../src/options.js";
+import type { JournalEntry } from "../../src/journal/journal.js";
+import type { ClientOptions } from "../../src/api/options.js";
 import { digested, event, failingOpen, fakeTime, pass, refreshMs, settleAll, setup } from "./fake.js";
 import { MapJournal } from "./map.js";
 

@@ -1,4 +1,4 @@
-import type { Journal, JournalEntry } from "../../src/journal.js";
+import type { Journal, JournalEntry } from "../../src/journal/journal.js";
 
 /** A journal whose shelf outlives it. */
 export class MapJournal implements Journal {

@@ -2,24 +2,24 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { Breaker } from "../../src/breaker.js";
-import { Budget } from "../../src/budget.js";
+import { Breaker } from "../../src/transport/breaker.js";
+import { Budget } from "../../src/retry/retry-budget.js";
 import type { Client } from "../../src/client.js";
-import { Core } from "../../src/core.js";
-import type { Completion } from "../../src/event.js";
+import { Core } from "../../src/retry/call-runner.js";
+import type { Completion } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError } from "../../src/gen/warifu/v1/error_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import type { Journal, JournalEntry } from "../../src/journal.js";
-import { memoryJournal } from "../../src/journal.js";
-import { configOf } from "../../src/options.js";
-import type { Policy } from "../../src/policy.js";
-import { Pass } from "../../src/reconcile-round.js";
-import { Runs } from "../../src/runs.js";
-import { rpcOver } from "../../src/rpc.js";
-import type { Reconciled } from "../../src/settlement.js";
-import type { InHand } from "../../src/unprotected.js";
-import { Unprotected, grantOf, inHandOf } from "../../src/unprotected.js";
+import type { Journal, JournalEntry } from "../../src/journal/journal.js";
+import { memoryJournal } from "../../src/journal/journal.js";
+import { configOf } from "../../src/api/options.js";
+import type { Policy } from "../../src/api/policy.js";
+import { Pass } from "../../src/fail-open/reconcile-round.js";
+import { Runs } from "../../src/journal/run-log.js";
+import { rpcOver } from "../../src/transport/rpc.js";
+import type { Reconciled } from "../../src/api/settlement.js";
+import type { InHand } from "../../src/fail-open/unprotected-runs.js";
+import { Unprotected, grantOf, inHandOf } from "../../src/fail-open/unprotected-runs.js";
 import { Fake, event, failingOpen, fakeTime, itemError, pass, rpcError, settleAll, setup } from "./fake.js";
 import { MapJournal } from "./map.js";
 

@@ -2,11 +2,11 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import type { Handler } from "../../src/call.js";
-import { sleep } from "../../src/clock.js";
+import type { Handler } from "../../src/api/call.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { OnUnavailable, Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import type { FailurePolicy } from "../../src/policy.js";
+import type { FailurePolicy } from "../../src/api/policy.js";
 import type { Fake } from "./fake.js";
 import { event, fakeTime, pass, refreshMs, rpcError, setup, windowMs } from "./fake.js";
 

@@ -1,9 +1,9 @@
 /** A backend in memory, whose failures tests choose. */
 
-import type { Handler } from "../../src/call.js";
-import type { Completion, Grant, Result, Stored, WarifuEvent } from "../../src/event.js";
+import type { Handler } from "../../src/api/call.js";
+import type { Completion, Grant, Result, Stored, WarifuEvent } from "../../src/api/event.js";
 import type { Backend } from "../../src/http/options.js";
-import { RejectError, verdictOf } from "../../src/verdict.js";
+import { RejectError, verdictOf } from "../../src/do/handler-error.js";
 
 interface Kept {
   readonly digest: string;

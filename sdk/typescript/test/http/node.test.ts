@@ -5,7 +5,7 @@ import { pipeline } from "node:stream/promises";
 import express from "express";
 import fastify from "fastify";
 import { afterEach, describe, expect, it, vi } from "vitest";
-import { WarifuError } from "../../src/error.js";
+import { WarifuError } from "../../src/api/error.js";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { grantOf, type IdempotencyOptions, signalOf } from "../../src/fetch.js";

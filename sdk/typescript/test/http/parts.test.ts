@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { describe, expect, it } from "vitest";
 import { key as joinParts } from "../../src/digest/index.js";
-import { utf8 } from "../../src/text.js";
+import { utf8 } from "../../src/encoding/text.js";
 import { joinKey } from "../../src/http/bytes.js";
 import { decodeForm, encodeForm } from "../../src/http/form.js";
 import { canonicalName, changed, expose } from "../../src/http/headers.js";
@@ -10,7 +10,7 @@ import { judge, type ServerErrors } from "../../src/http/judge.js";
 import { compositeKey, customKey, headerKey, parseKey, pointerKey, type RequestView } from "../../src/http/key.js";
 import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/scope.js";
-import { Sha256 } from "../../src/sha256.js";
+import { Sha256 } from "../../src/encoding/sha256.js";
 import { completionOf } from "../../src/http/stored.js";
 import fc from "../fast-check.js";
 import { Memory } from "./memory.js";

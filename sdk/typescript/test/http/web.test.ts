@@ -1,7 +1,7 @@
 import { Hono } from "hono";
 import { describe, expect, it, vi } from "vitest";
-import { WarifuError, type ErrorKind } from "../../src/error.js";
-import type { Refusal, Stored } from "../../src/event.js";
+import { WarifuError, type ErrorKind } from "../../src/api/error.js";
+import type { Refusal, Stored } from "../../src/api/event.js";
 import { fail, grantOf, idempotent, type IdempotencyOptions, release, signalOf, transactional } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
 import { answering, grantFor, losing, Memory, signal, storedOf } from "./memory.js";

@@ -1,7 +1,7 @@
 import { createHmac } from "node:crypto";
 import express from "express";
 import { expect, it, vi } from "vitest";
-import { reject } from "../../src/verdict.js";
+import { reject } from "../../src/do/handler-error.js";
 import { checkAccepted, createReceiver, pointerKey, type Receiver, type ReceiverOptions } from "../../src/webhook.js";
 import { Memory } from "./memory.js";
 import { start } from "./listen.js";

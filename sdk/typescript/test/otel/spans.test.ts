@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { SpanKind, type TracerProvider, context, diag, propagation, trace } from "@opentelemetry/api";
 import { AlwaysOffSampler, AlwaysOnSampler, type Sampler } from "@opentelemetry/sdk-trace-base";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { type Grant, type Handler, reject, retryable, WarifuError } from "../../src/index.js";
 import { tracing } from "../../src/otel.js";
 import { createMemoryServer } from "../../src/testing.js";

@@ -1,11 +1,11 @@
 import type pg from "pg";
 import { expect, test } from "vitest";
-import { dispositionOf } from "../../src/disposition.js";
-import type { Completion, Stored } from "../../src/event.js";
+import { dispositionOf } from "../../src/api/disposition.js";
+import type { Completion, Stored } from "../../src/api/event.js";
 import type { Inbox, TransactionClient } from "../../src/pg.js";
 import { createInbox } from "../../src/pg.js";
-import { WarifuError } from "../../src/error.js";
-import { reject, retryable } from "../../src/verdict.js";
+import { WarifuError } from "../../src/api/error.js";
+import { reject, retryable } from "../../src/do/handler-error.js";
 import type { OpenShop, Shop } from "./shop.js";
 import { bodyOf, deliver, hour, inbox } from "./shop.js";
 import { change, event } from "./stock.js";

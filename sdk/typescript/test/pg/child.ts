@@ -2,7 +2,7 @@
 
 import process from "node:process";
 import pg from "pg";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { createInbox } from "../../src/pg.js";
 import type { Place } from "./postgres.js";
 import { change, event } from "./stock.js";

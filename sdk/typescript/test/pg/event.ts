@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { WarifuError } from "../../src/error.js";
-import type { Completion, Digest, WarifuEvent } from "../../src/event.js";
+import { WarifuError } from "../../src/api/error.js";
+import type { Completion, Digest, WarifuEvent } from "../../src/api/event.js";
 import { agree, checkCompletion, checkEvent, encodeDigests, encodeMap, isTooOld, keyHash } from "../../src/pg/event.js";
 import { replay } from "../../src/pg/record.js";
-import { utf8 } from "../../src/text.js";
+import { utf8 } from "../../src/encoding/text.js";
 
 const long = (n: number): string => "x".repeat(n);
 

@@ -2,8 +2,8 @@
 
 import pg from "pg";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { dispositionOf } from "../../src/disposition.js";
-import { WarifuError } from "../../src/error.js";
+import { dispositionOf } from "../../src/api/disposition.js";
+import { WarifuError } from "../../src/api/error.js";
 import { isRetryable } from "../../src/pg.js";
 import { addAttempts } from "../../src/pg/attempts.js";
 import { deliver, inbox, type OpenShop } from "./shop.js";

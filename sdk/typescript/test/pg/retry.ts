@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
-import { disposition, dispositionOf } from "../../src/disposition.js";
-import { WarifuError } from "../../src/error.js";
+import { disposition, dispositionOf } from "../../src/api/disposition.js";
+import { WarifuError } from "../../src/api/error.js";
 import type { InboxResult } from "../../src/pg.js";
 import { isRetryable } from "../../src/pg.js";
 import { invalid } from "../../src/pg/event.js";
-import { spend } from "../../src/verdict.js";
+import { spend } from "../../src/do/handler-error.js";
 
 const coded = (code: string): Error => Object.assign(new Error("coded"), { code });
 const caused = (cause: unknown): Error => new Error("outer", { cause });

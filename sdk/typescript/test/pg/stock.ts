@@ -1,8 +1,8 @@
 /** A stock whose changes are events. */
 
-import type { Completion, WarifuEvent } from "../../src/event.js";
+import type { Completion, WarifuEvent } from "../../src/api/event.js";
 import type { Queryable } from "../../src/pg.js";
-import { reject } from "../../src/verdict.js";
+import { reject } from "../../src/do/handler-error.js";
 
 /** An event that changes the stock; its content is the change. */
 export function event(id: string, change: number): WarifuEvent {

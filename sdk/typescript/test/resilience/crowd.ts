@@ -1,7 +1,7 @@
 /** Many callers of one event: one runs it, all others get what it left. */
 
 import { expect, test } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { textOf, WarifuError } from "../../src/index.js";
 import { soak } from "../soak.js";
 import { event, newServer, play, second } from "./play.js";

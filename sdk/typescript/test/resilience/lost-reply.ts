@@ -1,7 +1,7 @@
 /** Whatever befalls a call, the event's life is the one it would have been. */
 
 import { expect, test } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Client, Granted, Reconciled } from "../../src/index.js";
 import { textOf, WarifuError } from "../../src/index.js";
 import type { Call, Fault, Link } from "../../src/testing.js";

@@ -2,7 +2,7 @@
 
 import type { Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Client, Grant, Reconciled, Settlement } from "../../src/index.js";
 import { createClient, WarifuError } from "../../src/index.js";
 import type { MemoryServer } from "../../src/testing.js";

@@ -1,7 +1,7 @@
 /** Completions that outlive their lease. */
 
 import { describe, expect, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Client, Handler } from "../../src/index.js";
 import type { Fault, MemoryServer } from "../../src/testing.js";
 import { consumer, deliver, event, hour, Ledger, minute, newServer, play, refusal, second } from "./play.js";

@@ -1,7 +1,7 @@
 /** What the scenarios are played with: simulated time, brokers, and a count of effects. */
 
 import { afterEach, beforeEach, expect, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { ClaimOptions, Doer, Handler, Result, WarifuEvent } from "../../src/index.js";
 import { WarifuError } from "../../src/index.js";
 import type { MemoryServer } from "../../src/testing.js";

@@ -1,7 +1,7 @@
 /** Finished work is recorded by the real server, after an outage and despite an invalid completion. */
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import type { Completion } from "../../src/index.js";
 import { createClient, dispositionOf } from "../../src/index.js";
 import { startDev } from "../../src/testing/dev.js";

@@ -1,7 +1,7 @@
 /** A server that is restarted, and crashes, again and again under load. */
 
 import { expect, test } from "vitest";
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { textOf } from "../../src/index.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";

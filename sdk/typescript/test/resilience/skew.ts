@@ -1,7 +1,7 @@
 /** Clocks that do not agree, and clocks that jump. */
 
 import { describe, expect, test, vi } from "vitest";
-import { leaseClock, sleep } from "../../src/clock.js";
+import { leaseClock, sleep } from "../../src/runtime/clock.js";
 import { WarifuError } from "../../src/index.js";
 import { soak } from "../soak.js";
 import { consumer, event, hour, minute, newServer, play, refusal, second } from "./play.js";

@@ -5,7 +5,7 @@ import { createHash } from "node:crypto";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { Decision, OnUnavailable, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
-import { sha256Hex } from "../../src/sha256.js";
+import { sha256Hex } from "../../src/encoding/sha256.js";
 import type { MemoryServer } from "../../src/testing.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { hangTimeoutMs } from "../time.js";

@@ -1,6 +1,6 @@
 /** The two servers that have to answer alike, behind one interface. */
 
-import { sleep } from "../../src/clock.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { State } from "../../src/gen/warifu/v1/claim_pb.js";
 import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";

@@ -4,7 +4,7 @@
  * so that a fresh grant and the resend of one are the same case.
  */
 
-import type { Digest, Takeover } from "../../event.js";
+import type { Digest, Takeover } from "../../api/event.js";
 import { joined, mismatch } from "./digests.js";
 import type { Entry, Found, Kept, Micros, Terms } from "./record.js";
 import { atCap, completed, expired, keep, lapsed, live, same } from "./record.js";

@@ -1,6 +1,6 @@
 /** Fingerprints of content, compared scheme by scheme. */
 
-import type { Digest } from "../../event.js";
+import type { Digest } from "../../api/event.js";
 
 const digestsMax = 8;
 

@@ -1,6 +1,6 @@
 /** What a store keeps of one event, and what can be said of it at an instant. */
 
-import type { Digest, Omission, Outcome, State, Takeover } from "../../event.js";
+import type { Digest, Omission, Outcome, State, Takeover } from "../../api/event.js";
 
 /**
  * An instant or a span of the store's clock, in microseconds: what every store can keep, and

@@ -1,6 +1,6 @@
 /** What the owner of a grant does with it, guarded by attempt and fence; who is not the owner changes nothing. */
 
-import type { State } from "../../event.js";
+import type { State } from "../../api/event.js";
 import type { Entry, Found, Kept, Micros } from "./record.js";
 import { completed, effective, keep, live, same } from "./record.js";
 

@@ -1,7 +1,7 @@
 // Made by api/tools/protoc-gen-warifu-wire.mjs of warifu/v1/claim.proto. Do not edit.
 
-import type { Span } from "../../../span.js";
-import type { Reader, Writer } from "../../../wire.js";
+import type { Span } from "../../../encoding/time.js";
+import type { Reader, Writer } from "../../../encoding/protobuf.js";
 import { readItemError, type ItemError } from "./error_wire.js";
 import type { Decision, Takeover, Outcome, ResultOmitted, State, Status, OnLeaseLoss, OnUnavailable, OnTooOld, Evidence, Settlement } from "./claim_pb.js";
 

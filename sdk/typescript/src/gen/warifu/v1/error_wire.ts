@@ -1,7 +1,7 @@
 // Made by api/tools/protoc-gen-warifu-wire.mjs of warifu/v1/error.proto. Do not edit.
 
-import type { Span } from "../../../span.js";
-import type { Reader } from "../../../wire.js";
+import type { Span } from "../../../encoding/time.js";
+import type { Reader } from "../../../encoding/protobuf.js";
 import type { Reason } from "./error_pb.js";
 
 export interface ErrorInfo {

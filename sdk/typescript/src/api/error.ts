@@ -1,0 +1,176 @@
+import { brand } from "../runtime/dual-package.js";
+import type { State } from "./event.js";
+import { durationText, messageOf } from "../encoding/text.js";
+
+/**
+ * The category of a `WarifuError`. A rejection by the server is never reported as an outage. UNAVAILABLE and
+ * OVERLOADED mean that there is no decision yet, and that you can retry the call unchanged.
+ *
+ * - UNAVAILABLE: the server or its store is unreachable, or the response was lost. Do not process the event. Have
+ *   the message redelivered after `retryAfterMs`.
+ * - OVERLOADED: the server is overloaded, or this client's queue is full. Handle it like UNAVAILABLE, and send less.
+ * - QUOTA_EXCEEDED: the tenant has exceeded the quota that `field` names. Quotas never block completions.
+ * - UNAUTHENTICATED: the API key is missing, invalid or revoked.
+ * - PERMISSION_DENIED: the key lacks permission, the tenant is suspended, or a tenant administrator must fix a
+ *   problem first. The message gives the cause.
+ * - INVALID: the request breaks a limit or rule. See `field` and `limit`.
+ * - UNKNOWN_CONSUMER: the consumer is not declared, and the tenant accepts only declared consumers.
+ * - STALE: this attempt no longer owns the event, or the call came too late. Nothing was changed.
+ * - RESULT_CONFLICT: this attempt already completed with a different result. The first result is kept.
+ * - ATTEMPT_ENDED: this attempt was released or forgotten. Claim with a new attempt ID.
+ * - LEASE_LOST: the abort reason of a handler's signal when its lease is lost. Stop and make no more changes.
+ * - REPLY: the response is for a different event, or does not follow the protocol.
+ * - INTERNAL: the server hit a bug. Search its log for `requestId`.
+ * - CLOSED: the client was closed before the call started.
+ * - CANCELED: the caller's signal was aborted. `cause` is the abort reason.
+ * - JOURNAL: the journal of unprotected runs is unusable, or still has unreconciled runs. `reason` is a
+ *   `JournalReason`. A claim that fails because of the journal throws UNAVAILABLE, with this error as its `cause`.
+ */
+export type ErrorKind =
+  | "UNAVAILABLE"
+  | "OVERLOADED"
+  | "QUOTA_EXCEEDED"
+  | "UNAUTHENTICATED"
+  | "PERMISSION_DENIED"
+  | "INVALID"
+  | "UNKNOWN_CONSUMER"
+  | "STALE"
+  | "RESULT_CONFLICT"
+  | "ATTEMPT_ENDED"
+  | "LEASE_LOST"
+  | "REPLY"
+  | "INTERNAL"
+  | "CLOSED"
+  | "CANCELED"
+  | "JOURNAL";
+
+const advice: Readonly<Record<ErrorKind, string>> = {
+  UNAVAILABLE: "service unavailable; try again later",
+  OVERLOADED: "overloaded; reduce the request rate",
+  QUOTA_EXCEEDED: "tenant quota exceeded; try again later",
+  UNAUTHENTICATED: "the API key is missing, invalid or revoked",
+  PERMISSION_DENIED: "permission denied",
+  INVALID: "invalid request",
+  UNKNOWN_CONSUMER: "the consumer is not declared",
+  STALE: "this attempt no longer owns the event",
+  RESULT_CONFLICT: "this attempt already completed with a different result",
+  ATTEMPT_ENDED: "this attempt has ended",
+  LEASE_LOST: "lease lost",
+  REPLY: "invalid response",
+  INTERNAL: "internal server error",
+  CLOSED: "the client is closed",
+  CANCELED: "",
+  JOURNAL: "",
+};
+
+/** The operation that an error refers to. */
+export type Op =
+  | "claim"
+  | "complete"
+  | "extend"
+  | "release"
+  | "lookup"
+  | "policy"
+  | "reconcile"
+  | "do"
+  | "journal"
+  | "inbox";
+
+/** The effective failure policy: the stricter of the client's and the consumer's. */
+export type OnUnavailable = "FAIL_CLOSED" | "FAIL_OPEN";
+
+/** The details of a `WarifuError`. */
+export interface ErrorFacts {
+  readonly op: Op;
+  readonly kind: ErrorKind;
+  readonly code?: string;
+  readonly reason?: string;
+  readonly detail?: string;
+  readonly field?: string;
+  readonly limit?: string;
+  readonly requestId?: string;
+  readonly retryAfterMs?: number;
+  readonly state?: State;
+  readonly onUnavailable?: OnUnavailable | undefined;
+  readonly notApplied?: boolean;
+  readonly applied?: boolean;
+  readonly cause?: unknown;
+}
+
+/** The error that a failed call throws. */
+export class WarifuError extends Error {
+  override readonly name = "WarifuError";
+  /** The call that failed. */
+  readonly op: Op;
+  /** The category of the error, which determines how to handle it. */
+  readonly kind: ErrorKind;
+  /** The Connect code, such as "invalid_argument". Empty if the error did not come from the server or the transport. */
+  readonly code: string;
+  /**
+   * The server's reason code without its prefix, such as "INVALID_FIELD", or empty. The client also uses
+   * RESULT_OMITTED, NOT_RECORDED and the values of `JournalReason`.
+   */
+  readonly reason: string;
+  /** A human-readable description. */
+  readonly detail: string;
+  /** The invalid request field, such as "event_id", or the exceeded quota. */
+  readonly field: string;
+  /** The limit or rule that `field` breaks, such as "1-512 bytes". */
+  readonly limit: string;
+  /** Identifies the request in the server's log. */
+  readonly requestId: string;
+  /** How long to wait before retrying, or 0 if unspecified. */
+  readonly retryAfterMs: number;
+  /** The event's state, if the response included it (STALE and RESULT_CONFLICT). */
+  readonly state: State;
+  /**
+   * The consumer's effective failure policy, set when a claim is UNAVAILABLE. It is FAIL_CLOSED if the claim could
+   * not fail open because the journal is full, the server rejected it, or the client knows the event. `policy` also
+   * sets it when the server is unreachable.
+   */
+  readonly onUnavailable: OnUnavailable | undefined;
+  /** True if it is certain that no try of this call changed anything. See `outcomeUnknown`. */
+  readonly notApplied: boolean;
+  /** True if the handler of `do` finished and this error is about storing its completion. */
+  readonly applied: boolean;
+
+  constructor(facts: ErrorFacts) {
+    super(textOf(facts), facts.cause === undefined ? undefined : { cause: facts.cause });
+    this.op = facts.op;
+    this.kind = facts.kind;
+    this.code = facts.code ?? "";
+    this.reason = facts.reason ?? "";
+    this.detail = facts.detail ?? "";
+    this.field = facts.field ?? "";
+    this.limit = facts.limit ?? "";
+    this.requestId = facts.requestId ?? "";
+    this.retryAfterMs = facts.retryAfterMs ?? 0;
+    this.state = facts.state ?? "UNKNOWN";
+    this.onUnavailable = facts.onUnavailable;
+    this.notApplied = facts.notApplied ?? false;
+    this.applied = facts.applied ?? false;
+  }
+
+  /** True if the call may have been applied. To find out, resend it with the same attempt ID, which is safe. */
+  get outcomeUnknown(): boolean {
+    return !this.notApplied;
+  }
+}
+brand(WarifuError, "WarifuError");
+
+function textOf(f: ErrorFacts): string {
+  let text = `warifu: ${f.op}`;
+  for (const part of [advice[f.kind], f.reason, f.detail]) {
+    if (part) text += `: ${part}`;
+  }
+  // The server's own message already states the quota, or the field and its limit.
+  if (f.field && f.kind !== "QUOTA_EXCEEDED" && !f.detail?.startsWith(`${f.field}: `)) {
+    text += `: field ${f.field} must be ${f.limit ?? ""}`;
+  }
+  if (f.state !== undefined && f.state !== "UNKNOWN") text += `: state is ${f.state}`;
+  if (f.cause !== undefined && !f.detail) text += `: ${messageOf(f.cause)}`;
+  if (!f.notApplied && f.kind !== "REPLY") text += "; outcome unknown";
+  if (f.retryAfterMs !== undefined && f.retryAfterMs > 0) text += `; retry after ${durationText(Math.ceil(f.retryAfterMs))}`;
+  if (f.requestId) text += `; request ${f.requestId}`;
+  return text;
+}

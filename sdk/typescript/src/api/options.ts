@@ -1,0 +1,217 @@
+/** What a client is made with. */
+
+import type { Transport } from "@connectrpc/connect";
+import { timerMaxMs } from "../runtime/clock.js";
+import type { Journal } from "../journal/journal.js";
+import type { FailurePolicy } from "./policy.js";
+import type { Reconciled } from "./settlement.js";
+import { utf8, wellFormed } from "../encoding/text.js";
+import type { Tracing } from "../tracing/tracing.js";
+
+/** Options for `createClient`. Only the URL and the API key are required, and both can come from the environment. */
+export interface ClientOptions {
+  /** The server's URL, such as "http://127.0.0.1:8080". Default: the environment variable WARIFU_URL. */
+  readonly url?: string;
+  /** The API key, which also identifies the tenant. Default: the environment variable WARIFU_API_KEY. */
+  readonly apiKey?: string;
+  /**
+   * A name for this process in the history of each event that it claims, such as a pod name. At most 128 bytes of
+   * UTF-8 without NUL. Default: none.
+   */
+  readonly worker?: string | undefined;
+  /**
+   * Replaces the built-in transport, for example with `http2Transport` from `@warifu/client/node` or an in-process
+   * server. `url` and `apiKey` are then optional and are not read from the environment. The client still sends
+   * `apiKey` if you set it.
+   */
+  readonly transport?: Transport;
+  /**
+   * The function that sends requests. Pass `globalThis.fetch` if a proxy or a test stub is set up on it. Default:
+   * Node's HTTP client, which is faster, on Node 20.16 and newer, and the global fetch elsewhere.
+   */
+  readonly fetch?: typeof globalThis.fetch;
+  /** The time limit for one try of a call. A call's `timeoutMs` limits all of its tries together. Default: 5,000. */
+  readonly tryTimeoutMs?: number;
+  readonly retry?: RetryPolicy;
+  readonly batching?: Batching;
+  /** Whether claims fail open or closed during an outage. Default: AS_DECLARED. */
+  readonly failurePolicy?: FailurePolicy;
+  /**
+   * The size of the cache of recently completed events, which detects duplicates during an outage. Only FAIL_OPEN
+   * consumers use it. 0 disables it. Default: 16 MiB.
+   */
+  readonly memoryBytes?: number;
+  /** Where unprotected runs are kept until they are reconciled. Default: `memoryJournal()`. */
+  readonly journal?: Journal;
+  /**
+   * Called with the reconciliation result of each unprotected run, one at a time. A run may be reported again after
+   * a crash.
+   */
+  readonly onReconciled?: (reconciled: Reconciled) => void;
+  /** How long `close` resends pending completions, and then how long it reconciles the journal. Default: 5,000. */
+  readonly closeTimeoutMs?: number;
+  /**
+   * Sends a second `lookup` request if the first has no response after this long and the retry budget allows it. The
+   * first response is used. Default: 0, which disables hedging.
+   */
+  readonly hedgingMs?: number;
+  /**
+   * Receives reports of retries and lost leases. You can pass `console`. The client never logs event IDs, results or
+   * API keys. Default: no logging.
+   */
+  readonly logger?: Logger;
+  /** Creates spans for calls and requests. Pass `tracing()` from `@warifu/client/otel`. Default: no tracing. */
+  readonly tracing?: Tracing;
+}
+
+/**
+ * Configures retries of calls that got no decision. A retry always uses the same attempt ID. The client does not
+ * retry a definite rejection.
+ *
+ * All calls of a client share a retry budget, which limits the load on a failing server. The budget counts calls,
+ * not requests. A retry costs one token, or two after a timeout, and a success earns a tenth of a token. An idle
+ * client has 10 tokens, and a busy one has a tenth of its successful calls in the last 10 s. Completions have a
+ * further reserve of half that size.
+ */
+export interface RetryPolicy {
+  /** The maximum number of tries per call: 1-10. Default: 3. */
+  readonly tries?: number;
+  /**
+   * The initial backoff. Before try n+1, the client waits for any delay that the server requested, plus a random
+   * fraction of min(`delayMaxMs`, `delayMinMs`·2ⁿ⁻¹). Default: 50.
+   */
+  readonly delayMinMs?: number;
+  /** The maximum backoff. Default: 2,000, or `delayMinMs` if that is larger. */
+  readonly delayMaxMs?: number;
+}
+
+/**
+ * Configures how concurrent calls are batched. A call is sent at once if a sender is free. Calls that arrive while
+ * all senders are busy share the next request.
+ */
+export interface Batching {
+  /** The maximum number of calls in one request: 1-500. Default: 500. */
+  readonly itemsMax?: number;
+  /** The maximum number of requests in flight for each operation: 1-64. Default: 2. */
+  readonly senders?: number;
+}
+
+/** Receives the client's log messages. */
+export interface Logger {
+  /** Logs retries. */
+  debug(message: string, fields: Readonly<Record<string, unknown>>): void;
+  /** Logs problems that may need attention. */
+  warn(message: string, fields: Readonly<Record<string, unknown>>): void;
+}
+
+/** The options with their defaults. */
+export interface Config {
+  readonly url: string;
+  readonly apiKey: string;
+  readonly worker: string;
+  readonly transport: Transport | undefined;
+  readonly fetch: typeof globalThis.fetch | undefined;
+  readonly tryTimeoutMs: number;
+  readonly tries: number;
+  readonly delayMinMs: number;
+  readonly delayMaxMs: number;
+  readonly itemsMax: number;
+  readonly senders: number;
+  readonly failurePolicy: FailurePolicy;
+  readonly memoryBytes: number;
+  readonly journal: Journal | undefined;
+  readonly onReconciled: ((reconciled: Reconciled) => void) | undefined;
+  readonly closeTimeoutMs: number;
+  readonly hedgingMs: number;
+  readonly logger: Logger;
+  readonly tracing: Tracing | undefined;
+}
+
+const triesMax = 10;
+const itemsMax = 500; // the contract's bound for one batch
+const sendersMax = 64;
+
+/** Fills in the defaults, and throws one TypeError that names all faults. */
+export function configOf(o: ClientOptions): Config {
+  const environment = o.transport === undefined;
+  const delayMinMs = o.retry?.delayMinMs ?? 50;
+  const config: Config = {
+    url: o.url ?? (environment ? env("WARIFU_URL") : ""),
+    apiKey: (o.apiKey ?? (environment ? env("WARIFU_API_KEY") : "")).trim(), // files end in a newline
+    worker: o.worker ?? "",
+    transport: o.transport,
+    fetch: o.fetch,
+    tryTimeoutMs: timed(o.tryTimeoutMs),
+    tries: o.retry?.tries ?? 3,
+    delayMinMs,
+    delayMaxMs: o.retry?.delayMaxMs ?? Math.max(2000, delayMinMs),
+    itemsMax: o.batching?.itemsMax ?? itemsMax,
+    senders: o.batching?.senders ?? 2,
+    failurePolicy: o.failurePolicy ?? "AS_DECLARED",
+    memoryBytes: o.memoryBytes ?? 16 << 20,
+    journal: o.journal,
+    onReconciled: o.onReconciled,
+    closeTimeoutMs: timed(o.closeTimeoutMs),
+    hedgingMs: o.hedgingMs ?? 0,
+    logger: { debug: quietly(o.logger, "debug"), warn: quietly(o.logger, "warn") },
+    tracing: o.tracing,
+  };
+  const faults = faultsOf(config);
+  if (faults.length > 0) throw new TypeError(`warifu: new client: ${faults.join("\n")}`);
+  return config;
+}
+
+function faultsOf(c: Config): string[] {
+  const rules: readonly (readonly [good: boolean, fault: string])[] = [
+    [within(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
+    [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "minimum retry delay must be between 0 and the maximum delay"],
+    [c.tryTimeoutMs > 0, "timeout must be positive"],
+    [within(c.itemsMax, 1, itemsMax), `batch size must be 1-${String(itemsMax)}`],
+    [within(c.senders, 1, sendersMax), `batch senders must be 1-${String(sendersMax)}`],
+    [["AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"].includes(c.failurePolicy), "unknown failure policy"],
+    [c.memoryBytes >= 0, "memory size must not be negative"],
+    [c.closeTimeoutMs > 0, "close timeout must be positive"],
+    [c.hedgingMs >= 0, "hedging delay must not be negative"],
+    [/^[!-~]*$/.test(c.apiKey), "API key must be printable ASCII without spaces"],
+    [isWorker(c.worker), "worker name must be at most 128 bytes of UTF-8 without NUL"],
+    [c.transport !== undefined || isURL(c.url), "URL must be http(s)://host:port; pass it as an argument or set WARIFU_URL"],
+    [c.transport !== undefined || c.apiKey !== "", "apiKey or WARIFU_API_KEY is required"],
+  ];
+  return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
+}
+
+function within(n: number, min: number, max: number): boolean {
+  return Number.isInteger(n) && n >= min && n <= max;
+}
+
+function isWorker(name: unknown): boolean {
+  return typeof name === "string" && wellFormed(name) && !name.includes("\0") && utf8(name).length <= 128;
+}
+
+/** Of credentials and queries fetch would make an error that looks like an outage. */
+function isURL(text: string): boolean {
+  return /^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(text) && URL.canParse(text);
+}
+
+/** A time that is given once, as far as timers go: above, they go off at once. */
+function timed(ms = 5000): number {
+  return Math.min(ms, timerMaxMs);
+}
+
+/** A log that fails costs a line, and no completion: most is logged between an effect and its completion. */
+function quietly(logger: Logger | undefined, level: keyof Logger): Logger["warn"] {
+  return (message, fields) => {
+    try {
+      logger?.[level](message, fields);
+    } catch {
+      // There is nowhere else to say it.
+    }
+  };
+}
+
+/** Workers and browsers have no environment. */
+function env(name: string): string {
+  // Nobody declares it for every platform; what is there is looked at before it is used.
+  const { process } = globalThis as { process?: { env?: Record<string, string | undefined> } };
+  return process?.env?.[name] ?? "";
+}

@@ -1,0 +1,60 @@
+/** Lets one attempt run while no other does. */
+
+import { after } from "../runtime/clock.js";
+import { Semaphore, sleepUnless } from "./wait.js";
+
+/** The attempts that have entered since the last one that ran alone. */
+interface Cohort {
+  size: number;
+  /** Set once the cohort takes no more attempts. */
+  drained?: AbortController;
+}
+
+/** Unlike a read-write lock, it stops waiting for a holder after a limit, because a handler can hang. */
+export class Gate {
+  readonly #turn = new Semaphore(1);
+  #running: Cohort = { size: 0 };
+  /** Attempts that hold or wait for the turn. */
+  #wanted = 0;
+  #reopened = new AbortController();
+
+  /** Waits until no attempt wants to run alone, or the signal aborts. Returns the function that leaves. */
+  async enter(signal: AbortSignal): Promise<() => void> {
+    while (this.#wanted > 0 && !signal.aborted) await sleepUnless(Infinity, [this.#reopened.signal, signal]);
+    const cohort = this.#running;
+    cohort.size++;
+    return () => {
+      if (--cohort.size === 0) cohort.drained?.abort();
+    };
+  }
+
+  /** Waits up to `limitMs` for running attempts, and then keeps others out for up to `limitMs`. The signal ends the wait. */
+  async enterAlone(signal: AbortSignal, limitMs: number): Promise<() => void> {
+    this.#want(1);
+    if (!(await this.#turn.acquire([signal]))) {
+      this.#want(-1);
+      return () => undefined;
+    }
+    // A new cohort starts, so that a hung attempt is waited for only once.
+    const cohort = this.#running;
+    this.#running = { size: 0 };
+    cohort.drained = new AbortController();
+    if (cohort.size > 0) await sleepUnless(limitMs, [cohort.drained.signal, signal]);
+    let left = false;
+    const leave = (): void => {
+      if (left) return;
+      left = true;
+      stopTimer();
+      this.#turn.release();
+      this.#want(-1);
+    };
+    const stopTimer = after(limitMs, leave);
+    return leave;
+  }
+
+  #want(delta: number): void {
+    if (this.#wanted === 0) this.#reopened = new AbortController();
+    this.#wanted += delta;
+    if (this.#wanted === 0) this.#reopened.abort();
+  }
+}

@@ -1,0 +1,31 @@
+/** Keeps a wrong ID source from dead-lettering a whole queue. */
+
+import { messageOf } from "../encoding/text.js";
+import { ConfigError } from "./broker.js";
+
+/** How long the first messages without an ID wait for a usable one. */
+export const guardGraceMs = 5000;
+/** The defaults of `maxMissingIds`. */
+const missingAtStartMax = 3;
+const missingLaterMax = 100;
+
+export class IdGuard {
+  /** Aborts with the first usable message. */
+  readonly seen = new AbortController();
+  #consecutive = 0;
+
+  constructor(private readonly limit: number | undefined) {
+    if (limit === Infinity) this.seen.abort();
+  }
+
+  observe(usable: boolean): void {
+    this.#consecutive = usable ? 0 : this.#consecutive + 1;
+    if (usable && !this.seen.signal.aborted) this.seen.abort();
+  }
+
+  check(cause: unknown): ConfigError | undefined {
+    if (this.#consecutive < (this.limit ?? (this.seen.signal.aborted ? missingLaterMax : missingAtStartMax))) return undefined;
+    const problem = `${this.#consecutive} consecutive messages have no usable event ID or content (${messageOf(cause)})`;
+    return new ConfigError(`${problem}; correct the ID source, skip them, or set maxMissingIds to Infinity to dead-letter them`);
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * What a handler says of its event by what it throws. It is a verdict on the event of the
+ * handler that throws it, and spent when that handler's `do` has acted on it: passed on
+ * by a handler around it, it is any other error, because that one may have acted already.
+ */
+
+import { brand, isDirectInstance, sharedMap } from "../runtime/dual-package.js";
+import { WarifuError } from "../api/error.js";
+import type { Completion } from "../api/event.js";
+import { messageOf } from "../encoding/text.js";
+
+/** Rejects an event permanently. See `reject`. */
+export class RejectError extends Error {
+  override readonly name = "RejectError";
+
+  constructor(
+    /** The completion that is stored as REJECTED and replayed to every duplicate. */
+    readonly completion: Completion,
+  ) {
+    super("warifu: the event was rejected permanently");
+  }
+}
+brand(RejectError, "RejectError");
+
+/** Reports that a handler failed without any effect. See `retryable`. */
+export class RetryableError extends Error {
+  override readonly name = "RetryableError";
+
+  constructor(cause: unknown) {
+    super(messageOf(cause), { cause });
+  }
+}
+brand(RetryableError, "RetryableError");
+
+/**
+ * Creates the error that a handler throws to reject its event permanently. The completion is stored as REJECTED and
+ * replayed to every duplicate. For a temporary condition, such as "out of stock today", use `retryable`.
+ */
+export function reject(completion: Completion = {}): RejectError {
+  return new RejectError({ ...completion, outcome: "REJECTED" });
+}
+
+/**
+ * Marks a handler's error as having had no effect. The client releases the grant at once, and the next claim is
+ * granted. After an unmarked error the effect is unknown, so the consumer's policy applies when the lease expires.
+ */
+export function retryable(cause: unknown): RetryableError {
+  return new RetryableError(cause);
+}
+
+/**
+ * Reports whether the error was marked with `retryable`. For an error that `do` threw, it is true only if that
+ * call's own handler marked it. The handler then had no effect, and the message can be redelivered at once.
+ */
+export function isRetryable(error: unknown): boolean {
+  return (isObject(error) ? spent.get(error) : undefined) ?? verdictOf(error) instanceof RetryableError;
+}
+
+/** Handlers' errors that a `do` threw, and whether their verdict was that nothing has happened. */
+const spent = sharedMap<boolean>("spent");
+
+/**
+ * Spends the verdict of a handler's error, and returns what `do` throws. A mark may be a
+ * constant of the program, which other handlers throw too: a copy is spent in its place.
+ */
+export function settle(error: unknown, nothingHappened: boolean): unknown {
+  let own = error;
+  if (error instanceof RetryableError && isDirectInstance(error, "RetryableError")) {
+    own = Object.assign(new RetryableError(error.cause), { stack: error.stack });
+  }
+  spend(own, nothingHappened);
+  return own;
+}
+
+/** Spends the verdict of a handler's error that is about to be thrown. */
+export function spend(error: unknown, nothingHappened: boolean): void {
+  if (isObject(error)) spent.set(error, nothingHappened);
+}
+
+/** How deep causes are followed. */
+const depthMax = 16;
+
+/** Finds a verdict in an error and its causes, but not in what another `do` has spent. */
+export function verdictOf(error: unknown): RejectError | RetryableError | undefined {
+  return found(error, (e) => e instanceof RejectError || e instanceof RetryableError);
+}
+
+/** Finds such an error in an error and its causes, as `verdictOf` does. */
+export function found<E extends Error>(error: unknown, is: (e: Error) => e is E, depth = 0): E | undefined {
+  if (!(error instanceof Error) || spent.has(error) || depth > depthMax) return undefined;
+  if (is(error)) return error;
+  // Why a call ended, such as what a signal was aborted with, is no handler's word.
+  if (error instanceof WarifuError) return undefined;
+  // `errors` is any[] to the compiler; each is looked at before it is believed.
+  const inner: unknown[] = error instanceof AggregateError ? [error.cause, ...(error.errors as unknown[])] : [error.cause];
+  for (const e of inner) {
+    const one = found(e, is, depth + 1);
+    if (one !== undefined) return one;
+  }
+  return undefined;
+}
+
+function isObject(value: unknown): value is object {
+  return (typeof value === "object" && value !== null) || typeof value === "function";
+}

@@ -1,0 +1,312 @@
+/**
+ * Protobuf's binary form, as far as the service's messages need it: what reads and writes
+ * them, field by field, is generated beside them (`gen/…_wire.ts`). A library for messages
+ * of any kind would be half of this client, and takes several times as long.
+ */
+
+import type { Span } from "./time.js";
+
+const encoder = /* @__PURE__ */ new TextEncoder();
+const decoder = /* @__PURE__ */ new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** Writes one message. What is its type's default takes no room, as proto3 has it. */
+export class Writer {
+  #bytes: Uint8Array<ArrayBuffer>;
+  #at = 0;
+
+  /** `about`: how many bytes there will be; it grows beyond. */
+  constructor(about = 64) {
+    this.#bytes = new Uint8Array(about);
+  }
+
+  /** All that was written. */
+  finish(): Uint8Array<ArrayBuffer> {
+    return this.#bytes.subarray(0, this.#at);
+  }
+
+  text(tag: number, text: string, always = false): void {
+    if (text !== "" || always) this.#text(tag, text);
+  }
+
+  bytes(tag: number, bytes: Uint8Array): void {
+    if (bytes.length === 0) return;
+    this.#room(bytes.length + 10);
+    this.#varint(tag);
+    this.#varint(bytes.length);
+    const at = this.#at;
+    // A call for a few bytes takes longer than they do.
+    if (bytes.length > 64) this.#bytes.set(bytes, at);
+    else for (let i = 0; i < bytes.length; i++) this.#bytes[at + i] = bytes[i] ?? 0;
+    this.#at = at + bytes.length;
+  }
+
+  /** An enum, a uint32, or an int32. */
+  int(tag: number, n: number): void {
+    if (n === 0) return;
+    if (n < 0) {
+      this.big(tag, BigInt(n));
+      return;
+    }
+    this.#room(15);
+    this.#varint(tag);
+    this.#varint(n);
+  }
+
+  flag(tag: number, is: boolean): void {
+    this.int(tag, is ? 1 : 0);
+  }
+
+  /** An int64. */
+  big(tag: number, n: bigint): void {
+    if (n === 0n) return;
+    this.#room(15);
+    this.#varint(tag);
+    if (n > 0n && n <= Number.MAX_SAFE_INTEGER) {
+      this.#varint(Number(n));
+      return;
+    }
+    let left = BigInt.asUintN(64, n);
+    for (; left > 127n; left >>= 7n) this.#bytes[this.#at++] = Number(left & 127n) | 128;
+    this.#bytes[this.#at++] = Number(left);
+  }
+
+  span(tag: number, span: Span): void {
+    const start = this.begin(tag);
+    this.big(8, span.seconds);
+    this.int(16, span.nanos);
+    this.end(start);
+  }
+
+  /** Begins a message within this one; what it returns ends it. */
+  begin(tag: number): number {
+    this.#room(10);
+    this.#varint(tag);
+    return ++this.#at;
+  }
+
+  /** Ends the message that began there: moves it behind its length, where that takes more than a byte. */
+  end(start: number): void {
+    const length = this.#at - start;
+    if (length > 127) {
+      this.#room(10);
+      const wide = length < 1 << 14 ? 1 : length < 1 << 21 ? 2 : length < 1 << 28 ? 3 : 4;
+      this.#bytes.copyWithin(start + wide, start, this.#at);
+      this.#at = start - 1;
+      this.#varint(length);
+      this.#at += length;
+    } else this.#bytes[start - 1] = length;
+  }
+
+  #text(tag: number, text: string): void {
+    const { length } = text;
+    this.#room(3 * length + 10);
+    this.#varint(tag);
+    const bytes = this.#bytes;
+    if (length < 128) {
+      const at = this.#at + 1;
+      let i = 0;
+      for (; i < length; i++) {
+        const unit = text.charCodeAt(i);
+        if (unit > 127) break;
+        bytes[at + i] = unit;
+      }
+      if (i === length) {
+        bytes[at - 1] = length;
+        this.#at = at + length;
+        return;
+      }
+    }
+    const encoded = encoder.encode(text);
+    this.#varint(encoded.length);
+    bytes.set(encoded, this.#at);
+    this.#at += encoded.length;
+  }
+
+  /** Not negative. Its room is there. */
+  #varint(n: number): void {
+    let left = n;
+    for (; left > 0x7fffffff; left = Math.floor(left / 128)) this.#bytes[this.#at++] = (left % 128) | 128;
+    for (; left > 127; left >>>= 7) this.#bytes[this.#at++] = (left & 127) | 128;
+    this.#bytes[this.#at++] = left;
+  }
+
+  #room(more: number): void {
+    const least = this.#at + more;
+    if (least <= this.#bytes.length) return;
+    const larger = new Uint8Array(Math.max(least, 2 * this.#bytes.length));
+    larger.set(this.#bytes.subarray(0, this.#at));
+    this.#bytes = larger;
+  }
+}
+
+/** How many of the next texts that are expected are tried. */
+const expectedAhead = 4;
+/** How deep groups may be within one another, as protobuf-es has it. */
+const groupsMax = 99;
+
+/** Reads one message. It throws an Error for what is none, and skips fields that it does not know. */
+export class Reader {
+  /** Where the next byte is. */
+  at = 0;
+  /** How many there are. */
+  readonly length: number;
+
+  readonly #bytes: Uint8Array;
+  readonly #expected: readonly string[];
+  #next = 0;
+  #high = 0;
+
+  /**
+   * `expected`: the texts that are likely to come, in order. Comparing takes much less than
+   * decoding, and makes no text anew.
+   */
+  constructor(bytes: Uint8Array, expected: readonly string[] = []) {
+    this.#bytes = bytes;
+    this.length = bytes.length;
+    this.#expected = expected;
+  }
+
+  /** There is more of what ends there. */
+  more(end: number): boolean {
+    if (this.at > end) throw cut();
+    return this.at < end;
+  }
+
+  /** The low 32 bits of a number; `#high` has the others. */
+  #varint(): number {
+    const bytes = this.#bytes;
+    let low = 0;
+    this.#high = 0;
+    for (let shift = 0; shift < 70; shift += 7) {
+      if (this.at >= this.length) throw cut();
+      const b = bytes[this.at++] ?? 0;
+      if (shift < 28) low |= (b & 127) << shift;
+      else if (shift === 28) {
+        low |= (b & 15) << 28;
+        this.#high = (b & 127) >> 4;
+      } else if (shift < 63) this.#high |= (b & 127) << (shift - 32);
+      else this.#high |= (b & 1) << 31;
+      if (b < 128) return low;
+    }
+    throw new Error("unterminated varint");
+  }
+
+  uint(): number {
+    const { at } = this;
+    const b = this.#bytes[at] ?? 128;
+    if (b > 127) return this.#varint() >>> 0;
+    this.at = at + 1;
+    return b;
+  }
+
+  int(): number {
+    return this.uint() | 0;
+  }
+
+  flag(): boolean {
+    const low = this.#varint();
+    return low !== 0 || this.#high !== 0;
+  }
+
+  big(): bigint {
+    const low = this.#varint() >>> 0;
+    const high = this.#high;
+    if (high >= 0 && high < 1 << 21) return BigInt(high * 0x1_0000_0000 + low);
+    return (BigInt(high) << 32n) | BigInt(low);
+  }
+
+  /** Where a field with a length ends. */
+  until(outer: number): number {
+    const end = this.uint() + this.at;
+    if (end > outer) throw cut();
+    return end;
+  }
+
+  text(outer: number): string {
+    const end = this.until(outer);
+    const most = Math.min(this.#next + expectedAhead, this.#expected.length);
+    for (let i = this.#next; i < most; i++) {
+      const text = this.#expected[i] ?? "";
+      if (!this.#is(text, end)) continue;
+      this.#next = i + 1;
+      this.at = end;
+      return text;
+    }
+    return decoder.decode(this.bytes(end));
+  }
+
+  /** The bytes up to there are this text, which is all ASCII. */
+  #is(text: string, end: number): boolean {
+    const { at } = this;
+    const { length } = text;
+    if (end - at !== length) return false;
+    const bytes = this.#bytes;
+    for (let i = 0; i < length; i++) {
+      const unit = text.charCodeAt(i);
+      if (unit !== bytes[at + i] || unit > 127) return false;
+    }
+    return true;
+  }
+
+  /** All up to there, as a part of the whole and no copy. */
+  bytes(end: number): Uint8Array<ArrayBuffer> {
+    const part = this.#bytes.subarray(this.at, end);
+    this.at = end;
+    return part as Uint8Array<ArrayBuffer>; // nobody reads a reply into shared memory
+  }
+
+  span(end: number, before: Span = { seconds: 0n, nanos: 0 }): Span {
+    let { seconds, nanos } = before;
+    while (this.more(end)) {
+      const tag = this.uint();
+      if (tag === 8) seconds = this.big();
+      else if (tag === 16) nanos = this.int();
+      else this.skip(tag, end);
+    }
+    return { seconds, nanos };
+  }
+
+  /** Adds one entry of a map of texts. */
+  entry(end: number, map: Record<string, string>): void {
+    let key = "";
+    let value = "";
+    while (this.more(end)) {
+      const tag = this.uint();
+      if (tag === 10) key = this.text(end);
+      else if (tag === 18) value = this.text(end);
+      else this.skip(tag, end);
+    }
+    // Of any name, "__proto__" too.
+    Object.defineProperty(map, key, { value, enumerable: true, configurable: true, writable: true });
+  }
+
+  /** Skips a field that is not known. */
+  skip(tag: number, end: number, groups = groupsMax): void {
+    switch (tag & 7) {
+      case 0:
+        this.#varint();
+        break;
+      case 1:
+        this.at += 8;
+        break;
+      case 2:
+        this.at = this.until(end);
+        break;
+      case 3:
+        if (groups === 0) throw cut();
+        // The end of another group is of no known kind.
+        for (let inner = this.uint(); inner !== tag + 1; inner = this.uint()) this.skip(inner, end, groups - 1);
+        break;
+      case 5:
+        this.at += 4;
+        break;
+      default:
+        throw new Error("unknown wire type");
+    }
+    if (tag < 8 || this.at > end) throw cut();
+  }
+}
+
+function cut(): Error {
+  return new Error("truncated or corrupt message");
+}

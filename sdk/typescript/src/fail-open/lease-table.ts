@@ -1,0 +1,75 @@
+/** Knows which keys this client itself holds, so that a second delivery of one is not run beside the first. */
+
+import { leaseClock } from "../runtime/clock.js";
+
+/** How many keys are held at most. */
+const keysMax = 1 << 16;
+/** The least time between two sweeps of a table that is full: one looks at all keys. */
+const sweepEveryMs = 1000;
+
+/** Names an event of a consumer. Two events never have the same. */
+export function keyOf(consumer: string, eventId: string): string {
+  return `${String(consumer.length)}/${consumer}/${eventId}`;
+}
+
+/** An attempt that holds a key. */
+export interface Hold {
+  readonly attemptId: string;
+  /** For how much longer, more than 0; Infinity where that is until it is dropped. */
+  readonly leftMs: number;
+}
+
+/** The keys that are held, by their attempts. It starts no timers. */
+export class Holding {
+  /** How many keys were not tracked for want of room so far. */
+  untracked = 0;
+
+  readonly #keys = new Map<string, { readonly attemptId: string; readonly untilMs: number }>();
+  #swept = -Infinity;
+
+  readonly #clock: () => number;
+
+  constructor(clock: () => number = leaseClock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Notes that an attempt holds a key until a time of the clock, or until `drop` where that
+   * is Infinity. An attempt that holds it already holds it until then instead.
+   *
+   * False: another attempt holds it, which `held` then tells, or there is no room and the
+   * key is not tracked.
+   */
+  add(key: string, attemptId: string, untilMs: number): boolean {
+    const now = this.#clock();
+    const known = this.#keys.get(key);
+    if (known === undefined && !this.#room(now)) {
+      this.untracked++;
+      return false;
+    }
+    if (known !== undefined && known.attemptId !== attemptId && now < known.untilMs) return false;
+    this.#keys.set(key, { attemptId, untilMs });
+    return true;
+  }
+
+  /** Ends the hold of an attempt on a key, if there is one. */
+  drop(key: string, attemptId: string): void {
+    if (this.#keys.get(key)?.attemptId === attemptId) this.#keys.delete(key);
+  }
+
+  /** The attempt that holds a key; undefined where none does. */
+  held(key: string): Hold | undefined {
+    const known = this.#keys.get(key);
+    const leftMs = (known?.untilMs ?? 0) - this.#clock();
+    return known !== undefined && leftMs > 0 ? { attemptId: known.attemptId, leftMs } : undefined;
+  }
+
+  /** Makes room for one more key where it can, by dropping what lapsed. */
+  #room(now: number): boolean {
+    if (this.#keys.size < keysMax) return true;
+    if (now - this.#swept < sweepEveryMs) return false;
+    this.#swept = now;
+    for (const [key, { untilMs }] of this.#keys) if (now >= untilMs) this.#keys.delete(key);
+    return this.#keys.size < keysMax;
+  }
+}

@@ -1,0 +1,101 @@
+/** What an unprotected run may hold, and what is kept of a completion. Pure, but for the hash. */
+
+import type { Stored } from "../api/event.js";
+import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
+import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { Reader, Writer } from "../encoding/protobuf.js";
+
+/** The contract's limits, in bytes: what is beyond them is nothing that the server would take. */
+const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256, value: 64 };
+// The protocol counts a content type in characters, each of up to four bytes.
+const completionLimits = { body: 512 << 10, contentType: 4 * 255, metadata: 16, metadataBytes: 4 << 10, sha256: 32 };
+
+/** When a run was allowed to begin, in milliseconds of the epoch. */
+export function runAt(item: ReconcileItem): number {
+  const at = item.ranAt;
+  return at === undefined ? 0 : Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
+}
+
+/** Whether the run is within the contract's limits. */
+export function within(item: ReconcileItem): boolean {
+  const fits = (s: string, most: number): boolean => s !== "" && utf8Length(s) <= most;
+  return (
+    fits(item.consumer, limits.consumer) &&
+    fits(item.eventId, limits.event) &&
+    fits(item.attemptId, limits.attempt) &&
+    item.digests.length <= limits.digests &&
+    item.digests.every((d) => fits(d.scheme, limits.scheme) && d.value.length <= limits.value)
+  );
+}
+
+function allowed(c: Completion): boolean {
+  const pairs = Object.entries(c.metadata);
+  return (
+    c.result.length <= completionLimits.body &&
+    utf8Length(c.contentType) <= completionLimits.contentType &&
+    c.resultSha256.length <= completionLimits.sha256 &&
+    pairs.length <= completionLimits.metadata &&
+    pairs.reduce((n, [k, v]) => n + utf8Length(k) + utf8Length(v), 0) <= completionLimits.metadataBytes
+  );
+}
+
+const utf8 = /* @__PURE__ */ new TextEncoder();
+
+function utf8Length(s: string): number {
+  return utf8.encode(s).length;
+}
+
+/** A run as the journal has it. */
+export function packed(item: ReconcileItem): Uint8Array {
+  const w = new Writer();
+  writeReconcileItem(w, item);
+  return w.finish();
+}
+
+/** Throws for what is none. */
+export function unpacked(data: Uint8Array): ReconcileItem {
+  return readReconcileItem(new Reader(data), data.length);
+}
+
+/** The completion without what it left. */
+export function emptied(c: Partial<Completion>): Completion {
+  const { outcome = Outcome.UNSPECIFIED, resultOmitted = ResultOmitted.UNSPECIFIED } = c;
+  return { outcome, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted, resultSha256: new Uint8Array() };
+}
+
+/** How many forms of a completion there are. */
+export const forms = 3;
+
+/**
+ * What is kept of a completion: all of it, or without the body, or no more than how the
+ * run ended. Undefined where that is beyond the limits; the last form always is within.
+ */
+export async function kept(c: Completion, form: number): Promise<Completion | undefined> {
+  if (form === 0) return allowed(c) ? c : undefined;
+  const less = { ...emptied(c), resultSha256: c.resultSha256 };
+  if (c.result.length > 0 || c.resultOmitted === ResultOmitted.UNSPECIFIED) {
+    less.resultOmitted = ResultOmitted.TOO_LARGE;
+    // Of a copy, since a view may be of memory that is shared.
+    less.resultSha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(c.result)));
+  }
+  if (form > 1) {
+    less.resultSha256 = less.resultSha256.slice(0, completionLimits.sha256);
+    return less;
+  }
+  less.contentType = c.contentType;
+  less.metadata = c.metadata;
+  return allowed(less) ? less : undefined;
+}
+
+/** What a journaled completion left. */
+export function storedOf(c: Completion): Stored {
+  return {
+    outcome: c.outcome === Outcome.REJECTED ? "REJECTED" : "SUCCEEDED",
+    body: c.result,
+    contentType: c.contentType,
+    metadata: c.metadata,
+    omitted: c.resultOmitted === ResultOmitted.UNSPECIFIED ? "NONE" : "TOO_LARGE", // the only one that is journaled
+    completedAt: undefined,
+  };
+}

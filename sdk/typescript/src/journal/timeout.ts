@@ -1,0 +1,34 @@
+/** For how long a run waits for its journal. */
+
+import { onAbort } from "../runtime/abort.js";
+import { sleep } from "../runtime/clock.js";
+import { journalError } from "./journal.js";
+
+/** How long the end of a run waits. */
+const endTimeoutMs = 10_000;
+
+/** Rejects with the reason of `signal` when it is aborted first. */
+export function or<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return work;
+  return new Promise<T>((resolve, reject) => {
+    const end = onAbort(signal, () => {
+      // As the platform's own calls reject: with the reason, which may be anything.
+      // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors
+      reject(signal.reason);
+    });
+    void work.then(resolve, reject).finally(end);
+  });
+}
+
+/** Bounds what nobody gave a signal for. */
+export async function timely(work: Promise<void>): Promise<void> {
+  const over = new AbortController();
+  const late = sleep(endTimeoutMs, over.signal, true).then((slept) => {
+    if (slept) throw journalError("BROKEN", "timed out");
+  });
+  try {
+    await Promise.race([work, late]);
+  } finally {
+    over.abort();
+  }
+}

@@ -1,0 +1,210 @@
+/** The way from clients to the server, on which requests and replies get lost. */
+
+import type { Transport } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
+import type { Client } from "../client.js";
+import { over } from "../transport/connect.js";
+import { useConnect } from "../transport/rpc.js";
+import { createClient } from "../client.js";
+import { sleep } from "../runtime/clock.js";
+import type { ClientOptions } from "../api/options.js";
+
+/**
+ * An operation that clients send. One request carries up to 500 concurrent claims, completions or extensions, and a
+ * fault affects all of them. "claim" includes `record`, and "extend" includes the lease renewals of `do`. Clients
+ * send "policy" and "reconcile" in the background.
+ */
+export type Call = "claim" | "complete" | "extend" | "release" | "lookup" | "policy" | "reconcile";
+
+const own: ReadonlySet<Call> = new Set(["policy", "reconcile"]);
+const asked: readonly Call[] = ["claim", "complete", "extend", "release", "lookup"];
+const kinds: Readonly<Record<string, Call>> = {
+  Claim: "claim",
+  BatchClaim: "claim",
+  Complete: "complete",
+  BatchComplete: "complete",
+  Extend: "extend",
+  Release: "release",
+  Lookup: "lookup",
+  GetPolicy: "policy",
+  Reconcile: "reconcile",
+};
+
+/** An injected fault. */
+export interface Fault {
+  /** Ends the fault early. It does nothing if the fault has already ended. */
+  end(): void;
+  /**
+   * The number of requests that the fault has affected, or of store calls for a store outage. Assert on it to check
+   * that your test exercised the fault.
+   */
+  readonly hits: number;
+}
+
+/** What a start of the server is for those on their way to it. */
+export interface Running {
+  readonly transport: Transport;
+  /** It crashed: its answers reach nobody. */
+  readonly dead: () => boolean;
+}
+
+/** What becomes of one request. */
+interface Fate {
+  readonly unheard: boolean;
+  readonly lost: boolean;
+  readonly delayMs: number;
+}
+
+interface Kind extends Fate {
+  readonly calls: readonly Call[];
+  /** 0: until it is ended. */
+  readonly times: number;
+}
+
+class LinkFault implements Fault {
+  hits = 0;
+  private ended = false;
+
+  constructor(readonly kind: Kind) {}
+
+  end(): void {
+    this.ended = true;
+  }
+
+  /** Whether it befalls a call; takes note of it. */
+  strikes(call: Call): boolean {
+    const { calls, times } = this.kind;
+    if (calls.length > 0 ? !calls.includes(call) : times > 0 && own.has(call)) return false;
+    if (this.ended || (times > 0 && this.hits >= times)) return false;
+    this.hits++;
+    return true;
+  }
+}
+
+/**
+ * A simulated network path from clients to the server. Faults on a link affect only its clients. The server is
+ * itself a link, whose faults affect all clients.
+ */
+export class Link {
+  /** An in-process transport to the server, for any Connect client. Send `apiKey` as a bearer token. */
+  readonly transport: Transport;
+  private readonly sent = new Map<Call, number>();
+  private readonly faults: LinkFault[] = [];
+
+  constructor(
+    /** The tenant's API key. */
+    readonly apiKey: string,
+    server: () => Running | undefined,
+    private readonly outer?: Link,
+  ) {
+    useConnect(over); // what happens here follows simulated clocks
+    this.transport = routed(server, (call) => this.fate(call));
+  }
+
+  /** Creates a client on this link. The test must close it. Call `heal` first if the client has pending work to send. */
+  client(options: Omit<ClientOptions, "transport" | "url"> = {}): Client {
+    return createClient({ apiKey: this.apiKey, ...options, transport: this.transport });
+  }
+
+  /**
+   * Drops the responses to the next `n` requests after the server has applied them. If `n` is 0, the fault lasts
+   * until you end it. `calls` selects the affected operations. By default all are affected, except that a positive
+   * `n` skips "policy" and "reconcile".
+   */
+  loseReplies(n: number, ...calls: readonly Call[]): Fault {
+    return this.add({ unheard: false, lost: true, delayMs: 0, calls, times: n });
+  }
+
+  /** Fails the next `n` requests before they reach the server. See `loseReplies` for `n` and `calls`. */
+  unavailable(n: number, ...calls: readonly Call[]): Fault {
+    return this.add({ unheard: true, lost: false, delayMs: 0, calls, times: n });
+  }
+
+  /**
+   * Delays the responses to the next `n` requests by `ms` on the client's clock, or until the client gives up. The
+   * server has already applied the requests. See `loseReplies` for `n` and `calls`.
+   */
+  slow(n: number, ms: number, ...calls: readonly Call[]): Fault {
+    return this.add({ unheard: false, lost: false, delayMs: ms, calls, times: n });
+  }
+
+  /**
+   * Returns the number of requests sent on this link for the given operations, including failed ones. By default it
+   * counts all operations except "policy" and "reconcile". Concurrent calls share a request.
+   */
+  requests(...calls: readonly Call[]): number {
+    return (calls.length > 0 ? calls : asked).reduce((sum, call) => sum + (this.sent.get(call) ?? 0), 0);
+  }
+
+  /** Ends all faults on this link, so that clients can send their pending work. */
+  heal(): void {
+    for (const fault of this.faults.splice(0)) fault.end();
+  }
+
+  private add(kind: Kind): Fault {
+    const fault = new LinkFault(kind);
+    this.faults.push(fault);
+    return fault;
+  }
+
+  /** The fate of the next request. Who is not heard meets no other fault. */
+  private fate(call: Call): Fate {
+    this.sent.set(call, (this.sent.get(call) ?? 0) + 1);
+    let fate: Fate = { unheard: false, lost: false, delayMs: 0 };
+    for (const fault of this.faults) {
+      if (!fault.strikes(call)) continue;
+      fate = both(fate, fault.kind);
+      if (fate.unheard) return fate;
+    }
+    return this.outer === undefined ? fate : both(fate, this.outer.fate(call));
+  }
+}
+
+function both(a: Fate, b: Fate): Fate {
+  return { unheard: a.unheard || b.unheard, lost: a.lost || b.lost, delayMs: a.delayMs + b.delayMs };
+}
+
+/** A transport of requests whose replies may not come. */
+function routed(server: () => Running | undefined, fateOf: (call: Call) => Fate): Transport {
+  return {
+    unary: async (method, signal, timeoutMs, header, input, values) => {
+      const call = kinds[method.name];
+      if (call === undefined) throw new ConnectError(`unknown method: ${method.name}`, Code.Unimplemented);
+      const fate = fateOf(call);
+      const running = server();
+      if (fate.unheard || running === undefined) throw unheard();
+      const late = after(fate.delayMs, signal, timeoutMs);
+      late.catch(() => undefined); // it may come to nothing while the server is still at work
+      try {
+        const reply = await running.transport.unary(method, signal, timeoutMs, header, input, values);
+        await late;
+        if (fate.lost || running.dead()) throw lost();
+        return reply;
+      } catch (error) {
+        await late;
+        throw fate.lost || running.dead() ? lost() : error;
+      }
+    },
+    stream: () => Promise.reject(new ConnectError("streaming is not supported", Code.Unimplemented)),
+  };
+}
+
+/** Waits for `ms`, and rejects when the caller has given up first. */
+async function after(ms: number, signal: AbortSignal | undefined, timeoutMs: number | undefined): Promise<void> {
+  if (ms <= 0) return;
+  const over = timeoutMs !== undefined && timeoutMs > 0 && timeoutMs < ms;
+  if (!(await sleep(over ? timeoutMs : ms, signal))) throw ConnectError.from(signal?.reason, Code.Canceled);
+  if (over) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
+}
+
+/** The error of a connection that could not be made, as Node reports it. */
+function unheard(): ConnectError {
+  const cause = Object.assign(new Error("connection refused"), { code: "ECONNREFUSED", syscall: "connect" });
+  return new ConnectError("the server cannot be reached", Code.Unavailable, undefined, undefined, cause);
+}
+
+/** The error of a connection that broke off. */
+function lost(): ConnectError {
+  const cause = Object.assign(new Error("the response was lost"), { code: "ECONNRESET", syscall: "read" });
+  return new ConnectError("the response was lost", Code.Unavailable, undefined, undefined, cause);
+}

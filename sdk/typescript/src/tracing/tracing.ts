@@ -1,0 +1,94 @@
+/**
+ * Where spans of calls and requests begin and end. The client makes none itself: it needs
+ * no tracing library, and pays nothing for what is not asked for.
+ */
+
+import type { Handler } from "../api/call.js";
+import type { RPCOptions } from "../transport/rpc-caller.js";
+import type { Op } from "../api/error.js";
+import { Failure, type Try } from "../transport/errors.js";
+import type { Attempt } from "../transport/request.js";
+import type { Scope } from "../runtime/call-scope.js";
+import { traceIdOf } from "./traceparent.js";
+
+/** Creates a client's spans. `tracing` from `@warifu/client/otel` implements it. Its methods must not throw. */
+export interface Tracing {
+  /** Starts the span of a call as a child of `parent`. Undefined selects the active span, and null starts a root span. */
+  call(op: Op, consumer: string, parent: TracingSpan | null | undefined): TracingSpan;
+  /** Starts the span of a request. `items` are the spans of the calls that it carries. */
+  request(op: Op, items: readonly (TracingSpan | null | undefined)[]): TracingSpan;
+}
+
+/** A span. The client ends it exactly once. */
+export interface TracingSpan {
+  /** Runs `work` with this span active, and returns its result. */
+  run<T>(work: () => Promise<T>): Promise<T>;
+  /** Returns the headers that propagate this span to the server. */
+  headers(): Readonly<Record<string, string>>;
+  /** Ends the span with the given outcome. */
+  end(outcome: TracingOutcome): void;
+}
+
+/** The outcome of a call or request. It may contain event data, which must not be copied to spans. */
+export type TracingOutcome =
+  | { readonly failed: false; readonly value: unknown }
+  | { readonly failed: true; readonly error: unknown };
+
+/** A scope whose call may have a span; null where it is nobody's. */
+interface Spanned extends Scope {
+  readonly span?: TracingSpan | null;
+}
+
+/** The span of a scope's call. */
+export function spanOf(scope: Spanned): Spanned["span"] {
+  return scope.span;
+}
+
+/** The scope with the span of another's call, or with nobody's. */
+export function within(span: Spanned["span"], scope: Scope): Spanned {
+  return span === undefined ? scope : { ...scope, span };
+}
+
+/** Adds the span's trace ID to an attempt that has none. A header cannot carry it, because a batch has many traces. */
+export function withTrace(attempt: Attempt, span: Spanned["span"]): Attempt {
+  return span && attempt.traceId === "" ? { ...attempt, traceId: traceIdOf(span.headers()["traceparent"]) ?? "" } : attempt;
+}
+
+/** Does the work of one call under a span of its own. */
+export function traced<T>(
+  tracing: Tracing | undefined,
+  scope: Scope,
+  op: Op,
+  consumer: string,
+  work: (scope: Scope) => Promise<Try<T>>,
+): Promise<Try<T>> {
+  const span = tracing?.call(op, consumer, spanOf(scope));
+  return span === undefined ? work(scope) : ending(span, () => work(within(span, scope)));
+}
+
+async function ending<T>(span: TracingSpan, work: () => Promise<Try<T>>): Promise<Try<T>> {
+  let value: Try<T>;
+  try {
+    value = await work();
+  } catch (error) {
+    span.end({ failed: true, error });
+    throw error;
+  }
+  span.end(value instanceof Failure ? { failed: true, error: value.error() } : { failed: false, value });
+  return value;
+}
+
+/** Makes one request under a span, and tells the server of it. */
+export function sent<T>(
+  span: Spanned["span"],
+  options: RPCOptions,
+  send: (options: RPCOptions) => Promise<T>,
+): Promise<T> {
+  return span ? span.run(() => send({ ...options, headers: span.headers() })) : send(options);
+}
+
+/** The handler, acting under the span of its call. */
+export function handlerOf(scope: Scope, handler: Handler): Handler {
+  const span = spanOf(scope);
+  return span ? (grant, signal) => span.run(async () => handler(grant, signal)) : handler;
+}

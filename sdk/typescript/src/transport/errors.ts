@@ -1,0 +1,202 @@
+/**
+ * What went wrong with a call, while it may still be tried again. At the surface it
+ * becomes the `WarifuError` that callers see.
+ */
+
+import type { ErrorKind, OnUnavailable, Op } from "../api/error.js";
+import { WarifuError } from "../api/error.js";
+import type { State } from "../api/event.js";
+import type { CodeWord } from "./rpc-error.js";
+import { faultOf, isCode } from "./rpc-error.js";
+import { Reason } from "../gen/warifu/v1/error_pb.js";
+import type { ErrorInfo, ItemError } from "../gen/warifu/v1/error_wire.js";
+import { readErrorInfo } from "../gen/warifu/v1/error_wire.js";
+import { msOf } from "../encoding/time.js";
+import { Reader } from "../encoding/protobuf.js";
+import { wordOf } from "../encoding/enum.js";
+
+/** What was had, or what went wrong. */
+export type Try<T> = T | Failure;
+
+/** One call's failure. */
+export class Failure {
+  code = "";
+  reason = "";
+  detail = "";
+  field = "";
+  limit = "";
+  requestId = "";
+  retryAfterMs = 0;
+  state: State = "UNKNOWN";
+  onUnavailable: OnUnavailable | undefined;
+  notApplied = false;
+  applied = false;
+  cause: unknown;
+  /** It may be sent again, as it is. */
+  again = false;
+  /** In [0,1): where in the back-off interval; one value for a whole batch. */
+  spread = 0;
+
+  constructor(
+    public op: Op,
+    public kind: ErrorKind,
+  ) {}
+
+  /** A copy, for each of those that failed together. */
+  copy(): Failure {
+    return Object.assign(new Failure(this.op, this.kind), this);
+  }
+
+  error(): WarifuError {
+    return new WarifuError(this);
+  }
+
+  /** It leaves open what became of the call: nobody could be asked, or nobody could say. */
+  get open(): boolean {
+    return openKinds.has(this.kind);
+  }
+
+  /**
+   * An outage: the server is unreachable, or reports that its store is. Only an outage fails
+   * open or opens the circuit breaker.
+   */
+  get unasked(): boolean {
+    return this.kind === "UNAVAILABLE" && outages.has(this.reason);
+  }
+}
+
+const openKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
+
+/** Every other reason is a refusal, including those that a newer server adds. */
+const outages: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
+
+/** The failure of an answer: the server was asked and changed nothing. */
+export function answered(op: Op, kind: ErrorKind): Failure {
+  const f = new Failure(op, kind);
+  f.notApplied = true;
+  return f;
+}
+
+/** A request that breaks a rule, found before it was sent. */
+export function invalid(op: Op, field: string, limit: string): Failure {
+  const f = answered(op, "INVALID");
+  f.field = field;
+  f.limit = limit;
+  return f;
+}
+
+/** Refuses a reply. */
+export function distrust(op: Op, why: string): Failure {
+  const f = new Failure(op, "REPLY");
+  f.detail = why;
+  return f;
+}
+
+/** The failure of an RPC, which may have carried many items, as that of each. */
+export function failedCall(op: Op, error: unknown): Failure {
+  const fault = faultOf(error);
+  const f = new Failure(op, "REPLY");
+  f.code = fault.code;
+  f.detail = fault.message;
+  f.cause = fault.cause;
+  let info: ErrorInfo | undefined;
+  for (const { type, value } of fault.details) {
+    if (type === "warifu.v1.ErrorInfo") info = decoded(() => readErrorInfo(new Reader(value), value.length));
+    if (type === "google.rpc.RetryInfo") f.retryAfterMs = decoded(() => retryDelayMs(value)) ?? 0;
+  }
+  describe(f, info, fault.code);
+  if (f.kind === "REPLY" && fault.lost) {
+    f.kind = "UNAVAILABLE";
+    f.code = "unavailable";
+    f.again = true;
+  }
+  if (fault.unsent) f.notApplied = true;
+  return f;
+}
+
+/** The failure of one item of a batch that was not answered as it should be. */
+export function failedItem(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
+  return isItemError(result) ? itemFailure(op, result.value) : distrust(op, "an item has no result");
+}
+
+function isItemError(r: { readonly case?: string | undefined }): r is { readonly case: "error"; readonly value: ItemError } {
+  return r.case === "error";
+}
+
+function itemFailure(op: Op, item: ItemError): Failure {
+  const f = new Failure(op, "REPLY");
+  f.code = item.code;
+  f.detail = item.message;
+  describe(f, item.info, isCode(item.code) ? item.code : "");
+  return f;
+}
+
+function describe(f: Failure, info: ErrorInfo | undefined, code: CodeWord | ""): void {
+  if (info !== undefined) {
+    if (info.reason !== Reason.UNSPECIFIED) f.reason = wordOf(Reason, info.reason) ?? String(info.reason);
+    f.field = info.field;
+    f.limit = info.limit;
+    f.requestId = info.requestId;
+    f.notApplied = info.notApplied;
+    if (info.retryAfter !== undefined) f.retryAfterMs = Math.ceil(msOf(info.retryAfter));
+  }
+  [f.again, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
+  // A completion comes after the effect: unless it was refused, it is worth another send
+  // where any other call would be given up.
+  if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.again = true;
+}
+
+type Meaning = readonly [again: boolean, kind: ErrorKind];
+
+/**
+ * The one table from the server's reasons to kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT are answers to
+ * administrators. What is UNAVAILABLE and not to be sent again lasts longer than a call.
+ */
+const byReason = meanings({
+  INVALID: "INVALID_FIELD INVALID_PAGE_TOKEN NOT_FOUND ALREADY_EXISTS CONFLICT",
+  QUOTA_EXCEEDED: "QUOTA_EXCEEDED",
+  UNAUTHENTICATED: "UNAUTHENTICATED",
+  PERMISSION_DENIED: "PERMISSION_DENIED TENANT_SUSPENDED PRECONDITION",
+  UNKNOWN_CONSUMER: "UNKNOWN_CONSUMER",
+  ATTEMPT_ENDED: "ATTEMPT_ENDED",
+  UNAVAILABLE: "STORE_UNAVAILABLE! OUTCOME_UNKNOWN! SHUTTING_DOWN! DEADLINE_EXCEEDED! CANCELED! CLOCK_SUSPECT RESTORED STORE_FULL",
+  OVERLOADED: "OVERLOADED!",
+  INTERNAL: "INTERNAL",
+});
+
+/** Errors without a reason come from what stands between us and the server. */
+const byCode = meanings({
+  UNAVAILABLE: "unavailable! deadline_exceeded! canceled! aborted!",
+  OVERLOADED: "resource_exhausted!",
+  UNAUTHENTICATED: "unauthenticated",
+  PERMISSION_DENIED: "permission_denied",
+  INVALID: "invalid_argument failed_precondition out_of_range",
+  INTERNAL: "internal data_loss",
+});
+
+/** Reads a table of words by kind; "!" says that sending the same request soon can help. */
+function meanings(table: Readonly<Partial<Record<ErrorKind, string>>>): ReadonlyMap<string, Meaning> {
+  return new Map(
+    (Object.entries(table) as [ErrorKind, string][]).flatMap(([kind, text]) => // keys are kinds, by its type
+      text.split(" ").map((word) => [word.replace("!", ""), [word.endsWith("!"), kind]] as const),
+    ),
+  );
+}
+
+/** The code of calls that nobody answered in time. */
+export const codeTimeout = "deadline_exceeded";
+
+/** Details of others, or damaged ones, say nothing. */
+function decoded<T>(decode: () => T): T | undefined {
+  try {
+    return decode();
+  } catch {
+    return undefined;
+  }
+}
+
+/** Of a google.rpc.RetryInfo, whose only field is `Duration retry_delay = 1`. */
+function retryDelayMs(value: Uint8Array): number {
+  if (value[0] !== 0x0a || value[1] !== value.length - 2) return 0;
+  return Math.ceil(msOf(new Reader(value.subarray(2)).span(value.length - 2)));
+}

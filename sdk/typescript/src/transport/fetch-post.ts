@@ -1,0 +1,53 @@
+/** Posting by fetch, whose connections belong to the runtime. */
+
+import type { Pool } from "./http.js";
+import { Parts } from "./http.js";
+
+/** One default lease. A silent connection that is still pooled afterwards costs one more try. */
+const bypassMs = 30_000;
+
+interface DenoClient {
+  close(): void;
+}
+
+/**
+ * Standard fetch cannot close connections, so `retire` uses what each runtime adds. Deno gets a new pool, and Bun
+ * bypasses its pool for a while. Node closes idle connections after 4 s by itself.
+ */
+export function fetchPost(fetch: typeof globalThis.fetch): Pool {
+  // Only Deno declares it.
+  const { Deno } = globalThis as { Deno?: { createHttpClient?: (options: object) => DenoClient } };
+  let client: DenoClient | undefined;
+  let bypassUntilMs = 0;
+  const close = (): void => {
+    client?.close(); // requests in flight continue
+    client = undefined;
+  };
+  return {
+    post: async (url, headers, body, signal) => {
+      const pool = client === undefined ? performance.now() < bypassUntilMs && { keepalive: false } : { client };
+      const response = await fetch(url, { method: "POST", headers, body, redirect: "manual", signal, ...pool });
+      return { status: response.status, type: response.headers.get("content-type"), body: await bodyOf(response) };
+    },
+    retire: () => {
+      bypassUntilMs = performance.now() + bypassMs;
+      close();
+      // An application's fetch may have its own client, with TLS settings.
+      if (fetch === globalThis.fetch) client = Deno?.createHttpClient?.({});
+    },
+    close,
+  };
+}
+
+async function bodyOf(response: Response): Promise<Uint8Array | undefined> {
+  // Not all that calls itself fetch has streams.
+  const reader = (response.body as Response["body"] | undefined)?.getReader();
+  if (reader === undefined) return new Uint8Array(await response.arrayBuffer());
+  const parts = new Parts();
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
+    if (parts.add(next.value)) continue;
+    reader.cancel().catch(() => undefined); // what becomes of the rest is nobody's business
+    return undefined;
+  }
+  return parts.joined();
+}
