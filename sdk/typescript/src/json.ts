@@ -6,7 +6,7 @@ import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal
 import { invalid } from "./transport/errors.js";
 import { checkText } from "./transport/request.js";
 import { messageOf, textOf, utf8 } from "./encoding/text.js";
-import { found, reject, verdictOf } from "./do/handler-error.js";
+import { found, reject, findMark } from "./do/handler-error.js";
 
 /** The content type of what is stored. */
 const jsonType = "application/json";
@@ -175,7 +175,7 @@ function rejectionOf<E extends Error>(s: Stored, rejections: readonly Rejection<
  * handler's own words, and go before.
  */
 function rejected<E extends Error>(rejections: readonly Rejection<E>[], error: unknown): unknown {
-  if (verdictOf(error) !== undefined) return error;
+  if (findMark(error) !== undefined) return error;
   for (const kind of rejections) {
     const one = found(error, (e): e is E => !(e instanceof WarifuError) && kind.is(e));
     if (one === undefined) continue;

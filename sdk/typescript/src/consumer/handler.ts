@@ -10,7 +10,7 @@ import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/client.js";
 import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
-import { found, isRetryable, RejectError, retryable, type RetryableError, verdictOf } from "../do/handler-error.js";
+import { found, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashed } from "./crash.js";
 import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./crash-marker.js";
@@ -166,7 +166,7 @@ function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work
     try {
       return (await handler(signal)) ?? {};
     } catch (error) {
-      const verdict = verdictOf(error);
+      const verdict = findMark(error);
       if (verdict instanceof RejectError) return verdict.completion;
       throw error;
     }

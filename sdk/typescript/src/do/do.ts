@@ -14,7 +14,7 @@ import type { Scope } from "../runtime/call-scope.js";
 import { ended, scopeOf } from "../runtime/call-scope.js";
 import { storable } from "./sanitize-completion.js";
 import type { Left } from "../retry/lifecycle-calls.js";
-import { RejectError, settle, verdictOf } from "./handler-error.js";
+import { RejectError, settle, findMark } from "./handler-error.js";
 
 /** Bounds a completion whose lease is already over. */
 const completeTimeoutMs = 10_000;
@@ -59,7 +59,7 @@ async function ran(handler: Handler, grant: ProtectedGrant | UnprotectedGrant, s
   try {
     return { how: "completed", completion: (await handler(grant, signal)) ?? {} };
   } catch (error) {
-    const verdict = verdictOf(error);
+    const verdict = findMark(error);
     if (verdict instanceof RejectError) return { how: "completed", completion: verdict.completion };
     return { how: verdict === undefined ? "unknown" : "nothing", error };
   }

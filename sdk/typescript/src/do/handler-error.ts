@@ -53,7 +53,7 @@ export function retryable(cause: unknown): RetryableError {
  * call's own handler marked it. The handler then had no effect, and the message can be redelivered at once.
  */
 export function isRetryable(error: unknown): boolean {
-  return (isObject(error) ? spent.get(error) : undefined) ?? verdictOf(error) instanceof RetryableError;
+  return (isObject(error) ? spent.get(error) : undefined) ?? findMark(error) instanceof RetryableError;
 }
 
 /** Handlers' errors that a `do` threw, and whether their verdict was that nothing has happened. */
@@ -68,12 +68,12 @@ export function settle(error: unknown, nothingHappened: boolean): unknown {
   if (error instanceof RetryableError && isDirectInstance(error, "RetryableError")) {
     own = Object.assign(new RetryableError(error.cause), { stack: error.stack });
   }
-  spend(own, nothingHappened);
+  consumeMark(own, nothingHappened);
   return own;
 }
 
 /** Spends the verdict of a handler's error that is about to be thrown. */
-export function spend(error: unknown, nothingHappened: boolean): void {
+export function consumeMark(error: unknown, nothingHappened: boolean): void {
   if (isObject(error)) spent.set(error, nothingHappened);
 }
 
@@ -81,11 +81,11 @@ export function spend(error: unknown, nothingHappened: boolean): void {
 const depthMax = 16;
 
 /** Finds a verdict in an error and its causes, but not in what another `do` has spent. */
-export function verdictOf(error: unknown): RejectError | RetryableError | undefined {
+export function findMark(error: unknown): RejectError | RetryableError | undefined {
   return found(error, (e) => e instanceof RejectError || e instanceof RetryableError);
 }
 
-/** Finds such an error in an error and its causes, as `verdictOf` does. */
+/** Finds such an error in an error and its causes, as `findMark` does. */
 export function found<E extends Error>(error: unknown, is: (e: Error) => e is E, depth = 0): E | undefined {
   if (!(error instanceof Error) || spent.has(error) || depth > depthMax) return undefined;
   if (is(error)) return error;

@@ -1,7 +1,7 @@
 /** One request and its response, whatever the framework. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
-import { reject, retryable, verdictOf } from "../do/handler-error.js";
+import { reject, retryable, findMark } from "../do/handler-error.js";
 import { messageOf, wellFormed } from "../encoding/text.js";
 import { traceIdOf } from "../tracing/traceparent.js";
 import { type Bytes, copyOf } from "./bytes.js";
@@ -290,7 +290,7 @@ export class Exchange<R> {
 
 /** The error for the backend of a handler that does not say what happened. A verdict within it would be another event's. */
 function left(cause: unknown): Error {
-  const why = cause === undefined || verdictOf(cause) !== undefined ? {} : { cause };
+  const why = cause === undefined || findMark(cause) !== undefined ? {} : { cause };
   return new Error("warifu: the handler's outcome is unknown", why);
 }
 

@@ -6,7 +6,7 @@
 import type { Doer, Handler } from "../api/call.js";
 import { sleep } from "../runtime/clock.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
-import { RejectError, retryable, verdictOf } from "../do/handler-error.js";
+import { RejectError, retryable, findMark } from "../do/handler-error.js";
 
 /** How long such a handler blocks retries, counted from the first one. After that it is presumed to hang. */
 const overdueMaxMs = 15 * 60_000;
@@ -82,7 +82,7 @@ function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
 
 function track(outcome: Promise<Completion | undefined>, call: Pick<HandlerRun, "event" | "signal" | "returned">): HandlerRun {
   const rejection = (error: unknown): Completion | undefined => {
-    const verdict = verdictOf(error);
+    const verdict = findMark(error);
     return verdict instanceof RejectError ? verdict.completion : undefined;
   };
   const run: HandlerRun = {

@@ -1,7 +1,7 @@
 /** One event in one open transaction. */
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
-import { RejectError, RetryableError, spend, verdictOf } from "../do/handler-error.js";
+import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
 import type { Answer, Ask, TransactionClient } from "./client.js";
 import { bounded } from "./client.js";
 import { clockToleranceMs, isTooOldByBoth } from "./clocks.js";
@@ -194,9 +194,9 @@ async function verdict<C>(a: Application<C>, tx: C): Promise<Completion> {
   try {
     return (await a.handler(tx, a.signal)) ?? {};
   } catch (error) {
-    const said = verdictOf(error);
+    const said = findMark(error);
     if (said instanceof RejectError) return said.completion;
-    spend(error, said instanceof RetryableError);
+    consumeMark(error, said instanceof RetryableError);
     throw error;
   }
 }

@@ -2,7 +2,7 @@ import { expect, it, vi } from "vitest";
 import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
 import { Run, runsUnder } from "../../src/http/judge.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
-import { settle, verdictOf } from "../../src/do/handler-error.js";
+import { settle, findMark } from "../../src/do/handler-error.js";
 import { grantFor } from "../http/memory.js";
 
 // A second copy, as in an application that both imports and requires the package.
@@ -16,21 +16,21 @@ const other = {
 
 it("recognizes the errors of another copy of the package", () => {
   expect(other.RejectError).not.toBe(RejectError);
-  expect(verdictOf(other.reject())).toBeInstanceOf(RejectError);
-  expect(verdictOf(other.retryable("busy"))).toBeInstanceOf(RetryableError);
+  expect(findMark(other.reject())).toBeInstanceOf(RejectError);
+  expect(findMark(other.retryable("busy"))).toBeInstanceOf(RetryableError);
   expect(isPermanent(other.permanent("unparsable"))).toBe(true);
   expect(isUnavailable(new Error("query", { cause: other.unavailable("down") }))).toBe(true);
   expect(new other.WarifuError({ op: "claim", kind: "UNAVAILABLE" })).toBeInstanceOf(WarifuError);
 });
 
 it("ignores a verdict that a nested call through another copy has used", () => {
-  expect(verdictOf(other.settle(other.retryable("busy"), true))).toBeUndefined();
+  expect(findMark(other.settle(other.retryable("busy"), true))).toBeUndefined();
 });
 
 it("lets handlers throw another copy's constant error again", () => {
   const busy = other.retryable("busy");
   settle(busy, true);
-  expect(verdictOf(busy)).toBe(busy);
+  expect(findMark(busy)).toBe(busy);
 });
 
 it("lets another copy release an HTTP request", () => {
@@ -44,5 +44,5 @@ it("keeps subclasses and look-alikes apart", () => {
   expect(new Busy("busy")).toBeInstanceOf(Busy);
   expect(new Busy("busy")).toBeInstanceOf(other.RetryableError);
   expect(other.retryable("busy")).not.toBeInstanceOf(Busy);
-  expect(verdictOf(Object.assign(new Error("busy"), { name: "RetryableError" }))).toBeUndefined();
+  expect(findMark(Object.assign(new Error("busy"), { name: "RetryableError" }))).toBeUndefined();
 });

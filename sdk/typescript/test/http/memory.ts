@@ -3,7 +3,7 @@
 import type { Handler } from "../../src/api/call.js";
 import type { Completion, Grant, Result, Stored, WarifuEvent } from "../../src/api/event.js";
 import type { Backend } from "../../src/http/options.js";
-import { RejectError, verdictOf } from "../../src/do/handler-error.js";
+import { RejectError, findMark } from "../../src/do/handler-error.js";
 
 interface Kept {
   readonly digest: string;
@@ -48,7 +48,7 @@ export class Memory implements Backend {
       const completion = (await handler(grantFor(event), this.lease.signal)) ?? {};
       return this.keep(event.id, digest, completion);
     } catch (error) {
-      const verdict = verdictOf(error);
+      const verdict = findMark(error);
       if (verdict instanceof RejectError) return this.keep(event.id, digest, verdict.completion);
       if (verdict === undefined) this.left.push(error);
       throw error;
