@@ -1,4 +1,4 @@
-/** What is right where users of other systems complain: claims, leases and what is kept. */
+/** Scenarios about claims, leases and retention. */
 
 import { expect } from "vitest";
 import { createScheme } from "../../src/digest/index.js";
@@ -9,29 +9,28 @@ import { leaseMs, like, refused } from "./scene.js";
 
 const hour = 3_600_000;
 
-/** By number. */
-export const claims: Readonly<Record<number, (s: Scene) => Promise<void>>> = {
-  1: onlyTheOwnerReleases,
-  2: takeoverKeepsResults,
-  3: noLeaseIsTheDefault,
-  4: leaseEndsWhenItEnds,
-  5: leaseLossIsPolicy,
-  6: deadWorkerHoldsForALease,
-  7: missingKeyIsAnError,
-  8: oneFingerprint,
-  9: oneFingerprint,
-  10: lookedUpAndForgotten,
-  11: doneOutlivesACrash,
-  12: givenUpBlocksNothing,
-  13: retentionSlides,
-  14: duplicatesHoldUpNothing,
-  15: notDoneIsNoDuplicate,
-  18: everyEventCanBeLookedAt,
-  24: deadWorkerHoldsForALease,
-  33: lateReleaseChangesNothing,
-  35: lookedUpAndForgotten,
-  41: expiredIsGone,
-  42: answersSayUntilWhen,
+export const claims: Readonly<Record<string, (s: Scene) => Promise<void>>> = {
+  "A rejected claimant cannot release the owner's lock": onlyTheOwnerReleases,
+  "A takeover never overwrites a completed result": takeoverKeepsResults,
+  "An omitted lease gets the default": noLeaseIsTheDefault,
+  "Leases expire exactly on time": leaseEndsWhenItEnds,
+  "The consumer's policy governs lease expiry": leaseLossIsPolicy,
+  "A dead worker blocks its event for one lease": deadWorkerHoldsForALease,
+  "A missing key is an error": missingKeyIsAnError,
+  "JSON member order does not affect digests": oneFingerprint,
+  "All components compute the same digest": oneFingerprint,
+  "Events can be looked up and forgotten individually": lookedUpAndForgotten,
+  "Completions survive a crash": doneOutlivesACrash,
+  "An abandoned attempt does not block retries": givenUpBlocksNothing,
+  "Duplicates can extend retention": retentionSlides,
+  "Duplicates do not block their batch": duplicatesHoldUpNothing,
+  "Only a durable completion causes a duplicate": notDoneIsNoDuplicate,
+  "Events can be inspected": everyEventCanBeLookedAt,
+  "A crash blocks an event for one lease": deadWorkerHoldsForALease,
+  "A late release cannot affect a newer grant": lateReleaseChangesNothing,
+  "A forgotten event can be claimed again": lookedUpAndForgotten,
+  "Expired records are ignored, even before a sweep": expiredIsGone,
+  "Responses include the record's expiry": answersSayUntilWhen,
 };
 
 async function onlyTheOwnerReleases(s: Scene): Promise<void> {

@@ -1,4 +1,4 @@
-/** What is right where users of other systems complain: handlers, callers at once, and operators. */
+/** Scenarios about handlers, concurrent callers and operators. */
 
 import { expect } from "vitest";
 import type { WarifuEvent } from "../../src/index.js";
@@ -6,20 +6,19 @@ import { reject, retryable, textOf, WarifuError } from "../../src/index.js";
 import type { Scene } from "./scene.js";
 import { leaseMs, refused } from "./scene.js";
 
-/** By number. */
-export const handlers: Readonly<Record<number, (s: Scene) => Promise<void>>> = {
-  16: failedRunsAgain,
-  19: retryableAndTerminal,
-  20: conflictIsTyped,
-  22: waitsAreBounded,
-  25: crashAfterEffectIsInDoubt,
-  27: callerLeaves,
-  28: tooLargeIsDone,
-  31: waitOrFail,
-  32: batchIsAsSingle,
-  34: testServerIsTheProduct,
-  37: brokersRedeliver,
-  38: redriveRuns,
+export const handlers: Readonly<Record<string, (s: Scene) => Promise<void>>> = {
+  "A failed handler runs again": failedRunsAgain,
+  "Retryable and permanent failures are distinct": retryableAndTerminal,
+  "Different content is a typed conflict": conflictIsTyped,
+  "Waits are bounded": waitsAreBounded,
+  "A crash before the record is in doubt": crashAfterEffectIsInDoubt,
+  "A disconnect loses no completion": callerLeaves,
+  "Oversized results do not rerun": tooLargeIsDone,
+  "One concurrent caller runs; the others wait or fail": waitOrFail,
+  "Batching does not change decisions": batchIsAsSingle,
+  "The test server matches the real one": testServerIsTheProduct,
+  "Broker redeliveries are deduplicated": brokersRedeliver,
+  "Redriven messages are not dropped": redriveRuns,
 };
 
 const failed = new Error("failed");

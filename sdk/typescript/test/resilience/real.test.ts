@@ -1,5 +1,5 @@
 /** What goes wrong in real time, and with real processes. */
 
-import "./complaints.js";
+import "./scenarios.js";
 import "./killed.js";
 import "./recorded.js";

@@ -1,4 +1,4 @@
-/** One complaint's stage: a server whose clock stands still, a consumer of its own, and a count of effects. */
+/** One scenario's fixture: a server whose clock stands still, a consumer of its own, and a count of effects. */
 
 import { expect } from "vitest";
 import type { Claim, ClaimOptions, Client, Completion, Decision, ProtectedGrant, Result, WarifuEvent } from "../../src/index.js";
