@@ -55,7 +55,7 @@ func TestRotationInAnOutage(t *testing.T) {
 				token = r.look(t, token)
 			}
 			r.notes.down.Store(true)
-			for end := r.now.Add(outageMax); r.now.Before(end); r.now = r.now.Add(lookEvery) {
+			for end := r.now.Add(outageMax); r.now.Before(end); r.now = r.now.Add(reloadEvery) {
 				if !r.lives(token) || r.call(token, there).Code != http.StatusTeapot {
 					t.Fatalf("it is over %v before it may be", end.Sub(r.now))
 				}

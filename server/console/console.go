@@ -62,12 +62,12 @@ type Config struct {
 // Console is an http.Handler for what lies below Path. It is safe for concurrent use.
 type Console struct {
 	Config
-	base     string // what browsers see, with a slash at the end
-	page     *page
-	sessions *sessions
-	signOn   *signOn // nil: there is none
-	foreign  *http.CrossOriginProtection
-	mux      *http.ServeMux
+	base        string // what browsers see, with a slash at the end
+	page        *page
+	sessions    *sessions
+	signOn      *signOn // nil: there is none
+	crossOrigin *http.CrossOriginProtection
+	mux         *http.ServeMux
 }
 
 // New checks the configuration and reads the page.
@@ -89,7 +89,7 @@ func New(cfg Config) (*Console, error) {
 	}
 	c := &Console{
 		Config: cfg, base: cfg.PublicPath + Path, mux: http.NewServeMux(),
-		sessions: newSessions(cfg.Notes, cfg.Directory.Secret, cfg.Idle, cfg.Absolute), foreign: http.NewCrossOriginProtection(),
+		sessions: newSessions(cfg.Notes, cfg.Directory.Secret, cfg.Idle, cfg.Absolute), crossOrigin: http.NewCrossOriginProtection(),
 	}
 	var err error
 	if c.page, err = newPage(cfg.Files, c.base, cfg.SignOn != nil); err != nil {
@@ -114,12 +114,12 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
-	if err := c.foreign.Check(r); err != nil {
-		say(w, http.StatusForbidden, "cross-site request rejected; nothing was changed; use the console directly", "")
+	if err := c.crossOrigin.Check(r); err != nil {
+		writeError(w, http.StatusForbidden, "cross-site request rejected; nothing was changed; use the console directly", "")
 		return
 	}
 	// The mux would send a browser to the clean path, and does not know the public one.
-	if asked := r.URL.EscapedPath(); path.Clean(asked) != strings.TrimSuffix(asked, "/") {
+	if requested := r.URL.EscapedPath(); path.Clean(requested) != strings.TrimSuffix(requested, "/") {
 		http.NotFound(w, r)
 		return
 	}
@@ -132,21 +132,21 @@ func (c *Console) api(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
-		say(w, http.StatusMethodNotAllowed, "console API calls must use POST", "")
+		writeError(w, http.StatusMethodNotAllowed, "console API calls must use POST", "")
 		return
 	case r.Header.Get("Connect-Protocol-Version") != "1":
-		say(w, http.StatusBadRequest, "console API calls require the header Connect-Protocol-Version: 1", "")
+		writeError(w, http.StatusBadRequest, "console API calls require the header Connect-Protocol-Version: 1", "")
 		return
 	case r.Header.Get("Authorization") != "":
-		say(w, http.StatusBadRequest, "console API calls use the session cookie, not an API key; to use a key, call the API directly", "")
+		writeError(w, http.StatusBadRequest, "console API calls use the session cookie, not an API key; to use a key, call the API directly", "")
 		return
 	}
 	t, s, err := c.current(r)
 	if err != nil {
-		c.noSession(w, err)
+		c.writeSessionError(w, err)
 		return
 	}
-	if err := c.sessions.arrive(r.Context(), &t, &s, c.Clock()); err != nil { // the next call tries again
+	if err := c.sessions.confirmRotation(r.Context(), &t, &s, c.Clock()); err != nil { // the next call tries again
 		c.Logger.Warn("console: cannot record the first use of a session token", "cause", err)
 	}
 	c.API.ServeHTTP(w, r.WithContext(interceptor.WithSession(r.Context(), interceptor.Session{KeyID: s.KeyID, Person: s.Person})))

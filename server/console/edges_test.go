@@ -15,7 +15,7 @@ func TestMemoryIsNotShared(t *testing.T) {
 	r := setup(t, "")
 	for range 30 {
 		two := r.second(t)
-		token, ok := two.console.sessions.secrets.read(r.signIn(t, "viewer"))
+		token, ok := two.console.sessions.secrets.parseToken(r.signIn(t, "viewer"))
 		if !ok {
 			t.Fatal("it is no token")
 		}
@@ -38,7 +38,7 @@ func TestMadeUpTokens(t *testing.T) {
 	token := r.signIn(t, "viewer")
 	id, sealed, _ := strings.Cut(token, ".")
 	for _, text := range []string{strings.Repeat("\n", len(sealed)), strings.Repeat("A", 40) + strings.Repeat("\r", len(sealed)-40), sealed[:len(sealed)-1] + "\n"} {
-		if _, ok := r.console.sessions.secrets.read(id + "." + text); ok {
+		if _, ok := r.console.sessions.secrets.parseToken(id + "." + text); ok {
 			t.Errorf("%q is a token", text)
 		}
 	}
@@ -58,7 +58,7 @@ func TestClockSetBack(t *testing.T) {
 	if w := a.do(http.MethodDelete, "/console/session", "", cookie(token)); w.Code != http.StatusNoContent {
 		t.Fatal(w.Code)
 	}
-	a.now = a.now.Add(lookEvery)
+	a.now = a.now.Add(reloadEvery)
 	if b.call(token).Code != http.StatusUnauthorized {
 		t.Error("it goes on after it was signed out")
 	}

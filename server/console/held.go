@@ -19,8 +19,8 @@ const (
 	rotateGrace = time.Minute
 )
 
-// held is one session, as its note says it. Times are the store's: servers' clocks differ.
-type held struct {
+// sessionRecord is one session, as its note says it. Times are the store's: servers' clocks differ.
+type sessionRecord struct {
 	KeyID string `json:"key"`
 	// Group is what somebody who signed on has the key's rights by, and Person who they
 	// are; "": who has the key itself.
@@ -28,68 +28,70 @@ type held struct {
 	Person  string     `json:"person,omitempty"`
 	Created claim.Time `json:"created"`
 
-	Token []byte     `json:"token"` // the sum of the token
-	Made  claim.Time `json:"made"`  // when it was
+	Token  []byte     `json:"token"` // the sum of the token
+	Issued claim.Time `json:"made"`  // when it was
 	// Next is the sum of a token that was given out and has not come back yet.
 	Next    []byte     `json:"next,omitempty"`
 	Offered claim.Time `json:"offered,omitempty"`
-	// Former is the sum of the token before, and Over when that is over.
-	Former []byte     `json:"former,omitempty"`
-	Over   claim.Time `json:"over,omitempty"`
+	// Previous is the sum of the token before, and Over when that is over.
+	Previous      []byte     `json:"former,omitempty"`
+	PreviousUntil claim.Time `json:"over,omitempty"`
 }
 
-// has reports whether a token is good for the session.
-func (h *held) has(t *token, now claim.Time) bool {
-	return bytes.Equal(h.Token, t.sum[:]) || bytes.Equal(h.Next, t.sum[:]) || bytes.Equal(h.Former, t.sum[:]) && now < h.Over
+// accepts reports whether a token is good for the session.
+func (h *sessionRecord) accepts(t *token, now claim.Time) bool {
+	return bytes.Equal(h.Token, t.sum[:]) || bytes.Equal(h.Next, t.sum[:]) || bytes.Equal(h.Previous, t.sum[:]) && now < h.PreviousUntil
 }
 
-// arrived has the token that was given out last take the place of the one before.
-func (h held) arrived(now claim.Time) held {
-	h.Former, h.Over = h.Token, now.Add(rotateGrace)
-	h.Token, h.Made = h.Next, h.Offered
+// promoteNext has the token that was given out last take the place of the one before.
+func (h sessionRecord) promoteNext(now claim.Time) sessionRecord {
+	h.Previous, h.PreviousUntil = h.Token, now.Add(rotateGrace)
+	h.Token, h.Issued = h.Next, h.Offered
 	h.Next, h.Offered = nil, 0
 	return h
 }
 
-// due reports whether the session is to be given another token.
-func (h *held) due(now claim.Time) bool {
-	return now.Sub(h.Made) >= rotateEvery && (h.Next == nil || now.Sub(h.Offered) >= rotateGrace)
+// rotationDue reports whether the session is to be given another token.
+func (h *sessionRecord) rotationDue(now claim.Time) bool {
+	return now.Sub(h.Issued) >= rotateEvery && (h.Next == nil || now.Sub(h.Offered) >= rotateGrace)
 }
 
-// remembered is what this server knows of a session.
-type remembered struct {
-	held
-	doc   []byte        // as the note has it
-	ahead time.Duration // how far the store's clock was ahead of this server's
-	until time.Time     // when the note is over, and ends when the session is at the latest; this server's time
-	ends  time.Time
+// cachedSession is what this server knows of a session.
+type cachedSession struct {
+	sessionRecord
+	doc            []byte        // as the note has it
+	clockOffset    time.Duration // how far the store's clock was ahead of this server's
+	expires        time.Time     // when the note is over, and ends when the session is at the latest; this server's time
+	absoluteExpiry time.Time
 
-	looked  time.Time // when it was found
-	asked   time.Time // when it was last looked for
-	touched time.Time
+	loadedAt  time.Time // when it was found
+	triedAt   time.Time // when it was last looked for
+	renewedAt time.Time
 }
 
-// recollect reads a note; errOver where the session is over.
-func recollect(n *registry.Note, ahead, absolute time.Duration, now time.Time) (r remembered, err error) {
-	if err := json.Unmarshal(n.Doc, &r.held); err != nil {
-		return r, fmt.Errorf("%w: cannot decode the stored session: %w", errOver, err)
+// decodeSession reads a note; errOver where the session is over.
+func decodeSession(n *registry.Note, clockOffset, absolute time.Duration, now time.Time) (r cachedSession, err error) {
+	if err := json.Unmarshal(n.Doc, &r.sessionRecord); err != nil {
+		return r, fmt.Errorf("%w: cannot decode the stored session: %w", errSessionEnded, err)
 	}
-	r.doc, r.ahead, r.looked, r.asked = n.Doc, ahead, now, now
-	r.ends = r.Created.Add(absolute).Std().Add(-ahead)
+	r.doc, r.clockOffset, r.loadedAt, r.triedAt = n.Doc, clockOffset, now, now
+	r.absoluteExpiry = r.Created.Add(absolute).Std().Add(-clockOffset)
 	// Another server may have renewed what it did not know to be over.
-	if r.until = n.Until.Std().Add(-ahead); r.ends.Before(r.until) {
-		r.until = r.ends
+	if r.expires = n.Until.Std().Add(-clockOffset); r.absoluteExpiry.Before(r.expires) {
+		r.expires = r.absoluteExpiry
 	}
-	if !now.Before(r.until) {
-		return r, errOver
+	if !now.Before(r.expires) {
+		return r, errSessionEnded
 	}
 	return r, nil
 }
 
-// lives reports whether a token is good by what is known.
-func (r *remembered) lives(t *token, now time.Time) bool {
-	return r.doc != nil && r.has(t, r.store(now)) && now.Before(r.until)
+// valid reports whether a token is good by what is known.
+func (r *cachedSession) valid(t *token, now time.Time) bool {
+	return r.doc != nil && r.accepts(t, r.storeTime(now)) && now.Before(r.expires)
 }
 
-// store is the store's time at now.
-func (r *remembered) store(now time.Time) claim.Time { return claim.FromTime(now.Add(r.ahead)) }
+// storeTime is the store's time at now.
+func (r *cachedSession) storeTime(now time.Time) claim.Time {
+	return claim.FromTime(now.Add(r.clockOffset))
+}

@@ -59,11 +59,11 @@ func newPage(files fs.FS, base string, signOn bool) (*page, error) {
 
 func (p *page) render(nonce string) ([]byte, error) {
 	var out bytes.Buffer
-	about := struct {
+	data := struct {
 		Nonce, Base string
 		SignOn      bool
 	}{nonce, p.base, p.signOn}
-	if err := p.index.Execute(&out, about); err != nil {
+	if err := p.index.Execute(&out, data); err != nil {
 		return nil, fmt.Errorf("render the console page: %w", err)
 	}
 	return out.Bytes(), nil
@@ -74,7 +74,7 @@ func (p *page) render(nonce string) ([]byte, error) {
 func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		say(w, http.StatusMethodNotAllowed, "method not allowed; use GET or HEAD", "")
+		writeError(w, http.StatusMethodNotAllowed, "method not allowed; use GET or HEAD", "")
 		return
 	}
 	name := strings.TrimPrefix(path.Clean(r.URL.Path), "/")
@@ -86,7 +86,7 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case strings.HasPrefix(name+"/", assets) || path.Ext(name) == ".js":
 		http.NotFound(w, r)
 	case name != "" && !strings.Contains(r.Header.Get("Accept"), "text/html"):
-		say(w, http.StatusNotAcceptable, "this URL serves only HTML; open it in a browser", "")
+		writeError(w, http.StatusNotAcceptable, "this URL serves only HTML; open it in a browser", "")
 	default:
 		p.serveIndex(w)
 	}
@@ -104,13 +104,13 @@ func (p *page) serveIndex(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
-	h.Set("Content-Security-Policy", policyOf(nonce))
+	h.Set("Content-Security-Policy", contentSecurityPolicy(nonce))
 	_, _ = w.Write(body) // whoever asked may be gone
 }
 
-// policyOf lets the page do what it does and nothing else. Styles that libraries
+// contentSecurityPolicy lets the page do what it does and nothing else. Styles that libraries
 // make while they run carry the nonce.
-func policyOf(nonce string) string {
+func contentSecurityPolicy(nonce string) string {
 	return "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; font-src 'self'; " +
 		"connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 }

@@ -15,13 +15,13 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// pendingFor is how long a sign-on may take.
-const pendingFor = 10 * time.Minute
+// signOnTimeout is how long a sign-on may take.
+const signOnTimeout = 10 * time.Minute
 
-// pending is a sign-on that somebody has begun. The browser has it, sealed, so whichever
+// signOnState is a sign-on that somebody has begun. The browser has it, sealed, so whichever
 // server it comes back to can go on, and beginning one costs no server anything. That it
 // is used once is the provider's to see: it takes a code once (RFC 6749, section 4.1.2).
-type pending struct {
+type signOnState struct {
 	State    string    `json:"state"`
 	Nonce    string    `json:"nonce"`
 	Verifier string    `json:"verifier"`
@@ -30,8 +30,8 @@ type pending struct {
 	Before string `json:"before,omitempty"`
 }
 
-func newPending(now time.Time, before string) pending {
-	return pending{State: newRandom(), Nonce: newRandom(), Verifier: oauth2.GenerateVerifier(), Began: now, Before: before}
+func newSignOnState(now time.Time, previous string) signOnState {
+	return signOnState{State: newRandom(), Nonce: newRandom(), Verifier: oauth2.GenerateVerifier(), Began: now, Before: previous}
 }
 
 // newRandom is a text that nobody guesses.
@@ -42,7 +42,7 @@ func newRandom() string {
 }
 
 // errPending: this is no sign-on that was begun here.
-var errPending = errors.New("the sign-on was not started by this server")
+var errInvalidState = errors.New("the sign-on was not started by this server")
 
 // sealer seals sign-ons with a key that all servers have: it is drawn from the secret
 // that they share with the provider.
@@ -62,7 +62,7 @@ func newSealer(secret string) (sealer, error) {
 }
 
 // seal returns what a cookie holds of a sign-on.
-func (s sealer) seal(p pending) (string, error) {
+func (s sealer) seal(p signOnState) (string, error) {
 	plain, err := json.Marshal(p)
 	if err != nil {
 		return "", fmt.Errorf("encode sign-on state: %w", err)
@@ -71,17 +71,17 @@ func (s sealer) seal(p pending) (string, error) {
 }
 
 // open reads a cookie.
-func (s sealer) open(cookie string, now time.Time) (p pending, err error) {
+func (s sealer) open(cookie string, now time.Time) (p signOnState, err error) {
 	box, err := base64.RawURLEncoding.DecodeString(cookie)
 	if err != nil {
-		return p, errPending
+		return p, errInvalidState
 	}
 	plain, err := s.Open(nil, nil, box, nil)
 	if err != nil {
-		return p, errPending
+		return p, errInvalidState
 	}
-	if err := json.Unmarshal(plain, &p); err != nil || now.Sub(p.Began).Abs() >= pendingFor { // clocks of servers differ
-		return pending{}, errPending
+	if err := json.Unmarshal(plain, &p); err != nil || now.Sub(p.Began).Abs() >= signOnTimeout { // clocks of servers differ
+		return signOnState{}, errInvalidState
 	}
 	return p, nil
 }

@@ -17,13 +17,13 @@ func TestSealedSignOn(t *testing.T) {
 		}
 		return s
 	}, time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	p := newPending(now, "before")
+	p := newSignOnState(now, "before")
 	cookie, err := box("s").seal(p)
 	if err != nil || strings.Contains(cookie, p.Verifier) {
 		t.Fatal(cookie, err)
 	}
 	for after, want := range map[time.Duration]bool{
-		0: true, -time.Minute: true, pendingFor - 1: true, pendingFor: false, -pendingFor: false,
+		0: true, -time.Minute: true, signOnTimeout - 1: true, signOnTimeout: false, -signOnTimeout: false,
 	} {
 		if got, err := box("s").open(cookie, now.Add(after)); (err == nil && got == p) != want {
 			t.Errorf("after %v: %+v, %v", after, got, err)

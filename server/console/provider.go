@@ -17,13 +17,13 @@ import (
 const (
 	// providerTimeout bounds each thing that is asked of the provider, its keys too.
 	providerTimeout = 10 * time.Second
-	// discoverPause is how long a provider that did not answer is not asked again for
+	// discoveryBackoff is how long a provider that did not answer is not asked again for
 	// where it does what.
-	discoverPause = 5 * time.Second
+	discoveryBackoff = 5 * time.Second
 	// exchangesMax bounds the codes that are exchanged at a time.
 	exchangesMax = 16
-	// answerMax bounds each of its answers, in bytes.
-	answerMax = 1 << 20
+	// responseBytesMax bounds each of its answers, in bytes.
+	responseBytesMax = 1 << 20
 	// personMax bounds a person's name, in bytes. A subject has at most 255 (OpenID Connect
 	// Core 1.0, section 2), and an address 254 (RFC 5321, section 4.5.3.1.3).
 	personMax = 255
@@ -36,31 +36,31 @@ type provider struct {
 	callback  string
 	exchanges chan struct{}
 
-	asking chan struct{} // holds a token while somebody has what follows
-	found  *oidc.Provider
-	failed time.Time // when it did not answer
+	discoveryLock chan struct{} // holds a token while somebody has what follows
+	discovered    *oidc.Provider
+	failedAt      time.Time // when it did not answer
 }
 
 func newProvider(cfg *SignOn, callback string) provider {
 	return provider{
-		cfg: cfg, callback: callback, http: &http.Client{Timeout: providerTimeout, Transport: bounded{http.DefaultTransport}},
-		exchanges: make(chan struct{}, exchangesMax), asking: make(chan struct{}, 1),
+		cfg: cfg, callback: callback, http: &http.Client{Timeout: providerTimeout, Transport: limitedTransport{http.DefaultTransport}},
+		exchanges: make(chan struct{}, exchangesMax), discoveryLock: make(chan struct{}, 1),
 	}
 }
 
-// bounded reads no more than answerMax of an answer: what reads the provider's reads all.
-type bounded struct{ http.RoundTripper }
+// limitedTransport reads no more than answerMax of an answer: what reads the provider's reads all.
+type limitedTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := b.RoundTripper.RoundTrip(r)
+func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := b.RoundTripper.RoundTrip(r)
 	if err == nil {
-		answer.Body = http.MaxBytesReader(nil, answer.Body, answerMax)
+		resp.Body = http.MaxBytesReader(nil, resp.Body, responseBytesMax)
 	}
-	return answer, err
+	return resp, err
 }
 
-var errPaused = errors.New("a recent request failed; waiting before retrying")
+var errDiscoveryBackoff = errors.New("a recent request failed; waiting before retrying")
 
 // client is how the provider is spoken to.
 func (p *provider) client(ctx context.Context, now time.Time) (*oauth2.Config, *oidc.Provider, error) {
@@ -79,38 +79,38 @@ func (p *provider) discover(ctx context.Context, now time.Time) (*oidc.Provider,
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
 	select {
-	case p.asking <- struct{}{}:
-		defer func() { <-p.asking }()
+	case p.discoveryLock <- struct{}{}:
+		defer func() { <-p.discoveryLock }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	if p.found != nil {
-		return p.found, nil
+	if p.discovered != nil {
+		return p.discovered, nil
 	}
-	if now.Sub(p.failed).Abs() < discoverPause {
-		return nil, errPaused
+	if now.Sub(p.failedAt).Abs() < discoveryBackoff {
+		return nil, errDiscoveryBackoff
 	}
 	// Who waits for the answer is not who may give it up.
 	found, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), p.http), p.cfg.Issuer)
 	if err != nil {
-		p.failed = now
+		p.failedAt = now
 		return nil, err
 	}
-	p.found = found
+	p.discovered = found
 	return found, nil
 }
 
-// known is whom the provider knows.
-type known struct {
+// oidcUser is whom the provider knows.
+type oidcUser struct {
 	person string
 	groups []string
 }
 
 // identify exchanges a code for an ID token, and reads it.
-func (p *provider) identify(ctx context.Context, code string, began pending, clock func() time.Time) (who known, err error) {
+func (p *provider) identify(ctx context.Context, code string, signOn signOnState, clock func() time.Time) (user oidcUser, err error) {
 	client, found, err := p.client(ctx, clock())
 	if err != nil {
-		return who, err
+		return user, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
@@ -118,30 +118,30 @@ func (p *provider) identify(ctx context.Context, code string, began pending, clo
 	case p.exchanges <- struct{}{}:
 		defer func() { <-p.exchanges }()
 	case <-ctx.Done():
-		return who, fmt.Errorf("wait for other sign-ons: %w", context.Cause(ctx))
+		return user, fmt.Errorf("wait for other sign-ons: %w", context.Cause(ctx))
 	}
-	answer, err := client.Exchange(oidc.ClientContext(ctx, p.http), code, oauth2.VerifierOption(began.Verifier))
+	resp, err := client.Exchange(oidc.ClientContext(ctx, p.http), code, oauth2.VerifierOption(signOn.Verifier))
 	if err != nil {
-		return who, fmt.Errorf("exchange the code: %w", err)
+		return user, fmt.Errorf("exchange the code: %w", err)
 	}
-	raw, ok := answer.Extra("id_token").(string)
+	raw, ok := resp.Extra("id_token").(string)
 	if !ok {
-		return who, errors.New("the provider's response has no ID token")
+		return user, errors.New("the provider's response has no ID token")
 	}
 	id, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID, Now: clock}).Verify(ctx, raw)
 	if err != nil {
-		return who, fmt.Errorf("verify the ID token: %w", err)
+		return user, fmt.Errorf("verify the ID token: %w", err)
 	}
-	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(began.Nonce)) != 1 {
-		return who, errors.New("the ID token belongs to a different sign-on")
+	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(signOn.Nonce)) != 1 {
+		return user, errors.New("the ID token belongs to a different sign-on")
 	}
 	var claims map[string]any
 	if err := id.Claims(&claims); err != nil {
-		return who, fmt.Errorf("read the ID token: %w", err)
+		return user, fmt.Errorf("read the ID token: %w", err)
 	}
-	who.groups = groupsOf(claims[p.cfg.Claim])
-	who.person, err = personOf(claims, id.Subject)
-	return who, err
+	user.groups = groupsOf(claims[p.cfg.Claim])
+	user.person, err = personOf(claims, id.Subject)
+	return user, err
 }
 
 // personOf is what the audit log calls somebody: a verified address, or else the

@@ -62,7 +62,7 @@ func TestDiscovery(t *testing.T) {
 	if w := start(); w.Code != http.StatusBadGateway {
 		t.Errorf("within the pause: %d", w.Code)
 	}
-	r.now = r.now.Add(discoverPause)
+	r.now = r.now.Add(discoveryBackoff)
 	for range 3 {
 		w := start()
 		if to, err := url.Parse(w.Header().Get("Location")); w.Code != http.StatusFound || err != nil || to.Query().Get("scope") != "openid email" {

@@ -100,7 +100,7 @@ func TestRotationAtManyServers(t *testing.T) {
 	if b.look(t, next) != next || a.look(t, next) != next {
 		t.Fatal("the new token is not good everywhere")
 	}
-	for end := a.now.Add(rotateGrace + lookEvery); a.now.Before(end); a.now = a.now.Add(time.Second) {
+	for end := a.now.Add(rotateGrace + reloadEvery); a.now.Before(end); a.now = a.now.Add(time.Second) {
 		for _, r := range []*rig{a, b} {
 			r.call(token, there)
 			if got := r.look(t, token); got != token && got != "" {
@@ -150,7 +150,7 @@ func TestSignOutEndsAllTokens(t *testing.T) {
 				if !during || by == "the third" {
 					out()
 				}
-				a.now = a.now.Add(lookEvery)
+				a.now = a.now.Add(reloadEvery)
 				for name, token := range tokens {
 					for _, r := range []*rig{a, b, a.second(t)} {
 						if r.lives(token) || r.call(token, there).Code != http.StatusUnauthorized {
@@ -202,7 +202,7 @@ func TestClocksOfServers(t *testing.T) {
 			}
 			r.call(token, there)
 		}
-		a.now = a.now.Add(IdleDefault - touchEvery)
+		a.now = a.now.Add(IdleDefault - renewEvery)
 	}
 	a.now = began.Add(AbsoluteDefault)
 	for i, r := range all {

@@ -19,8 +19,8 @@ const (
 	cookieName = "__Host-warifu-session"
 	// keyBytesMax is more than the message with a key has.
 	keyBytesMax = 4 << 10
-	// thereHeader is on calls of a page that somebody has touched within the last minute.
-	thereHeader = "Warifu-There"
+	// activeHeader is on calls of a page that somebody has touched within the last minute.
+	activeHeader = "Warifu-There"
 )
 
 // identity is what the page knows of who has signed in.
@@ -43,34 +43,34 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	switch r.Method {
 	case http.MethodGet:
-		c.goOn(w, r)
+		c.getSession(w, r)
 	case http.MethodPost:
 		c.signIn(w, r)
 	case http.MethodDelete:
 		c.signOut(w, r)
 	default:
 		w.Header().Set("Allow", "GET, POST, DELETE")
-		say(w, http.StatusMethodNotAllowed, "method not allowed; use GET, POST or DELETE", "")
+		writeError(w, http.StatusMethodNotAllowed, "method not allowed; use GET, POST or DELETE", "")
 	}
 }
 
-// goOn answers who is signed in, and gives a session that goes on another token now
+// getSession answers who is signed in, and gives a session that goes on another token now
 // and then.
-func (c *Console) goOn(w http.ResponseWriter, r *http.Request) {
+func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	t, s, err := c.current(r)
 	if err != nil {
-		c.noSession(w, err)
+		c.writeSessionError(w, err)
 		return
 	}
 	next, err := c.sessions.rotate(r.Context(), &t, &s, c.Clock())
 	switch {
-	case errors.Is(err, errSwapped): // whoever did goes on with it, or has signed out
+	case errors.Is(err, errConflict): // whoever did goes on with it, or has signed out
 	case err != nil: // the session goes on as it is
 		c.Logger.Warn("console: cannot rotate session token", "cause", err)
 	case next != "":
 		setCookie(w, next, 0)
 	}
-	c.tell(w, &s)
+	c.writeIdentity(w, &s)
 }
 
 // signOut ends the session whichever of its tokens the browser has, if it has one at all.
@@ -79,7 +79,7 @@ func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
 	if t, ok := c.cookie(r); ok {
 		if err := c.sessions.end(r.Context(), t.name); err != nil {
 			c.Logger.Warn("console: cannot end session", "cause", err)
-			say(w, http.StatusServiceUnavailable, "this browser is signed out, but the store is unavailable, so the session remains valid until its idle timeout", "unavailable")
+			writeError(w, http.StatusServiceUnavailable, "this browser is signed out, but the store is unavailable, so the session remains valid until its idle timeout", "unavailable")
 			return
 		}
 	}
@@ -87,43 +87,43 @@ func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
-	key, err := keyOf(r)
+	key, err := readAPIKey(r)
 	if err != nil {
-		say(w, http.StatusBadRequest, err.Error(), "")
+		writeError(w, http.StatusBadRequest, err.Error(), "")
 		return
 	}
 	now := c.Clock()
-	who, ok := c.Directory.Authenticate(key, now)
+	user, ok := c.Directory.Authenticate(key, now)
 	switch {
 	case !ok && !c.Throttle.Failed(r.RemoteAddr, now):
 		w.Header().Set("Retry-After", "60")
-		say(w, http.StatusTooManyRequests, "too many invalid API keys were sent from this address; correct the key and try again in a minute", "")
+		writeError(w, http.StatusTooManyRequests, "too many invalid API keys were sent from this address; correct the key and try again in a minute", "")
 	case !ok:
 		c.Logger.Info("console: sign-in with an invalid API key", "from", r.RemoteAddr)
-		say(w, http.StatusUnauthorized, "this API key is not valid; it may be mistyped, revoked or expired", "")
-	case roleOf(who.Scopes) == "":
-		say(w, http.StatusForbidden, "the console requires an API key with the \"read\", \"admin:tenant\" or \"admin:platform\" scope", "")
+		writeError(w, http.StatusUnauthorized, "this API key is not valid; it may be mistyped, revoked or expired", "")
+	case roleOf(user.Scopes) == "":
+		writeError(w, http.StatusForbidden, "the console requires an API key with the \"read\", \"admin:tenant\" or \"admin:platform\" scope", "")
 	case !secure(r):
-		say(w, http.StatusForbidden, "the session cookie requires HTTPS, except on localhost; open the console at an https URL", "")
+		writeError(w, http.StatusForbidden, "the session cookie requires HTTPS, except on localhost; open the console at an https URL", "")
 	default:
-		s, err := c.begin(w, r, held{KeyID: who.KeyID}, c.before(r))
+		s, err := c.startSession(w, r, sessionRecord{KeyID: user.KeyID}, c.existingSessionName(r))
 		if err != nil {
-			c.noSession(w, err)
+			c.writeSessionError(w, err)
 			return
 		}
-		c.tell(w, &s)
+		c.writeIdentity(w, &s)
 	}
 }
 
-// begin makes a session in the place of the one that was, and sets its cookie. before
+// startSession makes a session in the place of the one that was, and sets its cookie. before
 // names that one; "": there was none.
-func (c *Console) begin(w http.ResponseWriter, r *http.Request, h held, before string) (remembered, error) {
-	s, cookie, err := c.sessions.begin(r.Context(), h, c.Clock())
+func (c *Console) startSession(w http.ResponseWriter, r *http.Request, h sessionRecord, previous string) (cachedSession, error) {
+	s, cookie, err := c.sessions.create(r.Context(), h, c.Clock())
 	if err != nil {
 		return s, err
 	}
-	if before != "" {
-		if err := c.sessions.end(r.Context(), before); err != nil { // it ends when it has been idle
+	if previous != "" {
+		if err := c.sessions.end(r.Context(), previous); err != nil { // it ends when it has been idle
 			c.Logger.Warn("console: cannot end previous session", "cause", err)
 		}
 	}
@@ -137,8 +137,8 @@ var (
 	errNoKey = errors.New("the request has no API key; send {\"key\": \"wf_…\"}")
 )
 
-// keyOf reads the key of a message. Forms of other sites cannot have this type.
-func keyOf(r *http.Request) (string, error) {
+// readAPIKey reads the key of a message. Forms of other sites cannot have this type.
+func readAPIKey(r *http.Request) (string, error) {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return "", errType
 	}
@@ -155,10 +155,10 @@ func keyOf(r *http.Request) (string, error) {
 // itself which address it sees; who does not is none.
 func secure(r *http.Request) bool {
 	origin, err := url.Parse(r.Header.Get("Origin"))
-	return err != nil || origin.Host == "" || origin.Scheme == "https" || r.TLS != nil || isHere(origin)
+	return err != nil || origin.Host == "" || origin.Scheme == "https" || r.TLS != nil || isLoopback(origin)
 }
 
-func isHere(u *url.URL) bool {
+func isLoopback(u *url.URL) bool {
 	return u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 }
 
@@ -174,41 +174,41 @@ func (c *Console) cookie(r *http.Request) (t token, ok bool) {
 	if err != nil {
 		return t, false
 	}
-	return c.sessions.secrets.read(cookie.Value)
+	return c.sessions.secrets.parseToken(cookie.Value)
 }
 
-// before names the session that a browser has already; "": none.
-func (c *Console) before(r *http.Request) string {
+// existingSessionName names the session that a browser has already; "": none.
+func (c *Console) existingSessionName(r *http.Request) string {
 	t, _ := c.cookie(r)
 	return t.name
 }
 
 // current is the session of a request whose key is let in still, and its token.
-func (c *Console) current(r *http.Request) (t token, s remembered, err error) {
+func (c *Console) current(r *http.Request) (t token, s cachedSession, err error) {
 	t, ok := c.cookie(r)
 	if !ok {
-		return t, s, errOver
+		return t, s, errSessionEnded
 	}
 	now := c.Clock()
 	if _, ok := c.Directory.Current(t.keyID, now); !ok {
-		return t, s, errOver
+		return t, s, errSessionEnded
 	}
-	s, err = c.sessions.use(r.Context(), &t, now, r.Header.Get(thereHeader) != "")
-	if err == nil && !c.signOn.grants(&s.held) {
-		err = errOver
+	s, err = c.sessions.use(r.Context(), &t, now, r.Header.Get(activeHeader) != "")
+	if err == nil && !c.signOn.grants(&s.sessionRecord) {
+		err = errSessionEnded
 	}
 	return t, s, err
 }
 
-func (c *Console) tell(w http.ResponseWriter, s *remembered) {
-	who, ok := c.Directory.Current(s.KeyID, c.Clock())
+func (c *Console) writeIdentity(w http.ResponseWriter, s *cachedSession) {
+	user, ok := c.Directory.Current(s.KeyID, c.Clock())
 	if !ok {
 		unauthenticated(w)
 		return
 	}
-	write(w, http.StatusOK, identity{
-		KeyID: who.KeyID, Person: s.Person, Tenant: who.TenantName(), Platform: who.Tenant == nil, Scopes: who.Scopes.Names(), Prefix: who.ConsumerPrefix,
-		Role: roleOf(who.Scopes), ExpiresAt: s.ends, IdleSeconds: int(c.Idle / time.Second), Version: c.Version,
+	writeJSON(w, http.StatusOK, identity{
+		KeyID: user.KeyID, Person: s.Person, Tenant: user.TenantName(), Platform: user.Tenant == nil, Scopes: user.Scopes.Names(), Prefix: user.ConsumerPrefix,
+		Role: roleOf(user.Scopes), ExpiresAt: s.absoluteExpiry, IdleSeconds: int(c.Idle / time.Second), Version: c.Version,
 	})
 }
 
@@ -228,38 +228,38 @@ func roleOf(s tenant.Scope) string {
 	return ""
 }
 
-// refused is why something was not done.
-type refused struct {
+// errorBody is why something was not done.
+type errorBody struct {
 	// Code is Connect's word, where its client reads the answer.
 	Code    string `json:"code,omitempty"`
 	Message string `json:"message"`
 }
 
-// noSession says why there is none.
-func (c *Console) noSession(w http.ResponseWriter, err error) {
-	if errors.Is(err, errOver) {
+// writeSessionError says why there is none.
+func (c *Console) writeSessionError(w http.ResponseWriter, err error) {
+	if errors.Is(err, errSessionEnded) {
 		unauthenticated(w)
 		return
 	}
-	if errors.Is(err, errBusy) {
+	if errors.Is(err, errTooManySignIns) {
 		w.Header().Set("Retry-After", "60")
-		say(w, http.StatusTooManyRequests, "too many sessions were started with this key; try again in a minute", "resource_exhausted")
+		writeError(w, http.StatusTooManyRequests, "too many sessions were started with this key; try again in a minute", "resource_exhausted")
 		return
 	}
 	c.Logger.Warn("console: cannot look up session", "cause", err)
 	w.Header().Set("Retry-After", "5")
-	say(w, http.StatusServiceUnavailable, "cannot verify your session because the store is unavailable; try again", "unavailable")
+	writeError(w, http.StatusServiceUnavailable, "cannot verify your session because the store is unavailable; try again", "unavailable")
 }
 
 func unauthenticated(w http.ResponseWriter) {
-	say(w, http.StatusUnauthorized, "you are not signed in or your session has expired; sign in again", "unauthenticated")
+	writeError(w, http.StatusUnauthorized, "you are not signed in or your session has expired; sign in again", "unauthenticated")
 }
 
-func say(w http.ResponseWriter, status int, message, code string) {
-	write(w, status, refused{Code: code, Message: message})
+func writeError(w http.ResponseWriter, status int, message, code string) {
+	writeJSON(w, status, errorBody{Code: code, Message: message})
 }
 
-func write(w http.ResponseWriter, status int, message any) {
+func writeJSON(w http.ResponseWriter, status int, message any) {
 	body, err := json.Marshal(message)
 	if err != nil { // both messages can be written
 		http.Error(w, "cannot encode the response", http.StatusInternalServerError)

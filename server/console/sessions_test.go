@@ -31,7 +31,7 @@ func TestSharedSessions(t *testing.T) {
 	if w := a.do(http.MethodDelete, "/console/session", "", cookie(token)); w.Code != http.StatusNoContent || a.lives(token) {
 		t.Fatalf("%d", w.Code)
 	}
-	a.now = a.now.Add(lookEvery)
+	a.now = a.now.Add(reloadEvery)
 	if b.call(token, there).Code != http.StatusUnauthorized || b.lives(token) {
 		t.Error("it lives on at the other server")
 	}
@@ -90,10 +90,10 @@ func TestSessionsInAnOutage(t *testing.T) {
 			t.Fatalf("after %v: %d", r.now.Sub(began), w.Code)
 		}
 	}
-	if n := r.notes.reads.Load() + r.notes.writes.Load(); n > 5*int64(outageMax/lookEvery)/4 {
+	if n := r.notes.reads.Load() + r.notes.writes.Load(); n > 5*int64(outageMax/reloadEvery)/4 {
 		t.Errorf("the store was asked %d times", n)
 	}
-	r.now = began.Add(outageMax + lookEvery)
+	r.now = began.Add(outageMax + reloadEvery)
 	r.call(token)
 	asked := r.notes.reads.Load() + r.notes.writes.Load()
 	for range 20 {
@@ -128,7 +128,7 @@ func TestABrokenStoreIsNoOutage(t *testing.T) {
 	t.Parallel()
 	r := setup(t, "")
 	token := r.signIn(t, "viewer")
-	r.now = r.now.Add(lookEvery)
+	r.now = r.now.Add(reloadEvery)
 	r.notes.broken.Store(true)
 	if got := r.call(token).Code; got != http.StatusServiceUnavailable {
 		t.Errorf("%d", got)
@@ -158,17 +158,17 @@ func TestSessionsOfAKeyAreBounded(t *testing.T) {
 	t.Parallel()
 	r := setup(t, "")
 	var tokens []string
-	for range sessionsOfOneMax {
+	for range sessionsPerUserMax {
 		tokens = append(tokens, r.signIn(t, "viewer"))
 		r.now = r.now.Add(time.Second)
 	}
-	r.now = r.now.Add(touchEvery)
+	r.now = r.now.Add(renewEvery)
 	if r.call(tokens[0], there).Code != http.StatusTeapot { // now the second one ends first
 		t.Fatal("within the bound one ended")
 	}
 	other := r.signIn(t, "owner")
 	tokens = append(tokens, r.signIn(t, "viewer"))
-	r.now = r.now.Add(lookEvery)
+	r.now = r.now.Add(reloadEvery)
 	for i, token := range append(tokens, other) {
 		if lives := r.lives(token); lives != (i != 1) {
 			t.Errorf("session %d lives: %v", i, lives)
@@ -181,7 +181,7 @@ func TestSessionsOfAKeyAreBounded(t *testing.T) {
 func TestSessionsInTheWay(t *testing.T) {
 	t.Parallel()
 	notes := func(n int, person string) (all []registry.Note) {
-		doc, err := json.Marshal(held{Person: person})
+		doc, err := json.Marshal(sessionRecord{Person: person})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,14 +195,14 @@ func TestSessionsInTheWay(t *testing.T) {
 		want []string
 	}{
 		"nobody's":         {nil, nil},
-		"room for one":     {notes(sessionsOfOneMax-1, "ann"), nil},
-		"as many as may":   {notes(sessionsOfOneMax, "ann"), []string{"ann0"}},
-		"too many":         {notes(sessionsOfOneMax+1, "ann"), []string{"ann1", "ann0"}},
-		"others'":          {notes(sessionsOfKeyMax-1, "bob"), nil},
-		"all of others":    {notes(sessionsOfKeyMax, "bob"), []string{"bob0"}},
+		"room for one":     {notes(sessionsPerUserMax-1, "ann"), nil},
+		"as many as may":   {notes(sessionsPerUserMax, "ann"), []string{"ann0"}},
+		"too many":         {notes(sessionsPerUserMax+1, "ann"), []string{"ann1", "ann0"}},
+		"others'":          {notes(sessionsPerKeyMax-1, "bob"), nil},
+		"all of others":    {notes(sessionsPerKeyMax, "bob"), []string{"bob0"}},
 		"whoever has read": {append(notes(3, ""), registry.Note{Name: "x", Doc: []byte("{")}), nil},
 	} {
-		if got := inTheWay(row.of, "ann"); !slices.Equal(got, row.want) {
+		if got := sessionsToEvict(row.of, "ann"); !slices.Equal(got, row.want) {
 			t.Errorf("%s: %q, not %q", name, got, row.want)
 		}
 	}
@@ -243,7 +243,7 @@ func TestManySessions(t *testing.T) {
 	r := setup(t, "")
 	var tokens []string
 	for _, name := range []string{"viewer", "owner", "operator"} {
-		for range beginsMax {
+		for range signInsPerMinuteMax {
 			tokens = append(tokens, r.signIn(t, name))
 		}
 	}
@@ -259,8 +259,8 @@ func TestManySessions(t *testing.T) {
 func TestTooManySignIns(t *testing.T) {
 	t.Parallel()
 	r := setup(t, "")
-	for i := range beginsMax + 1 {
-		want := map[bool]int{true: http.StatusOK, false: http.StatusTooManyRequests}[i < beginsMax]
+	for i := range signInsPerMinuteMax + 1 {
+		want := map[bool]int{true: http.StatusOK, false: http.StatusTooManyRequests}[i < signInsPerMinuteMax]
 		if got := r.do(http.MethodPost, "/console/session", message(r.keys["viewer"]), asJSON).Code; got != want {
 			t.Fatalf("sign-in %d: %d", i, got)
 		}
@@ -280,7 +280,7 @@ func TestWhoHangsUp(t *testing.T) {
 		cancel()
 		*q = *q.WithContext(ctx)
 	}
-	r.now = r.now.Add(lookEvery)
+	r.now = r.now.Add(reloadEvery)
 	r.do(http.MethodDelete, "/console/session", "", cookie(token))
 	other := r.second(t)
 	for _, s := range []*rig{r, other} {
@@ -296,8 +296,8 @@ func TestTokens(t *testing.T) {
 	keys := secrets(func(keyID, use string) ([]byte, bool) { return []byte(keyID + use), keyID != "unknown" })
 	id := random(t, sessionIDBytes)
 	for _, keyID := range []string{"k", "k.with.dots", "-"} {
-		made, cookie, ok := keys.make(keyID, id)
-		read, good := keys.read(cookie)
+		made, cookie, ok := keys.newToken(keyID, id)
+		read, good := keys.parseToken(cookie)
 		if !ok || !good || read.name != made.name || read.sum != made.sum || read.keyID != keyID || !bytes.Equal(read.session, id) {
 			t.Fatalf("%q: %+v, %+v", keyID, made, read)
 		}
@@ -307,17 +307,17 @@ func TestTokens(t *testing.T) {
 		for i := range len(cookie) {
 			changed := []byte(cookie)
 			changed[i] ^= 1
-			if _, good := keys.read(string(changed)); good {
+			if _, good := keys.parseToken(string(changed)); good {
 				t.Errorf("changed at %d it is good", i)
 			}
 		}
 		for _, bad := range []string{"", ".", cookie + "A", cookie[1:], cookie[:len(cookie)-1], "l" + cookie, "é" + cookie, " " + cookie, cookie + "="} {
-			if _, good := keys.read(bad); good {
+			if _, good := keys.parseToken(bad); good {
 				t.Errorf("%q is good", bad)
 			}
 		}
 	}
-	if _, _, ok := keys.make("unknown", id); ok {
+	if _, _, ok := keys.newToken("unknown", id); ok {
 		t.Error("there are tokens of no key")
 	}
 }

@@ -189,7 +189,7 @@ func (r *rig) do(method, path, body string, opts ...asked) *httptest.ResponseRec
 
 var (
 	asJSON = with("Content-Type", "application/json")
-	there  = with(thereHeader, "1")
+	there  = with(activeHeader, "1")
 )
 
 func message(key string) string { return `{"key":"` + key + `"}` }

@@ -70,19 +70,19 @@ func (s *SignOn) Validate() error {
 			return fmt.Errorf("sign-on: invalid group name %q or key ID %q", g.Group, g.KeyID)
 		}
 	}
-	if _, err := address(s.Issuer); err != nil {
+	if _, err := parseSecureURL(s.Issuer); err != nil {
 		return fmt.Errorf("sign-on: the issuer %w", err)
 	}
-	if u, err := address(s.URL); err != nil || strings.Trim(u.Path, "/") != "" {
+	if u, err := parseSecureURL(s.URL); err != nil || strings.Trim(u.Path, "/") != "" {
 		return fmt.Errorf("sign-on: the public URL %q must be https://HOST with no path, or an http URL on localhost", s.URL)
 	}
 	return nil
 }
 
-// address reads one whose answers can be trusted.
-func address(text string) (*url.URL, error) {
+// parseSecureURL reads one whose answers can be trusted.
+func parseSecureURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Scheme != "https" && (u.Scheme != "http" || !isHere(u)) {
+	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Scheme != "https" && (u.Scheme != "http" || !isLoopback(u)) {
 		return nil, fmt.Errorf("%q must be an https URL, or an http URL on localhost", text)
 	}
 	return u, nil
@@ -110,7 +110,7 @@ func newSignOn(cfg *SignOn, base string) (*signOn, error) {
 
 // grants reports whether a session is still one that may be: who signed on keeps the
 // key's rights as long as their group has them.
-func (s *signOn) grants(h *held) bool {
+func (s *signOn) grants(h *sessionRecord) bool {
 	if h.Group == "" && h.Person == "" {
 		return true
 	}
@@ -126,7 +126,7 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// The browser does not bring the session's cookie along from the provider's site.
-	p := newPending(c.Clock(), c.before(r))
+	p := newSignOnState(c.Clock(), c.existingSessionName(r))
 	sealed, err := c.signOn.sealer.seal(p)
 	if err != nil {
 		c.Logger.Error("console: cannot start sign-on", "cause", err)
@@ -134,7 +134,7 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	http.SetCookie(w, &http.Cookie{
-		Name: stateCookie, Value: sealed, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: int(pendingFor / time.Second),
+		Name: stateCookie, Value: sealed, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: int(signOnTimeout / time.Second),
 	})
 	w.Header().Set("Cache-Control", "no-store")
 	http.Redirect(w, r, client.AuthCodeURL(p.State, oidc.Nonce(p.Nonce), oauth2.S256ChallengeOption(p.Verifier)), http.StatusFound)
@@ -161,26 +161,26 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(w, http.StatusTooManyRequests, "too many failed sign-ons from this address; try again in a minute")
 		return
 	}
-	who, err := c.signOn.provider.identify(r.Context(), q.Get("code"), p, c.Clock)
+	user, err := c.signOn.provider.identify(r.Context(), q.Get("code"), p, c.Clock)
 	if err != nil {
 		c.signOn.failures.Failed(r.RemoteAddr, now)
 		c.Logger.Warn("console: sign-on failed", "cause", err)
 		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not confirm your identity; try again, and contact your administrator if it keeps failing")
 		return
 	}
-	c.admit(w, r, who, p.Before)
+	c.admit(w, r, user, p.Before)
 }
 
 // admit makes a session of whom the provider knows, if a group of theirs has a key.
-func (c *Console) admit(w http.ResponseWriter, r *http.Request, who known, before string) {
-	h, ok := c.grant(who)
+func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, previous string) {
+	h, ok := c.grant(user)
 	if !ok {
-		c.Logger.Info("console: none of the user's groups has a usable API key", "person", who.person)
+		c.Logger.Info("console: none of the user's groups has a usable API key", "person", user.person)
 		c.signOnFailed(w, http.StatusForbidden, "none of your groups has access to this console; contact your administrator")
 		return
 	}
-	switch _, err := c.begin(w, r, h, before); {
-	case errors.Is(err, errBusy):
+	switch _, err := c.startSession(w, r, h, previous); {
+	case errors.Is(err, errTooManySignIns):
 		c.signOnFailed(w, http.StatusTooManyRequests, "you signed in too many times within a minute; try again in a minute")
 	case err != nil:
 		c.Logger.Warn("console: cannot save session", "cause", err)
@@ -192,9 +192,9 @@ func (c *Console) admit(w http.ResponseWriter, r *http.Request, who known, befor
 }
 
 // grant is the session of the first of somebody's groups whose key is let in.
-func (c *Console) grant(who known) (h held, ok bool) {
+func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 	for _, g := range c.signOn.Grants {
-		if !slices.Contains(who.groups, g.Group) {
+		if !slices.Contains(user.groups, g.Group) {
 			continue
 		}
 		key, ok := c.Directory.Current(g.KeyID, c.Clock())
@@ -202,7 +202,7 @@ func (c *Console) grant(who known) (h held, ok bool) {
 			c.Logger.Warn("console: a group's API key is invalid or lacks a scope that the console requires", "group", g.Group, "key", g.KeyID)
 			continue
 		}
-		return held{KeyID: g.KeyID, Group: g.Group, Person: who.person}, true
+		return sessionRecord{KeyID: g.KeyID, Group: g.Group, Person: user.person}, true
 	}
 	return h, false
 }

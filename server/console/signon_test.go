@@ -124,7 +124,7 @@ func TestSignOnRefused(t *testing.T) {
 		"another browser":      {func(s *signedOn) { s.cookie = newRandom() }, notBegun},
 		"no cookie":            {func(s *signedOn) { s.cookie = "" }, notBegun},
 		"no state":             {func(s *signedOn) { s.state, s.cookie = "", "" }, notBegun},
-		"too late":             {func(s *signedOn) { s.now = s.now.Add(pendingFor) }, notBegun},
+		"too late":             {func(s *signedOn) { s.now = s.now.Add(signOnTimeout) }, notBegun},
 		"an error":             {func(s *signedOn) { s.code = "&error=access_denied&error_description=no" }, refused},
 		"another sign-on":      {claim("nonce", "other"), nobody},
 		"no nonce":             {claim("nonce", ""), nobody},

@@ -18,10 +18,10 @@ const (
 	// session, a secret, and what says that a server made both.
 	sessionIDBytes = 16
 	secretBytes    = 32
-	sealBytes      = 16
-	tokenBytes     = sessionIDBytes + secretBytes + sealBytes
-	// sealUse is what the secret of a key is drawn for.
-	sealUse = "warifu console session 1"
+	macBytes       = 16
+	tokenBytes     = sessionIDBytes + secretBytes + macBytes
+	// macPurpose is what the secret of a key is drawn for.
+	macPurpose = "warifu console session 1"
 )
 
 // token is what a browser has of a session. A session has another one now and then.
@@ -38,22 +38,22 @@ type token struct {
 // tenant.Directory.Secret does.
 type secrets func(keyID, use string) ([]byte, bool)
 
-// make returns a new token of a session, and as the cookie has it.
-func (s secrets) make(keyID string, session []byte) (t token, cookie string, ok bool) {
+// newToken returns a new token of a session, and as the cookie has it.
+func (s secrets) newToken(keyID string, session []byte) (t token, cookie string, ok bool) {
 	raw := make([]byte, sessionIDBytes+secretBytes, tokenBytes)
 	copy(raw, session)
 	_, _ = rand.Read(raw[sessionIDBytes:]) // never fails: it ends the process instead
-	seal, ok := s.seal(keyID, raw)
+	mac, ok := s.sign(keyID, raw)
 	if !ok {
 		return t, "", false
 	}
-	cookie = keyID + "." + base64.RawURLEncoding.EncodeToString(append(raw, seal...))
+	cookie = keyID + "." + base64.RawURLEncoding.EncodeToString(append(raw, mac...))
 	return tokenOf(keyID, raw, cookie), cookie, true
 }
 
-// read returns the token in a cookie; false where no server has made it. So nobody has
+// parseToken returns the token in a cookie; false where no server has made it. So nobody has
 // the store asked for what they made up.
-func (s secrets) read(cookie string) (t token, ok bool) {
+func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	dot := strings.LastIndexByte(cookie, '.')
 	if dot < 0 || !registry.IsKeyID(cookie[:dot]) || len(cookie)-dot-1 != base64.RawURLEncoding.EncodedLen(tokenBytes) {
 		return t, false
@@ -62,23 +62,23 @@ func (s secrets) read(cookie string) (t token, ok bool) {
 	if err != nil || len(raw) != tokenBytes { // it passes over ends of lines
 		return t, false
 	}
-	made, sealed := raw[:sessionIDBytes+secretBytes], raw[sessionIDBytes+secretBytes:]
-	seal, ok := s.seal(cookie[:dot], made)
-	if !ok || subtle.ConstantTimeCompare(seal, sealed) != 1 {
+	payload, gotMAC := raw[:sessionIDBytes+secretBytes], raw[sessionIDBytes+secretBytes:]
+	mac, ok := s.sign(cookie[:dot], payload)
+	if !ok || subtle.ConstantTimeCompare(mac, gotMAC) != 1 {
 		return t, false
 	}
-	return tokenOf(cookie[:dot], made, cookie), true
+	return tokenOf(cookie[:dot], payload, cookie), true
 }
 
-// seal is what only servers that know the key can make of a token.
-func (s secrets) seal(keyID string, raw []byte) ([]byte, bool) {
-	secret, ok := s(keyID, sealUse)
+// sign is what only servers that know the key can make of a token.
+func (s secrets) sign(keyID string, raw []byte) ([]byte, bool) {
+	secret, ok := s(keyID, macPurpose)
 	if !ok {
 		return nil, false
 	}
 	mac := hmac.New(sha256.New, secret)
 	mac.Write(raw)
-	return mac.Sum(nil)[:sealBytes], true
+	return mac.Sum(nil)[:macBytes], true
 }
 
 func tokenOf(keyID string, raw []byte, cookie string) token {

@@ -55,11 +55,11 @@ func New(cfg Config) (*Site, error) {
 		return nil, errors.New("docs: Pages is missing")
 	}
 	s := &Site{base: cfg.PublicPath + Path, files: map[string]*static.File{}}
-	book, err := readPages(cfg.Pages)
+	pages, err := readPages(cfg.Pages)
 	if err != nil {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
-	contents, err := book.arrange()
+	contents, err := pages.buildNavigation()
 	if err != nil {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
@@ -67,7 +67,7 @@ func New(cfg Config) (*Site, error) {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	s.pages = contents.pages()
-	if err := s.render(book, cfg.OpenAPI != nil); err != nil {
+	if err := s.render(pages, cfg.OpenAPI != nil); err != nil {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	s.files[styleFile] = static.New("text/css; charset=utf-8", static.Asked, style)
@@ -82,9 +82,9 @@ func New(cfg Config) (*Site, error) {
 // that starts does not render pages while claims wait. Where New fails, every request
 // is answered 500 with its error.
 func OnDemand(cfg Config) http.Handler {
-	made := sync.OnceValues(func() (*Site, error) { return New(cfg) })
+	load := sync.OnceValues(func() (*Site, error) { return New(cfg) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		site, err := made()
+		site, err := load()
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -94,36 +94,36 @@ func OnDemand(cfg Config) http.Handler {
 }
 
 // render makes the files of all pages: the page, and the Markdown it is of.
-func (s *Site) render(book book, described bool) error {
-	var faults []error
+func (s *Site) render(pages pageSet, hasOpenAPI bool) error {
+	var errs []error
 	for i, p := range s.pages {
-		body, err := p.render(links{book: book, base: s.base, described: described})
+		body, err := p.render(linkResolver{pages: pages, base: s.base, hasOpenAPI: hasOpenAPI})
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
-		about := view{Title: p.title, Body: body, Page: p, Headings: p.headings[1:]}
+		data := view{Title: p.title, Body: body, Page: p, Headings: p.headings[1:]}
 		if i > 0 {
-			about.Previous = s.pages[i-1]
+			data.Previous = s.pages[i-1]
 		}
 		if i+1 < len(s.pages) {
-			about.Next = s.pages[i+1]
+			data.Next = s.pages[i+1]
 		}
-		made, err := s.layout.execute(about)
+		rendered, err := s.layout.execute(data)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", p.file, err))
+			errs = append(errs, fmt.Errorf("%s: %w", p.file, err))
 			continue
 		}
-		s.files[p.address()] = static.New("text/html; charset=utf-8", static.Asked, made)
+		s.files[p.urlPath()] = static.New("text/html; charset=utf-8", static.Asked, rendered)
 		s.files[p.file] = static.New("text/markdown; charset=utf-8", static.Asked, p.source)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // ServeHTTP answers GET and HEAD below Path, which PublicPath was taken from.
 func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		h.Set("Allow", "GET, HEAD")
 		http.Error(w, "method not allowed; use GET or HEAD", http.StatusMethodNotAllowed)
@@ -140,19 +140,19 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name != "" && s.files[name+"/"] != nil:
 		http.Redirect(w, r, s.base+name+"/", http.StatusMovedPermanently) //nolint:gosec // to a page of ours: it was looked up
 	default:
-		s.answer(w, r, http.StatusNotFound, view{Title: "Page not found", Missing: true})
+		s.serveView(w, r, http.StatusNotFound, view{Title: "Page not found", Missing: true})
 	}
 }
 
-// answer makes a page for one request.
-func (s *Site) answer(w http.ResponseWriter, r *http.Request, status int, about view) {
-	made, err := s.layout.execute(about)
+// serveView makes a page for one request.
+func (s *Site) serveView(w http.ResponseWriter, r *http.Request, status int, data view) {
+	rendered, err := s.layout.execute(data)
 	if err != nil { // each kind of page is made in tests, and its data is bounded
 		http.Error(w, "cannot render the page", http.StatusInternalServerError)
 		return
 	}
-	static.New("text/html; charset=utf-8", static.Asked, made).Serve(w, r, status)
+	static.New("text/html; charset=utf-8", static.Asked, rendered).Serve(w, r, status)
 }
 
-// policy lets a page have its style and its search, and nothing else.
-const policy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+// contentSecurityPolicy lets a page have its style and its search, and nothing else.
+const contentSecurityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"

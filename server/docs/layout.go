@@ -24,7 +24,7 @@ type layout struct {
 	template *template.Template
 	base     string
 	version  string
-	contents *contents
+	contents *navigation
 }
 
 // view is one page.
@@ -35,7 +35,7 @@ type view struct {
 	Headings       []heading
 	Previous, Next *page
 	Missing        bool
-	Search         *answers // nil: nothing was asked
+	Search         *searchResults // nil: nothing was asked
 }
 
 // entryList is entries as they are seen from a page.
@@ -44,12 +44,12 @@ type entryList struct {
 	Entries []entry
 }
 
-func newLayout(base, version string, c *contents) (*layout, error) {
+func newLayout(base, version string, c *navigation) (*layout, error) {
 	t, err := template.New("layout").Funcs(template.FuncMap{
-		"url":    func(p *page) string { return base + p.address() },
+		"url":    func(p *page) string { return base + p.urlPath() },
 		"title":  func(p *page) string { return p.title },
 		"listOf": func(p *page, entries []entry) entryList { return entryList{p, entries} },
-		"holds":  func(e entry, p *page) bool { return p != nil && e.holds(p) },
+		"holds":  func(e entry, p *page) bool { return p != nil && e.contains(p) },
 	}).Parse(layoutText)
 	if err != nil {
 		return nil, fmt.Errorf("parse layout: %w", err)
@@ -57,14 +57,14 @@ func newLayout(base, version string, c *contents) (*layout, error) {
 	return &layout{template: t, base: base, version: version, contents: c}, nil
 }
 
-func (l *layout) execute(about view) ([]byte, error) {
+func (l *layout) execute(data view) ([]byte, error) {
 	var out bytes.Buffer
 	err := l.template.Execute(&out, struct {
 		view
 
 		Base, Version, Style string
-		Contents             *contents
-	}{about, l.base, l.version, l.base + styleFile, l.contents})
+		Contents             *navigation
+	}{data, l.base, l.version, l.base + styleFile, l.contents})
 	if err != nil {
 		return nil, fmt.Errorf("render layout: %w", err)
 	}

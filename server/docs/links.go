@@ -13,17 +13,17 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// links leads what pages link to, as it is in the repository, to where it is on the
+// linkResolver leads what pages link to, as it is in the repository, to where it is on the
 // site, or else in the repository.
-type links struct {
-	book      book
-	base      string
-	described bool // there is a description of the API
+type linkResolver struct {
+	pages      pageSet
+	base       string
+	hasOpenAPI bool // there is a description of the API
 }
 
 // resolve changes all links of a page, and reports those that lead nowhere.
-func (l links) resolve(p *page) error {
-	var faults []error
+func (l linkResolver) resolve(p *page) error {
+	var errs []error
 	err := ast.Walk(p.tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
 		if !entering {
 			return ast.WalkContinue, nil
@@ -38,14 +38,14 @@ func (l links) resolve(p *page) error {
 			err = fmt.Errorf("%s: images are not supported: %s", p.file, n.Destination)
 		}
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 		return ast.WalkContinue, nil
 	})
-	return errors.Join(append(faults, err)...)
+	return errors.Join(append(errs, err)...)
 }
 
-func (l links) target(p *page, link string) (string, error) {
+func (l linkResolver) target(p *page, link string) (string, error) {
 	u, err := url.Parse(link)
 	if err != nil {
 		return "", fmt.Errorf("%s: the link %q: %w", p.file, link, err)
@@ -58,16 +58,16 @@ func (l links) target(p *page, link string) (string, error) {
 		file = path.Join(path.Dir(p.file), u.Path)
 	}
 	switch outside, isOut := strings.CutPrefix(file, "../"); {
-	case file == openAPI && l.described:
+	case file == openAPI && l.hasOpenAPI:
 		return l.base + path.Base(openAPI), nil
 	case isOut && strings.HasPrefix(outside, "../"):
 		return "", fmt.Errorf("%s: %s is outside of the repository", p.file, link)
 	case isOut:
 		return repository + outside + fragmentOf(u), nil
 	}
-	page := l.book[file]
+	page := l.pages[file]
 	if page == nil {
-		page = l.book[path.Join(file, indexPage)]
+		page = l.pages[path.Join(file, indexPage)]
 	}
 	if page == nil {
 		return "", fmt.Errorf("%s: linked page %s does not exist", p.file, link)
@@ -75,7 +75,7 @@ func (l links) target(p *page, link string) (string, error) {
 	if u.Fragment != "" && !slices.ContainsFunc(page.headings, func(h heading) bool { return h.ID == u.Fragment }) {
 		return "", fmt.Errorf("%s: %s has no heading %q", p.file, page.file, u.Fragment)
 	}
-	return l.base + page.address() + fragmentOf(u), nil
+	return l.base + page.urlPath() + fragmentOf(u), nil
 }
 
 func fragmentOf(u *url.URL) string {
@@ -85,13 +85,13 @@ func fragmentOf(u *url.URL) string {
 	return "#" + u.EscapedFragment()
 }
 
-// ids names headings as GitHub does, so that a link to one works in both places.
-type ids map[string]int
+// headingIDs names headings as GitHub does, so that a link to one works in both places.
+type headingIDs map[string]int
 
-func newIDs() ids { return ids{} }
+func newHeadingIDs() headingIDs { return headingIDs{} }
 
 // Generate implements parser.IDs.
-func (i ids) Generate(value []byte, _ ast.NodeKind) []byte {
+func (i headingIDs) Generate(value []byte, _ ast.NodeKind) []byte {
 	id := strings.Map(func(r rune) rune {
 		switch {
 		case r == ' ':
@@ -110,4 +110,4 @@ func (i ids) Generate(value []byte, _ ast.NodeKind) []byte {
 }
 
 // Put implements parser.IDs.
-func (i ids) Put(value []byte) { i[string(value)]++ }
+func (i headingIDs) Put(value []byte) { i[string(value)]++ }

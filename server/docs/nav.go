@@ -11,8 +11,8 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// contents is the navigation: what README.md links below its headings, in its order.
-type contents struct {
+// navigation is the navigation: what README.md links below its headings, in its order.
+type navigation struct {
 	index    *page
 	Sections []section
 }
@@ -29,13 +29,13 @@ type entry struct {
 	Below []entry
 }
 
-// arrange finds the place of each page: in the README.md that links it first.
-func (b book) arrange() (*contents, error) {
+// buildNavigation finds the place of each page: in the README.md that links it first.
+func (b pageSet) buildNavigation() (*navigation, error) {
 	index := b[indexPage]
 	if index == nil {
 		return nil, errors.New("README.md, which lists the pages, is missing")
 	}
-	c, placed := &contents{index: index}, map[*page]bool{index: true}
+	c, placed := &navigation{index: index}, map[*page]bool{index: true}
 	for n := index.tree.FirstChild(); n != nil; n = n.NextSibling() {
 		if h, is := n.(*ast.Heading); is && h.Level > 1 {
 			c.Sections = append(c.Sections, section{Title: plainText(h, index.source)})
@@ -46,26 +46,26 @@ func (b book) arrange() (*contents, error) {
 		}
 	}
 	c.Sections = slices.DeleteFunc(c.Sections, func(s section) bool { return len(s.Entries) == 0 })
-	var faults []error
+	var errs []error
 	for _, p := range b {
 		if !placed[p] {
-			faults = append(faults, fmt.Errorf("no README.md lists %s", p.file))
+			errs = append(errs, fmt.Errorf("no README.md lists %s", p.file))
 		}
 	}
-	slices.SortFunc(faults, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
-	return c, errors.Join(faults...)
+	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	return c, errors.Join(errs...)
 }
 
 // entries are the pages that part of a README.md links, but for those that have a place.
-func (b book) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
-	folder := path.Dir(from.file)
+func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
+	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails
 		link, is := n.(*ast.Link)
 		if !is || !entering {
 			return ast.WalkContinue, nil
 		}
-		p := b.linked(folder, string(link.Destination))
-		if p == nil || placed[p] || (from.file != indexPage && !strings.HasPrefix(p.file, folder+"/")) {
+		p := b.linked(dir, string(link.Destination))
+		if p == nil || placed[p] || (from.file != indexPage && !strings.HasPrefix(p.file, dir+"/")) {
 			return ast.WalkContinue, nil
 		}
 		placed[p] = true
@@ -79,12 +79,12 @@ func (b book) entries(from *page, part ast.Node, placed map[*page]bool) (all []e
 	return all
 }
 
-func (b book) linked(folder, link string) *page {
+func (b pageSet) linked(dir, link string) *page {
 	u, err := url.Parse(link)
 	if err != nil || u.Scheme != "" || u.Path == "" { // said when links are resolved
 		return nil
 	}
-	file := path.Join(folder, u.Path)
+	file := path.Join(dir, u.Path)
 	if p := b[file]; p != nil {
 		return p
 	}
@@ -92,7 +92,7 @@ func (b book) linked(folder, link string) *page {
 }
 
 // pages are all of them, in order.
-func (c *contents) pages() []*page {
+func (c *navigation) pages() []*page {
 	all := []*page{c.index}
 	for _, s := range c.Sections {
 		for _, e := range s.Entries {
@@ -110,7 +110,7 @@ func (e entry) append(all []*page) []*page {
 	return all
 }
 
-// holds says whether a page is this entry's, or below it.
-func (e entry) holds(p *page) bool {
-	return e.Page == p || slices.ContainsFunc(e.Below, func(b entry) bool { return b.holds(p) })
+// contains says whether a page is this entry's, or below it.
+func (e entry) contains(p *page) bool {
+	return e.Page == p || slices.ContainsFunc(e.Below, func(b entry) bool { return b.contains(p) })
 }

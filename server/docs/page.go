@@ -26,8 +26,8 @@ var markdown = goldmark.New(
 	goldmark.WithParserOptions(parser.WithAutoHeadingID()),
 )
 
-// book has the pages by their files.
-type book map[string]*page
+// pageSet has the pages by their files.
+type pageSet map[string]*page
 
 // page is one document.
 type page struct {
@@ -36,7 +36,7 @@ type page struct {
 	tree        ast.Node
 	headings    []heading // the first is the title
 	plain       string    // what is said beside headings
-	words       string    // the same in lower case
+	plainLower  string    // the same in lower case
 }
 
 // heading is a title within a page.
@@ -49,8 +49,8 @@ type heading struct {
 // File is the page's, for templates.
 func (p *page) File() string { return p.file }
 
-// address is where a page is, below Path: without ".md", and a folder's is the folder.
-func (p *page) address() string {
+// urlPath is where a page is, below Path: without ".md", and a folder's is the folder.
+func (p *page) urlPath() string {
 	if path.Base(p.file) == indexPage {
 		return strings.TrimSuffix(p.file, indexPage)
 	}
@@ -58,9 +58,9 @@ func (p *page) address() string {
 }
 
 // readPages parses all Markdown of a folder.
-func readPages(files fs.FS) (book, error) {
-	all, titles := book{}, map[string]string{}
-	var faults []error
+func readPages(files fs.FS) (pageSet, error) {
+	all, titles := pageSet{}, map[string]string{}
+	var errs []error
 	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || path.Ext(name) != ".md" {
 			return err
@@ -71,11 +71,11 @@ func readPages(files fs.FS) (book, error) {
 		}
 		p, err := parse(name, source)
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			return nil
 		}
 		if other, taken := titles[p.title]; taken {
-			faults = append(faults, fmt.Errorf("%s and %s have the same title %q", other, name, p.title))
+			errs = append(errs, fmt.Errorf("%s and %s have the same title %q", other, name, p.title))
 		}
 		all[name], titles[p.title] = p, name
 		return nil
@@ -83,12 +83,12 @@ func readPages(files fs.FS) (book, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the pages: %w", err)
 	}
-	return all, errors.Join(faults...)
+	return all, errors.Join(errs...)
 }
 
 func parse(name string, source []byte) (*page, error) {
 	p := &page{file: name, source: source}
-	p.tree = markdown.Parser().Parse(text.NewReader(source), parser.WithContext(parser.NewContext(parser.WithIDs(newIDs()))))
+	p.tree = markdown.Parser().Parse(text.NewReader(source), parser.WithContext(parser.NewContext(parser.WithIDs(newHeadingIDs()))))
 	var words strings.Builder
 	var html []ast.Node
 	err := ast.Walk(p.tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
@@ -117,34 +117,34 @@ func parse(name string, source []byte) (*page, error) {
 	}
 	p.title = p.headings[0].Text
 	p.plain = strings.Join(strings.Fields(words.String()), " ")
-	p.words = strings.ToLower(p.plain)
+	p.plainLower = strings.ToLower(p.plain)
 	return p, p.dropComments(html)
 }
 
 func (p *page) addHeading(n *ast.Heading) {
 	id, _ := n.AttributeString("id")
-	made, _ := id.([]byte)
+	anchor, _ := id.([]byte)
 	title := plainText(n, p.source)
-	p.headings = append(p.headings, heading{Level: n.Level, Text: title, ID: string(made), lowerCased: strings.ToLower(title)})
+	p.headings = append(p.headings, heading{Level: n.Level, Text: title, ID: string(anchor), lowerCased: strings.ToLower(title)})
 }
 
 // dropComments takes comments, which are for tests, out of a page. Other HTML would
 // be lost without a word, so it is a fault.
 func (p *page) dropComments(html []ast.Node) error {
 	for _, n := range html {
-		var said []byte
+		var raw []byte
 		switch n := n.(type) {
 		case *ast.HTMLBlock:
-			said = n.Lines().Value(p.source)
+			raw = n.Lines().Value(p.source)
 			if n.HasClosure() {
-				said = append(said, n.ClosureLine.Value(p.source)...)
+				raw = append(raw, n.ClosureLine.Value(p.source)...)
 			}
 		case *ast.RawHTML:
-			said = n.Segments.Value(p.source)
+			raw = n.Segments.Value(p.source)
 		}
-		said = bytes.TrimSpace(said)
-		if !bytes.HasPrefix(said, []byte("<!--")) || !bytes.HasSuffix(said, []byte("-->")) {
-			return fmt.Errorf("%s: raw HTML is not supported: %.60s", p.file, said)
+		raw = bytes.TrimSpace(raw)
+		if !bytes.HasPrefix(raw, []byte("<!--")) || !bytes.HasSuffix(raw, []byte("-->")) {
+			return fmt.Errorf("%s: raw HTML is not supported: %.60s", p.file, raw)
 		}
 		n.Parent().RemoveChild(n.Parent(), n)
 	}
@@ -172,7 +172,7 @@ func plainText(n ast.Node, source []byte) string {
 
 // render makes the page's HTML, with its links led to where they go here. What is
 // wide can be scrolled by keyboard.
-func (p *page) render(to links) (template.HTML, error) {
+func (p *page) render(to linkResolver) (template.HTML, error) {
 	if err := to.resolve(p); err != nil {
 		return "", err
 	}
@@ -180,11 +180,11 @@ func (p *page) render(to links) (template.HTML, error) {
 	if err := markdown.Renderer().Render(&out, p.source, p.tree); err != nil {
 		return "", fmt.Errorf("%s: %w", p.file, err)
 	}
-	made := wide.Replace(out.String()) // text has its < escaped, so these are the renderer's
-	return template.HTML(made), nil    //nolint:gosec // made by goldmark, which renders no HTML of pages
+	rendered := makeScrollable.Replace(out.String()) // text has its < escaped, so these are the renderer's
+	return template.HTML(rendered), nil              //nolint:gosec // made by goldmark, which renders no HTML of pages
 }
 
-var wide = strings.NewReplacer(
+var makeScrollable = strings.NewReplacer(
 	"<table>", `<div class="wide" role="region" aria-label="Table" tabindex="0"><table>`, "</table>", "</table></div>",
 	"<pre>", `<pre tabindex="0">`,
 )

@@ -39,7 +39,7 @@ func TestProjectSite(t *testing.T) {
 	}
 	leads := regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 	for _, p := range s.pages {
-		w := get(t, s, Path+p.address())
+		w := get(t, s, Path+p.urlPath())
 		body := w.Body.String()
 		if w.Code != http.StatusOK || strings.Count(body, "<h1") != 1 || !strings.Contains(body, `<html lang="en">`) {
 			t.Errorf("%s: %d\n%.500s", p.file, w.Code, body)
@@ -105,7 +105,7 @@ func TestAnswers(t *testing.T) {
 		if w.Code != c.code || w.Header().Get("Location") != c.location {
 			t.Errorf("%s %s: %d %q, want %d", c.method, c.url, w.Code, w.Header().Get("Location"), c.code)
 		}
-		if got := w.Header().Get("Content-Security-Policy"); got != policy {
+		if got := w.Header().Get("Content-Security-Policy"); got != contentSecurityPolicy {
 			t.Errorf("%s: policy %q", c.url, got)
 		}
 		if c.method == "HEAD" && (w.Body.Len() != 0 || w.Header().Get("Content-Length") == "0") {

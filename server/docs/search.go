@@ -14,52 +14,52 @@ const (
 	searchPage  = "search"
 	queryMax    = 100 // characters; the rest is not looked at
 	wordsMax    = 6
-	foundMax    = 20
+	resultsMax  = 20
 	excerptSize = 160 // bytes, about
 
 	// What a word is worth, by where it is. A page that says it often is worth no
 	// more than bodyMax times.
-	titleWorth, headingWorth, bodyMax = 40, 12, 5
+	titleScore, headingScore, bodyMax = 40, 12, 5
 )
 
-// answers is what was found.
-type answers struct {
+// searchResults is what was found.
+type searchResults struct {
 	Query, Said string
-	Found       []found
+	Found       []searchResult
 }
 
-type found struct {
+type searchResult struct {
 	Page        *page
 	Heading, ID string // the part to go to; empty: the page
-	Excerpt     []piece
-	worth       int
+	Excerpt     []span
+	score       int
 }
 
-// piece is text that was looked for, or is around it.
-type piece struct {
+// span is text that was looked for, or is around it.
+type span struct {
 	Text string
 	Hit  bool
 }
 
 func (s *Site) search(w http.ResponseWriter, r *http.Request) {
 	query := []rune(strings.TrimSpace(strings.ToValidUTF8(r.URL.Query().Get("q"), "")))
-	asked := answers{Query: string(query[:min(len(query), queryMax)])}
-	asked.Found = s.find(asked.Query)
-	switch n := len(asked.Found); n {
+	results := searchResults{Query: string(query[:min(len(query), queryMax)])}
+	results.Found = s.find(results.Query)
+	switch n := len(results.Found); n {
 	case 0:
-		asked.Said = "No page contains all of these words."
+		results.Said = "No page contains all of these words."
 	case 1:
-		asked.Said = "1 page found."
-	case foundMax:
-		asked.Said = fmt.Sprintf("Showing the first %d pages.", n)
+		results.Said = "1 page found."
+	case resultsMax:
+		results.Said = fmt.Sprintf("Showing the first %d pages.", n)
 	default:
-		asked.Said = fmt.Sprintf("%d pages found.", n)
+		results.Said = fmt.Sprintf("%d pages found.", n)
 	}
-	s.answer(w, r, http.StatusOK, view{Title: "Search", Search: &asked})
+	s.serveView(w, r, http.StatusOK, view{Title: "Search", Search: &results})
 }
 
 // find returns the pages that have all words, the best first.
-func (s *Site) find(query string) (all []found) {
+func (s *Site) find(query string) (all []searchResult) {
 	words := strings.FieldsFunc(strings.ToLower(query), func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune("`\"',;()", r)
 	})
@@ -72,28 +72,28 @@ func (s *Site) find(query string) (all []found) {
 			all = append(all, f)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b found) int { return cmp.Compare(b.worth, a.worth) })
-	return all[:min(len(all), foundMax)]
+	slices.SortStableFunc(all, func(a, b searchResult) int { return cmp.Compare(b.score, a.score) })
+	return all[:min(len(all), resultsMax)]
 }
 
-func (p *page) find(words []string) (found, bool) {
-	f, best := found{Page: p}, 0
+func (p *page) find(words []string) (searchResult, bool) {
+	f, best := searchResult{Page: p}, 0
 	inHeadings := make([]int, len(p.headings))
 	for _, word := range words {
-		worth := min(strings.Count(p.words, word), bodyMax)
+		score := min(strings.Count(p.plainLower, word), bodyMax)
 		for i, h := range p.headings {
 			if strings.Contains(h.lowerCased, word) {
 				inHeadings[i]++
-				worth += headingWorth
+				score += headingScore
 				if i == 0 {
-					worth += titleWorth
+					score += titleScore
 				}
 			}
 		}
-		if worth == 0 {
-			return found{}, false
+		if score == 0 {
+			return searchResult{}, false
 		}
-		f.worth += worth
+		f.score += score
 	}
 	for i, n := range inHeadings {
 		if n > best {
@@ -108,11 +108,11 @@ func (p *page) find(words []string) (found, bool) {
 }
 
 // excerpt is some text around the first of the words, marked.
-func (p *page) excerpt(words []string) []piece {
+func (p *page) excerpt(words []string) []span {
 	from := 0
-	if len(p.words) == len(p.plain) { // else lower case has other lengths, and places differ
+	if len(p.plainLower) == len(p.plain) { // else lower case has other lengths, and places differ
 		for _, word := range words {
-			if at := strings.Index(p.words, word); at >= 0 {
+			if at := strings.Index(p.plainLower, word); at >= 0 {
 				from = max(at-excerptSize/3, 0)
 				break
 			}
@@ -121,9 +121,9 @@ func (p *page) excerpt(words []string) []piece {
 	text := cutWords(p.plain, from)
 	lower := strings.ToLower(text)
 	if len(lower) != len(text) {
-		return []piece{{Text: text}}
+		return []span{{Text: text}}
 	}
-	var pieces []piece
+	var spans []span
 	for at := 0; at < len(text); {
 		next, size := len(text), 0
 		for _, word := range words {
@@ -131,13 +131,13 @@ func (p *page) excerpt(words []string) []piece {
 				next, size = at+i, len(word)
 			}
 		}
-		pieces = append(pieces, piece{Text: text[at:next]})
+		spans = append(spans, span{Text: text[at:next]})
 		if size > 0 {
-			pieces = append(pieces, piece{Text: text[next : next+size], Hit: true})
+			spans = append(spans, span{Text: text[next : next+size], Hit: true})
 		}
 		at = next + size
 	}
-	return pieces
+	return spans
 }
 
 // cutWords is about excerptSize bytes of text, whole words of it.
