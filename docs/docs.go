@@ -1,11 +1,10 @@
-// Package docs carries the pages of this folder, for whoever serves them: what is
-// embedded has to be below the package that does so.
+// Package docs embeds the documentation for the server. It lives here because
+// a package can embed only files under its own directory.
 package docs
 
 import "embed"
 
-// Files are the pages. A new folder has to be named here; a test of server/docs
-// finds the one that was forgotten.
+// Files holds the pages. A test in server/docs fails if a directory is missing from this list.
 //
 //go:embed *.md design reference runbooks
 var Files embed.FS

@@ -1,9 +1,8 @@
-// Package console serves the admin console: a page, sessions for it, and the API
-// for whoever has one.
+// Package console serves the admin console: the web app, its sessions, and API access for signed-in
+// users.
 //
-// The page brings no credential. Whoever signs in gives an API key, which is
-// exchanged for a cookie and forgotten: the session knows the key's ID alone, and
-// each call asks what that key may do now.
+// A user exchanges an API key for a session cookie. The session stores only the key's ID, and each
+// call checks the key's current permissions.
 package console
 
 import (
@@ -21,56 +20,53 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Path is where the console is, below the public path.
+// Path is the console's URL path, relative to Config.PublicPath.
 const Path = "/console/"
 
-// Bounds of sessions, by default.
+// Default session timeouts.
 const (
 	IdleDefault     = 30 * time.Minute
 	AbsoluteDefault = 12 * time.Hour
 )
 
-// Config of a Console. Files, Directory, Throttle, Notes, API and Clock are required.
+// Config configures a [Console]. Files, Directory, Throttle, Notes, API and Clock are required.
 type Config struct {
-	// Files is the page that was built: index.html, theme.js and assets.
+	// Files is the built web app: index.html, theme.js and assets.
 	Files fs.FS
-	// PublicPath is what comes before Path in the addresses that browsers see, such
-	// as "/warifu"; "" where there is nothing.
+	// PublicPath is the prefix that a reverse proxy adds before Path, such as "/warifu".
 	PublicPath string
-	// Directory knows the keys.
+	// Directory authenticates API keys.
 	Directory *tenant.Directory
-	// Throttle counts keys that are not valid, together with the API's.
+	// Throttle limits attempts with invalid keys. Share it with the API.
 	Throttle *interceptor.Throttle
-	// Notes keep the sessions. Servers that share them share the sessions.
+	// Notes stores the sessions. Servers with the same store share their sessions.
 	Notes Notes
-	// API is what calls go to, by their paths as the API has them.
+	// API handles RPCs, after the console has stripped its own path prefix.
 	API   http.Handler
 	Clock func() time.Time
-	// Version is the program's.
+	// Version is the server version that the console displays.
 	Version string
-	// Logger is told who signs in; nil: nobody is.
+	// Logger records sign-ins and errors. Nil disables logging.
 	Logger *slog.Logger
-	// SignOn is for people who have no key: their provider says who they are. nil: there
-	// is none.
+	// SignOn enables OpenID Connect sign-on if it is not nil.
 	SignOn *SignOn
-	// Idle is after how long a session ends for which nobody did anything; IdleDefault
-	// when 0.
-	// Absolute is when it ends in any case; AbsoluteDefault when 0.
+	// Idle is the inactivity timeout of a session, and Absolute is its maximum lifetime. Zero
+	// selects IdleDefault and AbsoluteDefault.
 	Idle, Absolute time.Duration
 }
 
-// Console is an http.Handler for what lies below Path. It is safe for concurrent use.
+// Console is the http.Handler for all URLs under Path. It is safe for concurrent use.
 type Console struct {
 	Config
-	base        string // what browsers see, with a slash at the end
+	base        string // PublicPath + Path
 	page        *page
 	sessions    *sessions
-	signOn      *signOn // nil: there is none
+	signOn      *signOn // nil if sign-on is disabled
 	crossOrigin *http.CrossOriginProtection
 	mux         *http.ServeMux
 }
 
-// New checks the configuration and reads the page.
+// New validates the configuration and loads the web app.
 func New(cfg Config) (*Console, error) {
 	if cfg.Files == nil || cfg.Directory == nil || cfg.Throttle == nil || cfg.Notes == nil || cfg.API == nil || cfg.Clock == nil {
 		return nil, errors.New("console: Files, Directory, Throttle, Notes, API and Clock are required")
@@ -108,8 +104,7 @@ func New(cfg Config) (*Console, error) {
 	return c, nil
 }
 
-// ServeHTTP implements http.Handler. What other sites have browsers send is refused
-// before anything looks at it.
+// ServeHTTP implements http.Handler. It rejects cross-site requests before routing.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
@@ -118,7 +113,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusForbidden, "cross-site request rejected; nothing was changed; use the console directly", "")
 		return
 	}
-	// The mux would send a browser to the clean path, and does not know the public one.
+	// The mux would redirect to the cleaned path without the PublicPath prefix.
 	if requested := r.URL.EscapedPath(); path.Clean(requested) != strings.TrimSuffix(requested, "/") {
 		http.NotFound(w, r)
 		return
@@ -126,8 +121,8 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mux.ServeHTTP(w, r)
 }
 
-// api passes a call on as that of the session's key. What the cookie can do, other
-// sites cannot have it do: they cannot send this header without being asked.
+// api forwards an RPC with the permissions of the session's key. The required
+// Connect-Protocol-Version header prevents CSRF, because it forces a CORS preflight.
 func (c *Console) api(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method != http.MethodPost:

@@ -5,16 +5,16 @@ import (
 	"io/fs"
 )
 
-// dist is the page as `make console` builds it.
+// dist is the output of `make console`.
 //
 //go:embed all:dist
 var dist embed.FS
 
-// Files is the page that this binary carries.
+// Files returns the web app that is embedded in the binary.
 func Files() fs.FS {
 	files, err := fs.Sub(dist, "dist")
 	if err != nil {
-		panic(err) // the folder is named above
+		panic(err) // unreachable: the path is a valid constant
 	}
 	return files
 }

@@ -6,39 +6,36 @@ import (
 )
 
 const (
-	// cachedSessionsMax bounds the sessions that this server looked up and remembers.
 	cachedSessionsMax = 4096
-	// signInsPerMinuteMax bounds how many sessions one of them begins at one server in a minute:
-	// each is written to the store.
+	// signInsPerMinuteMax applies per user and server, because each sign-in writes to the store.
 	signInsPerMinuteMax = 60
-	// reloadEvery is how often a session is looked up: what ended it at another server
-	// ends it here within that time, as revoking a key does.
+	// reloadEvery bounds how long a session stays valid here after another server ends it.
 	reloadEvery = 5 * time.Second
-	// renewEvery is how often a session is written because somebody is there. It ends
-	// by so much earlier than its idle time says, at most.
+	// renewEvery limits the writes for an active session. A session can therefore time out this
+	// much early.
 	renewEvery = time.Minute
 )
 
-// sessionCache is what a server knows of sessions. The zero value knows none.
+// sessionCache holds recently used sessions and counts sign-ins. The zero value is ready to use.
 type sessionCache struct {
 	sync.Mutex
-	entries map[string]*cachedSession // by name
-	minute  int64                     // that begun is of
-	signIns map[string]int            // sessions by key and person
+	entries map[string]*cachedSession // by note name
+	minute  int64                     // the Unix minute that signIns covers
+	signIns map[string]int            // by key and person
 }
 
-// cacheAction is what a call does about its session.
+// cacheAction is the caller's next step after a cache lookup.
 type cacheAction int
 
 const (
-	useCached      cacheAction = iota // go by what is known
-	reload                            // look it up
-	reloadAndRenew                    // look it up, and have it live on
-	failFast                          // the store was asked a moment ago, and did not answer
+	useCached cacheAction = iota
+	reload
+	reloadAndRenew
+	failFast // the entry is too old, and a recent load did not succeed
 )
 
-// get returns what is known of a session, the zero value if nothing is, and what to
-// do. While one call looks it up, others go by what is known. A clock may be set back.
+// get returns the cached session, if any, and the next step. While one call reloads a session,
+// others use the cached copy. Ages are absolute values because the clock can be set back.
 func (m *sessionCache) get(t *token, now time.Time, active bool) (cached cachedSession, next cacheAction) {
 	m.Lock()
 	defer m.Unlock()
@@ -47,7 +44,7 @@ func (m *sessionCache) get(t *token, now time.Time, active bool) (cached cachedS
 		return cached, reload
 	}
 	due := active && k.valid(t, now) && now.Sub(k.renewedAt).Abs() >= renewEvery
-	// One that was asked for and not answered, or not yet, waits its turn.
+	// After a load that failed or is still in flight, even a due renewal waits for reloadEvery.
 	if unanswered := !k.triedAt.Equal(k.loadedAt); now.Sub(k.triedAt).Abs() < reloadEvery && (unanswered || !due) {
 		if k.usable(t, now) {
 			return *k, useCached
@@ -64,7 +61,7 @@ func (m *sessionCache) get(t *token, now time.Time, active bool) (cached cachedS
 	return cached, reload
 }
 
-// put keeps a copy of its own: what it notes there nobody reads meanwhile.
+// put stores a copy of r, so that get can update the entry without racing with the caller.
 func (m *sessionCache) put(name string, r cachedSession) {
 	m.Lock()
 	defer m.Unlock()
@@ -72,7 +69,7 @@ func (m *sessionCache) put(name string, r cachedSession) {
 		m.entries = map[string]*cachedSession{}
 	}
 	if _, exists := m.entries[name]; !exists && len(m.entries) >= cachedSessionsMax {
-		for other := range m.entries { // any: it is looked up again
+		for other := range m.entries { // evict an arbitrary entry; it can be reloaded
 			delete(m.entries, other)
 			break
 		}
@@ -86,7 +83,7 @@ func (m *sessionCache) remove(name string) {
 	delete(m.entries, name)
 }
 
-// allowSignIn counts a session that somebody is to begin, and reports whether they may.
+// allowSignIn counts a sign-in and reports whether it is within the rate limit.
 func (m *sessionCache) allowSignIn(user string, now time.Time) bool {
 	m.Lock()
 	defer m.Unlock()

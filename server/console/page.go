@@ -18,13 +18,13 @@ import (
 
 const (
 	indexFile = "index.html"
-	// assets have the hash of their content in their names.
+	// Files in assets have a content hash in their names, so browsers may cache them forever.
 	assets = "assets/"
-	// nonceBytes of a page's nonce, which is new each time.
+	// nonceBytes is the size of each response's content security policy nonce.
 	nonceBytes = 16
 )
 
-// page is the page as it was built, and how it is served.
+// page serves the single-page app and its static files.
 type page struct {
 	files  map[string]*static.File
 	base   string
@@ -32,8 +32,8 @@ type page struct {
 	index  *template.Template
 }
 
-// newPage reads the page. What the build left relative is made absolute: the page
-// is the same for /console/claims/x, and knows the path that browsers see.
+// newPage loads the app. It makes relative URLs absolute, because the same index.html is served for
+// nested routes such as /console/claims/x.
 func newPage(files fs.FS, base string, signOn bool) (*page, error) {
 	raw, err := fs.ReadFile(files, indexFile)
 	if err != nil {
@@ -69,8 +69,7 @@ func (p *page) render(nonce string) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// ServeHTTP serves files, and the page itself wherever a browser goes to that is no
-// file: its own links.
+// ServeHTTP serves static files, and index.html for the app's client-side routes.
 func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
@@ -94,10 +93,10 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *page) serveIndex(w http.ResponseWriter) {
 	raw := make([]byte, nonceBytes)
-	_, _ = rand.Read(raw) // never fails: it ends the process instead
+	_, _ = rand.Read(raw) // never returns an error
 	nonce := base64.RawURLEncoding.EncodeToString(raw)
 	body, err := p.render(nonce)
-	if err != nil { // it was rendered once before
+	if err != nil {
 		http.Error(w, "cannot render the page", http.StatusInternalServerError)
 		return
 	}
@@ -105,17 +104,17 @@ func (p *page) serveIndex(w http.ResponseWriter) {
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
 	h.Set("Content-Security-Policy", contentSecurityPolicy(nonce))
-	_, _ = w.Write(body) // whoever asked may be gone
+	_, _ = w.Write(body) // the client may have disconnected
 }
 
-// contentSecurityPolicy lets the page do what it does and nothing else. Styles that libraries
-// make while they run carry the nonce.
+// contentSecurityPolicy allows only the app's own resources. The nonce admits styles that libraries
+// create at run time.
 func contentSecurityPolicy(nonce string) string {
 	return "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; font-src 'self'; " +
 		"connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 }
 
-// readFiles reads all files of the build but the page itself.
+// readFiles loads every file except index.html.
 func readFiles(build fs.FS) (map[string]*static.File, error) {
 	files := map[string]*static.File{}
 	err := fs.WalkDir(build, ".", func(name string, d fs.DirEntry, err error) error {

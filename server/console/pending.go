@@ -15,18 +15,17 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// signOnTimeout is how long a sign-on may take.
 const signOnTimeout = 10 * time.Minute
 
-// signOnState is a sign-on that somebody has begun. The browser has it, sealed, so whichever
-// server it comes back to can go on, and beginning one costs no server anything. That it
-// is used once is the provider's to see: it takes a code once (RFC 6749, section 4.1.2).
+// signOnState describes a sign-on in progress. It is kept in an encrypted cookie, so servers store
+// nothing and any of them can handle the callback. The provider prevents replays by accepting each
+// code only once (RFC 6749, section 4.1.2).
 type signOnState struct {
 	State    string    `json:"state"`
 	Nonce    string    `json:"nonce"`
 	Verifier string    `json:"verifier"`
 	Began    time.Time `json:"began"`
-	// Before names the session that the browser had; it ends when this one begins.
+	// Before names the browser's previous session, which ends when the new one starts.
 	Before string `json:"before,omitempty"`
 }
 
@@ -34,18 +33,17 @@ func newSignOnState(now time.Time, previous string) signOnState {
 	return signOnState{State: newRandom(), Nonce: newRandom(), Verifier: oauth2.GenerateVerifier(), Began: now, Before: previous}
 }
 
-// newRandom is a text that nobody guesses.
+// newRandom returns an unguessable string.
 func newRandom() string {
 	raw := make([]byte, secretBytes)
-	_, _ = rand.Read(raw) // never fails: it ends the process instead
+	_, _ = rand.Read(raw) // never returns an error
 	return base64.RawURLEncoding.EncodeToString(raw)
 }
 
-// errPending: this is no sign-on that was begun here.
 var errInvalidState = errors.New("the sign-on was not started by this server")
 
-// sealer seals sign-ons with a key that all servers have: it is drawn from the secret
-// that they share with the provider.
+// sealer encrypts sign-on state. Its key is derived from the OAuth client secret, which all servers
+// have.
 type sealer struct{ cipher.AEAD }
 
 func newSealer(secret string) (sealer, error) {
@@ -61,16 +59,16 @@ func newSealer(secret string) (sealer, error) {
 	return sealer{aead}, err
 }
 
-// seal returns what a cookie holds of a sign-on.
+// seal returns the cookie value for p.
 func (s sealer) seal(p signOnState) (string, error) {
 	plain, err := json.Marshal(p)
 	if err != nil {
 		return "", fmt.Errorf("encode sign-on state: %w", err)
 	}
-	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil // this AEAD draws its nonces itself
+	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil // this AEAD generates its own nonces
 }
 
-// open reads a cookie.
+// open decrypts a cookie value and checks its age.
 func (s sealer) open(cookie string, now time.Time) (p signOnState, err error) {
 	box, err := base64.RawURLEncoding.DecodeString(cookie)
 	if err != nil {
@@ -80,7 +78,7 @@ func (s sealer) open(cookie string, now time.Time) (p signOnState, err error) {
 	if err != nil {
 		return p, errInvalidState
 	}
-	if err := json.Unmarshal(plain, &p); err != nil || now.Sub(p.Began).Abs() >= signOnTimeout { // clocks of servers differ
+	if err := json.Unmarshal(plain, &p); err != nil || now.Sub(p.Began).Abs() >= signOnTimeout { // Abs allows for clock skew
 		return signOnState{}, errInvalidState
 	}
 	return p, nil

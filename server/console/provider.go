@@ -15,30 +15,28 @@ import (
 )
 
 const (
-	// providerTimeout bounds each thing that is asked of the provider, its keys too.
+	// providerTimeout bounds each request to the provider, including key fetches.
 	providerTimeout = 10 * time.Second
-	// discoveryBackoff is how long a provider that did not answer is not asked again for
-	// where it does what.
+	// discoveryBackoff is the delay after a failed discovery request.
 	discoveryBackoff = 5 * time.Second
-	// exchangesMax bounds the codes that are exchanged at a time.
-	exchangesMax = 16
-	// responseBytesMax bounds each of its answers, in bytes.
+	// exchangesMax bounds concurrent code exchanges.
+	exchangesMax     = 16
 	responseBytesMax = 1 << 20
 	// personMax bounds a person's name, in bytes. A subject has at most 255 (OpenID Connect
 	// Core 1.0, section 2), and an address 254 (RFC 5321, section 4.5.3.1.3).
 	personMax = 255
 )
 
-// provider is the one who says who people are. It is asked for its addresses once.
+// provider is the client of the OpenID Connect provider. It caches the discovery document.
 type provider struct {
 	cfg       *SignOn
 	http      *http.Client
 	callback  string
 	exchanges chan struct{}
 
-	discoveryLock chan struct{} // holds a token while somebody has what follows
+	discoveryLock chan struct{} // guards the fields below; a channel so that waiting can time out
 	discovered    *oidc.Provider
-	failedAt      time.Time // when it did not answer
+	failedAt      time.Time
 }
 
 func newProvider(cfg *SignOn, callback string) provider {
@@ -48,7 +46,7 @@ func newProvider(cfg *SignOn, callback string) provider {
 	}
 }
 
-// limitedTransport reads no more than answerMax of an answer: what reads the provider's reads all.
+// limitedTransport bounds response bodies, which the OIDC library reads in full.
 type limitedTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
@@ -62,7 +60,7 @@ func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var errDiscoveryBackoff = errors.New("a recent request failed; waiting before retrying")
 
-// client is how the provider is spoken to.
+// client returns the OAuth configuration for the provider's endpoints.
 func (p *provider) client(ctx context.Context, now time.Time) (*oauth2.Config, *oidc.Provider, error) {
 	found, err := p.discover(ctx, now)
 	if err != nil {
@@ -74,7 +72,7 @@ func (p *provider) client(ctx context.Context, now time.Time) (*oauth2.Config, *
 	}, found, nil
 }
 
-// discover asks the provider where it does what, one call for all who wait for it.
+// discover fetches the discovery document. Concurrent callers share one request.
 func (p *provider) discover(ctx context.Context, now time.Time) (*oidc.Provider, error) {
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
@@ -90,7 +88,7 @@ func (p *provider) discover(ctx context.Context, now time.Time) (*oidc.Provider,
 	if now.Sub(p.failedAt).Abs() < discoveryBackoff {
 		return nil, errDiscoveryBackoff
 	}
-	// Who waits for the answer is not who may give it up.
+	// Other callers wait for this request, so this caller's cancellation must not end it.
 	found, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), p.http), p.cfg.Issuer)
 	if err != nil {
 		p.failedAt = now
@@ -100,13 +98,12 @@ func (p *provider) discover(ctx context.Context, now time.Time) (*oidc.Provider,
 	return found, nil
 }
 
-// oidcUser is whom the provider knows.
 type oidcUser struct {
 	person string
 	groups []string
 }
 
-// identify exchanges a code for an ID token, and reads it.
+// identify exchanges an authorization code for an ID token, and verifies the token.
 func (p *provider) identify(ctx context.Context, code string, signOn signOnState, clock func() time.Time) (user oidcUser, err error) {
 	client, found, err := p.client(ctx, clock())
 	if err != nil {
@@ -144,8 +141,8 @@ func (p *provider) identify(ctx context.Context, code string, signOn signOnState
 	return user, err
 }
 
-// personOf is what the audit log calls somebody: a verified address, or else the
-// provider's name for them, which is theirs alone.
+// personOf returns the user's name for the audit log: a verified email address, or else the unique
+// subject.
 func personOf(claims map[string]any, subject string) (string, error) {
 	name := subject
 	if email, _ := claims["email"].(string); email != "" && claims["email_verified"] == true {

@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	// cookieName begins so that browsers take it from this host alone, over TLS (or
-	// this machine), for all paths.
+	// The __Host- prefix makes browsers accept the cookie only from this host, over TLS or on
+	// localhost.
 	cookieName = "__Host-warifu-session"
-	// keyBytesMax is more than the message with a key has.
+	// keyBytesMax bounds the body of a sign-in request.
 	keyBytesMax = 4 << 10
-	// activeHeader is on calls of a page that somebody has touched within the last minute.
+	// activeHeader is set by the app if the user was active within the last minute.
 	activeHeader = "Warifu-There"
 )
 
-// identity is what the page knows of who has signed in.
+// identity describes the signed-in user to the app.
 type identity struct {
 	KeyID    string   `json:"keyId"`
 	Person   string   `json:"person"`
 	Tenant   string   `json:"tenant"`
 	Platform bool     `json:"platform"`
 	Scopes   []string `json:"scopes"`
-	// Prefix limits the key to consumers whose names begin so.
+	// Prefix limits the key to consumers whose names start with it.
 	Prefix      string    `json:"consumerPrefix"`
 	Role        string    `json:"role"`
 	ExpiresAt   time.Time `json:"expiresAt"`
@@ -38,7 +38,6 @@ type identity struct {
 	Version     string    `json:"version"`
 }
 
-// session answers who has signed in, and signs in and out.
 func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	switch r.Method {
@@ -54,8 +53,7 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// getSession answers who is signed in, and gives a session that goes on another token now
-// and then.
+// getSession returns the user's identity, and rotates the token when that is due.
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	t, s, err := c.current(r)
 	if err != nil {
@@ -64,8 +62,8 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	}
 	next, err := c.sessions.rotate(r.Context(), &t, &s, c.Clock())
 	switch {
-	case errors.Is(err, errConflict): // whoever did goes on with it, or has signed out
-	case err != nil: // the session goes on as it is
+	case errors.Is(err, errConflict): // a concurrent call rotated the token or signed out
+	case err != nil: // the current token stays valid
 		c.Logger.Warn("console: cannot rotate session token", "cause", err)
 	case next != "":
 		setCookie(w, next, 0)
@@ -73,7 +71,7 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	c.writeIdentity(w, &s)
 }
 
-// signOut ends the session whichever of its tokens the browser has, if it has one at all.
+// signOut ends the browser's session, even if its token has been rotated out.
 func (c *Console) signOut(w http.ResponseWriter, r *http.Request) {
 	setCookie(w, "", -1)
 	if t, ok := c.cookie(r); ok {
@@ -115,15 +113,15 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// startSession makes a session in the place of the one that was, and sets its cookie. before
-// names that one; "": there was none.
+// startSession creates a session and sets its cookie. It ends the session named by previous, if
+// any.
 func (c *Console) startSession(w http.ResponseWriter, r *http.Request, h sessionRecord, previous string) (cachedSession, error) {
 	s, cookie, err := c.sessions.create(r.Context(), h, c.Clock())
 	if err != nil {
 		return s, err
 	}
 	if previous != "" {
-		if err := c.sessions.end(r.Context(), previous); err != nil { // it ends when it has been idle
+		if err := c.sessions.end(r.Context(), previous); err != nil { // the idle timeout will end it
 			c.Logger.Warn("console: cannot end previous session", "cause", err)
 		}
 	}
@@ -137,7 +135,7 @@ var (
 	errNoKey = errors.New("the request has no API key; send {\"key\": \"wf_…\"}")
 )
 
-// readAPIKey reads the key of a message. Forms of other sites cannot have this type.
+// readAPIKey parses a sign-in request. It requires JSON, which a cross-site form cannot send.
 func readAPIKey(r *http.Request) (string, error) {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return "", errType
@@ -151,8 +149,8 @@ func readAPIKey(r *http.Request) (string, error) {
 	return message.Key, nil
 }
 
-// secure reports whether a browser at the other end would keep the cookie. It says
-// itself which address it sees; who does not is none.
+// secure reports whether the client would accept a Secure cookie, judging by its Origin header. A
+// client without that header is not a browser, and passes.
 func secure(r *http.Request) bool {
 	origin, err := url.Parse(r.Header.Get("Origin"))
 	return err != nil || origin.Host == "" || origin.Scheme == "https" || r.TLS != nil || isLoopback(origin)
@@ -168,7 +166,7 @@ func setCookie(w http.ResponseWriter, token string, maxAge int) {
 	})
 }
 
-// cookie is the token that a request brings; false where there is none that a server made.
+// cookie returns the request's session token, or false if it is missing or forged.
 func (c *Console) cookie(r *http.Request) (t token, ok bool) {
 	cookie, err := r.Cookie(cookieName)
 	if err != nil {
@@ -177,13 +175,12 @@ func (c *Console) cookie(r *http.Request) (t token, ok bool) {
 	return c.sessions.secrets.parseToken(cookie.Value)
 }
 
-// existingSessionName names the session that a browser has already; "": none.
 func (c *Console) existingSessionName(r *http.Request) string {
 	t, _ := c.cookie(r)
 	return t.name
 }
 
-// current is the session of a request whose key is let in still, and its token.
+// current returns the request's token and session, if the session and its API key are still valid.
 func (c *Console) current(r *http.Request) (t token, s cachedSession, err error) {
 	t, ok := c.cookie(r)
 	if !ok {
@@ -212,8 +209,8 @@ func (c *Console) writeIdentity(w http.ResponseWriter, s *cachedSession) {
 	})
 }
 
-// roleOf is what a key's scopes come to in the words of the page; "": nothing that
-// it could show.
+// roleOf returns the role that the app displays for a key's scopes, or "" if the key cannot use the
+// console.
 func roleOf(s tenant.Scope) string {
 	switch {
 	case s.Has(tenant.ScopeAdminPlatform):
@@ -228,14 +225,12 @@ func roleOf(s tenant.Scope) string {
 	return ""
 }
 
-// errorBody is why something was not done.
 type errorBody struct {
-	// Code is Connect's word, where its client reads the answer.
+	// Code is the Connect error code, for responses that a Connect client reads.
 	Code    string `json:"code,omitempty"`
 	Message string `json:"message"`
 }
 
-// writeSessionError says why there is none.
 func (c *Console) writeSessionError(w http.ResponseWriter, err error) {
 	if errors.Is(err, errSessionEnded) {
 		unauthenticated(w)
@@ -261,12 +256,12 @@ func writeError(w http.ResponseWriter, status int, message, code string) {
 
 func writeJSON(w http.ResponseWriter, status int, message any) {
 	body, err := json.Marshal(message)
-	if err != nil { // both messages can be written
+	if err != nil {
 		http.Error(w, "cannot encode the response", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // whoever asked may be gone
+	_, _ = w.Write(body) // the client may have disconnected
 }

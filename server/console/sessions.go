@@ -16,20 +16,18 @@ import (
 )
 
 const (
-	// sessionsPerUserMax bounds the sessions of a person with a key, or of all who have the
-	// key itself; sessionsOfKeyMax those of a key, which a group of people may come by.
-	// Beyond them the one that ends first makes room. A read returns more, so no more
-	// than are read are counted.
+	// Above these limits, the session that expires first is evicted. Everyone who signs in with the
+	// key itself counts as one user. The limit per key is below registry.NotesMax, so one read sees
+	// all of a key's sessions.
 	sessionsPerUserMax = 64
 	sessionsPerKeyMax  = registry.NotesMax - 100
-	// outageMax is how long a session is good that cannot be looked up. Whoever has to
-	// find out what is wrong with the store is let go on.
-	outageMax = 5 * time.Minute
-	// storeTimeout bounds a look at the store, which goes on when who asked has gone.
+	// outageMax is how long a cached session stays usable while the store is unavailable, so that
+	// operators can investigate the outage.
+	outageMax    = 5 * time.Minute
 	storeTimeout = 5 * time.Second
 )
 
-// Notes keep sessions, for all servers that share them. registry.Registry does.
+// Notes is the part of registry.Registry that stores sessions.
 type Notes interface {
 	PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error
 	RenewNote(ctx context.Context, name string, ttl time.Duration) (n registry.Note, live bool, err error)
@@ -39,14 +37,12 @@ type Notes interface {
 }
 
 var (
-	// errOver: there is no such session, or none any more.
-	errSessionEnded = errors.New("the session has expired or ended")
-	// errBusy: too many of them are begun within a minute.
+	errSessionEnded   = errors.New("the session has expired or ended")
 	errTooManySignIns = errors.New("too many sessions in a minute")
 )
 
-// sessions are notes of the registry, one for each whatever token it has. A note that is
-// dropped never comes back: what changes one asks that it be there.
+// sessions stores each session as one registry note, whose name survives token rotation. Every
+// update requires the note to exist, so an ended session cannot be revived.
 type sessions struct {
 	notes          Notes
 	secrets        secrets
@@ -58,7 +54,7 @@ func newSessions(notes Notes, secrets secrets, idle, absolute time.Duration) *se
 	return &sessions{notes: notes, secrets: secrets, idle: idle, absolute: absolute}
 }
 
-// create makes a session of who has the key, and returns its cookie, which is nowhere else.
+// create stores a new session and returns its cookie value. Only the value's hash is stored.
 func (s *sessions) create(ctx context.Context, h sessionRecord, now time.Time) (r cachedSession, cookie string, err error) {
 	if !s.cache.allowSignIn(h.KeyID+"/"+h.Person, now) {
 		return r, "", errTooManySignIns
@@ -73,9 +69,9 @@ func (s *sessions) create(ctx context.Context, h sessionRecord, now time.Time) (
 		}
 	}
 	id := make([]byte, sessionIDBytes)
-	_, _ = rand.Read(id) // never fails: it ends the process instead
+	_, _ = rand.Read(id) // never returns an error
 	t, cookie, ok := s.secrets.newToken(h.KeyID, id)
-	if !ok { // the key was deleted this moment
+	if !ok { // the key has just been deleted
 		return r, "", errSessionEnded
 	}
 	h.Created, h.Issued, h.Token = all.Now, all.Now, t.sum[:]
@@ -96,9 +92,9 @@ func (s *sessions) create(ctx context.Context, h sessionRecord, now time.Time) (
 	return r, cookie, nil
 }
 
-// sessionsToEvict are the sessions of a key that end before a person begins another one.
+// sessionsToEvict returns the sessions of a key that must end before person starts another.
 func sessionsToEvict(notes []registry.Note, person string) (names []string) {
-	slices.SortFunc(notes, func(a, b registry.Note) int { return cmp.Compare(b.Until, a.Until) }) // the last to end first
+	slices.SortFunc(notes, func(a, b registry.Note) int { return cmp.Compare(b.Until, a.Until) }) // latest expiry first
 	all, own := 1, 1
 	for i := range notes {
 		var h sessionRecord
@@ -115,8 +111,8 @@ func sessionsToEvict(notes []registry.Note, person string) (names []string) {
 	return names
 }
 
-// use returns the session of a token; errOver, or why nobody knows. Whoever is there
-// has it live on; a page that refreshes itself before an empty chair does not.
+// use returns the token's session, errSessionEnded, or the store's error. Only an active user
+// renews the session; the app's automatic polling does not.
 func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool) (cachedSession, error) {
 	cached, next := s.cache.get(t, now, active)
 	if next == useCached {
@@ -130,7 +126,7 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool
 	case err == nil && found.accepts(t, found.storeTime(now)):
 		s.cache.put(t.name, found)
 		return found, nil
-	case err == nil: // a token that was good once
+	case err == nil: // the token was rotated out
 		s.cache.put(t.name, found)
 		return cachedSession{}, errSessionEnded
 	case errors.Is(err, errSessionEnded):
@@ -141,13 +137,14 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool
 	return cachedSession{}, err
 }
 
-// usable reports whether a token may go by what is known while the store cannot be asked.
+// usable reports whether the cached copy is valid for t and recent enough to use without the store.
 func (r *cachedSession) usable(t *token, now time.Time) bool {
 	return r.valid(t, now) && now.Sub(r.loadedAt).Abs() < outageMax
 }
 
-// load asks the store, and has the session live on if touch says so. The first look of
-// this server renews nothing: when the session began it does not know.
+// load reads the session from the store, and extends its idle expiry if renew is set. A server's
+// first load never renews, because it does not know the absolute expiry yet. The load continues if
+// the caller cancels.
 func (s *sessions) load(ctx context.Context, name string, cached *cachedSession, now time.Time, renew bool) (found cachedSession, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
@@ -176,8 +173,8 @@ func (s *sessions) load(ctx context.Context, name string, cached *cachedSession,
 	return found, err
 }
 
-// rotate gives a session that is in use another token when the one it has is old: who has
-// stolen one and keeps it for later has nothing. "": it goes on with the one it has.
+// rotate replaces an old token, which limits how long a stolen one is useful. It returns the new
+// cookie value, or "" if the token stays.
 func (s *sessions) rotate(ctx context.Context, t *token, r *cachedSession, now time.Time) (cookie string, err error) {
 	at := r.storeTime(now)
 	switch {
@@ -198,9 +195,9 @@ func (s *sessions) rotate(ctx context.Context, t *token, r *cachedSession, now t
 	return cookie, nil
 }
 
-// confirmRotation notes that a token that was given out has come back: a page asks for its session
-// when it is loaded, and may stay for hours. It does not wait for a store that has not
-// answered lately.
+// confirmRotation records the first use of a replacement token. RPCs must do this, because the app
+// requests its session only at page load and can stay open for hours. It skips the write if the
+// store has not responded recently.
 func (s *sessions) confirmRotation(ctx context.Context, t *token, r *cachedSession, now time.Time) error {
 	if !bytes.Equal(r.Next, t.sum[:]) || now.Sub(r.loadedAt).Abs() >= reloadEvery {
 		return nil
@@ -210,24 +207,23 @@ func (s *sessions) confirmRotation(ctx context.Context, t *token, r *cachedSessi
 	if err := s.swap(ctx, t.name, r, r.promoteNext(r.storeTime(now))); !errors.Is(err, errConflict) {
 		return err
 	}
-	return nil // another call did, or signed out
+	return nil // a concurrent call confirmed the token or signed out
 }
 
-// errSwapped: another call changed the session meanwhile, or ended it.
 var errConflict = errors.New("the session was changed concurrently")
 
-// swap has the note say h, if it says still what was read.
+// swap stores h if the session is unchanged since r was read.
 func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, h sessionRecord) error {
 	doc, err := json.Marshal(h)
 	if err != nil {
 		return fmt.Errorf("encode session: %w", err)
 	}
 	swapped, err := s.notes.SwapNote(ctx, name, r.doc, doc, registry.NoteMin)
-	if err != nil { // what is remembered has this call's token, and is soon looked up again
+	if err != nil { // keep the cached copy: it accepts this call's token and is reloaded soon
 		return fmt.Errorf("update session: %w", err)
 	}
 	if !swapped {
-		s.cache.remove(name) // whatever it is now, it is not what is remembered
+		s.cache.remove(name) // the cached copy is stale
 		return errConflict
 	}
 	changed := *r
@@ -236,10 +232,10 @@ func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, h se
 	return nil
 }
 
-// end ends a session whichever of its tokens that is, for all servers.
+// end deletes a session for all servers.
 func (s *sessions) end(ctx context.Context, name string) error {
 	s.cache.remove(name)
-	defer s.cache.remove(name) // another call may have looked it up meanwhile
+	defer s.cache.remove(name) // a concurrent call may have cached it again
 	if err := s.notes.DropNote(ctx, name); err != nil {
 		return fmt.Errorf("end a session: %w", err)
 	}

@@ -17,24 +17,22 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// SignOn is OpenID Connect: a provider says who somebody is and which groups they are
-// in, and a group has the rights of a key. Nothing is granted that no key has, and
-// revoking the key, or taking the group's grant away, ends the sessions of all who came
-// by it.
+// SignOn configures OpenID Connect sign-on. The provider reports a user's groups, and each group
+// maps to an API key whose permissions the user gets. Revoking the key or removing the mapping ends
+// those users' sessions.
 type SignOn struct {
-	// Issuer is the provider's address, ClientID and ClientSecret what it knows the console
-	// by. Required; the address is https, or this machine.
+	// Issuer is the provider's URL, and must use HTTPS or localhost. ClientID and ClientSecret are
+	// the console's OAuth credentials. All three are required.
 	Issuer, ClientID, ClientSecret string
-	// URL is the server's as browsers see it, without a path: where the provider sends
-	// them back to. Required; https, or this machine.
+	// URL is the server's public origin, to which the provider redirects. It is required, and must
+	// use HTTPS or localhost.
 	URL string
-	// Claim of the ID token has the groups; "groups" when empty.
+	// Claim names the ID token claim that lists the groups. The default is "groups".
 	Claim string
-	// Scopes are asked for besides "openid"; email, profile and groups when nil. Some
-	// providers refuse a scope that they do not know.
+	// Scopes are requested in addition to "openid". Nil selects email, profile and groups. Some
+	// providers reject unknown scopes.
 	Scopes []string
-	// Grants are looked through in their order, and the first one whose group somebody is
-	// in holds. At least one.
+	// Grants must not be empty. The first grant that matches one of the user's groups applies.
 	Grants []Grant
 }
 
@@ -42,25 +40,25 @@ type SignOn struct {
 type Grant struct{ Group, KeyID string }
 
 const (
-	// stateCookie ties a sign-on to the browser that began it: it has to come along from
-	// the provider's site, so it is Lax.
+	// stateCookie ties a sign-on to the browser that started it. It is SameSite=Lax so that the
+	// redirect from the provider includes it.
 	stateCookie = "__Host-warifu-sign-on"
 	claimGroups = "groups"
-	// groupMax bounds the name of a group, in bytes: sessions keep it.
+	// groupMax bounds a group name in bytes, because sessions store it.
 	groupMax = 512
 )
 
-// signOn is a SignOn with what it remembers.
+// signOn is a validated SignOn with its runtime state.
 type signOn struct {
 	SignOn
 	base     string
 	sealer   sealer
 	provider provider
-	// failures counts sign-ons that the provider did not bear out, by address.
+	// failures counts failed code exchanges by client address.
 	failures *interceptor.Throttle
 }
 
-// Validate says what is wrong with it; nil: nothing.
+// Validate returns the first error in the configuration.
 func (s *SignOn) Validate() error {
 	if s.ClientID == "" || s.ClientSecret == "" || len(s.Grants) == 0 {
 		return errors.New("sign-on: a client ID, a client secret and at least one group with a key are required")
@@ -79,7 +77,7 @@ func (s *SignOn) Validate() error {
 	return nil
 }
 
-// parseSecureURL reads one whose answers can be trusted.
+// parseSecureURL accepts an HTTPS URL, or an HTTP URL on localhost.
 func parseSecureURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Scheme != "https" && (u.Scheme != "http" || !isLoopback(u)) {
@@ -108,8 +106,8 @@ func newSignOn(cfg *SignOn, base string) (*signOn, error) {
 	return s, nil
 }
 
-// grants reports whether a session is still one that may be: who signed on keeps the
-// key's rights as long as their group has them.
+// grants reports whether the session's group still maps to its key. A session that was started with
+// an API key always passes.
 func (s *signOn) grants(h *sessionRecord) bool {
 	if h.Group == "" && h.Person == "" {
 		return true
@@ -125,7 +123,8 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(w, http.StatusBadGateway, "the sign-on provider is unavailable; try again, or sign in with an API key")
 		return
 	}
-	// The browser does not bring the session's cookie along from the provider's site.
+	// Save the current session's name, because the redirect from the provider omits the
+	// SameSite=Strict session cookie.
 	p := newSignOnState(c.Clock(), c.existingSessionName(r))
 	sealed, err := c.signOn.sealer.seal(p)
 	if err != nil {
@@ -140,7 +139,7 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, client.AuthCodeURL(p.State, oidc.Nonce(p.Nonce), oauth2.S256ChallengeOption(p.Verifier)), http.StatusFound)
 }
 
-// endSignOn takes a browser back, with what the provider says of who it is.
+// endSignOn handles the provider's callback.
 func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 	cookie := ""
 	if x, err := r.Cookie(stateCookie); err == nil {
@@ -171,7 +170,7 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 	c.admit(w, r, user, p.Before)
 }
 
-// admit makes a session of whom the provider knows, if a group of theirs has a key.
+// admit starts a session if one of the user's groups maps to a usable key.
 func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, previous string) {
 	h, ok := c.grant(user)
 	if !ok {
@@ -191,7 +190,7 @@ func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, p
 	}
 }
 
-// grant is the session of the first of somebody's groups whose key is let in.
+// grant returns a session record for the first matching grant whose key is usable.
 func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 	for _, g := range c.signOn.Grants {
 		if !slices.Contains(user.groups, g.Group) {
@@ -207,10 +206,10 @@ func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 	return h, false
 }
 
-// signOnFailed says so on a page without anything else.
+// signOnFailed writes a plain-text error page.
 func (c *Console) signOnFailed(w http.ResponseWriter, status int, why string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = fmt.Fprintln(w, why+"\n\n"+c.base) // whoever asked may be gone
+	_, _ = fmt.Fprintln(w, why+"\n\n"+c.base) // the client may have disconnected
 }

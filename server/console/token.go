@@ -12,37 +12,37 @@ import (
 )
 
 const (
-	// notePrefix begins the names of sessions among the registry's notes.
+	// notePrefix distinguishes sessions from the registry's other notes.
 	notePrefix = "console/session/"
-	// A token is the ID of a key, which may have dots, a dot, and in base64url: the ID of a
-	// session, a secret, and what says that a server made both.
+	// A token has the form KEY_ID "." base64url(session ID, secret, MAC). KEY_ID may contain dots.
 	sessionIDBytes = 16
 	secretBytes    = 32
 	macBytes       = 16
 	tokenBytes     = sessionIDBytes + secretBytes + macBytes
-	// macPurpose is what the secret of a key is drawn for.
+	// macPurpose separates the MAC key from other secrets derived from the same API key.
 	macPurpose = "warifu console session 1"
 )
 
-// token is what a browser has of a session. A session has another one now and then.
+// token is a parsed session cookie.
 type token struct {
 	keyID   string
 	session []byte // the session's ID
-	// name of the session's note, by which it is found and ended.
+	// name identifies the session's registry note.
 	name string
-	// sum is what the note says of the token: who reads the store has no session by it.
+	// sum is the cookie's hash. Only the hash is stored, so reading the store reveals no usable
+	// token.
 	sum [sha256.Size]byte
 }
 
-// secrets draws the secret of a key; false where no key has that ID.
-// tenant.Directory.Secret does.
+// secrets derives a secret from an API key, or returns false for an unknown key.
+// tenant.Directory.Secret implements it.
 type secrets func(keyID, use string) ([]byte, bool)
 
-// newToken returns a new token of a session, and as the cookie has it.
+// newToken generates a token and its cookie value.
 func (s secrets) newToken(keyID string, session []byte) (t token, cookie string, ok bool) {
 	raw := make([]byte, sessionIDBytes+secretBytes, tokenBytes)
 	copy(raw, session)
-	_, _ = rand.Read(raw[sessionIDBytes:]) // never fails: it ends the process instead
+	_, _ = rand.Read(raw[sessionIDBytes:]) // never returns an error
 	mac, ok := s.sign(keyID, raw)
 	if !ok {
 		return t, "", false
@@ -51,15 +51,14 @@ func (s secrets) newToken(keyID string, session []byte) (t token, cookie string,
 	return tokenOf(keyID, raw, cookie), cookie, true
 }
 
-// parseToken returns the token in a cookie; false where no server has made it. So nobody has
-// the store asked for what they made up.
+// parseToken verifies a cookie's MAC, so that a forged cookie causes no store lookup.
 func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	dot := strings.LastIndexByte(cookie, '.')
 	if dot < 0 || !registry.IsKeyID(cookie[:dot]) || len(cookie)-dot-1 != base64.RawURLEncoding.EncodedLen(tokenBytes) {
 		return t, false
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(cookie[dot+1:])
-	if err != nil || len(raw) != tokenBytes { // it passes over ends of lines
+	if err != nil || len(raw) != tokenBytes { // the decoder skips newlines
 		return t, false
 	}
 	payload, gotMAC := raw[:sessionIDBytes+secretBytes], raw[sessionIDBytes+secretBytes:]
@@ -70,7 +69,7 @@ func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	return tokenOf(cookie[:dot], payload, cookie), true
 }
 
-// sign is what only servers that know the key can make of a token.
+// sign computes a token's MAC.
 func (s secrets) sign(keyID string, raw []byte) ([]byte, bool) {
 	secret, ok := s(keyID, macPurpose)
 	if !ok {

@@ -1,6 +1,5 @@
-// Package docs serves the project's documents to browsers: Markdown that is rendered
-// once, when the site is made, and a search that needs no script. What is wrong with
-// a page, such as a link that leads nowhere, is found then too.
+// Package docs serves the project's Markdown documentation as HTML, with a search that needs no
+// JavaScript. [New] renders and validates every page once.
 package docs
 
 import (
@@ -16,27 +15,27 @@ import (
 )
 
 const (
-	// Path is where the site is, below Config.PublicPath.
+	// Path is the site's URL path, relative to Config.PublicPath.
 	Path = "/docs/"
-	// repository is where links lead that leave the folder of the documents.
+	// repository is the base URL for links that leave the docs directory.
 	repository = "https://github.com/warifu/warifu/blob/main/"
-	// openAPI is the description of the API, as documents link to it, and below Path.
+	// openAPI is the path by which pages link to the OpenAPI document.
 	openAPI = "../api/openapi.json"
 
 	indexPage = "README.md"
 )
 
-// Config is what a site is made of.
+// Config configures a [Site].
 type Config struct {
-	// Pages are Markdown files, in folders or not. README.md lists them, under the
-	// headings that are the sections of the navigation; the README.md of a folder
-	// lists those of the folder.
+	// Pages holds the Markdown files. The top README.md defines the navigation: its headings are
+	// the sections and its links are the entries. A subdirectory's README.md lists that directory's
+	// pages.
 	Pages fs.FS
 	// OpenAPI is served as openapi.json below Path.
 	OpenAPI []byte
-	// PublicPath is what browsers see before Path; empty or like "/warifu".
+	// PublicPath is the prefix that a reverse proxy adds before Path, such as "/warifu".
 	PublicPath string
-	// Version is said at the foot of each page.
+	// Version appears in each page's footer.
 	Version string
 }
 
@@ -48,8 +47,8 @@ type Site struct {
 	base   string
 }
 
-// New reads and renders all pages, and reports all that is wrong with them: links
-// that lead nowhere, titles that are missing or given twice, pages that no list has.
+// New renders all pages. It reports broken links, missing or repeated titles, and pages that no
+// README.md lists.
 func New(cfg Config) (*Site, error) {
 	if cfg.Pages == nil {
 		return nil, errors.New("docs: Pages is missing")
@@ -78,9 +77,8 @@ func New(cfg Config) (*Site, error) {
 	return s, nil
 }
 
-// OnDemand serves the site that New makes when the first reader comes, so that a server
-// that starts does not render pages while claims wait. Where New fails, every request
-// is answered 500 with its error.
+// OnDemand calls [New] on the first request, so that rendering does not delay the server's start.
+// If New fails, every request gets status 500 with the error.
 func OnDemand(cfg Config) http.Handler {
 	load := sync.OnceValues(func() (*Site, error) { return New(cfg) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -93,7 +91,7 @@ func OnDemand(cfg Config) http.Handler {
 	})
 }
 
-// render makes the files of all pages: the page, and the Markdown it is of.
+// render adds each page to s.files, as HTML and as Markdown.
 func (s *Site) render(pages pageSet, hasOpenAPI bool) error {
 	var errs []error
 	for i, p := range s.pages {
@@ -120,7 +118,7 @@ func (s *Site) render(pages pageSet, hasOpenAPI bool) error {
 	return errors.Join(errs...)
 }
 
-// ServeHTTP answers GET and HEAD below Path, which PublicPath was taken from.
+// ServeHTTP serves GET and HEAD requests under Path. The caller must strip PublicPath first.
 func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -138,21 +136,21 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case f != nil:
 		f.ServeHTTP(w, r)
 	case name != "" && s.files[name+"/"] != nil:
-		http.Redirect(w, r, s.base+name+"/", http.StatusMovedPermanently) //nolint:gosec // to a page of ours: it was looked up
+		http.Redirect(w, r, s.base+name+"/", http.StatusMovedPermanently) //nolint:gosec // the target is a known page of this site
 	default:
 		s.serveView(w, r, http.StatusNotFound, view{Title: "Page not found", Missing: true})
 	}
 }
 
-// serveView makes a page for one request.
+// serveView renders a page that depends on the request.
 func (s *Site) serveView(w http.ResponseWriter, r *http.Request, status int, data view) {
 	rendered, err := s.layout.execute(data)
-	if err != nil { // each kind of page is made in tests, and its data is bounded
+	if err != nil {
 		http.Error(w, "cannot render the page", http.StatusInternalServerError)
 		return
 	}
 	static.New("text/html; charset=utf-8", static.Asked, rendered).Serve(w, r, status)
 }
 
-// contentSecurityPolicy lets a page have its style and its search, and nothing else.
+// contentSecurityPolicy allows only the site's styles, images and search form.
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"

@@ -7,7 +7,6 @@ import (
 	"html/template"
 )
 
-// styleFile is the only style sheet.
 const styleFile = "style.css"
 
 var (
@@ -19,7 +18,7 @@ var (
 	icon []byte
 )
 
-// layout is what all pages have around them.
+// layout renders the header, navigation and footer around a page.
 type layout struct {
 	template *template.Template
 	base     string
@@ -27,18 +26,18 @@ type layout struct {
 	contents *navigation
 }
 
-// view is one page.
+// view is the template data for one page.
 type view struct {
 	Title          string
 	Body           template.HTML
-	Page           *page // nil: made for one request
+	Page           *page // nil for the search and not-found pages
 	Headings       []heading
 	Previous, Next *page
 	Missing        bool
-	Search         *searchResults // nil: nothing was asked
+	Search         *searchResults // nil except on the search page
 }
 
-// entryList is entries as they are seen from a page.
+// entryList is the template data for a navigation list. Page is the current page.
 type entryList struct {
 	Page    *page
 	Entries []entry

@@ -13,15 +13,14 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// linkResolver leads what pages link to, as it is in the repository, to where it is on the
-// site, or else in the repository.
+// linkResolver turns relative Markdown links into URLs on the site or in the repository.
 type linkResolver struct {
 	pages      pageSet
 	base       string
-	hasOpenAPI bool // there is a description of the API
+	hasOpenAPI bool
 }
 
-// resolve changes all links of a page, and reports those that lead nowhere.
+// resolve rewrites a page's links in place and reports the broken ones.
 func (l linkResolver) resolve(p *page) error {
 	var errs []error
 	err := ast.Walk(p.tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
@@ -85,7 +84,7 @@ func fragmentOf(u *url.URL) string {
 	return "#" + u.EscapedFragment()
 }
 
-// headingIDs names headings as GitHub does, so that a link to one works in both places.
+// headingIDs generates anchors as GitHub does, so that links work both there and on the site.
 type headingIDs map[string]int
 
 func newHeadingIDs() headingIDs { return headingIDs{} }

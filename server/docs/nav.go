@@ -11,7 +11,7 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// navigation is the navigation: what README.md links below its headings, in its order.
+// navigation holds the links of the top README.md, grouped by heading.
 type navigation struct {
 	index    *page
 	Sections []section
@@ -23,13 +23,13 @@ type section struct {
 	Entries []entry
 }
 
-// entry is a page, with those of its folder where it is the folder's README.md.
+// entry is a navigation item. For a README.md, Below holds the other pages of its directory.
 type entry struct {
 	Page  *page
 	Below []entry
 }
 
-// buildNavigation finds the place of each page: in the README.md that links it first.
+// buildNavigation places each page under the first README.md that links to it.
 func (b pageSet) buildNavigation() (*navigation, error) {
 	index := b[indexPage]
 	if index == nil {
@@ -56,7 +56,7 @@ func (b pageSet) buildNavigation() (*navigation, error) {
 	return c, errors.Join(errs...)
 }
 
-// entries are the pages that part of a README.md links, but for those that have a place.
+// entries returns the pages that part of a README.md links to, except those already placed.
 func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
 	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails
@@ -81,7 +81,7 @@ func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all 
 
 func (b pageSet) linked(dir, link string) *page {
 	u, err := url.Parse(link)
-	if err != nil || u.Scheme != "" || u.Path == "" { // said when links are resolved
+	if err != nil || u.Scheme != "" || u.Path == "" { // linkResolver reports invalid links
 		return nil
 	}
 	file := path.Join(dir, u.Path)
@@ -91,7 +91,7 @@ func (b pageSet) linked(dir, link string) *page {
 	return b[path.Join(file, indexPage)]
 }
 
-// pages are all of them, in order.
+// pages returns all pages in navigation order.
 func (c *navigation) pages() []*page {
 	all := []*page{c.index}
 	for _, s := range c.Sections {
@@ -110,7 +110,6 @@ func (e entry) append(all []*page) []*page {
 	return all
 }
 
-// contains says whether a page is this entry's, or below it.
 func (e entry) contains(p *page) bool {
 	return e.Page == p || slices.ContainsFunc(e.Below, func(b entry) bool { return b.contains(p) })
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/yuin/goldmark/text"
 )
 
-// markdown is what GitHub shows of a page, so that a page reads the same there. HTML
-// is not rendered. Cells are aligned without a style, which the policy would refuse.
+// markdown renders GitHub's dialect, without raw HTML. Table cells use the align attribute because
+// the content security policy blocks inline styles.
 var markdown = goldmark.New(
 	goldmark.WithExtensions(
 		extension.NewTable(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute)),
@@ -26,30 +26,28 @@ var markdown = goldmark.New(
 	goldmark.WithParserOptions(parser.WithAutoHeadingID()),
 )
 
-// pageSet has the pages by their files.
+// pageSet maps file paths to pages.
 type pageSet map[string]*page
 
-// page is one document.
 type page struct {
 	file, title string
 	source      []byte
 	tree        ast.Node
 	headings    []heading // the first is the title
-	plain       string    // what is said beside headings
-	plainLower  string    // the same in lower case
+	plain       string    // the text without markup, for search
+	plainLower  string
 }
 
-// heading is a title within a page.
 type heading struct {
 	Level      int
 	Text, ID   string
 	lowerCased string
 }
 
-// File is the page's, for templates.
+// File exposes the page's file path to templates.
 func (p *page) File() string { return p.file }
 
-// urlPath is where a page is, below Path: without ".md", and a folder's is the folder.
+// urlPath returns the page's URL relative to Path. A README.md has its directory's URL.
 func (p *page) urlPath() string {
 	if path.Base(p.file) == indexPage {
 		return strings.TrimSuffix(p.file, indexPage)
@@ -57,7 +55,6 @@ func (p *page) urlPath() string {
 	return strings.TrimSuffix(p.file, ".md")
 }
 
-// readPages parses all Markdown of a folder.
 func readPages(files fs.FS) (pageSet, error) {
 	all, titles := pageSet{}, map[string]string{}
 	var errs []error
@@ -128,8 +125,8 @@ func (p *page) addHeading(n *ast.Heading) {
 	p.headings = append(p.headings, heading{Level: n.Level, Text: title, ID: string(anchor), lowerCased: strings.ToLower(title)})
 }
 
-// dropComments takes comments, which are for tests, out of a page. Other HTML would
-// be lost without a word, so it is a fault.
+// dropComments removes HTML comments, which hold directives for tests. It rejects other HTML, which
+// the renderer would silently omit.
 func (p *page) dropComments(html []ast.Node) error {
 	for _, n := range html {
 		var raw []byte
@@ -151,7 +148,7 @@ func (p *page) dropComments(html []ast.Node) error {
 	return nil
 }
 
-// plainText is the text of a node without its marks.
+// plainText returns a node's text without markup.
 func plainText(n ast.Node, source []byte) string {
 	var out strings.Builder
 	for child := n.FirstChild(); child != nil; child = child.NextSibling() {
@@ -170,8 +167,8 @@ func plainText(n ast.Node, source []byte) string {
 	return out.String()
 }
 
-// render makes the page's HTML, with its links led to where they go here. What is
-// wide can be scrolled by keyboard.
+// render returns the page's HTML, with resolved links and with tables and code blocks that scroll
+// by keyboard.
 func (p *page) render(to linkResolver) (template.HTML, error) {
 	if err := to.resolve(p); err != nil {
 		return "", err
@@ -180,8 +177,8 @@ func (p *page) render(to linkResolver) (template.HTML, error) {
 	if err := markdown.Renderer().Render(&out, p.source, p.tree); err != nil {
 		return "", fmt.Errorf("%s: %w", p.file, err)
 	}
-	rendered := makeScrollable.Replace(out.String()) // text has its < escaped, so these are the renderer's
-	return template.HTML(rendered), nil              //nolint:gosec // made by goldmark, which renders no HTML of pages
+	rendered := makeScrollable.Replace(out.String()) // matches only real tags, because < is escaped in text
+	return template.HTML(rendered), nil              //nolint:gosec // goldmark omits raw HTML
 }
 
 var makeScrollable = strings.NewReplacer(

@@ -9,20 +9,17 @@ import (
 	"unicode"
 )
 
-// Bounds of a search.
 const (
 	searchPage  = "search"
-	queryMax    = 100 // characters; the rest is not looked at
+	queryMax    = 100 // characters; longer queries are truncated
 	wordsMax    = 6
 	resultsMax  = 20
-	excerptSize = 160 // bytes, about
+	excerptSize = 160 // approximate, in bytes
 
-	// What a word is worth, by where it is. A page that says it often is worth no
-	// more than bodyMax times.
+	// A match in the body scores 1, up to bodyMax for each word.
 	titleScore, headingScore, bodyMax = 40, 12, 5
 )
 
-// searchResults is what was found.
 type searchResults struct {
 	Query, Said string
 	Found       []searchResult
@@ -30,12 +27,12 @@ type searchResults struct {
 
 type searchResult struct {
 	Page        *page
-	Heading, ID string // the part to go to; empty: the page
+	Heading, ID string // the best matching section; empty for the top of the page
 	Excerpt     []span
 	score       int
 }
 
-// span is text that was looked for, or is around it.
+// span is part of an excerpt. Hit marks a match.
 type span struct {
 	Text string
 	Hit  bool
@@ -107,10 +104,10 @@ func (p *page) find(words []string) (searchResult, bool) {
 	return f, true
 }
 
-// excerpt is some text around the first of the words, marked.
+// excerpt returns the text around the first matching word.
 func (p *page) excerpt(words []string) []span {
 	from := 0
-	if len(p.plainLower) == len(p.plain) { // else lower case has other lengths, and places differ
+	if len(p.plainLower) == len(p.plain) { // offsets are only valid if lowercasing kept the length
 		for _, word := range words {
 			if at := strings.Index(p.plainLower, word); at >= 0 {
 				from = max(at-excerptSize/3, 0)
@@ -140,7 +137,7 @@ func (p *page) excerpt(words []string) []span {
 	return spans
 }
 
-// cutWords is about excerptSize bytes of text, whole words of it.
+// cutWords returns about excerptSize bytes of text, cut at word boundaries.
 func cutWords(text string, from int) string {
 	to, before, after := min(from+excerptSize, len(text)), "", ""
 	if i := strings.IndexByte(text[from:to], ' '); from > 0 && i >= 0 {
