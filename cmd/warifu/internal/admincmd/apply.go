@@ -66,7 +66,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	a.bind(sys, cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file` to apply, or - for standard input (required)")
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers and revoke keys that are missing from the file's lists")
-	cmd.Flags().StringVar(&a.keys, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
+	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
 			return exit.Usagef("--file is required")
@@ -75,27 +75,27 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := a.find(); err != nil {
+		if err := a.connect(); err != nil {
 			return err
 		}
-		todo, err := a.compare(cmd.Context(), wanted, prune)
+		steps, err := a.compare(cmd.Context(), wanted, prune)
 		if err != nil {
 			return err
 		}
-		return a.run(cmd.Context(), todo)
+		return a.run(cmd.Context(), steps)
 	}
 	return cmd
 }
 
 // applier makes a server what a file says.
 type applier struct {
-	sys      *system.System
-	client   client.Flags
-	change   client.ChangeFlags
-	out      output.Flag
-	keys     string // the folder for the texts of new keys
-	team     warifuv1connect.TenantAdminServiceClient
-	platform warifuv1connect.PlatformAdminServiceClient
+	sys         *system.System
+	client      client.Flags
+	change      client.ChangeFlags
+	out         output.Flag
+	keyDir      string // the folder for the texts of new keys
+	tenantAPI   warifuv1connect.TenantAdminServiceClient
+	platformAPI warifuv1connect.PlatformAdminServiceClient
 }
 
 func (a *applier) bind(sys *system.System, cmd *cobra.Command) {
@@ -106,7 +106,7 @@ func (a *applier) bind(sys *system.System, cmd *cobra.Command) {
 	a.change.BindReason(sys, cmd)
 }
 
-func (a *applier) find() error {
+func (a *applier) connect() error {
 	if err := a.out.Validate(); err != nil {
 		return err
 	}
@@ -114,13 +114,13 @@ func (a *applier) find() error {
 	if err != nil {
 		return err
 	}
-	a.team, a.platform = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
+	a.tenantAPI, a.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	return nil
 }
 
 // compare finds out what is to be done.
 func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) ([]*step, error) {
-	var todo []*step
+	var steps []*step
 	for i := range wanted.Tenants {
 		t := &wanted.Tenants[i]
 		first, exists, err := a.compareTenant(ctx, t)
@@ -128,53 +128,53 @@ func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) 
 			return nil, err
 		}
 		if first != nil {
-			todo = append(todo, first)
+			steps = append(steps, first)
 		}
 		more, err := a.compareLists(ctx, t.Name, exists, &t.declaredLists, prune)
 		if err != nil {
 			return nil, err
 		}
-		todo = append(todo, more...)
+		steps = append(steps, more...)
 	}
 	more, err := a.compareLists(ctx, a.client.Tenant(), true, &wanted.declaredLists, prune)
-	return append(todo, more...), err
+	return append(steps, more...), err
 }
 
 // compareLists finds out what is to be done within a tenant. Consumers come first: a key
 // that is there before them would claim under the default policy.
-func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, wanted *declaredLists, prune bool) (todo []*step, err error) {
+func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, wanted *declaredLists, prune bool) (steps []*step, err error) {
 	if wanted.Consumers != nil {
-		if todo, err = a.compareConsumers(ctx, tenant, exists, wanted.Consumers, prune); err != nil {
+		if steps, err = a.compareConsumers(ctx, tenant, exists, wanted.Consumers, prune); err != nil {
 			return nil, err
 		}
 	}
 	if wanted.Keys == nil {
-		return todo, nil
+		return steps, nil
 	}
 	more, err := a.compareKeys(ctx, tenant, exists, wanted.Keys, prune)
-	return append(todo, more...), err
+	return append(steps, more...), err
 }
 
 // run shows the difference, asks where it has to, and makes it in order.
-func (a *applier) run(ctx context.Context, todo []*step) error {
+func (a *applier) run(ctx context.Context, steps []*step) error {
 	dangerous := false
-	for _, s := range todo {
+	for _, s := range steps {
 		s.show(a.sys.Stderr)
 		dangerous = dangerous || len(s.warnings) > 0
 	}
-	if len(todo) == 0 {
-		return a.print(todo)
+	if len(steps) == 0 {
+		return a.print(steps)
 	}
 	if err := a.change.Prepare(); err != nil {
 		return err
 	}
-	if err := a.rehearse(ctx, todo); err != nil {
+	if err := a.dryRun(ctx, steps); err != nil {
 		return err
 	}
 	if a.change.DryRun {
-		return a.print(todo)
+		return a.print(steps)
 	}
-	if err := a.roomForKeys(todo); err != nil {
+	if err := a.prepareKeyDir(steps); err != nil {
 		return err
 	}
 	if dangerous {
@@ -182,39 +182,39 @@ func (a *applier) run(ctx context.Context, todo []*step) error {
 			return err
 		}
 	}
-	for n, s := range todo {
+	for n, s := range steps {
 		if _, err := s.send(ctx, a.changeOf(s, false)); err != nil {
 			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\napplied %d of %s; run the command again to apply the rest",
-				s.name(), err, n, changesOf(len(todo))))
+				s.name(), err, n, formatChangeCount(len(steps))))
 		}
 		s.Done = true
 		if s.File != "" {
 			output.Row(a.sys.Stderr, s.name()+" was written to "+output.Plain(s.File))
 		}
 	}
-	return a.print(todo)
+	return a.print(steps)
 }
 
-// rehearse has the server judge every change before the first is made, and says
+// dryRun has the server judge every change before the first is made, and says
 // what they mean for what is stored. What needs another change first cannot be
 // rehearsed.
-func (a *applier) rehearse(ctx context.Context, todo []*step) error {
-	var faults []error
-	for _, s := range todo {
-		if s.unrehearsed {
+func (a *applier) dryRun(ctx context.Context, steps []*step) error {
+	var errs []error
+	for _, s := range steps {
+		if s.skipDryRun {
 			continue
 		}
-		what, err := s.send(ctx, a.changeOf(s, true))
+		consequence, err := s.send(ctx, a.changeOf(s, true))
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", s.name(), err))
+			errs = append(errs, fmt.Errorf("%s: %w", s.name(), err))
 			continue
 		}
-		if len(s.warnings) > 0 && what != nil {
+		if len(s.warnings) > 0 && consequence != nil {
 			output.Row(a.sys.Stderr, s.name()+":")
-			client.PrintConsequence(a.sys.Stderr, what)
+			client.PrintConsequence(a.sys.Stderr, consequence)
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%w\nnothing was changed", err)
 	}
 	return nil
@@ -222,26 +222,26 @@ func (a *applier) rehearse(ctx context.Context, todo []*step) error {
 
 // changeOf is the same for a step whenever it is sent.
 func (a *applier) changeOf(s *step, dryRun bool) *warifuv1.Change {
-	return &warifuv1.Change{Reason: a.change.Reason, ChangeId: s.id, DryRun: dryRun, ExpectedVersion: s.version}
+	return &warifuv1.Change{Reason: a.change.Reason, ChangeId: s.changeID, DryRun: dryRun, ExpectedVersion: s.version}
 }
 
-func (a *applier) print(todo []*step) error {
-	if todo == nil {
-		todo = []*step{}
+func (a *applier) print(steps []*step) error {
+	if steps == nil {
+		steps = []*step{}
 	}
-	return a.out.Write(a.sys.Stdout, todo, func(w io.Writer) {
+	return a.out.Write(a.sys.Stdout, steps, func(w io.Writer) {
 		switch {
-		case len(todo) == 0:
+		case len(steps) == 0:
 			output.Row(w, "no change")
 		case a.change.DryRun:
-			output.Row(w, "would apply "+changesOf(len(todo)))
+			output.Row(w, "would apply "+formatChangeCount(len(steps)))
 		default:
-			output.Row(w, "applied "+changesOf(len(todo)))
+			output.Row(w, "applied "+formatChangeCount(len(steps)))
 		}
 	})
 }
 
-func changesOf(n int) string {
+func formatChangeCount(n int) string {
 	if n == 1 {
 		return "1 change"
 	}

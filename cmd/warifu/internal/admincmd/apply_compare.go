@@ -30,11 +30,11 @@ type step struct {
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
 
-	id          string // of the change
-	version     int64
-	warnings    []string // why it has to be confirmed
-	unrehearsed bool     // its tenant is not there yet
-	send        func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
+	changeID   string // of the change
+	version    int64
+	warnings   []string // why it has to be confirmed
+	skipDryRun bool     // its tenant is not there yet
+	send       func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
 }
 
 type fieldChange struct {
@@ -50,17 +50,17 @@ const (
 )
 
 func (s *step) name() string {
-	of := ""
+	prefix := ""
 	if s.Tenant != "" {
-		of = output.Plain(s.Tenant) + "/"
+		prefix = output.Plain(s.Tenant) + "/"
 	}
 	switch {
 	case s.Consumer != "":
-		return "consumer " + of + output.Plain(s.Consumer)
+		return "consumer " + prefix + output.Plain(s.Consumer)
 	case s.KeyID != "":
-		return fmt.Sprintf("key %s%s (%s)", of, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
+		return fmt.Sprintf("key %s%s (%s)", prefix, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
 	case s.Key != "":
-		return "key " + of + output.Plain(s.Key)
+		return "key " + prefix + output.Plain(s.Key)
 	}
 	return "tenant " + output.Plain(s.Tenant)
 }
@@ -83,11 +83,11 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	if err != nil {
 		return nil, false, err
 	}
-	s = &step{Tenant: t.Name, id: uuid.NewString()}
+	s = &step{Tenant: t.Name, changeID: uuid.NewString()}
 	if stored == nil {
 		s.Action = stepCreate
 		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.platform.CreateTenant, &warifuv1.CreateTenantRequest{
+			_, err := client.Call(ctx, &a.client, a.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{
 				Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
 			})
 			return nil, err
@@ -102,17 +102,17 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 		s.warnings = []string{"claims that are accepted now may be rejected"}
 	}
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		answer, err := client.Call(ctx, &a.client, a.platform.UpdateTenant, &warifuv1.UpdateTenantRequest{
+		resp, err := client.Call(ctx, &a.client, a.platformAPI.UpdateTenant, &warifuv1.UpdateTenantRequest{
 			Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
 		})
-		return answer.GetConsequence(), err
+		return resp.GetConsequence(), err
 	}
 	return s, true, nil
 }
 
 // storedTenant is a tenant as it is now; nil where there is none.
 func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	found, err := client.Call(ctx, &a.client, a.platform.GetTenant, &warifuv1.GetTenantRequest{Name: name})
+	found, err := client.Call(ctx, &a.client, a.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 	switch {
 	case err != nil && exit.CodeOf(err) == exit.NotFound:
 		return nil, nil //nolint:nilnil // documented: there is none
@@ -129,15 +129,15 @@ func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tena
 
 func tenantDifference(stored, next *warifuv1.Tenant) []fieldChange {
 	var out []fieldChange
-	out = differ(out, "strict", output.YesNo(stored.GetStrictConsumers()), output.YesNo(next.GetStrictConsumers()))
-	was := quotasOf(quotasIn(stored))
-	for i, q := range quotasOf(quotasIn(next)) {
-		out = differ(out, q.name, quota(*was[i].value), quota(*q.value))
+	out = appendIfChanged(out, "strict", output.YesNo(stored.GetStrictConsumers()), output.YesNo(next.GetStrictConsumers()))
+	was := quotaFields(cloneQuotas(stored))
+	for i, q := range quotaFields(cloneQuotas(next)) {
+		out = appendIfChanged(out, q.name, formatQuota(*was[i].value), formatQuota(*q.value))
 	}
-	return differ(out, "note", stored.GetNote(), next.GetNote())
+	return appendIfChanged(out, "note", stored.GetNote(), next.GetNote())
 }
 
-func differ(all []fieldChange, field, before, after string) []fieldChange {
+func appendIfChanged(all []fieldChange, field, before, after string) []fieldChange {
 	if before == after {
 		return all
 	}
@@ -148,7 +148,7 @@ func differ(all []fieldChange, field, before, after string) []fieldChange {
 func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bool, wanted []declaredConsumer, prune bool) ([]*step, error) {
 	stored := map[string]*warifuv1.Consumer{}
 	if exists {
-		found, err := allConsumers(ctx, &a.client, a.team, tenant)
+		found, err := allConsumers(ctx, &a.client, a.tenantAPI, tenant)
 		if err != nil {
 			return nil, err
 		}
@@ -156,22 +156,22 @@ func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bo
 			stored[c.GetName()] = c
 		}
 	}
-	var todo []*step
+	var steps []*step
 	for i := range wanted {
 		s, err := a.compareConsumer(tenant, stored[wanted[i].Name], &wanted[i])
 		if err != nil {
 			return nil, err
 		}
 		if s != nil {
-			s.unrehearsed = !exists
-			todo = append(todo, s)
+			s.skipDryRun = !exists
+			steps = append(steps, s)
 		}
 		delete(stored, wanted[i].Name)
 	}
 	if prune {
-		todo = append(todo, a.pruned(tenant, stored)...)
+		steps = append(steps, a.deleteConsumerSteps(tenant, stored)...)
 	}
-	return todo, nil
+	return steps, nil
 }
 
 func allConsumers(ctx context.Context, remote *client.Flags, api warifuv1connect.TenantAdminServiceClient, tenant string) ([]*warifuv1.Consumer, error) {
@@ -188,48 +188,48 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 	if err != nil {
 		return nil, err
 	}
-	s := &step{Action: stepCreate, Tenant: tenant, Consumer: wanted.Name, id: uuid.NewString()}
+	s := &step{Action: stepCreate, Tenant: tenant, Consumer: wanted.Name, changeID: uuid.NewString()}
 	if stored != nil {
 		s.Action, s.version = stepUpdate, stored.GetVersion()
 		s.Fields = consumerDifference(stored, policy, wanted)
-		s.warnings = weakens(stored.GetPolicy(), policy)
+		s.warnings = weakenedGuarantees(stored.GetPolicy(), policy)
 		if len(s.Fields) == 0 {
 			return nil, nil //nolint:nilnil // documented: nothing is to be done
 		}
 	}
 	name, note, labels := wanted.Name, wanted.Note, wanted.Labels
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		answer, err := client.Call(ctx, &a.client, a.team.PutConsumer, &warifuv1.PutConsumerRequest{
+		resp, err := client.Call(ctx, &a.client, a.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: tenant, Name: name, Policy: proto.CloneOf(policy), Note: note, Labels: labels, Change: c,
 		})
-		return answer.GetConsequence(), err
+		return resp.GetConsequence(), err
 	}
 	return s, nil
 }
 
 func consumerDifference(stored *warifuv1.Consumer, policy *warifuv1.ConsumerPolicy, wanted *declaredConsumer) []fieldChange {
-	was := declared(stored.GetPolicy()).rows()
+	was := declaredPolicyOf(stored.GetPolicy()).rows()
 	var out []fieldChange
-	for i, field := range declared(policy).rows() {
-		out = differ(out, field[0], was[i][1], field[1])
+	for i, field := range declaredPolicyOf(policy).rows() {
+		out = appendIfChanged(out, field[0], was[i][1], field[1])
 	}
-	out = differ(out, "labels", labelText(stored.GetLabels()), labelText(registry.SortedLabels(wanted.Labels)))
-	return differ(out, "note", stored.GetNote(), wanted.Note)
+	out = appendIfChanged(out, "labels", labelText(stored.GetLabels()), labelText(registry.SortedLabels(wanted.Labels)))
+	return appendIfChanged(out, "note", stored.GetNote(), wanted.Note)
 }
 
-// pruned are the ends of consumers that a file does not name.
-func (a *applier) pruned(tenant string, left map[string]*warifuv1.Consumer) []*step {
-	var todo []*step
+// deleteConsumerSteps are the ends of consumers that a file does not name.
+func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.Consumer) []*step {
+	var steps []*step
 	for name, c := range left {
-		todo = append(todo, &step{
-			Action: stepDelete, Tenant: tenant, Consumer: name, id: uuid.NewString(), version: c.GetVersion(),
+		steps = append(steps, &step{
+			Action: stepDelete, Tenant: tenant, Consumer: name, changeID: uuid.NewString(), version: c.GetVersion(),
 			warnings: []string{"the consumer and its policy will be deleted"},
 			send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-				answer, err := client.Call(ctx, &a.client, a.team.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
-				return answer.GetConsequence(), err
+				resp, err := client.Call(ctx, &a.client, a.tenantAPI.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
+				return resp.GetConsequence(), err
 			},
 		})
 	}
-	slices.SortFunc(todo, func(x, y *step) int { return strings.Compare(x.Consumer, y.Consumer) })
-	return todo
+	slices.SortFunc(steps, func(x, y *step) int { return strings.Compare(x.Consumer, y.Consumer) })
+	return steps
 }

@@ -96,19 +96,19 @@ func parseDeclaration(text []byte) (*declaration, error) {
 }
 
 func (d *declaration) check() error {
-	var faults []error
+	var errs []error
 	if d.Tenants == nil && d.Consumers == nil && d.Keys == nil {
-		faults = append(faults, errors.New("the file declares no tenants, consumers or keys"))
+		errs = append(errs, errors.New("the file declares no tenants, consumers or keys"))
 	}
 	seen := map[string]bool{}
 	for i := range d.Tenants {
 		t := &d.Tenants[i]
 		if err := checkName(t.Name, seen); err != nil {
-			faults = append(faults, fmt.Errorf("tenants[%d]: %w", i, err))
+			errs = append(errs, fmt.Errorf("tenants[%d]: %w", i, err))
 		}
-		faults = append(faults, t.faults(fmt.Sprintf("tenant %q: ", t.Name))...)
+		errs = append(errs, t.validate(fmt.Sprintf("tenant %q: ", t.Name))...)
 	}
-	return errors.Join(append(faults, d.faults("")...)...)
+	return errors.Join(append(errs, d.validate("")...)...)
 }
 
 // checkName requires a name that is not in seen yet, and adds it.
@@ -123,21 +123,21 @@ func checkName(name string, seen map[string]bool) error {
 	return nil
 }
 
-func (l *declaredLists) faults(of string) []error {
-	return append(checkConsumers(of, l.Consumers), checkKeys(of, l.Keys)...)
+func (l *declaredLists) validate(errPrefix string) []error {
+	return append(checkConsumers(errPrefix, l.Consumers), checkKeys(errPrefix, l.Keys)...)
 }
 
-func checkConsumers(of string, all []declaredConsumer) (faults []error) {
+func checkConsumers(errPrefix string, all []declaredConsumer) (errs []error) {
 	seen := map[string]bool{}
 	for i := range all {
 		c := &all[i]
 		if err := checkName(c.Name, seen); err != nil {
-			faults = append(faults, fmt.Errorf("%sconsumers[%d]: %w", of, i, err))
+			errs = append(errs, fmt.Errorf("%sconsumers[%d]: %w", errPrefix, i, err))
 		}
 		_, err := c.Policy.message()
 		if err := errors.Join(err, registry.CheckLabels(c.Labels)); err != nil {
-			faults = append(faults, fmt.Errorf("%sconsumer %q: %w", of, c.Name, err))
+			errs = append(errs, fmt.Errorf("%sconsumer %q: %w", errPrefix, c.Name, err))
 		}
 	}
-	return faults
+	return errs
 }

@@ -20,12 +20,12 @@ func AuditCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// auditLimit is how many entries are shown unless more are asked for: the log is
+// auditLimitDefault is how many entries are shown unless more are asked for: the log is
 // kept for good.
-const auditLimit = 100
+const auditLimitDefault = 100
 
 func newAuditList(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var list client.ListFlags
 	var from, until string
 	cmd := &cobra.Command{
@@ -37,25 +37,25 @@ each object before and after the change.`,
   warifu audit list --tenant shop --from 2027-01-01 --until 2027-02-01 -o json`,
 	}
 	c.bindRead(sys, cmd)
-	list.Bind(cmd, auditLimit)
+	list.Bind(cmd, auditLimitDefault)
 	cmd.Flags().StringVar(&from, "from", "", "only entries at or after this `time`: "+pastForms)
 	cmd.Flags().StringVar(&until, "until", "", "only entries before this `time`: "+pastForms)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		want := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
+		req := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
 		var err error
-		if want.From, err = timeOrAgo(sys.Now(), "--from", from); err != nil {
+		if req.From, err = timeOrAgo(sys.Now(), "--from", from); err != nil {
 			return err
 		}
-		if want.Until, err = timeOrAgo(sys.Now(), "--until", until); err != nil {
+		if req.Until, err = timeOrAgo(sys.Now(), "--until", until); err != nil {
 			return err
 		}
-		api, err := ready(&c.out, &list, c.client.TenantAdmin)
+		api, err := prepareList(&c.out, &list, c.client.TenantAdmin)
 		if err != nil {
 			return err
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListAuditResponse, error) {
-			want.PageSize, want.PageToken = size, token
-			return client.Call(cmd.Context(), &c.client, api.ListAudit, want)
+			req.PageSize, req.PageToken = size, token
+			return client.Call(cmd.Context(), &c.client, api.ListAudit, req)
 		}
 		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListAuditResponse).GetEntries,
 			[]string{"AT", "ACTOR", "ACTION", "TARGET", "REASON", "REQUEST"}, func(e *warifuv1.AuditEntry) []string {

@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// backupLookEvery is how often a command that waits for a backup asks for it.
-const backupLookEvery = time.Second
+// backupPollInterval is how often a command that waits for a backup asks for it.
+const backupPollInterval = time.Second
 
 // BackupsCommand returns `warifu backups` with the subcommands that call a server.
 func BackupsCommand(sys *system.System) *cobra.Command {
@@ -55,8 +55,8 @@ func (c *backupsCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// find checks the output flag and finds the service.
-func (c *backupsCommand) find() error {
+// connect checks the output flag and finds the service.
+func (c *backupsCommand) connect() error {
 	if err := c.out.Validate(); err != nil {
 		return err
 	}
@@ -86,15 +86,15 @@ code is 1 if the backup fails.`,
 	c.change.Bind(sys, cmd)
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the backup has started")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
-		return c.make(cmd.Context(), noWait)
+		return c.create(cmd.Context(), noWait)
 	}
 	return cmd
 }
 
-func (c *backupsCommand) make(ctx context.Context, noWait bool) error {
+func (c *backupsCommand) create(ctx context.Context, noWait bool) error {
 	if err := c.change.Prepare(); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backu
 		if err != nil {
 			return nil, err
 		}
-		b := named(all.GetBackups(), name)
+		b := findBackup(all.GetBackups(), name)
 		switch b.GetState() {
 		case warifuv1.BackupState_BACKUP_STATE_WHOLE:
 			return b, nil
@@ -130,14 +130,14 @@ func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backu
 		default:
 			return nil, fmt.Errorf("the backup failed: %s", output.OrDash(output.Plain(all.GetLastError())))
 		}
-		if backoff.Sleep(ctx, backupLookEvery) != nil {
+		if backoff.Sleep(ctx, backupPollInterval) != nil {
 			return nil, context.Cause(ctx)
 		}
 	}
 }
 
-// named is the backup of that name; one without a state where there is none.
-func named(all []*warifuv1.Backup, name string) *warifuv1.Backup {
+// findBackup is the backup of that name; one without a state where there is none.
+func findBackup(all []*warifuv1.Backup, name string) *warifuv1.Backup {
 	for _, b := range all {
 		if b.GetName() == name {
 			return b
@@ -164,7 +164,7 @@ func newBackupsList(sys *system.System) *cobra.Command {
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		all, err := c.list(cmd.Context())
@@ -194,7 +194,7 @@ func newBackupsDelete(sys *system.System) *cobra.Command {
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		if err := c.change.Prepare(); err != nil {

@@ -33,7 +33,7 @@ the downstream system, then use 'resolve' if the work happened or 'retry' if it 
 	}
 	cmd.AddCommand(newClaimsExplain(sys), newClaimsGet(sys), newClaimsList(sys), newClaimsHash(sys))
 	for _, verb := range []claimVerb{resolveVerb, retryVerb, forgetVerb} {
-		cmd.AddCommand(newClaimsDecide(sys, verb), newClaimsDecideAll(sys, verb))
+		cmd.AddCommand(newClaimAction(sys, verb), newBulkClaimAction(sys, verb))
 	}
 	return cmd
 }
@@ -57,7 +57,7 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 		if err := out.Validate(); err != nil {
 			return err
 		}
-		rec, err := lookUp(cmd.Context(), &remote, args[0], args[1])
+		rec, err := getClaim(cmd.Context(), &remote, args[0], args[1])
 		if err != nil {
 			return err
 		}
@@ -65,13 +65,13 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 		if err != nil {
 			return err
 		}
-		return out.Write(sys.Stdout, v, func(w io.Writer) { describe(w, rec, remote.Tenant() == "") })
+		return out.Write(sys.Stdout, v, func(w io.Writer) { describeClaim(w, rec, remote.Tenant() == "") })
 	}
 	return cmd
 }
 
-// lookUp asks for one record. Who acts for a tenant asks for a list of one.
-func lookUp(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
+// getClaim asks for one record. Who acts for a tenant asks for a list of one.
+func getClaim(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
 	if remote.Tenant() != "" {
 		api, err := remote.ClaimAdmin()
 		if err != nil {
@@ -88,17 +88,17 @@ func lookUp(ctx context.Context, remote *client.Flags, consumer, eventID string)
 		return nil, err
 	}
 	if reply.GetRecord().GetState() == warifuv1.State_STATE_ABSENT {
-		return nil, nothingStored(consumer, eventID)
+		return nil, claimNotFound(consumer, eventID)
 	}
 	return reply.GetRecord(), nil
 }
 
-func nothingStored(consumer, eventID string) error {
+func claimNotFound(consumer, eventID string) error {
 	return exit.With(exit.NotFound, fmt.Errorf("no claim found for event %s of consumer %s", output.Plain(eventID), output.Plain(consumer)))
 }
 
-// describe writes a record; body says whether the reply it is from holds results.
-func describe(w io.Writer, r *warifuv1.ClaimRecord, body bool) {
+// describeClaim writes a record; body says whether the reply it is from holds results.
+func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 	output.Row(w, "consumer", output.Plain(r.GetConsumer()))
 	output.Row(w, "event ID", output.Plain(r.GetEventId()))
 	output.Row(w, "state", output.Enum(r.GetState(), "STATE_"))
@@ -128,21 +128,21 @@ func describe(w io.Writer, r *warifuv1.ClaimRecord, body bool) {
 		output.Row(w, "result", "omitted: "+output.Enum(stored.GetResultOmitted(), "RESULT_OMITTED_"))
 		return
 	}
-	if !body {
+	if !withResult {
 		output.Row(w, "result", "not shown")
 		return
 	}
 	output.Row(w, "result", input.FormatSize(float64(len(stored.GetResult())))+": "+preview(stored.GetResult()))
 }
 
-// stateWords are the states that records can have.
-const stateWords = "IN_PROGRESS, RELEASED, IN_DOUBT, COMPLETED, FORGOTTEN"
+// claimStateNames are the states that records can have.
+const claimStateNames = "IN_PROGRESS, RELEASED, IN_DOUBT, COMPLETED, FORGOTTEN"
 
 func newClaimsList(sys *system.System) *cobra.Command {
 	var remote client.Flags
 	var out output.Flag
 	var list client.ListFlags
-	var want warifuv1.ListClaimsRequest
+	var req warifuv1.ListClaimsRequest
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
@@ -153,33 +153,33 @@ func newClaimsList(sys *system.System) *cobra.Command {
 	remote.Bind(sys, cmd)
 	remote.BindTenant(cmd)
 	out.Bind(cmd)
-	list.Bind(cmd, claimsLimit)
-	cmd.Flags().StringVar(&want.Consumer, "consumer", "", "only claims of this consumer")
-	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs with this prefix (requires --consumer)")
-	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+stateWords)
+	list.Bind(cmd, claimsLimitDefault)
+	cmd.Flags().StringVar(&req.Consumer, "consumer", "", "only claims of this consumer")
+	cmd.Flags().StringVar(&req.EventIdPrefix, "prefix", "", "only event IDs with this prefix (requires --consumer)")
+	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+claimStateNames)
 	bindAge(cmd, &age)
 	completeStates(cmd, "state")
 	bindOutcomes(cmd, "outcome", &outcomes)
-	bindAttempts(cmd, &want.AttemptsMin)
+	bindAttempts(cmd, &req.AttemptsMin)
 	_ = cmd.RegisterFlagCompletionFunc("consumer", remote.CompleteConsumers)
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
-		if want.States, err = enums[warifuv1.State]("--state", states, "STATE_", warifuv1.State_value, stateWords); err != nil {
+		if req.States, err = parseEnums[warifuv1.State]("--state", states, "STATE_", warifuv1.State_value, claimStateNames); err != nil {
 			return err
 		}
-		if want.AgeMin, err = ageOf(age); err != nil {
+		if req.AgeMin, err = parseAge(age); err != nil {
 			return err
 		}
-		if want.Outcomes, err = outcomesOf("--outcome", outcomes); err != nil {
+		if req.Outcomes, err = parseOutcomes("--outcome", outcomes); err != nil {
 			return err
 		}
-		api, err := ready(&out, &list, remote.ClaimAdmin)
+		api, err := prepareList(&out, &list, remote.ClaimAdmin)
 		if err != nil {
 			return err
 		}
-		want.Tenant = remote.Tenant()
+		req.Tenant = remote.Tenant()
 		fetch := func(size uint32, token string) (*warifuv1.ListClaimsResponse, error) {
-			want.PageSize, want.PageToken = size, token
-			return client.Call(cmd.Context(), &remote, api.ListClaims, &want)
+			req.PageSize, req.PageToken = size, token
+			return client.Call(cmd.Context(), &remote, api.ListClaims, &req)
 		}
 		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
 			[]string{"CONSUMER", "EVENT ID", "STATE", "ATTEMPT", "FENCE", "CLAIMED", "LEASE UNTIL", "EXPIRES"}, func(r *warifuv1.ClaimRecord) []string {
@@ -192,16 +192,16 @@ func newClaimsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// claimsLimit is how many claims are shown unless more are asked for.
-const claimsLimit = 50
+// claimsLimitDefault is how many claims are shown unless more are asked for.
+const claimsLimitDefault = 50
 
 // completeStates completes a flag that takes states of records.
 func completeStates(cmd *cobra.Command, flag string) {
 	// The only error is a flag that does not exist, and the caller has made it.
-	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(stateWords, ", "), cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(claimStateNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 }
 
-const outcomeWords = "SUCCEEDED, REJECTED"
+const outcomeNames = "SUCCEEDED, REJECTED"
 
 func bindAge(cmd *cobra.Command, age *string) {
 	cmd.Flags().StringVar(age, "age", "", "only events first claimed at least this `duration` ago, such as 36h or 7d")
@@ -212,16 +212,16 @@ func bindAttempts(cmd *cobra.Command, attemptsMin *uint32) {
 }
 
 func bindOutcomes(cmd *cobra.Command, flag string, outcomes *[]string) {
-	cmd.Flags().StringSliceVar(outcomes, flag, nil, "only completed claims with these outcomes: "+outcomeWords)
-	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(outcomeWords, ", "), cobra.ShellCompDirectiveNoFileComp))
+	cmd.Flags().StringSliceVar(outcomes, flag, nil, "only completed claims with these outcomes: "+outcomeNames)
+	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(outcomeNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 }
 
-func outcomesOf(flag string, words []string) ([]warifuv1.Outcome, error) {
-	return enums[warifuv1.Outcome](flag, words, "OUTCOME_", warifuv1.Outcome_value, outcomeWords)
+func parseOutcomes(flag string, words []string) ([]warifuv1.Outcome, error) {
+	return parseEnums[warifuv1.Outcome](flag, words, "OUTCOME_", warifuv1.Outcome_value, outcomeNames)
 }
 
-// ageOf reads --age; nil where nothing was given.
-func ageOf(text string) (*durationpb.Duration, error) {
+// parseAge reads --age; nil where nothing was given.
+func parseAge(text string) (*durationpb.Duration, error) {
 	if text == "" {
 		return nil, nil //nolint:nilnil // documented: nothing was given
 	}

@@ -24,9 +24,9 @@ type bulkCounts struct {
 	DryRun  bool   `json:"dryRun"`
 }
 
-func newClaimsDecideAll(sys *system.System, verb claimVerb) *cobra.Command {
-	var d decision
-	want := &warifuv1.ResolveClaimsRequest{Action: verb.action}
+func newBulkClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
+	var d claimActionCommand
+	req := &warifuv1.ResolveClaimsRequest{Action: verb.action}
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
@@ -42,51 +42,51 @@ is interrupted, run it again to process the claims that still match.`,
 		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
 	}
 	d.bind(sys, verb, cmd)
-	cmd.Flags().StringSliceVar(&states, "states", nil, "only these states (required): "+stateWords)
-	cmd.Flags().StringVar(&want.EventIdPrefix, "prefix", "", "only event IDs with this prefix")
+	cmd.Flags().StringSliceVar(&states, "states", nil, "only these states (required): "+claimStateNames)
+	cmd.Flags().StringVar(&req.EventIdPrefix, "prefix", "", "only event IDs with this prefix")
 	bindAge(cmd, &age)
 	completeStates(cmd, "states")
 	if verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET { // the others are for claims that have no outcome
 		bindOutcomes(cmd, "outcomes", &outcomes)
 	}
-	bindAttempts(cmd, &want.AttemptsMin)
+	bindAttempts(cmd, &req.AttemptsMin)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if len(states) == 0 {
-			return exit.Usagef("--states is required: pass one or more of %s", stateWords)
+			return exit.Usagef("--states is required: pass one or more of %s", claimStateNames)
 		}
-		if want.States, err = enums[warifuv1.State]("--states", states, "STATE_", warifuv1.State_value, stateWords); err != nil {
+		if req.States, err = parseEnums[warifuv1.State]("--states", states, "STATE_", warifuv1.State_value, claimStateNames); err != nil {
 			return err
 		}
-		if want.AgeMin, err = ageOf(age); err != nil {
+		if req.AgeMin, err = parseAge(age); err != nil {
 			return err
 		}
-		if want.Outcomes, err = outcomesOf("--outcomes", outcomes); err != nil {
+		if req.Outcomes, err = parseOutcomes("--outcomes", outcomes); err != nil {
 			return err
 		}
-		if want.Completion, err = d.prepare(); err != nil {
+		if req.Completion, err = d.prepare(); err != nil {
 			return err
 		}
-		want.Tenant, want.Consumer, want.Reason = d.client.Tenant(), args[0], d.change.Reason
-		return d.all(cmd.Context(), want)
+		req.Tenant, req.Consumer, req.Reason = d.client.Tenant(), args[0], d.change.Reason
+		return d.runBulk(cmd.Context(), req)
 	}
 	return cmd
 }
 
-// all counts, asks, and then decides page by page.
-func (d *decision) all(ctx context.Context, want *warifuv1.ResolveClaimsRequest) error {
-	counted, err := d.pages(ctx, want, true)
+// runBulk counts, asks, and then decides page by page.
+func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
+	counted, err := d.sendPages(ctx, req, true)
 	if err != nil {
 		return err
 	}
-	output.Row(d.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(want.GetConsumer())))
+	output.Row(d.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(req.GetConsumer())))
 	if d.change.DryRun || counted.Matched == 0 {
 		counted.DryRun = d.change.DryRun
 		return d.printCounts(counted)
 	}
-	if err := d.change.Confirm(want.GetConsumer()); err != nil {
+	if err := d.change.Confirm(req.GetConsumer()); err != nil {
 		return err
 	}
-	done, err := d.pages(ctx, want, false)
+	done, err := d.sendPages(ctx, req, false)
 	if err != nil {
 		return exit.With(exit.CodeOf(err),
 			fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", done.Changed, err))
@@ -100,11 +100,11 @@ func (d *decision) all(ctx context.Context, want *warifuv1.ResolveClaimsRequest)
 	return nil
 }
 
-// pages sends one request for each page. What was counted is returned with an
+// sendPages sends one request for each page. What was counted is returned with an
 // error, too.
-func (d *decision) pages(ctx context.Context, want *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
+func (d *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
 	var sum bulkCounts
-	request := proto.CloneOf(want)
+	request := proto.CloneOf(req)
 	request.DryRun = dryRun
 	for {
 		a, err := client.CallOnce(ctx, &d.client, d.api.ResolveClaims, request)
@@ -125,7 +125,7 @@ func (d *decision) pages(ctx context.Context, want *warifuv1.ResolveClaimsReques
 	}
 }
 
-func (d *decision) printCounts(c bulkCounts) error {
+func (d *claimActionCommand) printCounts(c bulkCounts) error {
 	return d.out.Write(d.sys.Stdout, c, func(w io.Writer) {
 		output.Row(w, "matched", strconv.FormatUint(c.Matched, 10))
 		output.Row(w, "changed", strconv.FormatUint(c.Changed, 10))

@@ -82,7 +82,7 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	if !f.used {
 		return nil, nil //nolint:nilnil // documented: no result
 	}
-	outcomes, err := enums[warifuv1.Outcome]("--outcome", []string{f.outcome}, "OUTCOME_", warifuv1.Outcome_value, "SUCCEEDED, REJECTED")
+	outcomes, err := parseEnums[warifuv1.Outcome]("--outcome", []string{f.outcome}, "OUTCOME_", warifuv1.Outcome_value, "SUCCEEDED, REJECTED")
 	if err != nil {
 		return nil, err
 	}
@@ -95,8 +95,8 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	return c, nil
 }
 
-// decision is a command that decides about claims.
-type decision struct {
+// claimActionCommand is a command that decides about claims.
+type claimActionCommand struct {
 	sys    *system.System
 	verb   claimVerb
 	client client.Flags
@@ -107,7 +107,7 @@ type decision struct {
 	api    warifuv1connect.ClaimAdminServiceClient
 }
 
-func (d *decision) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
+func (d *claimActionCommand) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
 	d.sys, d.verb = sys, verb
 	d.client.Bind(sys, cmd)
 	d.client.BindTenant(cmd)
@@ -116,7 +116,7 @@ func (d *decision) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) 
 	d.result.bind(cmd, verb)
 }
 
-func (d *decision) prepare() (result *warifuv1.Completion, err error) {
+func (d *claimActionCommand) prepare() (result *warifuv1.Completion, err error) {
 	if err := d.out.Validate(); err != nil {
 		return nil, err
 	}
@@ -129,8 +129,8 @@ func (d *decision) prepare() (result *warifuv1.Completion, err error) {
 	return result, d.change.Prepare()
 }
 
-func newClaimsDecide(sys *system.System, verb claimVerb) *cobra.Command {
-	var d decision
+func newClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
+	var d claimActionCommand
 	cmd := &cobra.Command{
 		Use: verb.name + " CONSUMER EVENT_ID", Short: verb.short, Args: cobra.ExactArgs(2),
 		Long: verb.long + `
@@ -147,12 +147,12 @@ meantime, the command does not modify it and exits with code 7.`,
 		if err != nil {
 			return err
 		}
-		return d.one(cmd.Context(), args[0], args[1], result)
+		return d.runOne(cmd.Context(), args[0], args[1], result)
 	}
 	return cmd
 }
 
-func (d *decision) one(ctx context.Context, consumer, eventID string, result *warifuv1.Completion) error {
+func (d *claimActionCommand) runOne(ctx context.Context, consumer, eventID string, result *warifuv1.Completion) error {
 	rec, err := findClaim(ctx, &d.client, d.api, consumer, eventID)
 	if err != nil {
 		return err
@@ -177,12 +177,12 @@ func (d *decision) one(ctx context.Context, consumer, eventID string, result *wa
 			return err
 		}
 	}
-	return client.PrintMessage(d.sys, &d.out, rec, func(w io.Writer) { describe(w, rec, false) })
+	return client.PrintMessage(d.sys, &d.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
 }
 
 // send decides about a claim as it was looked at. It may be sent again: what it
 // did already it does not do twice.
-func (d *decision) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
+func (d *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
 	tenant, consumer, eventID, reason := d.client.Tenant(), rec.GetConsumer(), rec.GetEventId(), d.change.Reason
 	if d.verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET {
 		a, err := client.Call(ctx, &d.client, d.api.ForgetClaim, &warifuv1.ForgetClaimRequest{
@@ -211,9 +211,9 @@ const findPagesMax = 100
 func findClaim(
 	ctx context.Context, remote *client.Flags, api warifuv1connect.ClaimAdminServiceClient, consumer, eventID string,
 ) (*warifuv1.ClaimRecord, error) {
-	want := &warifuv1.ListClaimsRequest{Tenant: remote.Tenant(), Consumer: consumer, EventIdPrefix: eventID, PageSize: 1}
+	req := &warifuv1.ListClaimsRequest{Tenant: remote.Tenant(), Consumer: consumer, EventIdPrefix: eventID, PageSize: 1}
 	for range findPagesMax {
-		page, err := client.Call(ctx, remote, api.ListClaims, want)
+		page, err := client.Call(ctx, remote, api.ListClaims, req)
 		if err != nil {
 			return nil, err
 		}
@@ -222,10 +222,10 @@ func findClaim(
 				return rec, nil
 			}
 		}
-		want.PageToken = page.GetNextPageToken()
-		if len(page.GetClaims()) > 0 || want.PageToken == "" {
+		req.PageToken = page.GetNextPageToken()
+		if len(page.GetClaims()) > 0 || req.PageToken == "" {
 			break
 		}
 	}
-	return nil, nothingStored(consumer, eventID)
+	return nil, claimNotFound(consumer, eventID)
 }

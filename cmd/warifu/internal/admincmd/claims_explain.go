@@ -96,8 +96,8 @@ func printHistory(w io.Writer, h *warifuv1.EventHistory) {
 	}
 	output.Row(w)
 	for _, entry := range h.GetEntries() {
-		what, details := describeEntry(entry)
-		output.Row(w, "  "+output.Time(entry.GetTime()), what)
+		headline, details := describeEntry(entry)
+		output.Row(w, "  "+output.Time(entry.GetTime()), headline)
 		for _, line := range details {
 			if line != "" {
 				output.Row(w, "", "  "+line)
@@ -107,30 +107,30 @@ func printHistory(w io.Writer, h *warifuv1.EventHistory) {
 }
 
 // describeEntry returns an entry's headline and its detail lines, which may be empty.
-func describeEntry(entry *warifuv1.HistoryEntry) (what string, details []string) {
+func describeEntry(entry *warifuv1.HistoryEntry) (headline string, details []string) {
 	switch kind := entry.GetKind().(type) {
 	case *warifuv1.HistoryEntry_Attempt:
 		a := kind.Attempt
-		what = fmt.Sprintf("attempt %d: %s", a.GetNumber(), lowerWords(output.Enum(a.GetStatus(), "ATTEMPT_STATUS_")))
+		headline = fmt.Sprintf("attempt %d: %s", a.GetNumber(), lowerWords(output.Enum(a.GetStatus(), "ATTEMPT_STATUS_")))
 		if a.GetEndTime() != nil {
-			what += " at " + output.Time(a.GetEndTime())
+			headline += " at " + output.Time(a.GetEndTime())
 		}
-		return what, []string{describeCaller(a.GetCaller())}
+		return headline, []string{describeCaller(a.GetCaller())}
 	case *warifuv1.HistoryEntry_OperatorAction:
 		a := kind.OperatorAction
 		return "operator action: " + lowerWords(output.Enum(a.GetVerb(), "OPERATOR_VERB_")),
 			[]string{labelled("by", keyText(a.GetKeyName(), a.GetActor())), labelled("reason:", output.Plain(a.GetReason()))}
 	case *warifuv1.HistoryEntry_Deliveries:
 		d := kind.Deliveries
-		what = "1 delivery: " + output.Enum(d.GetDecision(), "DECISION_")
+		headline = "1 delivery: " + output.Enum(d.GetDecision(), "DECISION_")
 		if d.GetCount() != 1 {
-			what = fmt.Sprintf("%d deliveries: %s, latest at %s", d.GetCount(), output.Enum(d.GetDecision(), "DECISION_"), output.Time(d.GetLastTime()))
+			headline = fmt.Sprintf("%d deliveries: %s, latest at %s", d.GetCount(), output.Enum(d.GetDecision(), "DECISION_"), output.Time(d.GetLastTime()))
 		}
 		details = []string{describeCaller(d.GetCaller())}
 		if d.GetDecision() == warifuv1.Decision_DECISION_TOO_OLD && d.GetEventTime() != nil {
 			details = append(details, "event time "+output.Time(d.GetEventTime()))
 		}
-		return what, details
+		return headline, details
 	}
 	return "unknown entry; upgrade warifu to see it", nil
 }

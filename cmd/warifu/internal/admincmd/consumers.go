@@ -28,8 +28,8 @@ func ConsumersCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// teamCommand is a command about something of one tenant.
-type teamCommand struct {
+// tenantAdminCommand is a command about something of one tenant.
+type tenantAdminCommand struct {
 	sys    *system.System
 	client client.Flags
 	change client.ChangeFlags
@@ -38,20 +38,20 @@ type teamCommand struct {
 }
 
 // bindRead is for commands that change nothing.
-func (c *teamCommand) bindRead(sys *system.System, cmd *cobra.Command) {
+func (c *tenantAdminCommand) bindRead(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
 	c.client.Bind(sys, cmd)
 	c.client.BindTenant(cmd)
 	c.out.Bind(cmd)
 }
 
-func (c *teamCommand) bind(sys *system.System, cmd *cobra.Command) {
+func (c *tenantAdminCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.bindRead(sys, cmd)
 	c.change.Bind(sys, cmd)
 }
 
-// find checks the output flag and finds the service.
-func (c *teamCommand) find() (err error) {
+// connect checks the output flag and finds the service.
+func (c *tenantAdminCommand) connect() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err
 	}
@@ -60,22 +60,22 @@ func (c *teamCommand) find() (err error) {
 }
 
 // prepare is find for a change.
-func (c *teamCommand) prepare() error {
-	if err := c.find(); err != nil {
+func (c *tenantAdminCommand) prepare() error {
+	if err := c.connect(); err != nil {
 		return err
 	}
 	return c.change.Prepare()
 }
 
-func (c *teamCommand) consumer(ctx context.Context, name string) (*warifuv1.Consumer, error) {
+func (c *tenantAdminCommand) consumer(ctx context.Context, name string) (*warifuv1.Consumer, error) {
 	found, err := client.Call(ctx, &c.client, c.api.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: c.client.Tenant(), Name: name})
 	return found.GetConsumer(), err
 }
 
-func (c *teamCommand) printConsumer(m *warifuv1.Consumer) error {
+func (c *tenantAdminCommand) printConsumer(m *warifuv1.Consumer) error {
 	return client.PrintMessage(c.sys, &c.out, m, func(w io.Writer) {
 		output.Row(w, "name", output.Plain(m.GetName()))
-		for _, field := range declared(m.GetPolicy()).rows() {
+		for _, field := range declaredPolicyOf(m.GetPolicy()).rows() {
 			output.Row(w, field[0], field[1])
 		}
 		output.Row(w, "labels", labelText(m.GetLabels()))
@@ -90,7 +90,7 @@ func (c *teamCommand) printConsumer(m *warifuv1.Consumer) error {
 func labelText(labels []string) string { return output.OrDash(output.Plain(strings.Join(labels, ","))) }
 
 func newConsumersPut(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var policy declaredPolicy
 	var note string
 	var labels []string
@@ -130,7 +130,7 @@ records and asks for confirmation.`,
 			if stored == nil {
 				return err
 			}
-			policy.keep(cmd, stored.GetPolicy())
+			policy.keepUnset(cmd, stored.GetPolicy())
 			if !cmd.Flags().Changed("note") {
 				note = stored.GetNote()
 			}
@@ -148,28 +148,28 @@ records and asks for confirmation.`,
 }
 
 // put declares what next says over what is stored, which may be nil.
-func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) error {
+func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) error {
 	version, err := c.change.Version(func() (int64, error) { return stored.GetVersion(), nil })
 	if err != nil {
 		return err
 	}
-	var less []string
+	var warnings []string
 	if stored != nil {
-		less = weakens(stored.GetPolicy(), next.GetPolicy())
+		warnings = weakenedGuarantees(stored.GetPolicy(), next.GetPolicy())
 	}
-	for _, text := range less {
+	for _, text := range warnings {
 		output.Row(c.sys.Stderr, "- "+text)
 	}
 	name := next.GetName()
-	err = c.change.Apply(ctx, name, len(less) > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		answer, err := client.Call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
+	err = c.change.Apply(ctx, name, len(warnings) > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		resp, err := client.Call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: c.client.Tenant(), Name: name, Policy: next.GetPolicy(), Note: next.GetNote(), Labels: next.GetLabels(),
 			Change: c.change.Message(version, dryRun),
 		})
-		if err == nil && answer.GetConsumer() != nil && !dryRun {
-			next = answer.GetConsumer()
+		if err == nil && resp.GetConsumer() != nil && !dryRun {
+			next = resp.GetConsumer()
 		}
-		return answer.GetConsequence(), err
+		return resp.GetConsequence(), err
 	})
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func (c *teamCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) 
 }
 
 func newConsumersGet(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "get NAME", Short: "Show a consumer and its policy", Args: cobra.ExactArgs(1),
 		Long:              "Shows a consumer and its policy. A setting shown as '-' uses its default.",
@@ -187,7 +187,7 @@ func newConsumersGet(sys *system.System) *cobra.Command {
 	}
 	c.bindRead(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		found, err := c.consumer(cmd.Context(), args[0])
@@ -200,7 +200,7 @@ func newConsumersGet(sys *system.System) *cobra.Command {
 }
 
 func newConsumersList(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var list client.ListFlags
 	var prefix string
 	cmd := &cobra.Command{
@@ -212,7 +212,7 @@ func newConsumersList(sys *system.System) *cobra.Command {
 	list.Bind(cmd, 0)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only names with this prefix")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		api, err := ready(&c.out, &list, c.client.TenantAdmin)
+		api, err := prepareList(&c.out, &list, c.client.TenantAdmin)
 		if err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func newConsumersList(sys *system.System) *cobra.Command {
 		}
 		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListConsumersResponse).GetConsumers,
 			[]string{"NAME", "WINDOW", "RETENTION", "ON LEASE LOSS", "ON UNAVAILABLE", "LABELS", "VERSION", "UPDATED"}, func(m *warifuv1.Consumer) []string {
-				p := declared(m.GetPolicy())
+				p := declaredPolicyOf(m.GetPolicy())
 				return []string{
 					output.Plain(m.GetName()), output.OrDash(p.RedeliveryWindow), output.OrDash(p.Retention), p.OnLeaseLoss, p.OnUnavailable, labelText(m.GetLabels()),
 					output.Number(m.GetVersion()), output.Time(m.GetUpdatedAt()),
@@ -234,7 +234,7 @@ func newConsumersList(sys *system.System) *cobra.Command {
 }
 
 func newConsumersDelete(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "delete NAME", Short: "Delete a consumer's policy; its records remain until they expire", Args: cobra.ExactArgs(1),
 		Example:           `  warifu consumers delete newsletter --reason "the service was retired"`,

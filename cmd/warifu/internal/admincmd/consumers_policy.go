@@ -79,9 +79,9 @@ func (p *declaredPolicy) bind(cmd *cobra.Command) {
 	}
 }
 
-// keep fills in what no flag gave from what is stored.
-func (p *declaredPolicy) keep(cmd *cobra.Command, stored *warifuv1.ConsumerPolicy) {
-	from := reflect.ValueOf(declared(stored)).Elem()
+// keepUnset fills in what no flag gave from what is stored.
+func (p *declaredPolicy) keepUnset(cmd *cobra.Command, stored *warifuv1.ConsumerPolicy) {
+	from := reflect.ValueOf(declaredPolicyOf(stored)).Elem()
 	v := reflect.ValueOf(p).Elem()
 	for i := range v.NumField() {
 		if flag := strings.ReplaceAll(v.Type().Field(i).Tag.Get("yaml"), "_", "-"); !cmd.Flags().Changed(flag) {
@@ -97,7 +97,7 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 		DigestRequired: p.DigestRequired, AcceptNoCommonScheme: p.AcceptNoCommonScheme,
 		Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	words, err := cmdline.PolicyWords{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	words, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
@@ -125,8 +125,8 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 	return out, nil
 }
 
-// declared is a policy of the API as people write it.
-func declared(p *warifuv1.ConsumerPolicy) *declaredPolicy {
+// declaredPolicyOf is a policy of the API as people write it.
+func declaredPolicyOf(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 	length := func(d *durationpb.Duration) string {
 		if d.AsDuration() == 0 {
 			return ""
@@ -166,31 +166,31 @@ func (p *declaredPolicy) rows() [][2]string {
 	return out
 }
 
-// weakens says what a new policy takes from what was promised before.
-func weakens(before, after *warifuv1.ConsumerPolicy) []string {
+// weakenedGuarantees says what a new policy takes from what was promised before.
+func weakenedGuarantees(before, after *warifuv1.ConsumerPolicy) []string {
 	var out []string
-	say := func(is bool, text string) {
+	warnIf := func(is bool, text string) {
 		if is {
 			out = append(out, text)
 		}
 	}
-	windowBefore, retentionBefore := memory(before)
-	windowAfter, retentionAfter := memory(after)
-	say(windowAfter < windowBefore, "the redelivery window is shortened")
-	say(retentionAfter < retentionBefore, "retention is shortened")
-	was, is := declared(before), declared(after)
-	say(was.OnLeaseLoss == "HOLD" && is.OnLeaseLoss != "HOLD", "events whose lease expires will be granted again instead of waiting for an operator")
-	say(is.OnUnavailable == "FAIL_OPEN" && was.OnUnavailable != "FAIL_OPEN", "events may run without deduplication while the store is unavailable")
-	say(was.DigestRequired && !is.DigestRequired, "digests are no longer required")
-	say(was.EventTimeRequired && !is.EventTimeRequired, "event times are no longer required")
-	say(was.Sliding && !is.Sliding, "duplicates no longer extend retention")
-	say(is.OnTooOld == "GRANT" && was.OnTooOld != "GRANT", "events whose records may have expired will be granted as new, and may run again")
-	say(is.AcceptNoCommonScheme && !was.AcceptNoCommonScheme, "digests with no scheme in common will count as a match")
+	windowBefore, retentionBefore := windowAndRetention(before)
+	windowAfter, retentionAfter := windowAndRetention(after)
+	warnIf(windowAfter < windowBefore, "the redelivery window is shortened")
+	warnIf(retentionAfter < retentionBefore, "retention is shortened")
+	was, is := declaredPolicyOf(before), declaredPolicyOf(after)
+	warnIf(was.OnLeaseLoss == "HOLD" && is.OnLeaseLoss != "HOLD", "events whose lease expires will be granted again instead of waiting for an operator")
+	warnIf(is.OnUnavailable == "FAIL_OPEN" && was.OnUnavailable != "FAIL_OPEN", "events may run without deduplication while the store is unavailable")
+	warnIf(was.DigestRequired && !is.DigestRequired, "digests are no longer required")
+	warnIf(was.EventTimeRequired && !is.EventTimeRequired, "event times are no longer required")
+	warnIf(was.Sliding && !is.Sliding, "duplicates no longer extend retention")
+	warnIf(is.OnTooOld == "GRANT" && was.OnTooOld != "GRANT", "events whose records may have expired will be granted as new, and may run again")
+	warnIf(is.AcceptNoCommonScheme && !was.AcceptNoCommonScheme, "digests with no scheme in common will count as a match")
 	return out
 }
 
-// memory is what window and retention come to.
-func memory(p *warifuv1.ConsumerPolicy) (window, retention time.Duration) {
+// windowAndRetention is what window and retention come to.
+func windowAndRetention(p *warifuv1.ConsumerPolicy) (window, retention time.Duration) {
 	const windowDefault = 24 * time.Hour
 	window = cmp.Or(p.GetRedeliveryWindow().AsDuration(), windowDefault)
 	return window, cmp.Or(p.GetRetention().AsDuration(), 2*window)

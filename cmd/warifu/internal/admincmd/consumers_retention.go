@@ -19,16 +19,16 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// retainCommand is the command that has stored records follow their policy.
-type retainCommand struct {
-	teamCommand
+// applyRetentionCommand is the command that has stored records follow their policy.
+type applyRetentionCommand struct {
+	tenantAdminCommand
 	retention                     warifuv1connect.RetentionServiceClient
 	status, pause, resume, cancel bool
 	wait                          bool
 }
 
 func newConsumersApplyRetention(sys *system.System) *cobra.Command {
-	var c retainCommand
+	var c applyRetentionCommand
 	cmd := &cobra.Command{
 		Use: "apply-retention NAME", Short: "Apply a consumer's current redelivery window and retention to existing records", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
@@ -76,15 +76,15 @@ job fails, is cancelled or is paused.`,
 			return err
 		}
 		if c.wait && !c.change.DryRun {
-			return unfinished(job)
+			return jobError(job)
 		}
 		return nil
 	}
 	return cmd
 }
 
-// unfinished is the error of a job that was waited for and is not done.
-func unfinished(job *warifuv1.RetentionJob) error {
+// jobError is the error of a job that was waited for and is not done.
+func jobError(job *warifuv1.RetentionJob) error {
 	switch state := job.GetState(); {
 	case state == warifuv1.JobState_JOB_STATE_DONE:
 		return nil
@@ -96,7 +96,7 @@ func unfinished(job *warifuv1.RetentionJob) error {
 }
 
 // run does what the flags say; nil: it is printed already.
-func (c *retainCommand) run(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
+func (c *applyRetentionCommand) run(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	if c.status {
 		return c.job(ctx, name)
 	}
@@ -111,23 +111,23 @@ func (c *retainCommand) run(ctx context.Context, name string) (*warifuv1.Retenti
 	case c.cancel:
 		return c.update(ctx, name, warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_CANCEL)
 	}
-	return c.begin(ctx, name)
+	return c.start(ctx, name)
 }
 
-func (c *retainCommand) job(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
+func (c *applyRetentionCommand) job(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	a, err := client.Call(ctx, &c.client, c.retention.GetRetentionJob, &warifuv1.GetRetentionJobRequest{Tenant: c.client.Tenant(), Consumer: name})
 	return a.GetJob(), err
 }
 
-func (c *retainCommand) update(ctx context.Context, name string, action warifuv1.RetentionJobAction) (*warifuv1.RetentionJob, error) {
+func (c *applyRetentionCommand) update(ctx context.Context, name string, action warifuv1.RetentionJobAction) (*warifuv1.RetentionJob, error) {
 	a, err := client.Call(ctx, &c.client, c.retention.UpdateRetentionJob, &warifuv1.UpdateRetentionJobRequest{
 		Tenant: c.client.Tenant(), Consumer: name, Action: action, Change: c.change.Message(c.change.ExpectedVersion, c.change.DryRun),
 	})
 	return a.GetJob(), err
 }
 
-// begin counts, asks, and starts the job.
-func (c *retainCommand) begin(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
+// start counts, asks, and starts the job.
+func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	effect, version, err := c.preview(ctx, name)
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (c *retainCommand) begin(ctx context.Context, name string) (*warifuv1.Reten
 }
 
 // preview sums the pages.
-func (c *retainCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
+func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {
 		a, err := client.Call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
@@ -211,13 +211,13 @@ func describeEffect(w io.Writer, e *warifuv1.RetentionEffect) {
 	}
 }
 
-// awaitPause is between two looks at a job.
-const awaitPause = time.Second
+// jobPollInterval is between two looks at a job.
+const jobPollInterval = time.Second
 
 // await waits until a job has ended, or waits itself.
-func (c *retainCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (*warifuv1.RetentionJob, error) {
+func (c *applyRetentionCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (*warifuv1.RetentionJob, error) {
 	for !job.GetPaused() && (job.GetState() == warifuv1.JobState_JOB_STATE_PENDING || job.GetState() == warifuv1.JobState_JOB_STATE_RUNNING) {
-		if err := backoff.Sleep(ctx, awaitPause); err != nil {
+		if err := backoff.Sleep(ctx, jobPollInterval); err != nil {
 			return job, err
 		}
 		var err error
@@ -228,7 +228,7 @@ func (c *retainCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (
 	return job, nil
 }
 
-func (c *retainCommand) printJob(j *warifuv1.RetentionJob) error {
+func (c *applyRetentionCommand) printJob(j *warifuv1.RetentionJob) error {
 	return client.PrintMessage(c.sys, &c.out, j, func(w io.Writer) {
 		state := output.Enum(j.GetState(), "JOB_STATE_")
 		if j.GetPaused() {

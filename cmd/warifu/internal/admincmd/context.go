@@ -70,27 +70,27 @@ new one becomes current. With --api-key-file, only the path of the key is saved.
 		if !client.ContextNameForm.MatchString(name) {
 			return exit.Usagef("a context name must be 1-64 characters of [A-Za-z0-9._-] and start with a letter or digit")
 		}
-		kept, err := client.ReadContexts(sys)
+		contexts, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
-		if _, there := kept.Contexts[name]; there && !replace {
+		if _, exists := contexts.Contexts[name]; exists && !replace {
 			return exit.With(exit.Conflict, fmt.Errorf("context %q already exists; pass --replace to overwrite it", name))
 		}
 		if err := checkContext(&c, sys, stdin); err != nil {
 			return err
 		}
-		kept.Contexts[name] = c
-		if kept.Current == "" {
-			kept.Current = name
+		contexts.Contexts[name] = c
+		if contexts.Current == "" {
+			contexts.Current = name
 		}
 		if strings.HasPrefix(c.URL, "http://") && !isLoopbackURL(c.URL) {
 			output.Row(sys.Stderr, "warning: http:// sends the API key and all data unencrypted")
 		}
-		if err := kept.Write(); err != nil {
+		if err := contexts.Write(); err != nil {
 			return err
 		}
-		output.Row(sys.Stderr, fmt.Sprintf("saved context %q in %s; the current context is %q", name, kept.Path, kept.Current))
+		output.Row(sys.Stderr, fmt.Sprintf("saved context %q in %s; the current context is %q", name, contexts.Path, contexts.Current))
 		return nil
 	}
 	return cmd
@@ -159,15 +159,15 @@ func newContextUse(sys *system.System) *cobra.Command {
 		Example:           "  warifu context use prod",
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
-			kept, err := client.ReadContexts(sys)
+			contexts, err := client.ReadContexts(sys)
 			if err != nil {
 				return err
 			}
-			if _, err := kept.Get(args[0]); err != nil {
+			if _, err := contexts.Get(args[0]); err != nil {
 				return err
 			}
-			kept.Current = args[0]
-			return kept.Write()
+			contexts.Current = args[0]
+			return contexts.Write()
 		},
 	}
 }
@@ -178,24 +178,24 @@ func newContextRemove(sys *system.System) *cobra.Command {
 		Example:           "  warifu context remove staging",
 		ValidArgsFunction: completeContext(sys),
 		RunE: func(_ *cobra.Command, args []string) error {
-			kept, err := client.ReadContexts(sys)
+			contexts, err := client.ReadContexts(sys)
 			if err != nil {
 				return err
 			}
-			if _, err := kept.Get(args[0]); err != nil {
+			if _, err := contexts.Get(args[0]); err != nil {
 				return err
 			}
-			delete(kept.Contexts, args[0])
-			if kept.Current == args[0] {
-				kept.Current = ""
+			delete(contexts.Contexts, args[0])
+			if contexts.Current == args[0] {
+				contexts.Current = ""
 			}
-			return kept.Write()
+			return contexts.Write()
 		},
 	}
 }
 
-// shownContext is a context as it is printed: its key masked.
-type shownContext struct {
+// contextOutput is a context as it is printed: its key masked.
+type contextOutput struct {
 	Name       string `json:"name"`
 	Current    bool   `json:"current"`
 	URL        string `json:"url"`
@@ -207,9 +207,9 @@ type shownContext struct {
 	ClientKey  string `json:"clientKeyFile,omitempty"`
 }
 
-func showContext(k *client.ContextFile, name string) shownContext {
+func contextOutputOf(k *client.ContextFile, name string) contextOutput {
 	c := k.Contexts[name]
-	out := shownContext{
+	out := contextOutput{
 		Name: name, Current: name == k.Current, URL: c.URL, APIKeyFile: c.APIKeyFile, Tenant: c.Tenant,
 		CAFile: c.CAFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile,
 	}
@@ -227,13 +227,13 @@ func newContextList(sys *system.System) *cobra.Command {
 		if err := out.Validate(); err != nil {
 			return err
 		}
-		kept, err := client.ReadContexts(sys)
+		contexts, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
-		all := []shownContext{}
-		for _, name := range kept.Names() {
-			all = append(all, showContext(kept, name))
+		all := []contextOutput{}
+		for _, name := range contexts.Names() {
+			all = append(all, contextOutputOf(contexts, name))
 		}
 		return out.Write(sys.Stdout, all, func(w io.Writer) {
 			output.Row(w, "", "NAME", "URL", "KEY", "TENANT")
@@ -268,11 +268,11 @@ func newContextShow(sys *system.System) *cobra.Command {
 		if c == nil {
 			return exit.With(exit.NotFound, errors.New("there is no current context; see 'warifu context add' and 'warifu context use'"))
 		}
-		kept, err := client.ReadContexts(sys)
+		contexts, err := client.ReadContexts(sys)
 		if err != nil {
 			return err
 		}
-		shown := showContext(kept, c.Name)
+		shown := contextOutputOf(contexts, c.Name)
 		return out.Write(sys.Stdout, shown, func(w io.Writer) {
 			output.Row(w, "name", shown.Name)
 			output.Row(w, "current", output.YesNo(shown.Current))

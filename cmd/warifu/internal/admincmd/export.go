@@ -41,10 +41,10 @@ manage. It cannot record that a tenant is suspended, so the command prints a war
 }
 
 type exporter struct {
-	sys      *system.System
-	client   client.Flags
-	team     warifuv1connect.TenantAdminServiceClient
-	platform warifuv1connect.PlatformAdminServiceClient
+	sys         *system.System
+	client      client.Flags
+	tenantAPI   warifuv1connect.TenantAdminServiceClient
+	platformAPI warifuv1connect.PlatformAdminServiceClient
 }
 
 func (e *exporter) run(ctx context.Context) error {
@@ -52,7 +52,7 @@ func (e *exporter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e.team, e.platform = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
+	e.tenantAPI, e.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	d, err := e.read(ctx)
 	if err != nil {
 		return err
@@ -100,14 +100,14 @@ func (e *exporter) tenants(ctx context.Context) ([]*warifuv1.Tenant, error) {
 		return t.GetState() == warifuv1.TenantState_TENANT_STATE_DELETING || t.GetState() == warifuv1.TenantState_TENANT_STATE_DELETED
 	}
 	if name := e.client.Tenant(); name != "" {
-		found, err := client.Call(ctx, &e.client, e.platform.GetTenant, &warifuv1.GetTenantRequest{Name: name})
+		found, err := client.Call(ctx, &e.client, e.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 		if err == nil && gone(found.GetTenant()) {
 			err = exit.With(exit.NotFound, fmt.Errorf("tenant %s is deleted", output.Plain(name)))
 		}
 		return []*warifuv1.Tenant{found.GetTenant()}, err
 	}
 	all, _, err := client.Collect(0, func(size uint32, token string) (*warifuv1.ListTenantsResponse, error) {
-		return client.Call(ctx, &e.client, e.platform.ListTenants, &warifuv1.ListTenantsRequest{PageSize: size, PageToken: token})
+		return client.Call(ctx, &e.client, e.platformAPI.ListTenants, &warifuv1.ListTenantsRequest{PageSize: size, PageToken: token})
 	}, (*warifuv1.ListTenantsResponse).GetTenants)
 	all = slices.DeleteFunc(all, gone)
 	slices.SortFunc(all, func(a, b *warifuv1.Tenant) int { return strings.Compare(a.GetName(), b.GetName()) })
@@ -115,10 +115,10 @@ func (e *exporter) tenants(ctx context.Context) ([]*warifuv1.Tenant, error) {
 }
 
 func (e *exporter) consumers(ctx context.Context, tenant string) ([]declaredConsumer, error) {
-	found, err := allConsumers(ctx, &e.client, e.team, tenant)
+	found, err := allConsumers(ctx, &e.client, e.tenantAPI, tenant)
 	consumers := make([]declaredConsumer, len(found))
 	for i, c := range found {
-		consumers[i] = declaredConsumer{Name: c.GetName(), Note: c.GetNote(), Labels: c.GetLabels(), Policy: *declared(c.GetPolicy())}
+		consumers[i] = declaredConsumer{Name: c.GetName(), Note: c.GetNote(), Labels: c.GetLabels(), Policy: *declaredPolicyOf(c.GetPolicy())}
 	}
 	return consumers, err
 }

@@ -28,13 +28,13 @@ as an event that may have run twice while the store was unavailable.`,
 	return cmd
 }
 
-const findingStateWords = "OPEN, ASSIGNED, RESOLVED"
+const findingStateNames = "OPEN, ASSIGNED, RESOLVED"
 
 func newFindingsList(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var list client.ListFlags
 	var states []string
-	var asked warifuv1.ListFindingsRequest
+	var filter warifuv1.ListFindingsRequest
 	cmd := &cobra.Command{
 		Use: "list", Short: "List findings, newest first", Args: cobra.NoArgs,
 		Example: `  warifu findings list --state OPEN,ASSIGNED
@@ -42,19 +42,19 @@ func newFindingsList(sys *system.System) *cobra.Command {
 	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, 0)
-	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+findingStateWords)
-	cmd.Flags().StringVar(&asked.Kind, "kind", "", "only findings of this kind; a value that ends with a dot, such as 'reconcile.', is a prefix")
-	cmd.Flags().StringVar(&asked.Consumer, "consumer", "", "only findings for this consumer")
+	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+findingStateNames)
+	cmd.Flags().StringVar(&filter.Kind, "kind", "", "only findings of this kind; a value that ends with a dot, such as 'reconcile.', is a prefix")
+	cmd.Flags().StringVar(&filter.Consumer, "consumer", "", "only findings for this consumer")
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions([]string{"OPEN", "ASSIGNED", "RESOLVED"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
-		asked.States, err = enums[warifuv1.FindingState]("--state", states, "FINDING_STATE_", warifuv1.FindingState_value, findingStateWords)
+		filter.States, err = parseEnums[warifuv1.FindingState]("--state", states, "FINDING_STATE_", warifuv1.FindingState_value, findingStateNames)
 		if err != nil {
 			return err
 		}
-		if c.api, err = ready(&c.out, &list, c.client.TenantAdmin); err != nil {
+		if c.api, err = prepareList(&c.out, &list, c.client.TenantAdmin); err != nil {
 			return err
 		}
-		return client.PrintList(sys, &list, &c.out, c.findingPages(cmd.Context(), &asked), (*warifuv1.ListFindingsResponse).GetFindings,
+		return client.PrintList(sys, &list, &c.out, c.findingPages(cmd.Context(), &filter), (*warifuv1.ListFindingsResponse).GetFindings,
 			[]string{"ID", "KIND", "STATE", "CONSUMER", "EVENT ID", "ASSIGNEE", "CREATED"}, func(f *warifuv1.Finding) []string {
 				return []string{
 					output.Plain(f.GetId()), output.Plain(f.GetKind()), output.Enum(f.GetState(), "FINDING_STATE_"), output.OrDash(output.Plain(f.GetConsumer())),
@@ -66,17 +66,17 @@ func newFindingsList(sys *system.System) *cobra.Command {
 }
 
 // findingPages reads the pages of a list with the filters of asked.
-func (c *teamCommand) findingPages(ctx context.Context, asked *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
+func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
 	return func(size uint32, token string) (*warifuv1.ListFindingsResponse, error) {
 		return client.Call(ctx, &c.client, c.api.ListFindings, &warifuv1.ListFindingsRequest{
-			Tenant: c.client.Tenant(), States: asked.GetStates(), Kind: asked.GetKind(), Consumer: asked.GetConsumer(),
+			Tenant: c.client.Tenant(), States: filter.GetStates(), Kind: filter.GetKind(), Consumer: filter.GetConsumer(),
 			PageSize: size, PageToken: token,
 		})
 	}
 }
 
-// findingWith returns a finding as it is now.
-func (c *teamCommand) findingWith(ctx context.Context, id string) (*warifuv1.Finding, error) {
+// getFinding returns a finding as it is now.
+func (c *tenantAdminCommand) getFinding(ctx context.Context, id string) (*warifuv1.Finding, error) {
 	found, _, err := client.Collect(0, c.findingPages(ctx, &warifuv1.ListFindingsRequest{}), (*warifuv1.ListFindingsResponse).GetFindings)
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (c *teamCommand) findingWith(ctx context.Context, id string) (*warifuv1.Fin
 }
 
 func newFindingsAssign(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var to string
 	cmd := &cobra.Command{
 		Use: "assign ID", Short: "Assign a finding to a person or team", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
@@ -109,7 +109,7 @@ func newFindingsAssign(sys *system.System) *cobra.Command {
 }
 
 func newFindingsResolve(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "resolve ID", Short: "Mark a finding as resolved", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		Example: `  warifu findings resolve 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 --reason "refunded the second charge"`,
@@ -123,39 +123,39 @@ func newFindingsResolve(sys *system.System) *cobra.Command {
 }
 
 // updateFinding puts a finding into a state; a nil assignee stays who it is.
-func (c *teamCommand) updateFinding(ctx context.Context, id string, state warifuv1.FindingState, assignee *string) error {
+func (c *tenantAdminCommand) updateFinding(ctx context.Context, id string, state warifuv1.FindingState, assignee *string) error {
 	if err := c.prepare(); err != nil {
 		return err
 	}
-	now, err := c.findingWith(ctx, id)
+	finding, err := c.getFinding(ctx, id)
 	if err != nil {
 		return err
 	}
 	if assignee == nil {
-		assignee = &now.Assignee
+		assignee = &finding.Assignee
 	}
-	version, err := c.change.Version(func() (int64, error) { return now.GetVersion(), nil })
+	version, err := c.change.Version(func() (int64, error) { return finding.GetVersion(), nil })
 	if err != nil {
 		return err
 	}
 	err = c.change.Apply(ctx, id, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		answer, err := client.Call(ctx, &c.client, c.api.UpdateFinding, &warifuv1.UpdateFindingRequest{
+		resp, err := client.Call(ctx, &c.client, c.api.UpdateFinding, &warifuv1.UpdateFindingRequest{
 			Tenant: c.client.Tenant(), Id: id, State: state, Assignee: *assignee, Change: c.change.Message(version, dryRun),
 		})
-		now = answer.GetFinding()
+		finding = resp.GetFinding()
 		return nil, err
 	})
 	if err != nil {
 		return err
 	}
-	return client.PrintMessage(c.sys, &c.out, now, func(w io.Writer) {
-		output.Row(w, "id", output.Plain(now.GetId()))
-		output.Row(w, "kind", output.Plain(now.GetKind()))
-		output.Row(w, "state", output.Enum(now.GetState(), "FINDING_STATE_"))
-		output.Row(w, "consumer", output.OrDash(output.Plain(now.GetConsumer())))
-		output.Row(w, "event ID", output.OrDash(output.Plain(now.GetEventId())))
-		output.Row(w, "assignee", output.OrDash(output.Plain(now.GetAssignee())))
-		output.Row(w, "details", output.OrDash(output.Plain(now.GetDetails())))
-		output.Row(w, "version", output.Number(now.GetVersion()))
+	return client.PrintMessage(c.sys, &c.out, finding, func(w io.Writer) {
+		output.Row(w, "id", output.Plain(finding.GetId()))
+		output.Row(w, "kind", output.Plain(finding.GetKind()))
+		output.Row(w, "state", output.Enum(finding.GetState(), "FINDING_STATE_"))
+		output.Row(w, "consumer", output.OrDash(output.Plain(finding.GetConsumer())))
+		output.Row(w, "event ID", output.OrDash(output.Plain(finding.GetEventId())))
+		output.Row(w, "assignee", output.OrDash(output.Plain(finding.GetAssignee())))
+		output.Row(w, "details", output.OrDash(output.Plain(finding.GetDetails())))
+		output.Row(w, "version", output.Number(finding.GetVersion()))
 	})
 }

@@ -26,7 +26,7 @@ func JobsCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-const jobStateWords = "PENDING, RUNNING, DONE, FAILED, CANCELLED"
+const jobStateNames = "PENDING, RUNNING, DONE, FAILED, CANCELLED"
 
 func newJobsList(sys *system.System) *cobra.Command {
 	var remote client.Flags
@@ -40,14 +40,14 @@ func newJobsList(sys *system.System) *cobra.Command {
 	remote.Bind(sys, cmd)
 	out.Bind(cmd)
 	list.Bind(cmd, 0)
-	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+jobStateWords)
-	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(strings.Split(jobStateWords, ", "), cobra.ShellCompDirectiveNoFileComp))
+	cmd.Flags().StringSliceVar(&states, "state", nil, "only these states: "+jobStateNames)
+	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(strings.Split(jobStateNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
-		wanted, err := enums[warifuv1.JobState]("--state", states, "JOB_STATE_", warifuv1.JobState_value, jobStateWords)
+		wanted, err := parseEnums[warifuv1.JobState]("--state", states, "JOB_STATE_", warifuv1.JobState_value, jobStateNames)
 		if err != nil {
 			return err
 		}
-		api, err := ready(&out, &list, remote.PlatformAdmin)
+		api, err := prepareList(&out, &list, remote.PlatformAdmin)
 		if err != nil {
 			return err
 		}
@@ -72,8 +72,8 @@ func progress(j *warifuv1.Job) string {
 	return fmt.Sprintf("%d of %d", j.GetDone(), j.GetTotal())
 }
 
-// enums reads words as values of an enum: in any case, each once.
-func enums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
+// parseEnums reads words as values of an enum: in any case, each once.
+func parseEnums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
 	var out []E
 	for _, text := range words {
 		value := values[prefix+strings.ToUpper(text)]

@@ -53,14 +53,14 @@ configuration file.`,
 				return exit.Usagef("--env %q must be 1-16 characters of [a-z0-9]", env)
 			}
 			text, key := tenant.NewKey(env)
-			made := newKey{Key: text, ID: key.ID, SecretSHA256: hex.EncodeToString(key.SecretSHA256[:])}
-			return out.Write(sys.Stdout, made, func(w io.Writer) {
+			created := newKey{Key: text, ID: key.ID, SecretSHA256: hex.EncodeToString(key.SecretSHA256[:])}
+			return out.Write(sys.Stdout, created, func(w io.Writer) {
 				output.Row(w, "# Give this key to the client. It is shown only once.")
-				output.Row(w, "WARIFU_API_KEY="+made.Key)
+				output.Row(w, "WARIFU_API_KEY="+created.Key)
 				output.Row(w, "")
 				output.Row(w, "# Add these lines to the tenant's keys in the server's configuration file.")
-				output.Row(w, `- id: "`+made.ID+`"`)
-				output.Row(w, `  secret_sha256: "`+made.SecretSHA256+`"`)
+				output.Row(w, `- id: "`+created.ID+`"`)
+				output.Row(w, `  secret_sha256: "`+created.SecretSHA256+`"`)
 			})
 		},
 	}

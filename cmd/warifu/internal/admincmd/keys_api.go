@@ -21,8 +21,8 @@ import (
 )
 
 func newKeysCreate(sys *system.System) *cobra.Command {
-	var c teamCommand
-	want := &warifuv1.CreateKeyRequest{}
+	var c tenantAdminCommand
+	req := &warifuv1.CreateKeyRequest{}
 	var expires string
 	cmd := &cobra.Command{
 		Use: "create", Short: "Create an API key and print it once", Args: cobra.NoArgs,
@@ -33,35 +33,35 @@ platform instead of a tenant.`,
   warifu keys create --scope read --consumer-prefix billing --expires 90d --reason "support access"`,
 	}
 	c.bind(sys, cmd)
-	cmd.Flags().StringSliceVar(&want.Scopes, "scope", nil, "permissions of the key (required): claim, read, resolve, admin:tenant, admin:platform")
-	cmd.Flags().StringVar(&want.ConsumerPrefix, "consumer-prefix", "", "restrict the key to consumers whose names have this prefix")
+	cmd.Flags().StringSliceVar(&req.Scopes, "scope", nil, "permissions of the key (required): claim, read, resolve, admin:tenant, admin:platform")
+	cmd.Flags().StringVar(&req.ConsumerPrefix, "consumer-prefix", "", "restrict the key to consumers whose names have this prefix")
 	cmd.Flags().StringVar(&expires, "expires", "", "`time` when the key expires: "+futureForms+" such as 90d (default: never)")
-	cmd.Flags().StringVar(&want.Note, "note", "", "free-text description, such as the key's owner")
-	cmd.Flags().StringVar(&want.Environment, "env", "", envHelp+" (default live)")
+	cmd.Flags().StringVar(&req.Note, "note", "", "free-text description, such as the key's owner")
+	cmd.Flags().StringVar(&req.Environment, "env", "", envHelp+" (default live)")
 	_ = cmd.RegisterFlagCompletionFunc("scope", cobra.FixedCompletions(
 		[]string{"claim", "read", "resolve", "admin:tenant", "admin:platform"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
-		if len(want.GetScopes()) == 0 {
+		if len(req.GetScopes()) == 0 {
 			return exit.Usagef("--scope is required: pass one or more of claim, read, resolve, admin:tenant, admin:platform")
 		}
-		foldScopes(want.GetScopes())
-		if want.ExpiresAt, err = timeOrFromNow(sys.Now(), "--expires", expires); err != nil {
+		foldScopes(req.GetScopes())
+		if req.ExpiresAt, err = timeOrFromNow(sys.Now(), "--expires", expires); err != nil {
 			return err
 		}
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		want.Tenant = c.client.Tenant()
-		var made *warifuv1.CreateKeyResponse
+		req.Tenant = c.client.Tenant()
+		var created *warifuv1.CreateKeyResponse
 		err = c.change.Apply(cmd.Context(), "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			want.Change = c.change.Message(0, dryRun)
-			made, err = client.Call(ctx, &c.client, c.api.CreateKey, want)
+			req.Change = c.change.Message(0, dryRun)
+			created, err = client.Call(ctx, &c.client, c.api.CreateKey, req)
 			return nil, err
 		})
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, made, func(w io.Writer) { describeSecret(w, made.GetKey(), made.GetSecret()) })
+		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) { describeSecret(w, created.GetKey(), created.GetSecret()) })
 	}
 	return cmd
 }
@@ -95,7 +95,7 @@ func describeKey(w io.Writer, k *warifuv1.Key) {
 }
 
 func newKeysList(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var list client.ListFlags
 	cmd := &cobra.Command{
 		Use: "list", Short: "List API keys, including revoked and expired ones", Args: cobra.NoArgs,
@@ -104,7 +104,7 @@ func newKeysList(sys *system.System) *cobra.Command {
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, 0)
 	cmd.RunE = func(*cobra.Command, []string) (err error) {
-		if c.api, err = ready(&c.out, &list, c.client.TenantAdmin); err != nil {
+		if c.api, err = prepareList(&c.out, &list, c.client.TenantAdmin); err != nil {
 			return err
 		}
 		return client.PrintList(sys, &list, &c.out, keyPages(cmd.Context(), &c.client, c.api, c.client.Tenant()), (*warifuv1.ListKeysResponse).GetKeys,
@@ -137,7 +137,7 @@ func keyState(k *warifuv1.Key, now time.Time) string {
 }
 
 // keyVersion is the version of a key as it is now. It says whose key that is.
-func (c *teamCommand) keyVersion(ctx context.Context, id string) (int64, error) {
+func (c *tenantAdminCommand) keyVersion(ctx context.Context, id string) (int64, error) {
 	found, _, err := client.Collect(0, keyPages(ctx, &c.client, c.api, c.client.Tenant()), (*warifuv1.ListKeysResponse).GetKeys)
 	if err != nil {
 		return 0, err
@@ -161,7 +161,7 @@ func checkKeyID(id string) error {
 }
 
 func newKeysRotate(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var overlap, env string
 	cmd := &cobra.Command{
 		Use: "rotate ID", Short: "Replace an API key, keeping the old one valid for an overlap period", Args: cobra.ExactArgs(1),
@@ -189,9 +189,9 @@ func newKeysRotate(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var made *warifuv1.RotateKeyResponse
+		var created *warifuv1.RotateKeyResponse
 		err = c.change.Apply(cmd.Context(), args[0], length == 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			made, err = client.Call(ctx, &c.client, c.api.RotateKey, &warifuv1.RotateKeyRequest{
+			created, err = client.Call(ctx, &c.client, c.api.RotateKey, &warifuv1.RotateKeyRequest{
 				Tenant: c.client.Tenant(), Id: args[0], Overlap: durationpb.New(length), Environment: env, Change: c.change.Message(version, dryRun),
 			})
 			return nil, err
@@ -199,16 +199,16 @@ func newKeysRotate(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, made, func(w io.Writer) {
-			describeSecret(w, made.GetKey(), made.GetSecret())
-			output.Row(w, "old key", fmt.Sprintf("%s, until %s", output.Plain(made.GetOld().GetId()), output.Time(made.GetOld().GetExpiresAt())))
+		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) {
+			describeSecret(w, created.GetKey(), created.GetSecret())
+			output.Row(w, "old key", fmt.Sprintf("%s, until %s", output.Plain(created.GetOld().GetId()), output.Time(created.GetOld().GetExpiresAt())))
 		})
 	}
 	return cmd
 }
 
 func newKeysRevoke(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke an API key on all servers within 5 s", Args: cobra.ExactArgs(1),
 		Example:           `  warifu keys revoke 7k2m9q4xw8d3hb5t --tenant shop --reason "the key leaked"`,
@@ -227,9 +227,9 @@ func newKeysRevoke(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var now *warifuv1.RevokeKeyResponse
+		var resp *warifuv1.RevokeKeyResponse
 		err = c.change.Apply(cmd.Context(), args[0], true, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			now, err = client.Call(ctx, &c.client, c.api.RevokeKey, &warifuv1.RevokeKeyRequest{
+			resp, err = client.Call(ctx, &c.client, c.api.RevokeKey, &warifuv1.RevokeKeyRequest{
 				Tenant: c.client.Tenant(), Id: args[0], Change: c.change.Message(version, dryRun),
 			})
 			return nil, err
@@ -237,7 +237,7 @@ func newKeysRevoke(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, now.GetKey(), func(w io.Writer) { describeKey(w, now.GetKey()) })
+		return client.PrintMessage(sys, &c.out, resp.GetKey(), func(w io.Writer) { describeKey(w, resp.GetKey()) })
 	}
 	return cmd
 }

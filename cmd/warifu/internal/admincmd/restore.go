@@ -53,9 +53,9 @@ func (c *restoreCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// find checks the flags, finds the service and returns what is marked now; nil where
+// currentMark checks the flags, finds the service and returns what is marked now; nil where
 // nothing is.
-func (c *restoreCommand) find(ctx context.Context) (*warifuv1.Restore, error) {
+func (c *restoreCommand) currentMark(ctx context.Context) (*warifuv1.Restore, error) {
 	if err := c.out.Validate(); err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func newRestoreStatus(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{Use: "status", Short: "Show the current restore mark", Args: cobra.NoArgs, Example: "  warifu restore status"}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		r, err := c.find(cmd.Context())
+		r, err := c.currentMark(cmd.Context())
 		if err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ See 'warifu restore --help' for the effect on claims.`,
 		if m.RestoredTo, err = timeOrAgo(sys.Now(), "--restored-to", to); err != nil {
 			return err
 		}
-		return c.make(cmd.Context(), "mark", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
+		return c.changeMark(cmd.Context(), "mark", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
 			m.Change = change
 			a, err := client.Call(ctx, &c.client, c.api.MarkRestored, m)
 			return a.GetRestore(), a.GetConsequence(), err
@@ -152,7 +152,7 @@ event_time up to the mark still return TOO_OLD.`,
 	c.change.Bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		return c.make(cmd.Context(), "accept", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
+		return c.changeMark(cmd.Context(), "accept", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
 			if change.GetExpectedVersion() == 0 {
 				output.Row(sys.Stderr, "no restore has been marked")
 				return nil, nil, nil
@@ -164,27 +164,27 @@ event_time up to the mark still return TOO_OLD.`,
 	return cmd
 }
 
-// make changes what is marked, after it was shown what that means.
-func (c *restoreCommand) make(
+// changeMark changes what is marked, after it was shown what that means.
+func (c *restoreCommand) changeMark(
 	ctx context.Context, name string, send func(context.Context, *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error),
 ) error {
 	if err := c.change.Prepare(); err != nil {
 		return err
 	}
-	now, err := c.find(ctx)
+	mark, err := c.currentMark(ctx)
 	if err != nil {
 		return err
 	}
-	version, err := c.change.Version(func() (int64, error) { return now.GetVersion(), nil })
+	version, err := c.change.Version(func() (int64, error) { return mark.GetVersion(), nil })
 	if err != nil {
 		return err
 	}
-	err = c.change.Apply(ctx, name, true, func(ctx context.Context, dryRun bool) (what *warifuv1.Consequence, err error) {
-		now, what, err = send(ctx, c.change.Message(version, dryRun))
-		return what, err
+	err = c.change.Apply(ctx, name, true, func(ctx context.Context, dryRun bool) (consequence *warifuv1.Consequence, err error) {
+		mark, consequence, err = send(ctx, c.change.Message(version, dryRun))
+		return consequence, err
 	})
 	if err != nil {
 		return err
 	}
-	return c.print(now)
+	return c.print(mark)
 }

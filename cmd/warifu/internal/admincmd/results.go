@@ -40,7 +40,7 @@ encrypted (wrapped) with a key-encryption key from the seal_key_files setting.`,
 }
 
 func newResultsShred(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var consumer string
 	var all bool
 	cmd := &cobra.Command{
@@ -91,7 +91,7 @@ cannot be undone.`,
 }
 
 // versionOf is the version of a consumer, or of the tenant where it is empty.
-func (c *teamCommand) versionOf(ctx context.Context, consumer string) (int64, error) {
+func (c *tenantAdminCommand) versionOf(ctx context.Context, consumer string) (int64, error) {
 	if consumer != "" {
 		found, err := c.consumer(ctx, consumer)
 		return found.GetVersion(), err
@@ -108,7 +108,7 @@ func (c *teamCommand) versionOf(ctx context.Context, consumer string) (int64, er
 }
 
 func newDataKeysRotate(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	var consumer string
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Encrypt new results with a new data key; existing results stay readable", Args: cobra.NoArgs,
@@ -122,9 +122,9 @@ func newDataKeysRotate(sys *system.System) *cobra.Command {
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		var made *warifuv1.RotateDataKeyResponse
+		var created *warifuv1.RotateDataKeyResponse
 		err := c.change.Apply(cmd.Context(), consumer, false, func(ctx context.Context, dryRun bool) (_ *warifuv1.Consequence, err error) {
-			made, err = client.Call(ctx, &c.client, c.api.RotateDataKey, &warifuv1.RotateDataKeyRequest{
+			created, err = client.Call(ctx, &c.client, c.api.RotateDataKey, &warifuv1.RotateDataKeyRequest{
 				Tenant: c.client.Tenant(), Consumer: consumer, Change: c.change.Message(0, dryRun),
 			})
 			return nil, err
@@ -132,8 +132,8 @@ func newDataKeysRotate(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, made, func(w io.Writer) {
-			output.Row(w, c.change.Summary("created", fmt.Sprintf("data key %d", made.GetDataKeyId())))
+		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) {
+			output.Row(w, c.change.Summary("created", fmt.Sprintf("data key %d", created.GetDataKeyId())))
 		})
 	}
 	return cmd

@@ -47,8 +47,8 @@ func (c *sweepCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// find checks the output flag and finds the service.
-func (c *sweepCommand) find() error {
+// connect checks the output flag and finds the service.
+func (c *sweepCommand) connect() error {
 	if err := c.out.Validate(); err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func newSweepStatus(sys *system.System) *cobra.Command {
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		s, err := c.get(cmd.Context())
@@ -101,12 +101,12 @@ func newSweepStatus(sys *system.System) *cobra.Command {
 // timeMax is how long the server may take for one call, so that its answer comes
 // before the client has given up.
 func (c *sweepCommand) timeMax() *durationpb.Duration {
-	const most, share = 30 * time.Second, 4 // of the timeout a quarter is for the way
-	return durationpb.New(min(most, max(time.Millisecond, c.client.Timeout-c.client.Timeout/share)))
+	const limit, marginDivisor = 30 * time.Second, 4 // of the timeout a quarter is for the way
+	return durationpb.New(min(limit, max(time.Millisecond, c.client.Timeout-c.client.Timeout/marginDivisor)))
 }
 
-// sweepSum is what all calls of a run did.
-type sweepSum struct {
+// sweepTotals is what all calls of a run did.
+type sweepTotals struct {
 	Looked   int64 `json:"looked"`
 	Deleted  int64 `json:"deleted"`
 	Held     int64 `json:"held"`
@@ -124,10 +124,10 @@ command waits for it. Claims take priority over the sweep.`,
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
-		var sum sweepSum
+		var sum sweepTotals
 		for !sum.Complete {
 			a, err := client.Call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
 			if err != nil {
@@ -154,7 +154,7 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 	}
 	c.bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		p, err := client.Call(cmd.Context(), &c.client, c.api.PreviewSweep, &warifuv1.PreviewSweepRequest{TimeMax: c.timeMax()})
@@ -198,28 +198,28 @@ func newSweepChange(
 	c.bind(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
 		if err := c.change.Prepare(); err != nil {
 			return err
 		}
-		now, err := c.get(cmd.Context())
+		sweeps, err := c.get(cmd.Context())
 		if err != nil {
 			return err
 		}
-		if now.GetVersion() == 0 && name == "resume" {
+		if sweeps.GetVersion() == 0 && name == "resume" {
 			output.Row(sys.Stderr, "the sweep is not paused")
-			return c.print(now)
+			return c.print(sweeps)
 		}
 		err = c.change.Apply(cmd.Context(), name, false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			now, err = send(ctx, &c, now.GetVersion(), dryRun)
+			sweeps, err = send(ctx, &c, sweeps.GetVersion(), dryRun)
 			return nil, err
 		})
 		if err != nil {
 			return err
 		}
-		return c.print(now)
+		return c.print(sweeps)
 	}
 	return cmd
 }

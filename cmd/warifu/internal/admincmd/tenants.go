@@ -34,12 +34,12 @@ commands require a platform admin key.`,
 
 // tenantCommand is a command about one tenant.
 type tenantCommand struct {
-	sys    *system.System
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
-	api    warifuv1connect.PlatformAdminServiceClient
-	seen   int64 // the number of the tenant that was looked at
+	sys      *system.System
+	client   client.Flags
+	change   client.ChangeFlags
+	out      output.Flag
+	api      warifuv1connect.PlatformAdminServiceClient
+	tenantID int64 // the number of the tenant that was looked at
 }
 
 func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
@@ -62,7 +62,7 @@ func (c *tenantCommand) prepare() (err error) {
 
 func (c *tenantCommand) get(ctx context.Context, name string) (*warifuv1.Tenant, error) {
 	a, err := client.Call(ctx, &c.client, c.api.GetTenant, &warifuv1.GetTenantRequest{Name: name})
-	c.seen = a.GetTenant().GetId()
+	c.tenantID = a.GetTenant().GetId()
 	return a.GetTenant(), err
 }
 
@@ -75,8 +75,8 @@ func describeTenant(w io.Writer, t *warifuv1.Tenant) {
 	output.Row(w, "id", output.Number(t.GetId()))
 	output.Row(w, "state", output.Enum(t.GetState(), "TENANT_STATE_"))
 	output.Row(w, "strict", output.YesNo(t.GetStrictConsumers()))
-	for _, q := range quotasOf(quotasIn(t)) {
-		output.Row(w, q.name, quota(*q.value))
+	for _, q := range quotaFields(cloneQuotas(t)) {
+		output.Row(w, q.name, formatQuota(*q.value))
 	}
 	output.Row(w, "note", output.OrDash(output.Plain(t.GetNote())))
 	output.Row(w, "version", output.Number(t.GetVersion()))
@@ -84,7 +84,7 @@ func describeTenant(w io.Writer, t *warifuv1.Tenant) {
 	output.Row(w, "updated", output.Time(t.GetUpdatedAt()))
 }
 
-func quota(n int64) string {
+func formatQuota(n int64) string {
 	if n == 0 {
 		return "default"
 	}
@@ -105,18 +105,18 @@ func newTenantsCreate(sys *system.System) *cobra.Command {
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		var made *warifuv1.Tenant
+		var created *warifuv1.Tenant
 		err := c.change.Apply(cmd.Context(), args[0], false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			answer, err := client.Call(ctx, &c.client, c.api.CreateTenant, &warifuv1.CreateTenantRequest{
+			resp, err := client.Call(ctx, &c.client, c.api.CreateTenant, &warifuv1.CreateTenantRequest{
 				Name: args[0], StrictConsumers: settings.strict, Quotas: &settings.quotas, Note: settings.note, Change: c.change.Message(0, dryRun),
 			})
-			made = answer.GetTenant()
+			created = resp.GetTenant()
 			return nil, err
 		})
 		if err != nil {
 			return err
 		}
-		return c.print(made)
+		return c.print(created)
 	}
 	return cmd
 }
@@ -133,7 +133,7 @@ func newTenantsList(sys *system.System) *cobra.Command {
 	out.Bind(cmd)
 	list.Bind(cmd, 0)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		api, err := ready(&out, &list, remote.PlatformAdmin)
+		api, err := prepareList(&out, &list, remote.PlatformAdmin)
 		if err != nil {
 			return err
 		}
@@ -151,8 +151,8 @@ func newTenantsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// ready checks the flags of a list and returns the service that it asks.
-func ready[S any](out *output.Flag, list *client.ListFlags, service func() (S, error)) (S, error) {
+// prepareList checks the flags of a list and returns the service that it asks.
+func prepareList[S any](out *output.Flag, list *client.ListFlags, service func() (S, error)) (S, error) {
 	var none S
 	if err := out.Validate(); err != nil {
 		return none, err
@@ -204,7 +204,7 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 	settings.bind(cmd)
 	cmd.Flags().StringVar(&newName, "name", "", "new name for the tenant")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if newName == "" && !settings.given() {
+		if newName == "" && !settings.anySet() {
 			return exit.Usagef("nothing to change: pass at least one setting; see --help")
 		}
 		if err := c.prepare(); err != nil {
@@ -218,14 +218,14 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		next := settings.over(stored)
+		next := settings.overlay(stored)
 		err = c.change.Apply(cmd.Context(), args[0], newName != "" || tightens(stored, next), func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-			answer, err := client.Call(ctx, &c.client, c.api.UpdateTenant, &warifuv1.UpdateTenantRequest{
+			resp, err := client.Call(ctx, &c.client, c.api.UpdateTenant, &warifuv1.UpdateTenantRequest{
 				Name: args[0], NewName: newName, StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
 				Change: c.change.Message(version, dryRun),
 			})
-			next = answer.GetTenant()
-			return answer.GetConsequence(), err
+			next = resp.GetTenant()
+			return resp.GetConsequence(), err
 		})
 		if err != nil {
 			return err
@@ -270,12 +270,12 @@ records (see 'warifu jobs list'). This cannot be undone.`,
 	example: `  warifu tenants delete shop --dry-run
   warifu tenants delete shop --reason "the product was shut down"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		if c.seen == 0 { // the same tenant in the dry run and in earnest
+		if c.tenantID == 0 { // the same tenant in the dry run and in earnest
 			if _, err := c.get(ctx, name); err != nil {
 				return nil, nil, err
 			}
 		}
-		a, err := client.Call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.seen, Change: change})
+		a, err := client.Call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.tenantID, Change: change})
 		return a.GetTenant(), a.GetConsequence(), err
 	},
 }
@@ -299,15 +299,15 @@ func newTenantsVerb(sys *system.System, verb tenantVerb) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var now *warifuv1.Tenant
-		err = c.change.Apply(cmd.Context(), args[0], verb.dangerous, func(ctx context.Context, dryRun bool) (what *warifuv1.Consequence, err error) {
-			now, what, err = verb.send(ctx, &c, args[0], c.change.Message(version, dryRun))
-			return what, err
+		var updated *warifuv1.Tenant
+		err = c.change.Apply(cmd.Context(), args[0], verb.dangerous, func(ctx context.Context, dryRun bool) (consequence *warifuv1.Consequence, err error) {
+			updated, consequence, err = verb.send(ctx, &c, args[0], c.change.Message(version, dryRun))
+			return consequence, err
 		})
 		if err != nil {
 			return fmt.Errorf("tenant %s: %w", output.Plain(args[0]), err)
 		}
-		return c.print(now)
+		return c.print(updated)
 	}
 	return cmd
 }

@@ -17,14 +17,14 @@ type tenantFlags struct {
 	quotas warifuv1.Quotas
 }
 
-// quotaOf is one of a tenant's quotas, with its name in the API as a flag.
-type quotaOf struct {
+// quotaField is one of a tenant's quotas, with its name in the API as a flag.
+type quotaField struct {
 	name, help string
 	value      *int64
 }
 
-func quotasOf(q *warifuv1.Quotas) []quotaOf {
-	return []quotaOf{
+func quotaFields(q *warifuv1.Quotas) []quotaField {
+	return []quotaField{
 		{"requests-per-second", "rate limit in requests per second", &q.RequestsPerSecond},
 		{"items-per-second", "rate limit in events per second, counting each item of a batch", &q.ItemsPerSecond},
 		{"live-leases-max", "maximum number of active leases", &q.LiveLeasesMax},
@@ -34,8 +34,8 @@ func quotasOf(q *warifuv1.Quotas) []quotaOf {
 	}
 }
 
-// quotasIn is a copy of a tenant's quotas, which may be missing.
-func quotasIn(t *warifuv1.Tenant) *warifuv1.Quotas {
+// cloneQuotas is a copy of a tenant's quotas, which may be missing.
+func cloneQuotas(t *warifuv1.Tenant) *warifuv1.Quotas {
 	if t.GetQuotas() == nil {
 		return &warifuv1.Quotas{}
 	}
@@ -46,27 +46,27 @@ func (t *tenantFlags) bind(cmd *cobra.Command) {
 	t.cmd = cmd
 	cmd.Flags().BoolVar(&t.strict, "strict", false, "reject claims for undeclared consumers")
 	cmd.Flags().StringVar(&t.note, "note", "", "free-text description of the tenant")
-	for _, q := range quotasOf(&t.quotas) {
+	for _, q := range quotaFields(&t.quotas) {
 		cmd.Flags().Int64Var(q.value, q.name, 0, q.help+" (0 = the installation's default)")
 	}
 }
 
-// given reports whether any setting was.
-func (t *tenantFlags) given() bool {
+// anySet reports whether any setting was.
+func (t *tenantFlags) anySet() bool {
 	names := []string{"strict", "note"}
-	for _, q := range quotasOf(&t.quotas) {
+	for _, q := range quotaFields(&t.quotas) {
 		names = append(names, q.name)
 	}
 	return slices.ContainsFunc(names, t.cmd.Flags().Changed)
 }
 
-// over is what is stored with what was given in its place.
-func (t *tenantFlags) over(stored *warifuv1.Tenant) *warifuv1.Tenant {
+// overlay is what is stored with what was given in its place.
+func (t *tenantFlags) overlay(stored *warifuv1.Tenant) *warifuv1.Tenant {
 	next := &warifuv1.Tenant{
-		Name: stored.GetName(), StrictConsumers: stored.GetStrictConsumers(), Note: stored.GetNote(), Quotas: quotasIn(stored),
+		Name: stored.GetName(), StrictConsumers: stored.GetStrictConsumers(), Note: stored.GetNote(), Quotas: cloneQuotas(stored),
 	}
-	into := quotasOf(next.GetQuotas())
-	for i, q := range quotasOf(&t.quotas) {
+	into := quotaFields(next.GetQuotas())
+	for i, q := range quotaFields(&t.quotas) {
 		if t.cmd.Flags().Changed(q.name) {
 			*into[i].value = *q.value
 		}
@@ -86,8 +86,8 @@ func tightens(before, after *warifuv1.Tenant) bool {
 	if after.GetStrictConsumers() && !before.GetStrictConsumers() {
 		return true
 	}
-	was := quotasOf(quotasIn(before))
-	for i, q := range quotasOf(quotasIn(after)) {
+	was := quotaFields(cloneQuotas(before))
+	for i, q := range quotaFields(cloneQuotas(after)) {
 		old, now := *was[i].value, *q.value
 		if old != now && (now == 0 || old == 0 || now < old) { // the default may be anything
 			return true

@@ -18,7 +18,7 @@ const usageBytes = "bytes"
 
 // UsageCommand returns `warifu usage`.
 func UsageCommand(sys *system.System) *cobra.Command {
-	var c teamCommand
+	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "usage", Short: "Show a tenant's usage and quotas", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: `Shows a tenant's usage and quotas. Expired records do not count. Record counts can
@@ -29,16 +29,16 @@ that responds.`,
 	}
 	c.bindRead(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := c.find(); err != nil {
+		if err := c.connect(); err != nil {
 			return err
 		}
-		now, err := client.Call(cmd.Context(), &c.client, c.api.GetUsage, &warifuv1.GetUsageRequest{Tenant: c.client.Tenant()})
+		usage, err := client.Call(cmd.Context(), &c.client, c.api.GetUsage, &warifuv1.GetUsageRequest{Tenant: c.client.Tenant()})
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, now, func(w io.Writer) {
+		return client.PrintMessage(sys, &c.out, usage, func(w io.Writer) {
 			output.Row(w, "RESOURCE", "USED", "LIMIT")
-			for _, u := range now.GetUsage() {
+			for _, u := range usage.GetUsage() {
 				used, limit := output.Number(u.GetUsed()), output.Number(u.GetLimit())
 				if u.GetWhat() == usageBytes {
 					used = input.FormatSize(float64(u.GetUsed()))
@@ -51,7 +51,7 @@ that responds.`,
 			}
 			output.Row(w, "")
 			output.Row(w, "CONSUMER", "RECORDS", "ACTIVE LEASES", "IN DOUBT", "SIZE")
-			for _, u := range now.GetConsumers() {
+			for _, u := range usage.GetConsumers() {
 				name := output.Plain(u.GetConsumer())
 				if name == "" {
 					name = "(others)"
@@ -60,7 +60,7 @@ that responds.`,
 					input.FormatSize(float64(u.GetStoredBytes())))
 			}
 			output.Row(w, "")
-			output.Row(w, "counted at "+output.Time(now.GetCountedAt()))
+			output.Row(w, "counted at "+output.Time(usage.GetCountedAt()))
 		})
 	}
 	return cmd

@@ -15,44 +15,44 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// ownTables are those that a package of the SDK keeps in its user's own database.
-type ownTables struct {
-	name, short, about string
-	named              string // what --table is
-	table              string
-	dialects           []string
-	ddl                func(dialect, table string) (string, error)
+// sdkSchema are those that a package of the SDK keeps in its user's own database.
+type sdkSchema struct {
+	name, short, long string
+	tableHelp         string // what --table is
+	table             string
+	dialects          []string
+	ddl               func(dialect, table string) (string, error)
 }
 
 func newInbox(sys *system.System) *cobra.Command {
-	return newTables(sys, &ownTables{
+	return newSchemaCommand(sys, &sdkSchema{
 		name: "inbox", short: "Print the SQL schema of the SDK's transactional inbox",
-		about: `The SDK's inbox records an event in the same database transaction as its effect.
+		long: `The SDK's inbox records an event in the same database transaction as its effect.
 It uses a table in your own database and needs no Warifu server.`,
-		named: "table name, optionally with a schema", table: inbox.DefaultTable, dialects: inbox.Dialects, ddl: inbox.DDL,
+		tableHelp: "table name, optionally with a schema", table: inbox.DefaultTable, dialects: inbox.Dialects, ddl: inbox.DDL,
 	})
 }
 
 func newOutbox(sys *system.System) *cobra.Command {
-	cmd := newTables(sys, &ownTables{
+	cmd := newSchemaCommand(sys, &sdkSchema{
 		name: "outbox", short: "Print the schema of the SDK's outbox, and manage its parked events",
-		about: `The SDK's outbox writes events in the same database transaction as the change that
+		long: `The SDK's outbox writes events in the same database transaction as the change that
 causes them, and publishes them afterwards. It uses tables in your own database
 and needs no Warifu server.`,
-		named: "table name, optionally with a schema; also the prefix of the other tables", table: outbox.DefaultTable, dialects: outbox.Dialects, ddl: outbox.DDL,
+		tableHelp: "table name, optionally with a schema; also the prefix of the other tables", table: outbox.DefaultTable, dialects: outbox.Dialects, ddl: outbox.DDL,
 	})
 	cmd.AddCommand(outboxcmd.Commands(sys)...)
 	return cmd
 }
 
-func newTables(sys *system.System, t *ownTables) *cobra.Command {
-	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.about, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+func newSchemaCommand(sys *system.System, t *sdkSchema) *cobra.Command {
+	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.long, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.Example = fmt.Sprintf("  warifu %s ddl --dialect postgres | psql", t.name)
 	cmd.AddCommand(newDDL(sys, t))
 	return cmd
 }
 
-func newDDL(sys *system.System, t *ownTables) *cobra.Command {
+func newDDL(sys *system.System, t *sdkSchema) *cobra.Command {
 	var dialect, table string
 	cmd := &cobra.Command{
 		Use: "ddl", Short: "Print the statements that create the tables", Args: cobra.NoArgs,
@@ -63,7 +63,7 @@ line gives the version of the table format.`,
 	}
 	known := strings.Join(t.dialects, ", ")
 	cmd.Flags().StringVar(&dialect, "dialect", "", "SQL dialect: "+known)
-	cmd.Flags().StringVar(&table, "table", t.table, t.named)
+	cmd.Flags().StringVar(&table, "table", t.table, t.tableHelp)
 	_ = cmd.RegisterFlagCompletionFunc("dialect", cobra.FixedCompletions(t.dialects, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !slices.Contains(t.dialects, dialect) {

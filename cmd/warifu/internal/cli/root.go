@@ -43,14 +43,14 @@ func Main(version string) int {
 
 // Run executes the command line in sys.Args and returns the exit code.
 func Run(ctx context.Context, sys system.System) int {
-	begun := false // whether a command got past its flags and arguments
-	root := newRoot(&sys, &begun)
+	started := false // whether a command got past its flags and arguments
+	root := newRoot(&sys, &started)
 	root.SetArgs(sys.Args)
 	root.SetIn(sys.Stdin)
 	root.SetOut(sys.Stdout)
 	root.SetErr(sys.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
-	if err != nil && !begun {
+	if err != nil && !started {
 		if _, coded := errors.AsType[*exit.Error](err); !coded {
 			err = exit.With(exit.Usage, err)
 		}
@@ -61,7 +61,7 @@ func Run(ctx context.Context, sys system.System) int {
 // Root returns the command tree, for checks of its commands and flags.
 func Root() *cobra.Command { return newRoot(&system.System{}, new(bool)) }
 
-func newRoot(sys *system.System, begun *bool) *cobra.Command {
+func newRoot(sys *system.System, started *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "warifu",
 		Short: "Event deduplication and idempotency keys",
@@ -83,7 +83,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 			if err := cmd.ValidateFlagGroups(); err != nil { // cobra does so later
 				return err
 			}
-			*begun = true
+			*started = true
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -107,11 +107,11 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		storecmd.StoreCommand(sys),
 
 		// These call a server, except for one subcommand that opens the store.
-		with(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
-		with(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
-		with(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),
+		withSubcommand(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
+		withSubcommand(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
+		withSubcommand(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),
 		admincmd.ClockCommand(sys),
-		with(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
+		withSubcommand(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
 
 		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),
 		&cobra.Command{Use: "exit-codes", Short: "List the exit codes", Long: exit.Help},
@@ -122,7 +122,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 	return root
 }
 
-func with(parent, child *cobra.Command) *cobra.Command {
+func withSubcommand(parent, child *cobra.Command) *cobra.Command {
 	parent.AddCommand(child)
 	return parent
 }

@@ -18,39 +18,39 @@ import (
 )
 
 const (
-	// callTriesMax bounds how often one request is sent.
-	callTriesMax = 3
-	// callPause is the pause before the second try, and doubles; a server that
+	// callAttemptsMax bounds how often one request is sent.
+	callAttemptsMax = 3
+	// retryDelay is the pause before the second try, and doubles; a server that
 	// asks for a longer one is obeyed up to callPauseMax.
-	callPause    = 200 * time.Millisecond
-	callPauseMax = 2 * time.Second
+	retryDelay    = 200 * time.Millisecond
+	retryAfterMax = 2 * time.Second
 )
 
 // Call sends a request and retries it while the server is unavailable. Use it for
 // reads and for changes that carry a change ID. Its error has an exit code.
 func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
-	return callAgain(ctx, f, do, request, func(error) bool { return true })
+	return callWithRetry(ctx, f, do, request, func(error) bool { return true })
 }
 
 // CallOnce is Call for a change without an ID: it retries only if nothing was
 // applied.
 func CallOnce[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
-	return callAgain(ctx, f, do, request, notApplied)
+	return callWithRetry(ctx, f, do, request, notApplied)
 }
 
-func callAgain[Q, A any](
-	ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q, harmless func(error) bool,
+func callWithRetry[Q, A any](
+	ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q, safeToRetry func(error) bool,
 ) (*A, error) {
-	pause := callPause
+	delay := retryDelay
 	for try := 1; ; try++ {
-		answer, err := do(ctx, request)
+		resp, err := do(ctx, request)
 		if err == nil {
-			return answer, nil
+			return resp, nil
 		}
-		if try == callTriesMax || !worthAnotherTry(err) || !harmless(err) || backoff.Sleep(ctx, max(pause, asked(err))) != nil {
+		if try == callAttemptsMax || !isTransient(err) || !safeToRetry(err) || backoff.Sleep(ctx, max(delay, retryAfter(err))) != nil {
 			return nil, f.WrapError(err)
 		}
-		pause *= 2
+		delay *= 2
 	}
 }
 
@@ -62,12 +62,12 @@ func codeOf(err error) connect.Code {
 	return connect.CodeOf(err)
 }
 
-func worthAnotherTry(err error) bool {
+func isTransient(err error) bool {
 	switch codeOf(err) {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
 		return true
 	case connect.CodeResourceExhausted:
-		return infoOf(err).GetReason() == warifuv1.Reason_REASON_OVERLOADED
+		return errorInfo(err).GetReason() == warifuv1.Reason_REASON_OVERLOADED
 	default:
 		return false
 	}
@@ -78,17 +78,17 @@ func notApplied(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return true // nothing was sent
 	}
-	return infoOf(err).GetNotApplied()
+	return errorInfo(err).GetNotApplied()
 }
 
-// asked is how long the server wants to be left alone.
-func asked(err error) time.Duration {
-	return min(infoOf(err).GetRetryAfter().AsDuration(), callPauseMax)
+// retryAfter is how long the server wants to be left alone.
+func retryAfter(err error) time.Duration {
+	return min(errorInfo(err).GetRetryAfter().AsDuration(), retryAfterMax)
 }
 
-// infoOf returns the detail that errors of this API carry; an empty one where an
+// errorInfo returns the detail that errors of this API carry; an empty one where an
 // error is somebody else's.
-func infoOf(err error) *warifuv1.ErrorInfo {
+func errorInfo(err error) *warifuv1.ErrorInfo {
 	info := &warifuv1.ErrorInfo{}
 	failed, ok := errors.AsType[*connect.Error](err)
 	if !ok {
@@ -108,7 +108,7 @@ func infoOf(err error) *warifuv1.ErrorInfo {
 // WrapError adds an exit code to the error of a call, and the server's URL if the
 // server failed.
 func (f *Flags) WrapError(err error) error {
-	info := infoOf(err)
+	info := errorInfo(err)
 	switch info.GetReason() { //nolint:exhaustive // the others have the code of their kind, below
 	case warifuv1.Reason_REASON_NOT_FOUND:
 		return exit.With(exit.NotFound, err)

@@ -26,7 +26,7 @@ type ChangeFlags struct {
 	yes             bool
 	ExpectedVersion int64
 	id              string
-	asked           *bufio.Reader // what is typed
+	stdin           *bufio.Reader // what is typed
 }
 
 // Bind adds --reason, --dry-run, --yes and --change-id.
@@ -63,9 +63,9 @@ func (f *ChangeFlags) Prepare() error {
 	if f.DryRun && f.Reason == "" {
 		f.Reason = "dry run" // it gets into no log
 	}
-	if f.Reason == "" && f.atTerminal() {
+	if f.Reason == "" && f.interactive() {
 		var err error
-		if f.Reason, err = f.question("Reason for the audit log: "); err != nil {
+		if f.Reason, err = f.prompt("Reason for the audit log: "); err != nil {
 			return err
 		}
 	}
@@ -81,14 +81,14 @@ func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 }
 
 // Version returns --expected-version, or else the version that look finds.
-func (f *ChangeFlags) Version(look func() (int64, error)) (int64, error) {
+func (f *ChangeFlags) Version(current func() (int64, error)) (int64, error) {
 	if f.ExpectedVersion < 0 {
 		return 0, exit.Usagef("--expected-version must be at least 1, not %d", f.ExpectedVersion)
 	}
 	if f.ExpectedVersion > 0 {
 		return f.ExpectedVersion, nil
 	}
-	return look()
+	return current()
 }
 
 // Apply sends a change, or only previews it under --dry-run. A dangerous change is
@@ -97,11 +97,11 @@ func (f *ChangeFlags) Apply(
 	ctx context.Context, name string, dangerous bool, send func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error),
 ) error {
 	if f.DryRun || dangerous {
-		what, err := send(ctx, true)
+		consequence, err := send(ctx, true)
 		if err != nil {
 			return err
 		}
-		PrintConsequence(f.sys.Stderr, what)
+		PrintConsequence(f.sys.Stderr, consequence)
 	}
 	if f.DryRun {
 		output.Row(f.sys.Stderr, "dry run: nothing was changed")
@@ -138,11 +138,11 @@ func (f *ChangeFlags) Confirm(name string) error {
 	if f.yes {
 		return nil
 	}
-	if !f.atTerminal() {
+	if !f.interactive() {
 		return exit.With(exit.Declined, errors.New("this change needs confirmation and there is no terminal: preview it with --dry-run, then pass --yes; nothing was changed"))
 	}
 	name = cmp.Or(name, "yes")
-	typed, err := f.question(fmt.Sprintf("Type %s to confirm: ", output.Plain(name)))
+	typed, err := f.prompt(fmt.Sprintf("Type %s to confirm: ", output.Plain(name)))
 	if err != nil {
 		return err
 	}
@@ -155,23 +155,23 @@ func (f *ChangeFlags) Confirm(name string) error {
 // terminal is what a stream can say of itself that is no file.
 type terminal interface{ IsTerminal() bool }
 
-// atTerminal reports whether somebody can be asked.
-func (f *ChangeFlags) atTerminal() bool {
+// interactive reports whether somebody can be asked.
+func (f *ChangeFlags) interactive() bool {
 	if t, ok := f.sys.Stdin.(terminal); ok {
 		return t.IsTerminal()
 	}
 	return system.IsTerminal(f.sys.Stdin) && system.IsTerminal(f.sys.Stderr)
 }
 
-// question asks on stderr: stdout is for what the command prints.
-func (f *ChangeFlags) question(text string) (string, error) {
-	if f.asked == nil {
-		f.asked = bufio.NewReader(f.sys.Stdin)
+// prompt asks on stderr: stdout is for what the command prints.
+func (f *ChangeFlags) prompt(text string) (string, error) {
+	if f.stdin == nil {
+		f.stdin = bufio.NewReader(f.sys.Stdin)
 	}
 	if _, err := io.WriteString(f.sys.Stderr, text); err != nil {
 		return "", fmt.Errorf("write the prompt: %w", err)
 	}
-	line, err := f.asked.ReadString('\n')
+	line, err := f.stdin.ReadString('\n')
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
 		return "", exit.With(exit.Declined, errors.New("no input at the prompt; nothing was changed"))
 	}
@@ -179,9 +179,9 @@ func (f *ChangeFlags) question(text string) (string, error) {
 }
 
 // Summary describes a change that has no other result to print.
-func (f *ChangeFlags) Summary(what, name string) string {
+func (f *ChangeFlags) Summary(verb, name string) string {
 	if f.DryRun {
-		return "would be " + what + ": " + name
+		return "would be " + verb + ": " + name
 	}
-	return what + ": " + name
+	return verb + ": " + name
 }

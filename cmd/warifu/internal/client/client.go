@@ -44,15 +44,15 @@ type Flags struct {
 	Cmd        *cobra.Command
 	URL        string
 	APIKeyFile string
-	trust      tlsfiles.Client
+	tlsFiles   tlsfiles.Client
 	context    string
 	tenant     string
 	worker     string
 	Timeout    time.Duration
 
-	looked bool // whether the next two are known
-	used   *Context
-	fault  error
+	contextLoaded bool // whether the next two are known
+	savedContext  *Context
+	contextErr    error
 
 	KeyID string // of the key that the last connection has; its file may be a pipe, which is read once
 }
@@ -63,9 +63,9 @@ func (f *Flags) Bind(sys *system.System, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.context, "context", "", "name of a context saved with 'warifu context add' (WARIFU_CONTEXT)")
 	cmd.Flags().StringVar(&f.URL, "url", "", "server URL (WARIFU_URL; default "+defaultURL+")")
 	cmd.Flags().StringVar(&f.APIKeyFile, "api-key-file", "", "`file` with the API key (WARIFU_API_KEY_FILE, or the key itself in WARIFU_API_KEY)")
-	cmd.Flags().StringVar(&f.trust.CA, "ca-file", "", "PEM `file` with CA certificates that verify the server (default: the system's)")
-	cmd.Flags().StringVar(&f.trust.Cert, "client-cert-file", "", "PEM `file` with a client certificate for mutual TLS")
-	cmd.Flags().StringVar(&f.trust.Key, "client-key-file", "", "PEM `file` with the client certificate's private key")
+	cmd.Flags().StringVar(&f.tlsFiles.CA, "ca-file", "", "PEM `file` with CA certificates that verify the server (default: the system's)")
+	cmd.Flags().StringVar(&f.tlsFiles.Cert, "client-cert-file", "", "PEM `file` with a client certificate for mutual TLS")
+	cmd.Flags().StringVar(&f.tlsFiles.Key, "client-key-file", "", "PEM `file` with the client certificate's private key")
 	cmd.Flags().DurationVar(&f.Timeout, "timeout", 5*time.Second, "timeout for each request")
 	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("context", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
@@ -85,34 +85,34 @@ func (f *Flags) BindWorker(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.worker, "worker", "", "`name` of this process in event histories, such as a host or pod name")
 }
 
-// saved returns the context in use; nil where there is none.
-func (f *Flags) saved() (*Context, error) {
-	if !f.looked {
-		f.looked = true
-		f.used, f.fault = ChooseContext(f.sys, f.context)
+// loadContext returns the context in use; nil where there is none.
+func (f *Flags) loadContext() (*Context, error) {
+	if !f.contextLoaded {
+		f.contextLoaded = true
+		f.savedContext, f.contextErr = ChooseContext(f.sys, f.context)
 	}
-	return f.used, f.fault
+	return f.savedContext, f.contextErr
 }
 
 // Server returns the server's URL. It ignores an unreadable context file, which
 // Key reports.
 func (f *Flags) Server() string {
-	kept, variable := "", f.sys.Env("WARIFU_URL")
-	if c, err := f.saved(); err == nil && c != nil {
-		kept = c.URL
+	savedURL, variable := "", f.sys.Env("WARIFU_URL")
+	if c, err := f.loadContext(); err == nil && c != nil {
+		savedURL = c.URL
 	}
 	if f.context != "" {
-		return cmp.Or(f.URL, kept, variable, defaultURL)
+		return cmp.Or(f.URL, savedURL, variable, defaultURL)
 	}
-	return cmp.Or(f.URL, variable, kept, defaultURL)
+	return cmp.Or(f.URL, variable, savedURL, defaultURL)
 }
 
-// ofContext is what the context says of its own server. Like its key, that goes
+// contextValue is what the context says of its own server. Like its key, that goes
 // nowhere else: another server's tenant of the same name is not the one that was
 // meant, and neither is whom to trust there.
-func (f *Flags) ofContext(of func(*Context) string) string {
-	if c, err := f.saved(); err == nil && c != nil && c.URL == f.Server() {
-		return of(c)
+func (f *Flags) contextValue(field func(*Context) string) string {
+	if c, err := f.loadContext(); err == nil && c != nil && c.URL == f.Server() {
+		return field(c)
 	}
 	return ""
 }
@@ -122,42 +122,42 @@ func (f *Flags) Tenant() string {
 	if given := f.Cmd.Flags().Lookup("tenant"); given != nil && given.Changed {
 		return f.tenant
 	}
-	return f.ofContext(func(c *Context) string { return c.Tenant })
+	return f.contextValue(func(c *Context) string { return c.Tenant })
 }
 
-// meant refuses to send the key of a variable to a server that only a context
+// checkEnvKeyDestination refuses to send the key of a variable to a server that only a context
 // names: whoever set the variable may not know of the context.
-func (f *Flags) meant(variable string) error {
-	used := f.used // the caller has looked
-	if used == nil || used.URL == "" || f.URL != "" || f.context == "" && f.sys.Env("WARIFU_URL") != "" {
+func (f *Flags) checkEnvKeyDestination(variable string) error {
+	saved := f.savedContext // the caller has looked
+	if saved == nil || saved.URL == "" || f.URL != "" || f.context == "" && f.sys.Env("WARIFU_URL") != "" {
 		return nil
 	}
-	ways := "set WARIFU_URL or pass --url; to use the context's own key, unset " + variable + " or pass --context " + used.Name
+	remedy := "set WARIFU_URL or pass --url; to use the context's own key, unset " + variable + " or pass --context " + saved.Name
 	if f.context != "" { // which goes before WARIFU_URL, and has no key
-		ways = "pass --url, or save a key in the context"
+		remedy = "pass --url, or save a key in the context"
 	}
 	return exit.With(exit.Denied, fmt.Errorf("the key in %s was not sent, because the URL %s comes from context %q: to send it there, %s",
-		variable, used.URL, used.Name, ways))
+		variable, saved.URL, saved.Name, remedy))
 }
 
 // Key returns the API key from --api-key-file, WARIFU_API_KEY, WARIFU_API_KEY_FILE
 // or the context.
 func (f *Flags) Key() (string, error) {
-	used, err := f.saved()
+	saved, err := f.loadContext()
 	if err != nil {
 		return "", err
 	}
 	variables := f.sys.Env("WARIFU_API_KEY") != "" || f.sys.Env("WARIFU_API_KEY_FILE") != ""
-	kept := used != nil && used.hasKey()
+	hasSavedKey := saved != nil && saved.hasKey()
 	switch {
 	case f.APIKeyFile != "":
 		return ReadKey(f.APIKeyFile)
-	case kept && (f.context != "" || !variables):
-		return used.keyFor(f.Server())
+	case hasSavedKey && (f.context != "" || !variables):
+		return saved.keyFor(f.Server())
 	case f.sys.Env("WARIFU_API_KEY") != "":
-		return input.Secret([]byte(f.sys.Env("WARIFU_API_KEY"))), f.meant("WARIFU_API_KEY")
+		return input.Secret([]byte(f.sys.Env("WARIFU_API_KEY"))), f.checkEnvKeyDestination("WARIFU_API_KEY")
 	case variables:
-		if err := f.meant("WARIFU_API_KEY_FILE"); err != nil {
+		if err := f.checkEnvKeyDestination("WARIFU_API_KEY_FILE"); err != nil {
 			return "", err
 		}
 		return ReadKey(f.sys.Env("WARIFU_API_KEY_FILE"))
@@ -181,12 +181,12 @@ func (f *Flags) SDK(options ...warifu.Option) (*warifu.Client, error) {
 		return nil, err
 	}
 	options = append(options, warifu.WithAPIKey(key), warifu.WithTimeout(f.Timeout), warifu.WithWorker(f.worker))
-	over, err := f.RoundTripper()
+	transport, err := f.RoundTripper()
 	if err != nil {
 		return nil, err
 	}
-	if over != nil {
-		options = append(options, warifu.WithHTTPClient(&http.Client{Transport: over, CheckRedirect: NoRedirect}))
+	if transport != nil {
+		options = append(options, warifu.WithHTTPClient(&http.Client{Transport: transport, CheckRedirect: NoRedirect}))
 	}
 	c, err := warifu.New(f.Server(), options...)
 	if err != nil {
@@ -199,9 +199,9 @@ func (f *Flags) SDK(options ...warifu.Option) (*warifu.Client, error) {
 // are none.
 func (f *Flags) RoundTripper() (http.RoundTripper, error) {
 	files := tlsfiles.Client{
-		CA:   cmp.Or(f.trust.CA, f.ofContext(func(c *Context) string { return c.CAFile })),
-		Cert: cmp.Or(f.trust.Cert, f.ofContext(func(c *Context) string { return c.ClientCertFile })),
-		Key:  cmp.Or(f.trust.Key, f.ofContext(func(c *Context) string { return c.ClientKeyFile })),
+		CA:   cmp.Or(f.tlsFiles.CA, f.contextValue(func(c *Context) string { return c.CAFile })),
+		Cert: cmp.Or(f.tlsFiles.Cert, f.contextValue(func(c *Context) string { return c.ClientCertFile })),
+		Key:  cmp.Or(f.tlsFiles.Key, f.contextValue(func(c *Context) string { return c.ClientKeyFile })),
 	}
 	if files == (tlsfiles.Client{}) {
 		return nil, nil //nolint:nilnil // documented: the usual one
@@ -236,18 +236,18 @@ func (f *Flags) Connection() (*connect.Client, error) {
 		return nil, err
 	}
 	f.KeyID, _, _ = tenant.ParseKey(key) // what is no key the server refuses
-	over, err := f.RoundTripper()
+	transport, err := f.RoundTripper()
 	if err != nil {
 		return nil, err
 	}
-	if over == nil && strings.HasPrefix(strings.ToLower(f.Server()), "https:") { // only TLS negotiates HTTP/2
-		over = newTransport(nil, f.Timeout)
+	if transport == nil && strings.HasPrefix(strings.ToLower(f.Server()), "https:") { // only TLS negotiates HTTP/2
+		transport = newTransport(nil, f.Timeout)
 	}
-	return Authorized(&http.Client{Timeout: f.Timeout, Transport: over, CheckRedirect: NoRedirect}, f.Server(), key), nil
+	return Authorized(&http.Client{Timeout: f.Timeout, Transport: transport, CheckRedirect: NoRedirect}, f.Server(), key), nil
 }
 
 // Authorized returns a client that sends an API key with every call.
-func Authorized(over *http.Client, url, key string) *connect.Client {
+func Authorized(httpClient *http.Client, url, key string) *connect.Client {
 	bearer := "Bearer " + key
 	authorize := func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
@@ -259,7 +259,7 @@ func Authorized(over *http.Client, url, key string) *connect.Client {
 			return next(ctx, spec)
 		}
 	}
-	return connect.NewClient(connecthttp.NewTransport(over, url, connecthttp.WithCompressors()), authorize)
+	return connect.NewClient(connecthttp.NewTransport(httpClient, url, connecthttp.WithCompressors()), authorize)
 }
 
 // ClaimAdmin returns a client of ClaimAdminService.

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	// completionTime is how long a shell waits for names.
-	completionTime = time.Second
-	// completionMax is how many names are worth showing.
-	completionMax = 100
+	// completionTimeout is how long a shell waits for names.
+	completionTimeout = time.Second
+	// completionsMax is how many names are worth showing.
+	completionsMax = 100
 )
 
-// names asks the server for names within completionTime. A shell that gets none
+// completeNames asks the server for names within completionTime. A shell that gets none
 // completes nothing: completion reports no errors.
-func (f *Flags) names(cmd *cobra.Command, ask func(context.Context) ([]string, error)) ([]string, cobra.ShellCompDirective) {
+func (f *Flags) completeNames(cmd *cobra.Command, fetch func(context.Context) ([]string, error)) ([]string, cobra.ShellCompDirective) {
 	ctx := cmd.Context()
 	if ctx == nil {
 		ctx = context.Background()
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.sys.CompletionTimeout, completionTime))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.sys.CompletionTimeout, completionTimeout))
 	defer cancel()
-	found, err := ask(ctx)
+	found, err := fetch(ctx)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
@@ -36,23 +36,23 @@ func (f *Flags) names(cmd *cobra.Command, ask func(context.Context) ([]string, e
 
 // CompleteFirst limits a completion function to the first argument.
 func (f *Flags) CompleteFirst(first cobra.CompletionFunc) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return first(cmd, args, begun)
+		return first(cmd, args, prefix)
 	}
 }
 
 // CompleteTenants completes tenant names from the server.
 func (f *Flags) CompleteTenants(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
+	return f.completeNames(cmd, func(ctx context.Context) (found []string, err error) {
 		api, err := f.PlatformAdmin()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := api.ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: completionMax})
-		for _, t := range answer.GetTenants() {
+		resp, err := api.ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: completionsMax})
+		for _, t := range resp.GetTenants() {
 			found = append(found, t.GetName())
 		}
 		return found, err
@@ -60,14 +60,14 @@ func (f *Flags) CompleteTenants(cmd *cobra.Command, _ []string, _ string) ([]str
 }
 
 // CompleteConsumers completes consumer names from the server.
-func (f *Flags) CompleteConsumers(cmd *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
-	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
+func (f *Flags) CompleteConsumers(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	return f.completeNames(cmd, func(ctx context.Context) (found []string, err error) {
 		api, err := f.TenantAdmin()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := api.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: f.Tenant(), Prefix: begun, PageSize: completionMax})
-		for _, c := range answer.GetConsumers() {
+		resp, err := api.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: f.Tenant(), Prefix: prefix, PageSize: completionsMax})
+		for _, c := range resp.GetConsumers() {
 			found = append(found, c.GetName())
 		}
 		return found, err
@@ -76,13 +76,13 @@ func (f *Flags) CompleteConsumers(cmd *cobra.Command, _ []string, begun string) 
 
 // CompleteKeys completes the IDs of unrevoked keys from the server.
 func (f *Flags) CompleteKeys(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return f.names(cmd, func(ctx context.Context) (found []string, err error) {
+	return f.completeNames(cmd, func(ctx context.Context) (found []string, err error) {
 		api, err := f.TenantAdmin()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := api.ListKeys(ctx, &warifuv1.ListKeysRequest{Tenant: f.Tenant(), PageSize: completionMax})
-		for _, k := range answer.GetKeys() {
+		resp, err := api.ListKeys(ctx, &warifuv1.ListKeysRequest{Tenant: f.Tenant(), PageSize: completionsMax})
+		for _, k := range resp.GetKeys() {
 			if k.GetRevokedAt() == nil {
 				found = append(found, k.GetId()+"\t"+output.Plain(k.GetNote()))
 			}

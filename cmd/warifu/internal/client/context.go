@@ -82,10 +82,10 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	kept := &ContextFile{Path: path, Contexts: map[string]Context{}}
+	file := &ContextFile{Path: path, Contexts: map[string]Context{}}
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return kept, nil
+		return file, nil
 	}
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %w", err))
@@ -100,16 +100,16 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 	}
 	text, err := input.Read(f, contextFileBytesMax)
 	if err == nil {
-		err = input.YAML(text, kept)
+		err = input.YAML(text, file)
 	}
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %s: %w", path, err))
 	}
-	for name, c := range kept.Contexts {
+	for name, c := range file.Contexts {
 		c.Name = name
-		kept.Contexts[name] = c
+		file.Contexts[name] = c
 	}
-	return kept, nil
+	return file, nil
 }
 
 // Write replaces the file atomically.
@@ -159,26 +159,26 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 	if name == "" && sys.Env("HOME") == "" && sys.Env("XDG_CONFIG_HOME") == "" {
 		return nil, nil //nolint:nilnil // documented: none
 	}
-	kept, err := ReadContexts(sys)
+	file, err := ReadContexts(sys)
 	if err != nil {
 		return nil, err
 	}
 	if name == "" {
-		name = kept.Current
+		name = file.Current
 	}
 	if name == "" {
 		return nil, nil //nolint:nilnil // documented: none
 	}
-	return kept.Get(name)
+	return file.Get(name)
 }
 
 // ContextNames returns the names for shell completion, or none on an error.
 func ContextNames(sys *system.System) []string {
-	kept, err := ReadContexts(sys)
+	file, err := ReadContexts(sys)
 	if err != nil {
 		return nil
 	}
-	return kept.Names()
+	return file.Names()
 }
 
 // CheckServerURL validates --url. Its error does not repeat the text, which may

@@ -57,8 +57,8 @@ func TestCallLeavesAFrozenHTTP2Connection(t *testing.T) {
 
 	var f Flags
 	f.Bind(&system.System{Now: time.Now, Environ: []string{"WARIFU_API_KEY=key", "HOME=" + t.TempDir()}}, &cobra.Command{})
-	f.URL, f.Timeout, f.trust.CA = server.URL, time.Second, filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(f.trust.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
+	f.URL, f.Timeout, f.tlsFiles.CA = server.URL, time.Second, filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(f.tlsFiles.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	claims, err := f.Claims()

@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// listPage is how many rows one request asks for at most.
-const listPage = 500
+// pageSizeMax is how many rows one request asks for at most.
+const pageSizeMax = 500
 
 // ListFlags select how much of a list is fetched.
 type ListFlags struct {
@@ -40,8 +40,8 @@ func (l *ListFlags) Validate() error {
 	if l.limit < 0 {
 		return exit.Usagef("--limit must not be negative, but is %d", l.limit)
 	}
-	if l.size > listPage || l.cmd.Flags().Changed("page-size") && l.size == 0 {
-		return exit.Usagef("--page-size must be between 1 and %d, not %d", listPage, l.size)
+	if l.size > pageSizeMax || l.cmd.Flags().Changed("page-size") && l.size == 0 {
+		return exit.Usagef("--page-size must be between 1 and %d, not %d", pageSizeMax, l.size)
 	}
 	return nil
 }
@@ -50,8 +50,8 @@ func (l *ListFlags) onePage() bool {
 	return l.cmd.Flags().Changed("page-size") || l.cmd.Flags().Changed("page-token")
 }
 
-// reply is a page of a list as the API sends it.
-type reply interface {
+// pageResponse is a page of a list as the API sends it.
+type pageResponse interface {
 	proto.Message
 	GetNextPageToken() string
 }
@@ -61,13 +61,13 @@ var ErrSamePage = errors.New("the server returned the same page token twice, so 
 
 // Collect fetches pages until it has limit rows, or all rows if limit is 0. more
 // is the next page's token, or "" at the end.
-func Collect[R proto.Message, P reply](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, more string, err error) {
+func Collect[R proto.Message, P pageResponse](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, nextToken string, err error) {
 	for limit == 0 || len(found) < limit {
-		size := uint32(listPage)
+		size := uint32(pageSizeMax)
 		if limit > 0 {
-			size = uint32(min(listPage, limit-len(found))) //nolint:gosec // 1-500
+			size = uint32(min(pageSizeMax, limit-len(found))) //nolint:gosec // 1-500
 		}
-		p, err := fetch(size, more)
+		p, err := fetch(size, nextToken)
 		if err != nil {
 			return nil, "", err
 		}
@@ -75,17 +75,17 @@ func Collect[R proto.Message, P reply](limit int, fetch func(size uint32, token 
 		if p.GetNextPageToken() == "" {
 			return found, "", nil
 		}
-		if p.GetNextPageToken() == more {
+		if p.GetNextPageToken() == nextToken {
 			return nil, "", ErrSamePage
 		}
-		more = p.GetNextPageToken()
+		nextToken = p.GetNextPageToken()
 	}
-	return found, more, nil
+	return found, nextToken, nil
 }
 
 // PrintList fetches a list and prints all rows as one array, or a single page as
 // the API returns it. head holds the table's column titles.
-func PrintList[R proto.Message, P reply](
+func PrintList[R proto.Message, P pageResponse](
 	sys *system.System, l *ListFlags, out *output.Flag, fetch func(size uint32, token string) (P, error), rows func(P) []R,
 	head []string, cells func(R) []string,
 ) error {
@@ -103,11 +103,11 @@ func PrintList[R proto.Message, P reply](
 		}
 		return out.Write(sys.Stdout, v, tableOf(rows(p), head, cells))
 	}
-	found, more, err := Collect(l.limit, fetch, rows)
+	found, nextToken, err := Collect(l.limit, fetch, rows)
 	if err != nil {
 		return err
 	}
-	if more != "" && system.IsTerminal(sys.Stderr) {
+	if nextToken != "" && system.IsTerminal(sys.Stderr) {
 		output.Row(sys.Stderr, fmt.Sprintf("showing the first %d rows; pass --limit 0 to show all", l.limit))
 	}
 	values := make([]json.RawMessage, len(found))

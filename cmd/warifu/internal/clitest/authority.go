@@ -32,7 +32,7 @@ func NewAuthority(t *testing.T) *Authority {
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: rand.Text()}, IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign, NotBefore: CertStart.Add(-time.Hour), NotAfter: CertStart.AddDate(10, 0, 0),
 	}
-	a.Cert, a.PEM = a.make(template, template, &a.key.PublicKey)
+	a.Cert, a.PEM = a.sign(template, template, &a.key.PublicKey)
 	return a
 }
 
@@ -45,7 +45,7 @@ func newECKey(t *testing.T) *ecdsa.PrivateKey {
 	return key
 }
 
-func (a *Authority) make(template, parent *x509.Certificate, public *ecdsa.PublicKey) (*x509.Certificate, []byte) {
+func (a *Authority) sign(template, parent *x509.Certificate, public *ecdsa.PublicKey) (*x509.Certificate, []byte) {
 	a.t.Helper()
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, a.key)
 	if err != nil {
@@ -63,7 +63,7 @@ func (a *Authority) make(template, parent *x509.Certificate, public *ecdsa.Publi
 func (a *Authority) Issue(name string, d time.Duration) (cert, key []byte) {
 	a.t.Helper()
 	private := newECKey(a.t)
-	_, cert = a.make(&x509.Certificate{
+	_, cert = a.sign(&x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: CertStart.Add(-time.Hour), NotAfter: CertStart.Add(d),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

@@ -81,7 +81,7 @@ func Database(t *testing.T) string {
 // DatabaseOn is Database on the given server.
 func DatabaseOn(t *testing.T, server *pgtest.Server) string {
 	t.Helper()
-	made, drop, err := server.Database(t.Context())
+	rawURL, drop, err := server.Database(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,13 +90,13 @@ func DatabaseOn(t *testing.T, server *pgtest.Server) string {
 			t.Error(err)
 		}
 	})
-	return WithPassword(t, made)
+	return WithPassword(t, rawURL)
 }
 
 // WithPassword puts Password into a database URL.
-func WithPassword(t *testing.T, made string) string {
+func WithPassword(t *testing.T, rawURL string) string {
 	t.Helper()
-	u, err := url.Parse(made)
+	u, err := url.Parse(rawURL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,8 +105,8 @@ func WithPassword(t *testing.T, made string) string {
 }
 
 // WithScheme replaces the scheme of a URL.
-func WithScheme(scheme, made string) string {
-	_, rest, _ := strings.Cut(made, "://")
+func WithScheme(scheme, rawURL string) string {
+	_, rest, _ := strings.Cut(rawURL, "://")
 	return scheme + "://" + rest
 }
 

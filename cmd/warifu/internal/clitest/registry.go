@@ -20,7 +20,7 @@ type BootstrapKey struct {
 
 // WantBootstrapped checks that the registry has n platform keys, each with an
 // audit entry, and that made is the newest.
-func WantBootstrapped(t *testing.T, rows registry.Registry, n int, made BootstrapKey, reason string) {
+func WantBootstrapped(t *testing.T, rows registry.Registry, n int, created BootstrapKey, reason string) {
 	t.Helper()
 	all, err := rows.Load(t.Context(), 0)
 	if err != nil {
@@ -33,13 +33,13 @@ func WantBootstrapped(t *testing.T, rows registry.Registry, n int, made Bootstra
 	if len(all.Keys) != n || len(log.Entries) != n {
 		t.Fatalf("%d keys, %d entries, want %d", len(all.Keys), len(log.Entries), n)
 	}
-	id, secret, ok := tenant.ParseKey(made.Key)
+	id, secret, ok := tenant.ParseKey(created.Key)
 	at := slices.IndexFunc(all.Keys, func(k registry.Key) bool { return k.ID == id })
-	if !ok || at < 0 || id != made.ID {
-		t.Fatalf("%+v is not stored", made)
+	if !ok || at < 0 || id != created.ID {
+		t.Fatalf("%+v is not stored", created)
 	}
 	k := all.Keys[at]
-	if k.Tenant != 0 || k.Secret != registry.Hash(sha256.Sum256([]byte(secret))) || !slices.Equal(k.Scopes, made.Scopes) {
+	if k.Tenant != 0 || k.Secret != registry.Hash(sha256.Sum256([]byte(secret))) || !slices.Equal(k.Scopes, created.Scopes) {
 		t.Errorf("stored: %+v", k)
 	}
 	e := log.Entries[0] // the newest

@@ -28,7 +28,7 @@ func UseSharedParsers(cmd *cobra.Command) {
 		if f.DefValue == "0s" {
 			f.DefValue = "0" // pflag leaves it out of the help
 		}
-		f.Value = parsedValue{Value: f.Value, of: t, size: strings.Contains(f.Name, "bytes")}
+		f.Value = parsedValue{Value: f.Value, goType: t, size: strings.Contains(f.Name, "bytes")}
 	})
 	for _, sub := range cmd.Commands() {
 		UseSharedParsers(sub)
@@ -37,12 +37,12 @@ func UseSharedParsers(cmd *cobra.Command) {
 
 type parsedValue struct {
 	pflag.Value
-	of   reflect.Type
-	size bool
+	goType reflect.Type
+	size   bool
 }
 
 func (v parsedValue) Set(text string) error {
-	canonical, err := input.Canonical(text, v.of, v.size)
+	canonical, err := input.Canonical(text, v.goType, v.size)
 	if err != nil {
 		return err
 	}

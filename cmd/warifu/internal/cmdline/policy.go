@@ -9,12 +9,12 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
-// PolicyWords holds the enum values of a consumer's policy.
-type PolicyWords struct{ OnLeaseLoss, OnUnavailable, OnTooOld string }
+// PolicyEnums holds the enum values of a consumer's policy.
+type PolicyEnums struct{ OnLeaseLoss, OnUnavailable, OnTooOld string }
 
 // Canonical fills in the defaults and returns each value's short upper-case name. It
 // also accepts the full names that the API prints, such as ON_LEASE_LOSS_HOLD.
-func (w PolicyWords) Canonical() (PolicyWords, error) {
+func (w PolicyEnums) Canonical() (PolicyEnums, error) {
 	choose := func(key string, value *string, choices ...string) (err error) {
 		short := strings.TrimPrefix(cmp.Or(*value, choices[0]), strings.ToUpper(key)+"_")
 		if *value, err = input.Choice(short, choices...); err != nil {

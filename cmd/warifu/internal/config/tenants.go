@@ -134,7 +134,7 @@ func (p *policyConfig) build(name string) (tenant.ConsumerConfig, error) {
 		ResultBytesMax: p.ResultBytesMax, DigestRequired: p.DigestRequired,
 		AcceptNoCommonScheme: p.AcceptNoCommonScheme, Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	words, err := cmdline.PolicyWords{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	words, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
 	out.Hold, out.GrantTooOld = words.OnLeaseLoss == "HOLD", words.OnTooOld == "GRANT"
 	if words.OnUnavailable == "FAIL_OPEN" {
 		out.OnUnavailable = tenant.FailOpen

@@ -34,7 +34,7 @@ type Demo struct {
 	operator                      *connect.Client
 	firstOrder                    int // the order number of the first scenario
 
-	warned atomic.Int64 // when a failure was last logged, in Unix seconds
+	lastWarning atomic.Int64 // when a failure was last logged, in Unix seconds
 }
 
 // Example is an event whose history is worth looking up.
@@ -86,8 +86,8 @@ func (d *Demo) report(ctx context.Context, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
-	now, last := time.Now().Unix(), d.warned.Load()
-	if now-last >= int64(warnInterval/time.Second) && d.warned.CompareAndSwap(last, now) {
+	now, last := time.Now().Unix(), d.lastWarning.Load()
+	if now-last >= int64(warnInterval/time.Second) && d.lastWarning.CompareAndSwap(last, now) {
 		d.config.Logger.Warn("demo traffic failed", "error", err)
 	}
 }

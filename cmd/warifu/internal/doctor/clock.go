@@ -10,30 +10,30 @@ import (
 )
 
 const (
-	checkStoreTime = "store time"
-	adviceBehind   = "correct the clock, or run 'warifu clock repair' against the server if it is right"
+	storeTimeCheckName = "store time"
+	adviceBehind       = "correct the clock, or run 'warifu clock repair' against the server if it is right"
 )
 
-// servedTime reports a suspect clock from the body of /readyz?verbose.
-func servedTime(ready string) []finding {
+// checkServerStoreTime reports a suspect clock from the body of /readyz?verbose.
+func checkServerStoreTime(ready string) []finding {
 	switch {
 	case strings.Contains(ready, "[!] clock behind"):
-		return []finding{{checkStoreTime, statusFail, "the store's clock is behind store time; " + adviceBehind}}
+		return []finding{{storeTimeCheckName, statusFail, "the store's clock is behind store time; " + adviceBehind}}
 	case strings.Contains(ready, "[!] clock ahead"):
-		return []finding{{checkStoreTime, statusWarn,
+		return []finding{{storeTimeCheckName, statusWarn,
 			"the store's clock jumped ahead, or the server has just started after a long downtime; correct the clock, or run 'warifu clock confirm' if it is right"}}
 	}
 	return nil
 }
 
-// storedTime compares the last commit of a stopped embedded store with now.
-func storedTime(dir string, now time.Time) finding {
+// checkStoredTime compares the last commit of a stopped embedded store with now.
+func checkStoredTime(dir string, now time.Time) finding {
 	last, err := pebble.StoredTime(dir)
 	if err != nil {
-		return finding{checkStoreTime, statusFail, err.Error()}
+		return finding{storeTimeCheckName, statusFail, err.Error()}
 	}
 	if lag := last.Std().Sub(now); lag > claim.SkewMax {
-		return finding{checkStoreTime, statusFail, fmt.Sprintf("this machine's clock is %v behind store time; %s", lag.Round(time.Second), adviceBehind)}
+		return finding{storeTimeCheckName, statusFail, fmt.Sprintf("this machine's clock is %v behind store time; %s", lag.Round(time.Second), adviceBehind)}
 	}
-	return finding{checkStoreTime, statusOK, "last write at " + last.Std().Format(time.RFC3339)}
+	return finding{storeTimeCheckName, statusOK, "last write at " + last.Std().Format(time.RFC3339)}
 }

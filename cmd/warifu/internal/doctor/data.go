@@ -19,8 +19,8 @@ import (
 // refuses claims later than that.
 const freeBytesWarn = 2 << 30
 
-// examineData looks at a store's folder from outside and changes nothing.
-func examineData(dir string, now time.Time) []finding {
+// checkDataDir looks at a store's folder from outside and changes nothing.
+func checkDataDir(dir string, now time.Time) []finding {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return []finding{{"data", statusFail, err.Error()}}
@@ -28,17 +28,17 @@ func examineData(dir string, now time.Time) []finding {
 	if !info.IsDir() {
 		return []finding{{"data", statusFail, dir + " is not a directory"}}
 	}
-	findings := []finding{examineStore(dir)}
+	findings := []finding{checkStoreExists(dir)}
 	if findings[0].Status == statusOK {
-		findings = append(findings, examineFormat(dir), examineLock(dir))
+		findings = append(findings, checkFormat(dir), checkLock(dir))
 		if !stores.Locked(dir) {
-			findings = append(findings, storedTime(dir, now))
+			findings = append(findings, checkStoredTime(dir, now))
 		}
 	}
-	return append(findings, examineMode(dir, info), examineSpace(dir))
+	return append(findings, checkPermissions(dir, info), checkFreeSpace(dir))
 }
 
-func examineStore(dir string) finding {
+func checkStoreExists(dir string) finding {
 	_, err := os.Stat(filepath.Join(dir, "STORE"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return finding{"store", statusWarn, dir + " has no store yet; the server creates one when it starts"}
@@ -49,7 +49,7 @@ func examineStore(dir string) finding {
 	return finding{"store", statusOK, dir}
 }
 
-func examineFormat(dir string) finding {
+func checkFormat(dir string) finding {
 	desc, err := engine.Peek(filepath.Join(dir, "db"), vfs.Default)
 	if err != nil {
 		return finding{"format", statusFail, err.Error()}
@@ -60,8 +60,8 @@ func examineFormat(dir string) finding {
 	return finding{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
 }
 
-// examineLock tells whether a server has the folder now; either is fine.
-func examineLock(dir string) finding {
+// checkLock tells whether a server has the folder now; either is fine.
+func checkLock(dir string) finding {
 	lock, err := engine.LockDirectory(dir, vfs.Default)
 	if err != nil {
 		return finding{"lock", statusOK, "held: a server is running on this directory"}
@@ -72,14 +72,14 @@ func examineLock(dir string) finding {
 	return finding{"lock", statusOK, "free: no server is running on this directory"}
 }
 
-func examineMode(dir string, info fs.FileInfo) finding {
+func checkPermissions(dir string, info fs.FileInfo) finding {
 	if info.Mode().Perm()&0o077 != 0 {
 		return finding{"mode", statusWarn, fmt.Sprintf("other users can access %s (mode %04o); run chmod 700 on it", dir, info.Mode().Perm())}
 	}
 	return finding{"mode", statusOK, fmt.Sprintf("%04o", info.Mode().Perm())}
 }
 
-func examineSpace(dir string) finding {
+func checkFreeSpace(dir string) finding {
 	usage, err := vfs.Default.GetDiskUsage(dir)
 	if err != nil {
 		return finding{"space", statusFail, err.Error()}

@@ -77,7 +77,7 @@ checks.`,
 		if live {
 			return d.live(cmd.Context())
 		}
-		findings, err := d.examine(cmd.Context())
+		findings, err := d.runChecks(cmd.Context())
 		if err != nil {
 			return err
 		}
@@ -106,31 +106,31 @@ type doctor struct {
 }
 
 func (d *doctor) live(ctx context.Context) error {
-	answer, err := d.get(ctx, "/livez")
+	resp, err := d.get(ctx, "/livez")
 	if err != nil {
 		return exit.With(exit.Unavailable, err)
 	}
-	if answer.status != http.StatusOK {
-		return exit.With(exit.Unavailable, fmt.Errorf("/livez: HTTP status %d", answer.status))
+	if resp.status != http.StatusOK {
+		return exit.With(exit.Unavailable, fmt.Errorf("/livez: HTTP status %d", resp.status))
 	}
 	return nil
 }
 
-func (d *doctor) examine(ctx context.Context) ([]finding, error) {
+func (d *doctor) runChecks(ctx context.Context) ([]finding, error) {
 	switch {
 	case slices.ContainsFunc([]string{"store", "store-file", "config"}, d.flags.Changed):
-		return d.examineStore(ctx)
+		return d.checkStore(ctx)
 	case d.data != "":
-		return examineData(d.data, d.sys.Now()), nil
+		return checkDataDir(d.data, d.sys.Now()), nil
 	}
-	findings, reachable := d.reach(ctx)
+	findings, reachable := d.checkHealth(ctx)
 	if reachable {
-		findings = append(findings, d.ask(ctx)...)
+		findings = append(findings, d.checkAPI(ctx)...)
 	}
 	if d.sys.Env("WARIFU_STORE") == "" && d.sys.Env("WARIFU_STORE_FILE") == "" {
 		return findings, nil
 	}
-	more, err := d.examineStore(ctx)
+	more, err := d.checkStore(ctx)
 	return append(findings, more...), err
 }
 
@@ -139,8 +139,8 @@ func (d *doctor) examine(ctx context.Context) ([]finding, error) {
 // seconds.
 const clockSkewMax = 5 * time.Second
 
-// reach checks what needs no API key.
-func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
+// checkHealth checks what needs no API key.
+func (d *doctor) checkHealth(ctx context.Context) ([]finding, bool) {
 	before := d.sys.Now()
 	alive, err := d.get(ctx, "/livez")
 	after := d.sys.Now()
@@ -150,7 +150,7 @@ func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
 	if alive.status != http.StatusOK {
 		return []finding{{"server", statusFail, fmt.Sprintf("%s/livez: HTTP status %d; is this a warifu server?", d.client.Server(), alive.status)}}, false
 	}
-	findings := []finding{{"server", statusOK, d.client.Server()}, skew(alive.date, before, after)}
+	findings := []finding{{"server", statusOK, d.client.Server()}, checkClockSkew(alive.date, before, after)}
 	ready, err := d.get(ctx, "/readyz?verbose")
 	switch {
 	case err != nil:
@@ -160,16 +160,16 @@ func (d *doctor) reach(ctx context.Context) ([]finding, bool) {
 	default:
 		findings = append(findings, finding{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
 	}
-	return append(findings, servedTime(ready.body)...), true
+	return append(findings, checkServerStoreTime(ready.body)...), true
 }
 
-func (d *doctor) get(ctx context.Context, path string) (page, error) {
+func (d *doctor) get(ctx context.Context, path string) (healthResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
 	defer cancel()
 	return get(ctx, strings.TrimSuffix(d.client.Server(), "/")+path)
 }
 
-func skew(date time.Time, before, after time.Time) finding {
+func checkClockSkew(date time.Time, before, after time.Time) finding {
 	if date.IsZero() {
 		return finding{"clock", statusWarn, "the server's response has no Date header"}
 	}
@@ -182,13 +182,13 @@ func skew(date time.Time, before, after time.Time) finding {
 	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
 }
 
-// ask checks what needs the API key.
-func (d *doctor) ask(ctx context.Context) []finding {
+// checkAPI checks what needs the API key.
+func (d *doctor) checkAPI(ctx context.Context) []finding {
 	api, err := d.client.Claims()
 	if err != nil {
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
-	begin := d.sys.Now()
+	start := d.sys.Now()
 	policy, err := api.GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: doctorConsumer})
 	accepted := "accepted"
 	switch {
@@ -199,7 +199,7 @@ func (d *doctor) ask(ctx context.Context) []finding {
 	}
 	findings := []finding{
 		{"api key", statusOK, accepted},
-		{"round trip", statusOK, d.sys.Now().Sub(begin).Round(10 * time.Microsecond).String()},
+		{"round trip", statusOK, d.sys.Now().Sub(start).Round(10 * time.Microsecond).String()},
 	}
 	if v := policy.GetProtocolVersion(); policy != nil && v != system.ProtocolVersion {
 		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server uses version %d, but this client uses %d", v, system.ProtocolVersion)})
@@ -207,27 +207,27 @@ func (d *doctor) ask(ctx context.Context) []finding {
 		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d; this client is warifu %s", system.ProtocolVersion, d.sys.Build().Version)})
 	}
 	if d.write {
-		findings = append(findings, d.writeOnce(ctx))
+		findings = append(findings, d.checkWrite(ctx))
 	}
 	return findings
 }
 
 const doctorConsumer = "warifu-doctor"
 
-// writeOnce takes one event through its whole life in one durable write.
-func (d *doctor) writeOnce(ctx context.Context) finding {
+// checkWrite takes one event through its whole life in one durable write.
+func (d *doctor) checkWrite(ctx context.Context) finding {
 	client, err := d.client.SDK()
 	if err != nil {
 		return finding{"write", statusFail, err.Error()}
 	}
-	begin := d.sys.Now()
-	answer, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.NewString()}, warifu.Completion{})
-	took := d.sys.Now().Sub(begin)
+	start := d.sys.Now()
+	resp, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.NewString()}, warifu.Completion{})
+	took := d.sys.Now().Sub(start)
 	if err = errors.Join(err, client.Close()); err != nil {
 		return finding{"write", statusFail, err.Error()}
 	}
-	if !answer.Grant.Recorded {
-		return finding{"write", statusFail, "a new event got the unexpected decision " + answer.Decision.String()}
+	if !resp.Grant.Recorded {
+		return finding{"write", statusFail, "a new event got the unexpected decision " + resp.Decision.String()}
 	}
 	return finding{"write", statusOK, "claimed and completed in " + took.Round(10*time.Microsecond).String()}
 }

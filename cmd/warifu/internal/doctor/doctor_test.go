@@ -18,7 +18,7 @@ func TestDoctorJudgesReplication(t *testing.T) {
 		statusFail: {{StandbyNames: "*"}},
 	} {
 		for _, d := range cases {
-			if got := durabilityOf(d)[1]; got.Status != want {
+			if got := checkDurability(d)[1]; got.Status != want {
 				t.Errorf("%+v: %+v, want %s", d, got, want)
 			}
 		}
@@ -38,15 +38,15 @@ func TestDoctorJudgesPlans(t *testing.T) {
 		want  []string // status and check of each
 	}{
 		{"good", 1 << 30, []sqlstore.Plan{good}, []string{"ok plans"}},
-		{"wide and small", nearlyEmpty - 1, []sqlstore.Plan{good, wide}, []string{"warn plans"}},
-		{"wide and large", nearlyEmpty, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
+		{"wide and small", smallTableBytes - 1, []sqlstore.Plan{good, wide}, []string{"warn plans"}},
+		{"wide and large", smallTableBytes, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
 		{"wide and nobody knows", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
 		{"full and small", 0, []sqlstore.Plan{full, wide, good}, []string{"fail plan of list"}},
 		{"new CockroachDB", -1, []sqlstore.Plan{{Statement: "get", SmallScans: []string{"claims"}}}, []string{"warn plans"}},
 		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
 	} {
 		var got []string
-		for _, f := range judgePlans(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
+		for _, f := range planFindings(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
 			got = append(got, f.Status+" "+f.Check)
 		}
 		if strings.Join(got, ", ") != strings.Join(c.want, ", ") {
@@ -60,7 +60,7 @@ func TestDoctorClockAndRoom(t *testing.T) {
 	for off, status := range map[time.Duration]string{
 		0: statusOK, time.Second: statusOK, -time.Second: statusOK, 1100 * time.Millisecond: statusWarn, -time.Hour: statusWarn,
 	} {
-		if got := clockOf(sqlstore.Inspection{Offset: off}); got.Status != status || !strings.Contains(got.Detail, fmt.Sprintf("%+.3f s", off.Seconds())) {
+		if got := checkDatabaseClock(sqlstore.Inspection{Offset: off}); got.Status != status || !strings.Contains(got.Detail, fmt.Sprintf("%+.3f s", off.Seconds())) {
 			t.Errorf("%v apart: %+v, want %s", off, got, status)
 		}
 	}
@@ -75,14 +75,14 @@ func TestDoctorClockAndRoom(t *testing.T) {
 		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "can be added: 1"},
 		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "can be added: 0"},
 	} {
-		if got := room(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
+		if got := checkConnectionLimit(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
 			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.says)
 		}
 	}
-	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432"}); got.Status != statusWarn {
+	if got := checkConnection(sqlstore.Inspection{Address: "10.0.0.1:5432"}); got.Status != statusWarn {
 		t.Errorf("no TLS on a network: %+v", got)
 	}
-	if got := connection(sqlstore.Inspection{Address: "10.0.0.1:5432", TLS: "TLS 1.3"}); got.Status != statusOK {
+	if got := checkConnection(sqlstore.Inspection{Address: "10.0.0.1:5432", TLS: "TLS 1.3"}); got.Status != statusOK {
 		t.Errorf("TLS: %+v", got)
 	}
 }
@@ -92,7 +92,7 @@ func TestDoctorSeesOtherClocks(t *testing.T) {
 	t.Parallel()
 	for off, status := range map[time.Duration]string{0: statusOK, 3 * time.Second: statusOK, -time.Minute: statusWarn, time.Hour: statusWarn} {
 		now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-		if got := skew(now.Add(off), now, now.Add(10*time.Millisecond)); got.Status != status {
+		if got := checkClockSkew(now.Add(off), now, now.Add(10*time.Millisecond)); got.Status != status {
 			t.Errorf("%v apart: %+v, want %s", off, got, status)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// durabilityOf judges whether PostgreSQL keeps what it acknowledges.
-func durabilityOf(d sqlstore.Durability) []finding {
+// checkDurability judges whether PostgreSQL keeps what it acknowledges.
+func checkDurability(d sqlstore.Durability) []finding {
 	disk := finding{"durability", statusOK, "fsync=on, synchronous_commit=" + d.SynchronousCommit}
 	if !d.Fsync {
 		disk = finding{"durability", statusFail, "fsync=off: a power failure loses acknowledged claims; run ALTER SYSTEM SET fsync = on and reload"}
@@ -31,7 +31,7 @@ func durabilityOf(d sqlstore.Durability) []finding {
 	return []finding{disk, replication}
 }
 
-func poolerOf(d sqlstore.Durability) finding {
+func checkPooler(d sqlstore.Durability) finding {
 	const detail = "detected; servers apply their settings in each transaction"
 	if d.MigrationSettings != "" {
 		return finding{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + output.Plain(d.MigrationSettings)}
@@ -39,14 +39,14 @@ func poolerOf(d sqlstore.Durability) finding {
 	return finding{"pooler", statusOK, detail}
 }
 
-func privilegesOf(seen sqlstore.Inspection) finding {
-	if seen.MissingGrants != "" {
-		return finding{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(seen.MissingGrants)}
+func checkPrivileges(info sqlstore.Inspection) finding {
+	if info.MissingGrants != "" {
+		return finding{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(info.MissingGrants)}
 	}
 	return finding{"privileges", statusOK, "the role has the table privileges that a server needs"}
 }
 
-func licenceOf(ctx context.Context, c *config.Config) finding {
+func checkLicence(ctx context.Context, c *config.Config) finding {
 	const remedy = "; install a key with SET CLUSTER SETTING enterprise.license"
 	throttling, err := sqlstore.InspectThrottling(ctx, c.SQLConfig(nil))
 	switch {
@@ -60,8 +60,8 @@ func licenceOf(ctx context.Context, c *config.Config) finding {
 	return finding{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
 }
 
-// historyOf fails while a history_lost finding is unresolved.
-func historyOf(ctx context.Context, c *config.Config, d sqlstore.Durability) finding {
+// checkHistoryLoss fails while a history_lost finding is unresolved.
+func checkHistoryLoss(ctx context.Context, c *config.Config, d sqlstore.Durability) finding {
 	if d.WALError != "" {
 		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + output.Plain(d.WALError)}
 	}

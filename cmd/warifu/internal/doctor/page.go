@@ -7,33 +7,33 @@ import (
 	"time"
 )
 
-// page is the reply to a plain GET, whatever its status.
-type page struct {
+// healthResponse is the reply to a plain GET, whatever its status.
+type healthResponse struct {
 	status int
 	body   string
 	date   time.Time // zero when the server does not say
 }
 
-// pageBytesMax is enough for every health page.
-const pageBytesMax = 16 << 10
+// healthBytesMax is enough for every health page.
+const healthBytesMax = 16 << 10
 
-func get(ctx context.Context, url string) (page, error) {
+func get(ctx context.Context, url string) (healthResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return page{}, err
+		return healthResponse{}, err
 	}
 	req.Close = true // one page, one connection
-	reply, err := http.DefaultClient.Do(req)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return page{}, err
+		return healthResponse{}, err
 	}
-	defer reply.Body.Close() //nolint:errcheck // it has been read by then
-	body, err := io.ReadAll(io.LimitReader(reply.Body, pageBytesMax))
+	defer resp.Body.Close() //nolint:errcheck // it has been read by then
+	body, err := io.ReadAll(io.LimitReader(resp.Body, healthBytesMax))
 	if err != nil {
-		return page{}, err
+		return healthResponse{}, err
 	}
-	out := page{status: reply.StatusCode, body: string(body)}
-	if date, err := http.ParseTime(reply.Header.Get("Date")); err == nil {
+	out := healthResponse{status: resp.StatusCode, body: string(body)}
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		out.date = date
 	}
 	return out, nil

@@ -19,96 +19,96 @@ import (
 // before the doctor mentions it. Nothing depends on it: time is the database's.
 const databaseSkewMax = time.Second
 
-// examineStore looks at the configured store.
-func (d *doctor) examineStore(ctx context.Context) ([]finding, error) {
+// checkStore looks at the configured store.
+func (d *doctor) checkStore(ctx context.Context) ([]finding, error) {
 	c, err := config.Load(d.sys, d.flags, config.ServeDefault)
 	if err != nil {
 		return nil, err
 	}
 	if !c.Target().IsSQL() {
-		return examineData(c.Target().Dir, d.sys.Now()), nil
+		return checkDataDir(c.Target().Dir, d.sys.Now()), nil
 	}
-	return d.examineDatabase(ctx, c), nil
+	return d.checkDatabase(ctx, c), nil
 }
 
-func (d *doctor) examineDatabase(ctx context.Context, c *config.Config) []finding {
-	seen, err := sqlstore.Inspect(ctx, c.SQLConfig(nil), d.sys.Now)
+func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []finding {
+	info, err := sqlstore.Inspect(ctx, c.SQLConfig(nil), d.sys.Now)
 	if err != nil {
 		return []finding{{"connect", statusFail, c.Target().WrapError("connect to", err).Error()}}
 	}
-	findings := append([]finding{connection(seen)}, kind(seen)...)
-	if seen.Dialect != seen.Named {
+	findings := append([]finding{checkConnection(info)}, checkDialect(info)...)
+	if info.Dialect != info.Named {
 		return findings // the rest would be asked in the wrong language
 	}
-	findings = append(findings, settingsOf(seen)...)
-	schema, there := d.schema(ctx, c)
-	findings = append(findings, schema, clockOf(seen), finding{"database round trip", statusOK,
-		seen.RoundTrip.Round(10*time.Microsecond).String() + "; a claim needs one or two round trips"})
-	findings = append(findings, room(seen.Connections)...)
-	findings = append(findings, privilegesOf(seen))
-	if seen.Dialect == sqlstore.Cockroach {
-		findings = append(findings, licenceOf(ctx, c))
+	findings = append(findings, checkSettings(info)...)
+	schema, migrated := d.checkSchema(ctx, c)
+	findings = append(findings, schema, checkDatabaseClock(info), finding{"database round trip", statusOK,
+		info.RoundTrip.Round(10*time.Microsecond).String() + "; a claim needs one or two round trips"})
+	findings = append(findings, checkConnectionLimit(info.Connections)...)
+	findings = append(findings, checkPrivileges(info))
+	if info.Dialect == sqlstore.Cockroach {
+		findings = append(findings, checkLicence(ctx, c))
 	} else {
-		findings = append(findings, durabilityOf(seen.Durability)...)
+		findings = append(findings, checkDurability(info.Durability)...)
 	}
-	if seen.Pooled {
-		findings = append(findings, poolerOf(seen.Durability))
+	if info.Pooled {
+		findings = append(findings, checkPooler(info.Durability))
 	}
-	if seen.Dialect == sqlstore.Postgres && schema.Status == statusOK && !seen.ReadOnly {
-		findings = append(findings, historyOf(ctx, c, seen.Durability))
+	if info.Dialect == sqlstore.Postgres && schema.Status == statusOK && !info.ReadOnly {
+		findings = append(findings, checkHistoryLoss(ctx, c, info.Durability))
 	}
-	if !there {
+	if !migrated {
 		return append(findings, finding{"plans", statusWarn, "not checked, because migrations are pending"})
 	}
-	return append(findings, plans(ctx, c)...)
+	return append(findings, checkQueryPlans(ctx, c)...)
 }
 
-func connection(seen sqlstore.Inspection) finding {
-	host, _, err := net.SplitHostPort(seen.Address)
+func checkConnection(info sqlstore.Inspection) finding {
+	host, _, err := net.SplitHostPort(info.Address)
 	local := err != nil || net.ParseIP(host).IsLoopback() // without a port it is a socket of this machine
 	switch {
-	case seen.TLS != "":
-		return finding{"connect", statusOK, seen.Address + ", " + seen.TLS}
+	case info.TLS != "":
+		return finding{"connect", statusOK, info.Address + ", " + info.TLS}
 	case local:
-		return finding{"connect", statusOK, seen.Address + ", on this machine, without TLS"}
+		return finding{"connect", statusOK, info.Address + ", on this machine, without TLS"}
 	}
-	return finding{"connect", statusWarn, seen.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
+	return finding{"connect", statusWarn, info.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
 }
 
-// kind is which database it is.
-func kind(seen sqlstore.Inspection) []finding {
-	dialect := finding{"dialect", statusOK, string(seen.Dialect)}
-	if seen.Dialect != seen.Named {
-		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL starts with %s:// but the database is %s; use %s://…", seen.Named, seen.Dialect, seen.Dialect)}
+// checkDialect is which database it is.
+func checkDialect(info sqlstore.Inspection) []finding {
+	dialect := finding{"dialect", statusOK, string(info.Dialect)}
+	if info.Dialect != info.Named {
+		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL starts with %s:// but the database is %s; use %s://…", info.Named, info.Dialect, info.Dialect)}
 	}
-	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is required", output.Plain(seen.Version), seen.VersionMin)}
-	if seen.TooOld {
+	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is required", output.Plain(info.Version), info.VersionMin)}
+	if info.TooOld {
 		version.Status = statusFail
 		version.Detail += ": upgrade the database"
 	}
 	return []finding{dialect, version}
 }
 
-// settingsOf are what the store depends on.
-func settingsOf(seen sqlstore.Inspection) []finding {
-	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", seen.Isolation)}
-	if seen.Isolation != seen.Wanted {
+// checkSettings are what the store depends on.
+func checkSettings(info sqlstore.Inspection) []finding {
+	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", info.Isolation)}
+	if info.Isolation != info.Wanted {
 		isolation = finding{"isolation", statusFail,
-			fmt.Sprintf("the isolation level is %q but must be %q; check whether a connection pooler drops connection parameters", seen.Isolation, seen.Wanted)}
+			fmt.Sprintf("the isolation level is %q but must be %q; check whether a connection pooler drops connection parameters", info.Isolation, info.Wanted)}
 	}
 	encoding := finding{"encoding", statusOK, "UTF8"}
-	if seen.Dialect == sqlstore.Postgres && seen.Encoding != "UTF8" {
-		encoding = finding{"encoding", statusFail, seen.Encoding + ": recreate the database WITH ENCODING 'UTF8'"}
+	if info.Dialect == sqlstore.Postgres && info.Encoding != "UTF8" {
+		encoding = finding{"encoding", statusFail, info.Encoding + ": recreate the database WITH ENCODING 'UTF8'"}
 	}
 	writable := finding{"writable", statusOK, "yes"}
-	if seen.ReadOnly {
+	if info.ReadOnly {
 		writable = finding{"writable", statusFail, "transactions are read-only, so this may be a standby; put the primary, or all hosts, in the URL"}
 	}
 	return []finding{isolation, encoding, writable}
 }
 
-func clockOf(seen sqlstore.Inspection) finding {
-	off := seen.Offset.Round(time.Millisecond)
+func checkDatabaseClock(info sqlstore.Inspection) finding {
+	off := info.Offset.Round(time.Millisecond)
 	detail := fmt.Sprintf("%+.3f s from this machine's clock; leases and record expiry use the database's clock", off.Seconds())
 	if off.Abs() > databaseSkewMax {
 		return finding{"database clock", statusWarn, detail + ", but event times are compared with the server's"}
@@ -116,8 +116,8 @@ func clockOf(seen sqlstore.Inspection) finding {
 	return finding{"database clock", statusOK, detail}
 }
 
-// room is how many servers the database has connections for.
-func room(c sqlstore.Connections) []finding {
+// checkConnectionLimit is how many servers the database has connections for.
+func checkConnectionLimit(c sqlstore.Connections) []finding {
 	if c.Max == 0 {
 		return nil
 	}
@@ -135,8 +135,8 @@ func room(c sqlstore.Connections) []finding {
 	return []finding{f}
 }
 
-// schema says where the schema is, and whether it has the tables and indexes to plan for.
-func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there bool) {
+// checkSchema says where the schema is, and whether it has the tables and indexes to plan for.
+func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (f finding, migrated bool) {
 	fail := func(err error) (finding, bool) {
 		return finding{"schema", statusFail, c.Target().WrapError("inspect", err).Error()}, false
 	}
@@ -145,43 +145,43 @@ func (d *doctor) schema(ctx context.Context, c *config.Config) (f finding, there
 		return fail(err)
 	}
 	defer s.Close()
-	now, err := s.Migrator.Status(ctx)
+	status, err := s.Migrator.Status(ctx)
 	if err != nil && !errors.Is(err, migrate.ErrChanged) {
 		return fail(err)
 	}
-	there = len(now.Pending) == 0
-	version := fmt.Sprintf("version %d (latest known: %d)", now.Version, now.Known)
+	migrated = len(status.Pending) == 0
+	version := fmt.Sprintf("version %d (latest known: %d)", status.Version, status.Known)
 	switch {
 	case err != nil:
-		return finding{"schema", statusFail, version + ": " + err.Error()}, there
-	case len(now.Pending) > 0 && now.Holder != "":
-		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(now.Holder))}, there
-	case len(now.Pending) > 0:
-		return finding{"schema", statusFail, fmt.Sprintf("%s; %d migration steps are pending: run 'warifu migrate up'", version, len(now.Pending))}, there
-	case now.Newer:
-		return finding{"schema", statusOK, version + "; a newer schema is supported"}, there
+		return finding{"schema", statusFail, version + ": " + err.Error()}, migrated
+	case len(status.Pending) > 0 && status.Holder != "":
+		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(status.Holder))}, migrated
+	case len(status.Pending) > 0:
+		return finding{"schema", statusFail, fmt.Sprintf("%s; %d migration steps are pending: run 'warifu migrate up'", version, len(status.Pending))}, migrated
+	case status.Newer:
+		return finding{"schema", statusOK, version + "; a newer schema is supported"}, migrated
 	}
-	return finding{"schema", statusOK, version}, there
+	return finding{"schema", statusOK, version}, migrated
 }
 
-// plans says which statements would read a table whole.
-func plans(ctx context.Context, c *config.Config) []finding {
+// checkQueryPlans says which statements would read a table whole.
+func checkQueryPlans(ctx context.Context, c *config.Config) []finding {
 	all, err := sqlstore.Plans(ctx, c.SQLConfig(nil))
 	if err != nil {
 		return []finding{{"plans", statusFail, c.Target().WrapError("read the query plans of", err).Error()}}
 	}
-	return judgePlans(all)
+	return planFindings(all)
 }
 
-// nearlyEmpty is the size of claims up to which the database may well choose
+// smallTableBytes is the size of claims up to which the database may well choose
 // another way than by the key: everything is near then.
-const nearlyEmpty = 1 << 20
+const smallTableBytes = 1 << 20
 
-// judgePlans has one finding for each bad plan, or one for all.
-func judgePlans(all sqlstore.Planned) []finding {
+// planFindings has one finding for each bad plan, or one for all.
+func planFindings(all sqlstore.Planned) []finding {
 	const remedy = ": compare the indexes with 'warifu migrate print --all', drop and recreate any invalid index, and run ANALYZE"
 	var bad []finding
-	var early []string
+	var smallScans []string
 	for _, p := range all.Plans {
 		name := "plan of " + p.Statement
 		switch {
@@ -189,20 +189,20 @@ func judgePlans(all sqlstore.Planned) []finding {
 			bad = append(bad, finding{name, statusFail, output.Plain(p.Err.Error())})
 		case len(p.FullScans) > 0:
 			bad = append(bad, finding{name, statusFail, "scans all of " + strings.Join(p.FullScans, ", ") + remedy})
-		case len(p.WideScans) > 0 && all.ClaimsBytes >= 0 && all.ClaimsBytes < nearlyEmpty:
-			early = append(early, p.Statement)
+		case len(p.WideScans) > 0 && all.ClaimsBytes >= 0 && all.ClaimsBytes < smallTableBytes:
+			smallScans = append(smallScans, p.Statement)
 		case len(p.WideScans) > 0:
 			bad = append(bad, finding{name, statusFail, "scans a wide range of " + strings.Join(p.WideScans, ", ") + remedy})
 		case len(p.SmallScans) > 0:
-			early = append(early, p.Statement)
+			smallScans = append(smallScans, p.Statement)
 		}
 	}
 	switch {
 	case len(bad) > 0:
 		return bad
-	case len(early) > 0:
+	case len(smallScans) > 0:
 		return []finding{{"plans", statusWarn,
-			"the tables are nearly empty, so the database scans instead of looking up keys for " + strings.Join(early, ", ") + "; check again when they have grown"}}
+			"the tables are nearly empty, so the database scans instead of looking up keys for " + strings.Join(smallScans, ", ") + "; check again when they have grown"}}
 	}
 	return []finding{{"plans", statusOK, fmt.Sprintf("%d statements checked; none scans more rows than it needs", len(all.Plans))}}
 }

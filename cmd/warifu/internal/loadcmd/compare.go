@@ -49,13 +49,13 @@ func (f *compareFlags) run(sys *system.System, fileA, fileB string) error {
 	if err := f.out.Validate(); err != nil {
 		return err
 	}
-	tolerance, err := percent("--tolerance", f.tolerance)
+	tolerance, err := parsePercent("--tolerance", f.tolerance)
 	if err != nil {
 		return err
 	}
 	limit := math.Inf(1)
 	if f.failAbove != "" {
-		if limit, err = percent("--fail-above", f.failAbove); err != nil {
+		if limit, err = parsePercent("--fail-above", f.failAbove); err != nil {
 			return err
 		}
 	}
@@ -77,11 +77,11 @@ func (f *compareFlags) run(sys *system.System, fileA, fileB string) error {
 	return nil
 }
 
-// percent reads 20% or 0.2.
-func percent(flag, text string) (float64, error) {
-	number, whole := strings.CutSuffix(text, "%")
+// parsePercent reads 20% or 0.2.
+func parsePercent(flag, text string) (float64, error) {
+	number, isPercent := strings.CutSuffix(text, "%")
 	v, err := input.Float(number)
-	if whole {
+	if isPercent {
 		v /= 100
 	}
 	if err != nil || !(v >= 0 && v <= 10) {

@@ -21,7 +21,7 @@ import (
 
 // withLab does something while the servers run that a scenario wants for itself,
 // with the flags set to them; without a lab it just does it.
-func (f *loadFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
+func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
 	if s.Lab == nil {
 		return do()
 	}
@@ -34,7 +34,7 @@ func (f *loadFlags) withLab(ctx context.Context, sys *system.System, s *scenario
 	if err != nil {
 		return fmt.Errorf("locate the warifu executable: %w", err)
 	}
-	l, err := lab.New(lab.Config{Scenario: s, Program: self, Env: outsideEnv(sys.Environ), Clock: sys.Now})
+	l, err := lab.New(lab.Config{Scenario: s, Program: self, Env: withoutWarifuEnv(sys.Environ), Clock: sys.Now})
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
@@ -45,9 +45,9 @@ func (f *loadFlags) withLab(ctx context.Context, sys *system.System, s *scenario
 	return errors.Join(do(), l.Close())
 }
 
-// outsideEnv is the environment without settings of this program: servers of a lab
+// withoutWarifuEnv is the environment without settings of this program: servers of a lab
 // have those of the scenario.
-func outsideEnv(environ []string) []string {
+func withoutWarifuEnv(environ []string) []string {
 	kept := make([]string, 0, len(environ))
 	for _, entry := range environ {
 		if !strings.HasPrefix(entry, config.EnvPrefix) {
@@ -57,8 +57,8 @@ func outsideEnv(environ []string) []string {
 	return kept
 }
 
-// through spreads the load over the servers of a lab; nil: there is none.
-func (f *loadFlags) through() func(http.RoundTripper) http.RoundTripper {
+// balancer spreads the load over the servers of a lab; nil: there is none.
+func (f *runFlags) balancer() func(http.RoundTripper) http.RoundTripper {
 	if f.lab == nil {
 		return nil
 	}

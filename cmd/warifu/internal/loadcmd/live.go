@@ -13,39 +13,39 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// live shows how a load test stands, once a second: in place on a terminal, and as a
+// progressDisplay shows how a load test stands, once a second: in place on a terminal, and as a
 // line of its own elsewhere. It is told by one goroutine.
-type live struct {
+type progressDisplay struct {
 	to       io.Writer
 	scenario *scenario.Scenario
 	inPlace  bool
 	colour   bool
 
-	drawn  int // lines of the last picture
-	before *loadreport.Usage
-	last   time.Duration // of the interval before
+	linesDrawn int // lines of the last picture
+	lastUsage  *loadreport.Usage
+	lastAt     time.Duration // of the interval before
 }
 
-// newLive writes to stderr: stdout belongs to the summary.
-func newLive(sys *system.System, s *scenario.Scenario) *live {
-	return &live{
+// newProgressDisplay writes to stderr: stdout belongs to the summary.
+func newProgressDisplay(sys *system.System, s *scenario.Scenario) *progressDisplay {
+	return &progressDisplay{
 		to: sys.Stderr, scenario: s, colour: sys.Colour(sys.Stderr),
 		inPlace: system.IsTerminal(sys.Stderr) && sys.Env("TERM") != "dumb",
 	}
 }
 
-func (l *live) observe(p loadrun.Progress) {
+func (l *progressDisplay) observe(p loadrun.Progress) {
 	cores := l.cores(p.Usage)
-	took := (p.Interval.At - l.last).Seconds()
-	l.last = p.Interval.At
-	if took <= 0 {
+	seconds := (p.Interval.At - l.lastAt).Seconds()
+	l.lastAt = p.Interval.At
+	if seconds <= 0 {
 		return
 	}
 	var text string
 	if l.inPlace {
-		text = l.picture(l.lines(&p, took, cores))
+		text = l.redraw(l.lines(&p, seconds, cores))
 	} else {
-		text = oneLine(&p, took, cores) + "\n"
+		text = oneLine(&p, seconds, cores) + "\n"
 	}
 	// Nothing is left to be done when stderr itself cannot be written to.
 	_, _ = io.WriteString(l.to, text)
@@ -62,24 +62,24 @@ const (
 	plainText = "\x1b[0m"
 )
 
-// picture is lines in the place of those before.
-func (l *live) picture(lines []string) string {
+// redraw is lines in the place of those before.
+func (l *progressDisplay) redraw(lines []string) string {
 	var b strings.Builder
 	b.WriteString(wrapOff)
-	if l.drawn > 0 {
-		fmt.Fprintf(&b, lineUp, l.drawn)
+	if l.linesDrawn > 0 {
+		fmt.Fprintf(&b, lineUp, l.linesDrawn)
 	}
 	for _, line := range lines {
 		b.WriteString(lineClear + line + "\r\n")
 	}
 	b.WriteString(wrapOn)
-	l.drawn = len(lines)
+	l.linesDrawn = len(lines)
 	return b.String()
 }
 
-func (l *live) lines(p *loadrun.Progress, took float64, cores string) []string {
+func (l *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores string) []string {
 	i := &p.Interval
-	rate := func(n int64) string { return loadreport.Number(float64(n) / took) }
+	rate := func(n int64) string { return loadreport.Number(float64(n) / seconds) }
 	server := "server: no metrics"
 	if p.Usage != nil {
 		server = fmt.Sprintf("server %s cores, %s, %s records", cores, loadreport.Bytes(p.Usage.Memory), loadreport.Number(p.Usage.Records))
@@ -89,17 +89,17 @@ func (l *live) lines(p *loadrun.Progress, took float64, cores string) []string {
 		decided = "no decisions"
 	}
 	return []string{
-		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(l.done(p)), p.Left.Round(time.Second)),
+		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(l.stageFraction(p)), p.Left.Round(time.Second)),
 		fmt.Sprintf("offered %s/s  arrived %s/s  answered %s/s  waiting %s", loadreport.Number(i.Offered), rate(i.Arrivals), rate(i.Answered), loadreport.Number(float64(i.Waiting))),
 		fmt.Sprintf("intended p50 %s  p99 %s    service p50 %s  p99 %s", loadreport.Took(i.IntendedP50), loadreport.Took(i.IntendedP99), loadreport.Took(i.ServiceP50), loadreport.Took(i.ServiceP99)),
 		output.Plain(decided),
-		l.alarm(i.Failed, "failed") + "  " + l.alarm(i.Unstarted, "unstarted") + "  " + l.alarm(p.Violations, "violations"),
+		l.errorCount(i.Failed, "failed") + "  " + l.errorCount(i.Unstarted, "unstarted") + "  " + l.errorCount(p.Violations, "violations"),
 		server,
 	}
 }
 
-// alarm is a count that should be 0.
-func (l *live) alarm(n int64, what string) string {
+// errorCount is a count that should be 0.
+func (l *progressDisplay) errorCount(n int64, what string) string {
 	text := fmt.Sprintf("%s %s", loadreport.Number(float64(n)), what)
 	if n > 0 && l.colour {
 		return red + text + plainText
@@ -107,14 +107,14 @@ func (l *live) alarm(n int64, what string) string {
 	return text
 }
 
-func oneLine(p *loadrun.Progress, took float64, cores string) string {
+func oneLine(p *loadrun.Progress, seconds float64, cores string) string {
 	i := &p.Interval
 	server := ""
 	if p.Usage != nil {
 		server = fmt.Sprintf(" server_cores=%s server_memory=%.0f", cores, p.Usage.Memory)
 	}
 	return fmt.Sprintf("%.0fs %s left=%v offered=%.0f/s answered=%.0f/s waiting=%d intended_p50=%v intended_p99=%v service_p99=%v failed=%d unstarted=%d violations=%d%s",
-		i.At.Seconds(), stageTitle(p), p.Left.Round(time.Second), i.Offered, float64(i.Answered)/took, i.Waiting,
+		i.At.Seconds(), stageTitle(p), p.Left.Round(time.Second), i.Offered, float64(i.Answered)/seconds, i.Waiting,
 		i.IntendedP50, i.IntendedP99, i.ServiceP99, i.Failed, i.Unstarted, p.Violations, server)
 }
 
@@ -127,17 +127,17 @@ func stageTitle(p *loadrun.Progress) string {
 
 // cores is what the server used since the look before; - where that is not known, as
 // after it was started again.
-func (l *live) cores(now *loadreport.Usage) string {
-	before := l.before
-	l.before = now
+func (l *progressDisplay) cores(now *loadreport.Usage) string {
+	before := l.lastUsage
+	l.lastUsage = now
 	if now == nil || before == nil || now.At <= before.At || now.CPU < before.CPU {
 		return "-"
 	}
 	return fmt.Sprintf("%.2f", (now.CPU-before.CPU)/(now.At-before.At).Seconds())
 }
 
-// done is the share of its stage that is over.
-func (l *live) done(p *loadrun.Progress) float64 {
+// stageFraction is the share of its stage that is over.
+func (l *progressDisplay) stageFraction(p *loadrun.Progress) float64 {
 	for i := range l.scenario.Stages {
 		if s := &l.scenario.Stages[i]; s.Name == p.Stage && s.For > 0 {
 			return min(max(1-p.Left.Seconds()/s.For.Seconds(), 0), 1)
@@ -146,9 +146,9 @@ func (l *live) done(p *loadrun.Progress) float64 {
 	return 0
 }
 
-const barWide = 30
+const barWidth = 30
 
-func bar(share float64) string {
-	full := int(share * barWide)
-	return "[" + strings.Repeat("#", full) + strings.Repeat(".", barWide-full) + "]"
+func bar(fraction float64) string {
+	full := int(fraction * barWidth)
+	return "[" + strings.Repeat("#", full) + strings.Repeat(".", barWidth-full) + "]"
 }

@@ -40,22 +40,22 @@ func Command(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// loadFlags are those of 'warifu loadtest run'.
-type loadFlags struct {
-	client    client.Flags
-	keys      []string // tenant=file
-	metrics   string
-	out       string
-	seed      uint64
-	force     bool
-	allowHost string
-	quiet     bool
-	share     shareFlags
-	lab       *lab.Lab // nil: the server is somebody else's
+// runFlags are those of 'warifu loadtest run'.
+type runFlags struct {
+	client      client.Flags
+	keys        []string // tenant=file
+	metrics     string
+	out         string
+	seed        uint64
+	force       bool
+	allowHost   string
+	quiet       bool
+	distributed distributedFlags
+	lab         *lab.Lab // nil: the server is somebody else's
 }
 
 func newLoadtestRun(sys *system.System) *cobra.Command {
-	var f loadFlags
+	var f runFlags
 	cmd := &cobra.Command{
 		Use: "run SCENARIO", Short: "Run a load test scenario and write a report", Args: cobra.ExactArgs(1), ValidArgsFunction: completeScenario,
 		Long: `Runs SCENARIO, which is a YAML file or the name of a built-in scenario. It writes
@@ -93,33 +93,33 @@ combine the reports with 'warifu loadtest merge'.`,
 	flags.BoolVar(&f.force, "force", false, `allow consumers that do not have the label "loadtest"`)
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "do not show progress")
 	flags.StringVar(&f.allowHost, "allow-host", "", "remote host that the load test may target")
-	f.share.bind(flags)
+	f.distributed.bind(flags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), sys, args[0]) }
 	return cmd
 }
 
-func (f *loadFlags) run(ctx context.Context, sys *system.System, file string) error {
+func (f *runFlags) run(ctx context.Context, sys *system.System, file string) error {
 	s, err := readScenario(file)
 	if err != nil {
 		return err
 	}
-	if err := f.share.validate(f.seed, s); err != nil {
+	if err := f.distributed.validate(f.seed, s); err != nil {
 		return err
 	}
-	if err := mayWriteReport(f.out); err != nil {
+	if err := checkReportWritable(f.out); err != nil {
 		return err
 	}
-	ctx, forget := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM) // the report is written all the same
-	defer forget()
-	context.AfterFunc(ctx, forget) // who asks a second time does not want to wait for it
-	if f.share.processes > 1 {
+	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM) // the report is written all the same
+	defer stopSignals()
+	context.AfterFunc(ctx, stopSignals) // who asks a second time does not want to wait for it
+	if f.distributed.processes > 1 {
 		return f.runProcesses(ctx, sys, s, file)
 	}
-	return f.withLab(ctx, sys, s, func() error { return f.carryOut(ctx, sys, s) })
+	return f.withLab(ctx, sys, s, func() error { return f.runScenario(ctx, sys, s) })
 }
 
-func (f *loadFlags) carryOut(ctx context.Context, sys *system.System, s *scenario.Scenario) error {
-	if err := f.mayLoad(f.client.Server()); err != nil {
+func (f *runFlags) runScenario(ctx context.Context, sys *system.System, s *scenario.Scenario) error {
+	if err := f.checkHostAllowed(f.client.Server()); err != nil {
 		return err
 	}
 	config, closeAll, err := f.config(ctx, sys, s)
@@ -133,13 +133,13 @@ func (f *loadFlags) carryOut(ctx context.Context, sys *system.System, s *scenari
 	}
 	rep, err := r.Do(ctx)
 	if rep == nil {
-		return f.failed(err)
+		return f.withExitCode(err)
 	}
-	return errors.Join(f.failed(err), f.publish(sys, rep))
+	return errors.Join(f.withExitCode(err), f.publish(sys, rep))
 }
 
-// failed gives an error its exit code.
-func (f *loadFlags) failed(err error) error {
+// withExitCode gives an error its exit code.
+func (f *runFlags) withExitCode(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -155,8 +155,8 @@ func (f *loadFlags) failed(err error) error {
 	return f.client.WrapError(err)
 }
 
-// mayLoad refuses servers elsewhere that nobody has named twice.
-func (f *loadFlags) mayLoad(server string) error {
+// checkHostAllowed refuses servers elsewhere that nobody has named twice.
+func (f *runFlags) checkHostAllowed(server string) error {
 	if err := client.CheckServerURL(server); err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (f *loadFlags) mayLoad(server string) error {
 	return exit.Usagef("%s is not this machine, and a load test can overload it; pass --allow-host %s to confirm", host, host)
 }
 
-func (f *loadFlags) config(ctx context.Context, sys *system.System, s *scenario.Scenario) (*loadrun.Config, func(), error) {
+func (f *runFlags) config(ctx context.Context, sys *system.System, s *scenario.Scenario) (*loadrun.Config, func(), error) {
 	targets, closeAll, err := f.targets(s)
 	if err != nil {
 		return nil, nil, err
@@ -185,18 +185,18 @@ func (f *loadFlags) config(ctx context.Context, sys *system.System, s *scenario.
 		Scenario: s, Targets: targets, URL: f.client.Server(), Seed: seed, RunID: id.String()[:8], Processes: 1,
 		Force: f.force, Rest: 2 * time.Second, Clock: sys.Now, CPU: ownCPU, Generator: f.generator(sys.Build()),
 	}
-	if err := f.share.over(sys, c); err != nil {
+	if err := f.distributed.applyTo(sys, c); err != nil {
 		closeAll()
 		return nil, nil, exit.With(exit.Usage, err)
 	}
-	if f.share.process == 0 { // the others would see the same server
+	if f.distributed.process == 0 { // the others would see the same server
 		if c.Scrape, c.Metrics, err = f.scraper(ctx); err != nil {
 			closeAll()
 			return nil, nil, err
 		}
 		if !f.quiet {
-			f.share.announce(sys)
-			c.Observe = newLive(sys, s).observe
+			f.distributed.announce(sys)
+			c.Observe = newProgressDisplay(sys, s).observe
 		}
 	}
 	if f.lab != nil {
@@ -207,7 +207,7 @@ func (f *loadFlags) config(ctx context.Context, sys *system.System, s *scenario.
 }
 
 // targets reaches for the server as each tenant of a scenario.
-func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func(), error) {
+func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func(), error) {
 	targets := map[string]*drive.Target{}
 	closeAll := func() {
 		for _, t := range targets {
@@ -225,11 +225,11 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 		}
 		files[name] = file
 	}
-	over, err := f.client.RoundTripper()
+	roundTripper, err := f.client.RoundTripper()
 	if err != nil {
 		return nil, nil, err
 	}
-	transport, _ := over.(*http.Transport) // nil: the usual one
+	transport, _ := roundTripper.(*http.Transport) // nil: the usual one
 	for i := range s.Streams {
 		name := s.Streams[i].Tenant
 		if targets[name] != nil {
@@ -241,7 +241,7 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 			return nil, nil, err
 		}
 		target, err := drive.NewTarget(drive.TargetConfig{
-			URL: f.client.Server(), Key: key, Transport: transport, Through: f.through(), Timeout: f.client.Timeout,
+			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(), Timeout: f.client.Timeout,
 		})
 		if err != nil { // before anybody is asked: a flag is wrong
 			closeAll()
@@ -252,7 +252,7 @@ func (f *loadFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, fun
 	return targets, closeAll, nil
 }
 
-func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error) {
+func (f *runFlags) keyOf(tenant string, files map[string]string) (string, error) {
 	if tenant == "" {
 		return f.client.Key()
 	}
@@ -264,7 +264,7 @@ func (f *loadFlags) keyOf(tenant string, files map[string]string) (string, error
 
 // scraper finds the server's metrics: those that were named, or else those at the
 // server's own address, which `warifu dev` has.
-func (f *loadFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.Sample, error), string, error) {
+func (f *runFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.Sample, error), string, error) {
 	at := f.metrics
 	if u, err := url.Parse(at); at != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil) {
 		return nil, "", exit.Usagef("--metrics: must be http://HOST:PORT/PATH or https://HOST:PORT/PATH, without credentials, " +
@@ -273,11 +273,11 @@ func (f *loadFlags) scraper(ctx context.Context) (func(context.Context) (*scrape
 	if at == "" {
 		at = strings.TrimSuffix(f.client.Server(), "/") + "/metrics"
 	}
-	over, err := f.client.RoundTripper()
+	roundTripper, err := f.client.RoundTripper()
 	if err != nil {
 		return nil, "", err
 	}
-	remote := &http.Client{Transport: over, CheckRedirect: client.NoRedirect}
+	remote := &http.Client{Transport: roundTripper, CheckRedirect: client.NoRedirect}
 	get := func(ctx context.Context) (*scrape.Sample, error) { return scrape.Get(ctx, remote, at) }
 	if _, err := get(ctx); err != nil {
 		if f.metrics != "" {

@@ -17,13 +17,13 @@ import (
 
 func TestLoadtestExitCodes(t *testing.T) {
 	t.Parallel()
-	var f loadFlags
+	var f runFlags
 	f.client.Bind(&system.System{}, &cobra.Command{})
 	for err, want := range map[error]int{
 		warifu.ErrUnauthenticated: exit.Denied, warifu.ErrPermissionDenied: exit.Denied,
 		warifu.ErrUnavailable: exit.Unavailable, warifu.ErrOverloaded: exit.Unavailable, io.ErrUnexpectedEOF: exit.Failed,
 	} {
-		if got := exit.CodeOf(f.failed(errors.Join(fmt.Errorf("stream: %w", err)))); got != want {
+		if got := exit.CodeOf(f.withExitCode(errors.Join(fmt.Errorf("stream: %w", err)))); got != want {
 			t.Errorf("%v: exit code %d, want %d", err, got, want)
 		}
 	}

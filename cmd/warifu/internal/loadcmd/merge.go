@@ -12,7 +12,7 @@ import (
 )
 
 func newLoadtestMerge(sys *system.System) *cobra.Command {
-	var f loadFlags
+	var f runFlags
 	cmd := &cobra.Command{
 		Use: "merge A.json B.json …", Short: "Merge the reports of a multi-process load test", Args: cobra.RangeArgs(2, loadreport.ProcessesMax),
 		Long: `Merges the reports of all processes of one run ('warifu loadtest run --of') and

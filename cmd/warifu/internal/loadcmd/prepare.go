@@ -31,8 +31,8 @@ type prepareFlags struct {
 	reason    string
 	allowHost string
 
-	tenants warifuv1connect.PlatformAdminServiceClient
-	team    warifuv1connect.TenantAdminServiceClient
+	platformAPI warifuv1connect.PlatformAdminServiceClient
+	tenantAPI   warifuv1connect.TenantAdminServiceClient
 }
 
 func newLoadtestPrepare(sys *system.System) *cobra.Command {
@@ -69,47 +69,47 @@ func (f *prepareFlags) run(ctx context.Context, file string) error {
 	if s.Lab != nil {
 		return exit.Usagef("the scenario starts its own servers (lab), so there is nothing to prepare")
 	}
-	if err := (&loadFlags{allowHost: f.allowHost}).mayLoad(f.client.Server()); err != nil {
+	if err := (&runFlags{allowHost: f.allowHost}).checkHostAllowed(f.client.Server()); err != nil {
 		return err
 	}
-	if f.tenants, err = f.client.PlatformAdmin(); err != nil {
+	if f.platformAPI, err = f.client.PlatformAdmin(); err != nil {
 		return err
 	}
-	if f.team, err = f.client.TenantAdmin(); err != nil {
+	if f.tenantAPI, err = f.client.TenantAdmin(); err != nil {
 		return err
 	}
-	wanted := wantedBy(s)
-	if err := f.look(ctx, wanted); err != nil {
+	wanted := planTenants(s)
+	if err := f.findMissing(ctx, wanted); err != nil {
 		return err
 	}
 	for i := range wanted {
-		if err := f.makeMissing(ctx, &wanted[i]); err != nil {
+		if err := f.createMissing(ctx, &wanted[i]); err != nil {
 			return fmt.Errorf("tenant %s: %w", output.Plain(wanted[i].name), err)
 		}
 	}
-	return f.tell(s, file, wanted)
+	return f.printSummary(s, file, wanted)
 }
 
-// wantedTenant is what a scenario wants of one tenant, and what of it is not there.
-type wantedTenant struct {
-	name      string
-	consumers []string
-	missing   []string // of the consumers
-	made      []string // for people
-	absent    bool
+// tenantPlan is what a scenario wants of one tenant, and what of it is not there.
+type tenantPlan struct {
+	name             string
+	consumers        []string
+	missingConsumers []string // of the consumers
+	created          []string // for people
+	absent           bool
 }
 
-// wantedBy lists a scenario's tenants in its order.
-func wantedBy(s *scenario.Scenario) []wantedTenant {
-	var all []wantedTenant
+// planTenants lists a scenario's tenants in its order.
+func planTenants(s *scenario.Scenario) []tenantPlan {
+	var all []tenantPlan
 	for i := range s.Streams {
 		x := &s.Streams[i]
 		if x.Tenant == "" {
 			continue
 		}
-		at := slices.IndexFunc(all, func(t wantedTenant) bool { return t.name == x.Tenant })
+		at := slices.IndexFunc(all, func(t tenantPlan) bool { return t.name == x.Tenant })
 		if at < 0 {
-			at, all = len(all), append(all, wantedTenant{name: x.Tenant})
+			at, all = len(all), append(all, tenantPlan{name: x.Tenant})
 		}
 		if !slices.Contains(all[at].consumers, x.Consumer) {
 			all[at].consumers = append(all[at].consumers, x.Consumer)
@@ -118,80 +118,80 @@ func wantedBy(s *scenario.Scenario) []wantedTenant {
 	return all
 }
 
-// look finds out what is missing, and whether anything speaks against making it:
+// findMissing finds out what is missing, and whether anything speaks against making it:
 // nothing is made before all is known.
-func (f *prepareFlags) look(ctx context.Context, all []wantedTenant) error {
-	var faults []error
+func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error {
+	var errs []error
 	for i := range all {
 		t := &all[i]
-		found, err := client.Call(ctx, &f.client, f.tenants.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
+		found, err := client.Call(ctx, &f.client, f.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
 		switch {
 		case exit.CodeOf(err) == exit.NotFound:
-			t.absent, t.missing = true, t.consumers
+			t.absent, t.missingConsumers = true, t.consumers
 			continue
 		case err != nil:
 			return fmt.Errorf("get tenant %s: %w", output.Plain(t.name), err)
 		case found.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_ACTIVE:
-			faults = append(faults, fmt.Errorf("tenant %s is %s and does not accept claims", output.Plain(t.name), output.Enum(found.GetTenant().GetState(), "TENANT_STATE_")))
+			errs = append(errs, fmt.Errorf("tenant %s is %s and does not accept claims", output.Plain(t.name), output.Enum(found.GetTenant().GetState(), "TENANT_STATE_")))
 			continue
 		}
 		for _, name := range t.consumers {
-			got, err := client.Call(ctx, &f.client, f.team.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
+			got, err := client.Call(ctx, &f.client, f.tenantAPI.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
 			switch {
 			case exit.CodeOf(err) == exit.NotFound:
-				t.missing = append(t.missing, name)
+				t.missingConsumers = append(t.missingConsumers, name)
 			case err != nil:
 				return fmt.Errorf("get consumer %s of tenant %s: %w", output.Plain(name), output.Plain(t.name), err)
 			case !slices.Contains(got.GetConsumer().GetLabels(), loadrun.Label):
-				faults = append(faults, fmt.Errorf("consumer %s of tenant %s exists without the label %q; use another consumer in the scenario",
+				errs = append(errs, fmt.Errorf("consumer %s of tenant %s exists without the label %q; use another consumer in the scenario",
 					output.Plain(name), output.Plain(t.name), loadrun.Label))
 			}
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("nothing was created: %w", err))
 	}
 	return system.PrepareKeyDir(f.dir)
 }
 
-// makeMissing makes a tenant, its consumers and its key, as far as they are not there.
-func (f *prepareFlags) makeMissing(ctx context.Context, t *wantedTenant) error {
+// createMissing makes a tenant, its consumers and its key, as far as they are not there.
+func (f *prepareFlags) createMissing(ctx context.Context, t *tenantPlan) error {
 	if t.absent {
-		_, err := client.Call(ctx, &f.client, f.tenants.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
+		_, err := client.Call(ctx, &f.client, f.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
 		if err != nil {
 			return fmt.Errorf("create the tenant: %w", err)
 		}
-		t.made = append(t.made, "tenant")
+		t.created = append(t.created, "tenant")
 	}
-	for _, name := range t.missing {
-		_, err := client.Call(ctx, &f.client, f.team.PutConsumer, &warifuv1.PutConsumerRequest{
+	for _, name := range t.missingConsumers {
+		_, err := client.Call(ctx, &f.client, f.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: t.name, Name: name, Policy: &warifuv1.ConsumerPolicy{}, Labels: []string{loadrun.Label}, Change: f.change(),
 		})
 		if err != nil {
 			return fmt.Errorf("declare consumer %s: %w", output.Plain(name), err)
 		}
-		t.made = append(t.made, "consumer "+name)
+		t.created = append(t.created, "consumer "+name)
 	}
-	return f.makeKey(ctx, t)
+	return f.createKey(ctx, t)
 }
 
-// makeKey makes a key whose file is not there. Whether one that is there still holds,
+// createKey makes a key whose file is not there. Whether one that is there still holds,
 // the load test itself asks before any load.
-func (f *prepareFlags) makeKey(ctx context.Context, t *wantedTenant) error {
+func (f *prepareFlags) createKey(ctx context.Context, t *tenantPlan) error {
 	path := f.keyFile(t.name)
 	if _, err := system.ReadSecretFile(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	made, err := client.Call(ctx, &f.client, f.team.CreateKey, &warifuv1.CreateKeyRequest{
+	created, err := client.Call(ctx, &f.client, f.tenantAPI.CreateKey, &warifuv1.CreateKeyRequest{
 		Tenant: t.name, Scopes: []string{"claim"}, Note: "load tests", Environment: "load", Change: f.change(),
 	})
 	if err != nil {
 		return fmt.Errorf("create an API key: %w", err)
 	}
-	if err := system.WriteSecretFile(path, made.GetSecret()); err != nil {
-		return fmt.Errorf("key %s was created but could not be saved, so revoke it: %w", output.Plain(made.GetKey().GetId()), err)
+	if err := system.WriteSecretFile(path, created.GetSecret()); err != nil {
+		return fmt.Errorf("key %s was created but could not be saved, so revoke it: %w", output.Plain(created.GetKey().GetId()), err)
 	}
-	t.made = append(t.made, "key "+made.GetKey().GetId())
+	t.created = append(t.created, "key "+created.GetKey().GetId())
 	return nil
 }
 
@@ -201,15 +201,15 @@ func (f *prepareFlags) change() *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.reason, ChangeId: uuid.NewString()}
 }
 
-// tell says what was made, and how to go on.
-func (f *prepareFlags) tell(s *scenario.Scenario, file string, all []wantedTenant) error {
+// printSummary says what was made, and how to go on.
+func (f *prepareFlags) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {
 	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {
-		made := "already prepared"
-		if len(all[i].made) > 0 {
-			made = "created: " + strings.Join(all[i].made, ", ")
+		created := "already prepared"
+		if len(all[i].created) > 0 {
+			created = "created: " + strings.Join(all[i].created, ", ")
 		}
-		output.Row(tw, output.Plain(all[i].name), output.Plain(made))
+		output.Row(tw, output.Plain(all[i].name), output.Plain(created))
 	}
 	own := slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == "" })
 	if own {

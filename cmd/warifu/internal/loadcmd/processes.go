@@ -32,17 +32,17 @@ import (
 const (
 	// startLead is from when all processes are ready until they begin.
 	startLead = time.Second
-	// partWait is how long an interrupted process may take for its report; then it
+	// childStopTimeout is how long an interrupted process may take for its report; then it
 	// is killed.
-	partWait = 20 * time.Second
-	// saidMax of what a process has to say is kept for errors.
-	saidMax = 4 << 10
+	childStopTimeout = 20 * time.Second
+	// stderrTailBytes of what a process has to say is kept for errors.
+	stderrTailBytes = 4 << 10
 )
 
 // runProcesses has several processes make the load, and reports of them as of one.
 // What would stop all of them is found before any is started.
-func (f *loadFlags) runProcesses(ctx context.Context, sys *system.System, s *scenario.Scenario, file string) error {
-	common, err := f.agreeOn(ctx, sys, s)
+func (f *runFlags) runProcesses(ctx context.Context, sys *system.System, s *scenario.Scenario, file string) error {
+	common, err := f.preflight(ctx, sys, s)
 	if err != nil {
 		return err
 	}
@@ -50,10 +50,10 @@ func (f *loadFlags) runProcesses(ctx context.Context, sys *system.System, s *sce
 	if err != nil {
 		return fmt.Errorf("create a directory for the per-process reports: %w", err)
 	}
-	err = f.makeParts(ctx, sys, file, dir, common)
+	err = f.runChildren(ctx, sys, file, dir, common)
 	var m *loadreport.Report
 	if err == nil {
-		m, err = mergeFiles(partFiles(dir, f.share.processes))
+		m, err = mergeFiles(childReportFiles(dir, f.distributed.processes))
 	}
 	if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
 		return err
@@ -61,10 +61,10 @@ func (f *loadFlags) runProcesses(ctx context.Context, sys *system.System, s *sce
 	return f.publish(sys, m)
 }
 
-// agreeOn returns the flags that all processes have in common, when a server would
+// preflight returns the flags that all processes have in common, when a server would
 // have them.
-func (f *loadFlags) agreeOn(ctx context.Context, sys *system.System, s *scenario.Scenario) ([]string, error) {
-	if err := f.mayLoad(f.client.Server()); err != nil {
+func (f *runFlags) preflight(ctx context.Context, sys *system.System, s *scenario.Scenario) ([]string, error) {
+	if err := f.checkHostAllowed(f.client.Server()); err != nil {
 		return nil, err
 	}
 	quiet := *f
@@ -74,22 +74,22 @@ func (f *loadFlags) agreeOn(ctx context.Context, sys *system.System, s *scenario
 		return nil, err
 	}
 	defer closeAll()
-	c.Processes = f.share.processes
+	c.Processes = f.distributed.processes
 	r, err := loadrun.New(*c)
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
 	if err := r.Preflight(ctx); err != nil {
-		return nil, f.failed(err)
+		return nil, f.withExitCode(err)
 	}
 	// All at once they would be in each other's way.
 	idle := strconv.FormatFloat(drive.IdleRate(&s.Streams[0]), 'f', -1, 64)
-	return append(f.given(), "--idle-rate="+idle,
-		"--of="+strconv.Itoa(c.Processes), "--run-id="+c.RunID, "--seed="+strconv.FormatUint(c.Seed, 10), "--start-at="+startAsk), nil
+	return append(f.inheritedArgs(), "--idle-rate="+idle,
+		"--of="+strconv.Itoa(c.Processes), "--run-id="+c.RunID, "--seed="+strconv.FormatUint(c.Seed, 10), "--start-at="+startFromStdin), nil
 }
 
-// given are the flags of this command that its processes are to have too.
-func (f *loadFlags) given() []string {
+// inheritedArgs are the flags of this command that its processes are to have too.
+func (f *runFlags) inheritedArgs() []string {
 	var args []string
 	f.client.Cmd.Flags().Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
@@ -108,7 +108,7 @@ func (f *loadFlags) given() []string {
 	return args
 }
 
-func partFiles(dir string, n int) []string {
+func childReportFiles(dir string, n int) []string {
 	files := make([]string, n)
 	for i := range files {
 		files[i] = filepath.Join(dir, strconv.Itoa(i)) + ".json"
@@ -116,20 +116,20 @@ func partFiles(dir string, n int) []string {
 	return files
 }
 
-// makeParts runs the processes to their ends. When one fails the others are ended:
+// runChildren runs the processes to their ends. When one fails the others are ended:
 // their load would not be the scenario's.
-func (f *loadFlags) makeParts(ctx context.Context, sys *system.System, file, dir string, common []string) error {
+func (f *runFlags) runChildren(ctx context.Context, sys *system.System, file, dir string, common []string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("locate the warifu executable: %w", err)
 	}
-	ctx, endAll := context.WithCancelCause(ctx)
-	defer endAll(nil)
-	faults := make([]error, f.share.processes)
-	start := agreement{ready: make(chan struct{}, len(faults)), named: make(chan struct{})}
+	ctx, cancelAll := context.WithCancelCause(ctx)
+	defer cancelAll(nil)
+	errs := make([]error, f.distributed.processes)
+	start := startBarrier{ready: make(chan struct{}, len(errs)), scheduled: make(chan struct{})}
 	var running sync.WaitGroup
-	running.Go(func() { start.name(ctx, sys.Now) })
-	for i := range faults {
+	running.Go(func() { start.schedule(ctx, sys.Now) })
+	for i := range errs {
 		args := append([]string{"loadtest", "run", file, "--process=" + strconv.Itoa(i), "--out=" + filepath.Join(dir, strconv.Itoa(i))}, common...)
 		stderr := io.Discard
 		if i == 0 && !f.quiet {
@@ -138,27 +138,27 @@ func (f *loadFlags) makeParts(ctx context.Context, sys *system.System, file, dir
 			args = append(args, "--quiet")
 		}
 		running.Go(func() {
-			if faults[i] = f.part(ctx, sys, &start, stderr, self, args); faults[i] != nil {
-				endAll(fmt.Errorf("process %d of the load test: %w", i, faults[i]))
+			if errs[i] = f.runChild(ctx, sys, &start, stderr, self, args); errs[i] != nil {
+				cancelAll(fmt.Errorf("process %d of the load test: %w", i, errs[i]))
 			}
 		})
 	}
 	running.Wait()
-	if errors.Join(faults...) == nil {
+	if errors.Join(errs...) == nil {
 		return nil
 	}
 	return context.Cause(ctx) // what failed first: the others were ended because of it
 }
 
-// part runs one process. That a promise was broken, or that it was interrupted, is
+// runChild runs one process. That a promise was broken, or that it was interrupted, is
 // told by its report.
-func (f *loadFlags) part(ctx context.Context, sys *system.System, start *agreement, stderr io.Writer, self string, args []string) error {
-	said := &saidLast{to: stderr}
+func (f *runFlags) runChild(ctx context.Context, sys *system.System, start *startBarrier, stderr io.Writer, self string, args []string) error {
+	tail := &tailWriter{to: stderr}
 	cmd := exec.CommandContext(ctx, self, args...)
-	cmd.Env = append(slices.Clone(sys.Environ), coresEach(f.share.processes))
-	cmd.Stdout, cmd.Stderr = &onFirst{do: func() { start.ready <- struct{}{} }}, said
+	cmd.Env = append(slices.Clone(sys.Environ), childGOMAXPROCS(f.distributed.processes))
+	cmd.Stdout, cmd.Stderr = &firstWriteHook{do: func() { start.ready <- struct{}{} }}, tail
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = partWait
+	cmd.WaitDelay = childStopTimeout
 	loadprocess.DieTogether(cmd)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -168,27 +168,27 @@ func (f *loadFlags) part(ctx context.Context, sys *system.System, start *agreeme
 		return fmt.Errorf("start: %w", err)
 	}
 	waiting, stop := context.WithCancel(ctx)
-	var telling sync.WaitGroup
-	telling.Go(func() { start.tell(waiting, stdin) })
+	var sending sync.WaitGroup
+	sending.Go(func() { start.sendStartTime(waiting, stdin) })
 	err = cmd.Wait()
 	stop()
-	telling.Wait()
-	if code := cmd.ProcessState.ExitCode(); code == exit.OK || code == exit.Failed && bytes.Contains(said.kept, []byte(errNotPassed.Error())) {
+	sending.Wait()
+	if code := cmd.ProcessState.ExitCode(); code == exit.OK || code == exit.Failed && bytes.Contains(tail.kept, []byte(errNotPassed.Error())) {
 		return nil
 	} else if code > 0 {
-		return exit.With(code, fmt.Errorf("exit code %d: %s", code, output.Plain(string(bytes.TrimSpace(said.kept)))))
+		return exit.With(code, fmt.Errorf("exit code %d: %s", code, output.Plain(string(bytes.TrimSpace(tail.kept)))))
 	}
 	return errors.Join(err, ctx.Err())
 }
 
-// agreement is on when processes begin: once all are ready.
-type agreement struct {
-	ready chan struct{} // once from each
-	named chan struct{} // closed when the next is set
-	at    string
+// startBarrier is on when processes begin: once all are ready.
+type startBarrier struct {
+	ready     chan struct{} // once from each
+	scheduled chan struct{} // closed when the next is set
+	at        string
 }
 
-func (a *agreement) name(ctx context.Context, now func() time.Time) {
+func (a *startBarrier) schedule(ctx context.Context, now func() time.Time) {
 	for range cap(a.ready) {
 		select {
 		case <-a.ready:
@@ -197,23 +197,23 @@ func (a *agreement) name(ctx context.Context, now func() time.Time) {
 		}
 	}
 	a.at = now().Add(startLead).UTC().Format(time.RFC3339Nano)
-	close(a.named)
+	close(a.scheduled)
 }
 
-// tell tells one process. One that cannot be told ends, and says why itself.
-func (a *agreement) tell(ctx context.Context, stdin io.WriteCloser) {
+// sendStartTime tells one process. One that cannot be told ends, and says why itself.
+func (a *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) {
 	defer stdin.Close() //nolint:errcheck // it may have ended
 	select {
-	case <-a.named:
+	case <-a.scheduled:
 		_, _ = io.WriteString(stdin, a.at+"\n")
 	case <-ctx.Done():
 	}
 }
 
-// onFirst does something when the first is written to it.
-type onFirst struct{ do func() }
+// firstWriteHook does something when the first is written to it.
+type firstWriteHook struct{ do func() }
 
-func (o *onFirst) Write(p []byte) (int, error) {
+func (o *firstWriteHook) Write(p []byte) (int, error) {
 	if o.do != nil {
 		o.do()
 		o.do = nil
@@ -221,20 +221,20 @@ func (o *onFirst) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// coresEach has the processes share what one would have had: each would otherwise
+// childGOMAXPROCS has the processes share what one would have had: each would otherwise
 // count on all cores, and so would the report.
-func coresEach(processes int) string {
+func childGOMAXPROCS(processes int) string {
 	return "GOMAXPROCS=" + strconv.Itoa(max(1, runtime.GOMAXPROCS(0)/processes))
 }
 
-// saidLast passes on what is written, and keeps the end of it.
-type saidLast struct {
+// tailWriter passes on what is written, and keeps the end of it.
+type tailWriter struct {
 	to   io.Writer
 	kept []byte
 }
 
-func (b *saidLast) Write(p []byte) (int, error) {
+func (b *tailWriter) Write(p []byte) (int, error) {
 	b.kept = append(b.kept, p...)
-	b.kept = b.kept[max(0, len(b.kept)-saidMax):]
+	b.kept = b.kept[max(0, len(b.kept)-stderrTailBytes):]
 	return b.to.Write(p)
 }

@@ -31,13 +31,13 @@ var errNotPassed = errors.New("the load test did not pass")
 
 // publish writes a report down and says what it comes to. Its files are there
 // whatever it says.
-func (f *loadFlags) publish(sys *system.System, r *loadreport.Report) error {
+func (f *runFlags) publish(sys *system.System, r *loadreport.Report) error {
 	err := errors.Join(
 		writeReport(f.out+".json", r.Write),
 		writeReport(f.out+".html", func(w io.Writer) error { return loadhtml.Write(w, r) }),
 	)
 	tw := tabwriter.NewWriter(sys.Stdout, 0, 0, 2, ' ', 0)
-	summary(tw, r)
+	printReport(tw, r)
 	if err == nil {
 		output.Row(tw, "")
 		output.Row(tw, "report: "+output.Plain(f.out)+".html, "+output.Plain(f.out)+".json")
@@ -49,9 +49,9 @@ func (f *loadFlags) publish(sys *system.System, r *loadreport.Report) error {
 	return err
 }
 
-// mayWriteReport finds out before any load whether a report could be kept: hours of
+// checkReportWritable finds out before any load whether a report could be kept: hours of
 // it would be lost at their end.
-func mayWriteReport(name string) error {
+func checkReportWritable(name string) error {
 	if base := filepath.Base(name); name == "" || base == "." || base == ".." || os.IsPathSeparator(name[len(name)-1]) {
 		return exit.Usagef("--out %q: must be a file path without .html or .json, such as results/run1", name)
 	}
@@ -90,17 +90,17 @@ func writeReport(name string, write func(io.Writer) error) error {
 	return nil
 }
 
-// moment is how exact times of faults are told.
-const moment = 10 * time.Millisecond
+// faultTimePrecision is how exact times of faults are told.
+const faultTimePrecision = 10 * time.Millisecond
 
 // reasonsShown of what speaks against the generator are told.
 const reasonsShown = 5
 
-// summary is the report for a terminal.
-func summary(w io.Writer, r *loadreport.Report) {
+// printReport is the report for a terminal.
+func printReport(w io.Writer, r *loadreport.Report) {
 	output.Row(w, "STAGE", "OFFERED/S", "ACHIEVED/S", "INTENDED P50", "P99", "P99.9", "SERVICE P99", "FAILED", "UNSTARTED", "CPU/CLAIM SERVER", "GENERATOR", "KEPT UP", "HEADROOM")
 	for i := range r.Stages {
-		summaryOf(w, r, &r.Stages[i])
+		printStage(w, r, &r.Stages[i])
 	}
 	output.Row(w, "")
 	decided, failed := totals(r)
@@ -115,9 +115,9 @@ func summary(w io.Writer, r *loadreport.Report) {
 		fault := &r.Faults[i]
 		recovered := "did not recover"
 		if fault.Recovered != nil {
-			recovered = "recovered " + fault.Recovered.Round(moment).String() + " after the fault ended"
+			recovered = "recovered " + fault.Recovered.Round(faultTimePrecision).String() + " after the fault ended"
 		}
-		output.Row(w, fmt.Sprintf("fault %s at %v: %s", output.Plain(string(fault.Kind)), fault.Began.Round(moment), recovered))
+		output.Row(w, fmt.Sprintf("fault %s at %v: %s", output.Plain(string(fault.Kind)), fault.Began.Round(faultTimePrecision), recovered))
 	}
 	reasons := r.Headroom().Reasons
 	for _, why := range reasons[:min(len(reasons), reasonsShown)] {
@@ -126,12 +126,12 @@ func summary(w io.Writer, r *loadreport.Report) {
 	if more := len(reasons) - reasonsShown; more > 0 {
 		output.Row(w, fmt.Sprintf("headroom: %d more in the HTML report", more))
 	}
-	judgement(w, r)
+	printVerdict(w, r)
 }
 
-func summaryOf(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
+func printStage(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
 	all := s.All()
-	price := func(cpu float64) string {
+	cpuPerClaim := func(cpu float64) string {
 		if micros, ok := s.Price(cpu); ok {
 			return loadreport.Number(micros) + " µs"
 		}
@@ -147,7 +147,7 @@ func summaryOf(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
 	in := &all.Intended
 	output.Row(w, output.Plain(name), loadreport.Number(s.Offered()), loadreport.Number(s.Achieved()), loadreport.Took(in.Quantile(0.5)), loadreport.Took(in.Quantile(0.99)),
 		loadreport.Took(in.Quantile(0.999)), loadreport.Took(all.Service.Quantile(0.99)), loadreport.Number(float64(all.Failed)), loadreport.Number(float64(all.Unstarted)),
-		price(s.Costs.ServerCPU), price(s.Costs.GeneratorCPU), kept, string(r.StageHeadroom(s).Verdict))
+		cpuPerClaim(s.Costs.ServerCPU), cpuPerClaim(s.Costs.GeneratorCPU), kept, string(r.StageHeadroom(s).Verdict))
 }
 
 // totals are of all stages that count.
@@ -158,8 +158,8 @@ func totals(r *loadreport.Report) (decisions, errs map[string]int64) {
 			continue
 		}
 		all := r.Stages[i].Counts()
-		for word, n := range all.Decisions {
-			decisions[word] += n
+		for decision, n := range all.Decisions {
+			decisions[decision] += n
 		}
 		for code, n := range all.Errors {
 			errs[code] += n
@@ -171,7 +171,7 @@ func totals(r *loadreport.Report) (decisions, errs map[string]int64) {
 // violationsShown of those in the report are told at its end.
 const violationsShown = 10
 
-func judgement(w io.Writer, r *loadreport.Report) {
+func printVerdict(w io.Writer, r *loadreport.Report) {
 	if len(r.Thresholds) > 0 {
 		output.Row(w, "")
 		output.Row(w, "THRESHOLD", "MEASURED", "")
@@ -198,7 +198,7 @@ func judgement(w io.Writer, r *loadreport.Report) {
 	output.Row(w, r.Verdict())
 }
 
-func (f *loadFlags) generator(v system.Build) loadreport.Generator {
+func (f *runFlags) generator(v system.Build) loadreport.Generator {
 	g := loadreport.Generator{
 		Version: v.Version, Commit: v.Commit, Go: v.Go, OS: v.Platform,
 		CPU: machine.CPU(), Cores: runtime.NumCPU(), Memory: machine.Memory(), Kernel: machine.Kernel(),

@@ -45,7 +45,7 @@ func TestLoadtestPublishes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			var out bytes.Buffer
-			f := &loadFlags{out: filepath.Join(t.TempDir(), "report")}
+			f := &runFlags{out: filepath.Join(t.TempDir(), "report")}
 			r := reporttest.Sample()
 			c.change(r)
 			if err := f.publish(&system.System{Stdout: &out}, r); !errors.Is(err, c.want) {
@@ -72,7 +72,7 @@ func TestLoadtestPublishes(t *testing.T) {
 func TestLoadtestSaysWhereItCannotWrite(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	f := &loadFlags{out: filepath.Join(t.TempDir(), "no", "report")}
+	f := &runFlags{out: filepath.Join(t.TempDir(), "no", "report")}
 	err := f.publish(&system.System{Stdout: &out}, reporttest.Sample())
 	if !errors.Is(err, os.ErrNotExist) || strings.Contains(out.String(), "report: ") || !strings.Contains(out.String(), "STAGE") {
 		t.Errorf("publish = %v:\n%s", err, out.String())
@@ -91,8 +91,8 @@ func sampleScenario() *scenario.Scenario { return &reporttest.Sample().Scenario 
 func TestLoadtestIsLiveInPlace(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	l := &live{to: &out, scenario: sampleScenario(), inPlace: true}
-	l.last = 9 * time.Second
+	l := &progressDisplay{to: &out, scenario: sampleScenario(), inPlace: true}
+	l.lastAt = 9 * time.Second
 	l.observe(secondOf(10))
 	first := out.String()
 	for _, want := range []string{
@@ -129,7 +129,7 @@ func TestLoadtestIsLiveInPlace(t *testing.T) {
 func TestLoadtestIsLiveInLines(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	l := newLive(&system.System{Stderr: &out}, sampleScenario())
+	l := newProgressDisplay(&system.System{Stderr: &out}, sampleScenario())
 	for i := 1; i <= 3; i++ {
 		p := secondOf(i)
 		if i == 3 { // it was started again

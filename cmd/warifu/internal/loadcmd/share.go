@@ -20,8 +20,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// shareFlags say which part of a load a process makes.
-type shareFlags struct {
+// distributedFlags say which part of a load a process makes.
+type distributedFlags struct {
 	processes int // to start here
 	process   int // this one
 	of        int
@@ -30,7 +30,7 @@ type shareFlags struct {
 	idleRate  float64 // measured once, by whoever starts them; 0: not yet
 }
 
-func (f *shareFlags) bind(flags *pflag.FlagSet) {
+func (f *distributedFlags) bind(flags *pflag.FlagSet) {
 	flags.IntVar(&f.processes, "processes", 1, fmt.Sprintf("number of generator processes to start on this machine (1-%d)", loadreport.ProcessesMax))
 	flags.IntVar(&f.process, "process", 0, "index of this process in a distributed run, from 0; process 0 reads the server's metrics")
 	flags.IntVar(&f.of, "of", 1, "total number of processes in a distributed run")
@@ -43,7 +43,7 @@ func (f *shareFlags) bind(flags *pflag.FlagSet) {
 
 var runIDForm = regexp.MustCompile(`^[0-9a-z]{8}$`)
 
-func (f *shareFlags) validate(seed uint64, s *scenario.Scenario) error {
+func (f *distributedFlags) validate(seed uint64, s *scenario.Scenario) error {
 	const most = loadreport.ProcessesMax
 	switch {
 	case f.processes < 1 || f.processes > most || f.of < 1 || f.of > most:
@@ -62,16 +62,16 @@ func (f *shareFlags) validate(seed uint64, s *scenario.Scenario) error {
 	return nil
 }
 
-// over sets what the flags say.
-func (f *shareFlags) over(sys *system.System, c *loadrun.Config) error {
+// applyTo sets what the flags say.
+func (f *distributedFlags) applyTo(sys *system.System, c *loadrun.Config) error {
 	c.Process, c.Processes, c.Generator.IdleRate = f.process, f.of, f.idleRate
 	if f.runID != "" {
 		c.RunID = f.runID
 	}
 	switch f.startAt {
 	case "":
-	case startAsk:
-		c.StartAt = func(context.Context) (time.Time, error) { return askStart(sys) }
+	case startFromStdin:
+		c.StartAt = func(context.Context) (time.Time, error) { return readStartTime(sys) }
 	default:
 		at, err := parseStart(f.startAt)
 		if err != nil {
@@ -82,11 +82,11 @@ func (f *shareFlags) over(sys *system.System, c *loadrun.Config) error {
 	return nil
 }
 
-// startAsk has a process say on stdout that it is ready, and read from stdin when to
+// startFromStdin has a process say on stdout that it is ready, and read from stdin when to
 // begin: how long getting ready takes nobody can know before.
-const startAsk = "-"
+const startFromStdin = "-"
 
-func askStart(sys *system.System) (time.Time, error) {
+func readStartTime(sys *system.System) (time.Time, error) {
 	if _, err := io.WriteString(sys.Stdout, "ready\n"); err != nil {
 		return time.Time{}, err
 	}
@@ -106,7 +106,7 @@ func parseStart(text string) (time.Time, error) {
 }
 
 // announce says that what is shown is not all.
-func (f *shareFlags) announce(sys *system.System) {
+func (f *distributedFlags) announce(sys *system.System) {
 	if f.of > 1 {
 		output.Row(sys.Stderr, fmt.Sprintf("process 0 of %d: progress shows only this process's part of the load", f.of))
 	}

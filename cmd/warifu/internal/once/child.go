@@ -24,8 +24,8 @@ const (
 	// SIGKILL, and at least what else it started has after any signal.
 	killDelay = 10 * time.Second
 	// killWait is how long SIGKILL may take, and treeLook how often is looked.
-	killWait = 5 * time.Second
-	treeLook = 50 * time.Millisecond
+	killWait         = 5 * time.Second
+	treePollInterval = 50 * time.Millisecond
 )
 
 // child is the command that `once` runs, at most one time.
@@ -36,25 +36,25 @@ type child struct {
 
 	mu struct {
 		sync.Mutex
-		began   bool
-		process *os.Process    // while it runs
-		tree    tree           // the process and what it started
-		told    syscall.Signal // the last that asked it to stop, or 0
-		toldAt  time.Time
+		started         bool
+		process         *os.Process    // while it runs
+		tree            tree           // the process and what it started
+		stopSignal      syscall.Signal // the last that asked it to stop, or 0
+		stopRequestedAt time.Time
 	}
 }
 
-// ran is how the command ended and what it said.
-type ran struct {
+// childResult is how the command ended and what it said.
+type childResult struct {
 	state          *os.ProcessState
-	told           syscall.Signal // 0: it ended by itself
+	stopSignal     syscall.Signal // 0: it ended by itself
 	stdout, stderr capture
 }
 
 // run runs the command to its end. ctx ends when the lease is lost. Whether the
 // command began is what hasBegun says, also after an error.
-func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
-	r := &ran{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
+func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) {
+	r := &childResult{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
 	cmd.Args[0] = c.argv[0]
 	var pipes outputPipes
@@ -80,7 +80,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*ran, error) {
 	defer c.mu.tree.reap()()
 	err := cmd.Wait()
 	pipes.close()
-	r.state, r.told = cmd.ProcessState, c.ended()
+	r.state, r.stopSignal = cmd.ProcessState, c.markExited()
 	if r.state == nil {
 		return nil, fmt.Errorf("wait for the command: %w", err)
 	}
@@ -94,24 +94,24 @@ func (c *child) start(cmd *exec.Cmd) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.mu.began, c.mu.process = true, cmd.Process
+	c.mu.started, c.mu.process = true, cmd.Process
 	c.mu.tree.started(cmd)
 	return nil
 }
 
-func (c *child) hasBegun() bool {
+func (c *child) hasStarted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.began
+	return c.mu.started
 }
 
-// ended says that the command is gone, and returns the signal that had asked
+// markExited says that the command is gone, and returns the signal that had asked
 // it to stop.
-func (c *child) ended() syscall.Signal {
+func (c *child) markExited() syscall.Signal {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.process = nil
-	return c.mu.told
+	return c.mu.stopSignal
 }
 
 // stop asks the command and all that it started to end, while it runs.
@@ -121,33 +121,33 @@ func (c *child) stop(sig syscall.Signal) {
 	if c.mu.process == nil {
 		return
 	}
-	c.mu.told = sig
-	if c.mu.toldAt.IsZero() {
-		c.mu.toldAt = time.Now()
+	c.mu.stopSignal = sig
+	if c.mu.stopRequestedAt.IsZero() {
+		c.mu.stopRequestedAt = time.Now()
 	}
 	if system.IsTerminal(c.sys.Stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
 		sig = 0 // the terminal has sent it to all of them already
 	}
 	_, err := c.mu.tree.signal(c.mu.process, sig, false)
-	c.complain(sig, err)
+	c.logSignalError(sig, err)
 }
 
-// endTree returns when nothing is left of what an ended command started: nobody
+// stopDescendants returns when nothing is left of what an ended command started: nobody
 // who sees this process end without an answer may find that somebody is still at
 // the event. Who came after the signal is told as well, and who does not end is
 // killed.
-func (c *child) endTree() {
+func (c *child) stopDescendants() {
 	c.mu.Lock()
-	if c.mu.told == 0 {
-		c.mu.told, c.mu.toldAt = syscall.SIGTERM, time.Now()
+	if c.mu.stopSignal == 0 {
+		c.mu.stopSignal, c.mu.stopRequestedAt = syscall.SIGTERM, time.Now()
 	}
 	c.mu.Unlock()
-	ticker := time.NewTicker(treeLook)
+	ticker := time.NewTicker(treePollInterval)
 	defer ticker.Stop()
 	// One look may miss a process whose parent ends just then.
 	for empty := 0; empty < 2; <-ticker.C {
-		others, late, err := c.chase()
-		if late > killWait {
+		others, overdue, err := c.signalDescendants()
+		if overdue > killWait {
 			output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: %d processes that the command started are still running: %v", others, err))
 			return
 		}
@@ -157,28 +157,28 @@ func (c *child) endTree() {
 	}
 }
 
-// chase tells or kills who is left, and returns how many there were and for how
+// signalDescendants tells or kills who is left, and returns how many there were and for how
 // long they should have been gone.
-func (c *child) chase() (others int, late time.Duration, err error) {
+func (c *child) signalDescendants() (others int, overdue time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	late = time.Since(c.mu.toldAt) - killDelay
-	if late < 0 {
-		others, err = c.mu.tree.signal(nil, c.mu.told, true)
+	overdue = time.Since(c.mu.stopRequestedAt) - killDelay
+	if overdue < 0 {
+		others, err = c.mu.tree.signal(nil, c.mu.stopSignal, true)
 	} else {
 		others, err = c.mu.tree.signal(nil, syscall.SIGKILL, false)
 	}
-	return others, late, err
+	return others, overdue, err
 }
 
-func (c *child) complain(sig syscall.Signal, err error) {
+func (c *child) logSignalError(sig syscall.Signal, err error) {
 	if err != nil {
 		output.Row(c.sys.Stderr, fmt.Sprintf("warifu once: signal the command (%s): %v", sig, err))
 	}
 }
 
-// forwarded are the signals that mean the command when they are sent to once.
-var forwarded = []os.Signal{
+// forwardedSignals are the signals that mean the command when they are sent to once.
+var forwardedSignals = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
@@ -191,10 +191,10 @@ func (e signalledError) Error() string { return "terminated by signal " + e.sign
 // forwardSignals passes signals on to the command. Before it runs they end the
 // returned context; after it has run nothing may keep its answer from being
 // stored. forget stops that.
-func (c *child) forwardSignals(ctx context.Context) (running context.Context, forget func()) {
+func (c *child) forwardSignals(ctx context.Context) (running context.Context, release func()) {
 	running, cancel := context.WithCancelCause(ctx)
-	signals := make(chan os.Signal, len(forwarded))
-	signal.Notify(signals, forwarded...)
+	signals := make(chan os.Signal, len(forwardedSignals))
+	signal.Notify(signals, forwardedSignals...)
 	// A reader of our output that went away is no reason to abandon the command.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
@@ -202,7 +202,7 @@ func (c *child) forwardSignals(ctx context.Context) (running context.Context, fo
 	go func() {
 		defer close(done)
 		for sig := range signals {
-			c.pass(sig.(syscall.Signal), cancel)
+			c.forward(sig.(syscall.Signal), cancel)
 		}
 	}()
 	return running, func() {
@@ -214,11 +214,11 @@ func (c *child) forwardSignals(ctx context.Context) (running context.Context, fo
 	}
 }
 
-// pass passes a signal on. Those that ask to stop are for all that the command
+// forward passes a signal on. Those that ask to stop are for all that the command
 // started, too; what the others mean, the command alone knows.
-func (c *child) pass(sig syscall.Signal, cancel context.CancelCauseFunc) {
+func (c *child) forward(sig syscall.Signal, cancel context.CancelCauseFunc) {
 	if sig != syscall.SIGUSR1 && sig != syscall.SIGUSR2 {
-		c.cancelUnlessBegun(sig, cancel)
+		c.cancelUnlessStarted(sig, cancel)
 		c.stop(sig)
 		return
 	}
@@ -229,14 +229,14 @@ func (c *child) pass(sig syscall.Signal, cancel context.CancelCauseFunc) {
 	}
 	// The command may have ended a moment ago; then there is nobody to tell.
 	if err := c.mu.process.Signal(sig); !errors.Is(err, os.ErrProcessDone) {
-		c.complain(sig, err)
+		c.logSignalError(sig, err)
 	}
 }
 
-func (c *child) cancelUnlessBegun(sig syscall.Signal, cancel context.CancelCauseFunc) {
+func (c *child) cancelUnlessStarted(sig syscall.Signal, cancel context.CancelCauseFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.mu.began {
+	if !c.mu.started {
 		cancel(signalledError{sig})
 	}
 }
@@ -247,9 +247,9 @@ const captureBytesMax = 90 << 10
 
 // capture shows a stream as it comes and keeps its beginning.
 type capture struct {
-	to   io.Writer
-	kept []byte
-	cut  int64 // bytes that were not kept
+	to      io.Writer
+	kept    []byte
+	dropped int64 // bytes that were not kept
 }
 
 // Write never fails: that nobody looks any more does not change the answer.
@@ -257,6 +257,6 @@ func (c *capture) Write(p []byte) (int, error) {
 	_, _ = c.to.Write(p)
 	n := min(len(p), captureBytesMax-len(c.kept))
 	c.kept = append(c.kept, p[:n]...)
-	c.cut += int64(len(p) - n)
+	c.dropped += int64(len(p) - n)
 	return len(p), nil
 }

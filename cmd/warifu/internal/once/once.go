@@ -101,7 +101,7 @@ lists the exit codes.`,
 	cmd.Flags().StringSliceVar(&o.answerExit, "answer-exit", nil, "exit `codes` in 129-192 to store as a result, or \"any\" for all of them")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		o.argv = args
-		return o.brokenUnlessCoded(o.run(cmd.Context()))
+		return o.withDefaultExitCode(o.run(cmd.Context()))
 	}
 	return cmd
 }
@@ -127,7 +127,7 @@ type once struct {
 }
 
 func (o *once) run(ctx context.Context) error {
-	if err := o.prepare(); err != nil {
+	if err := o.parseFlags(); err != nil {
 		return exit.With(exit.OnceBroken, err)
 	}
 	path, err := lookPath(o.argv[0])
@@ -139,8 +139,8 @@ func (o *once) run(ctx context.Context) error {
 		return exit.With(exit.OnceBroken, err)
 	}
 	o.child.sys, o.child.path, o.child.argv = o.sys, path, o.argv
-	ctx, forget := o.child.forwardSignals(ctx)
-	defer forget()
+	ctx, releaseSignals := o.child.forwardSignals(ctx)
+	defer releaseSignals()
 	result, err := client.Do(ctx, o.event, o.handle, o.options()...)
 	if result.Applied && !result.Accepted && !result.Unprotected {
 		err = o.completeLate(ctx, client, &result.Stored, err)
@@ -148,7 +148,7 @@ func (o *once) run(ctx context.Context) error {
 	if sig, ok := errors.AsType[signalledError](context.Cause(ctx)); ok {
 		err = exit.With(exit.Signalled+int(sig.signal), fmt.Errorf("not run: %w", sig))
 	} else {
-		err = o.conclude(result, err)
+		err = o.finish(result, err)
 	}
 	if closeErr := client.Close(); closeErr != nil { // what was concluded stands
 		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: %v", closeErr))
@@ -180,23 +180,23 @@ func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warif
 	return err
 }
 
-// prepare reads the flags that need reading; all faults are told together.
-func (o *once) prepare() error {
-	var faults []error
+// parseFlags reads the flags that need reading; all faults are told together.
+func (o *once) parseFlags() error {
+	var errs []error
 	if o.event.Consumer == "" {
-		faults = append(faults, errors.New("--consumer is required"))
+		errs = append(errs, errors.New("--consumer is required"))
 	}
 	if o.event.ID == "" {
-		faults = append(faults, errors.New("--event-id is required"))
+		errs = append(errs, errors.New("--event-id is required"))
 	}
 	if o.completeTimeout < 0 {
-		faults = append(faults, errors.New("--complete-timeout must not be negative"))
+		errs = append(errs, errors.New("--complete-timeout must not be negative"))
 	}
 	for _, text := range o.digests {
 		scheme, value, ok := cutLast(text, ":")
 		sum, err := hex.DecodeString(value)
 		if !ok || scheme == "" || err != nil || len(sum) == 0 {
-			faults = append(faults, fmt.Errorf("--digest %q is not SCHEME:HEX", text))
+			errs = append(errs, fmt.Errorf("--digest %q is not SCHEME:HEX", text))
 			continue
 		}
 		o.event.Digests = append(o.event.Digests, warifu.Digest{Scheme: scheme, Value: sum})
@@ -204,21 +204,21 @@ func (o *once) prepare() error {
 	if o.eventTime != "" {
 		t, err := input.Time(o.eventTime)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("--event-time: %w", err))
+			errs = append(errs, fmt.Errorf("--event-time: %w", err))
 		}
 		o.event.Time = t
 	}
 	for _, code := range o.retryExit {
 		if !validExit(code, 1, 255) {
-			faults = append(faults, fmt.Errorf("--retry-exit %q is not 1-255 or %q", code, exitAny))
+			errs = append(errs, fmt.Errorf("--retry-exit %q is not 1-255 or %q", code, exitAny))
 		}
 	}
 	for _, code := range o.answerExit {
 		if !validExit(code, exit.Signalled+1, exit.Signalled+signalMax) {
-			faults = append(faults, fmt.Errorf("--answer-exit %q is not 129-192 or %q", code, exitAny))
+			errs = append(errs, fmt.Errorf("--answer-exit %q is not 129-192 or %q", code, exitAny))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 func cutLast(s, sep string) (before, after string, found bool) {
@@ -241,9 +241,9 @@ func lookPath(name string) (string, error) {
 	}
 }
 
-// brokenUnlessCoded is for what went wrong in once itself: the command's own
+// withDefaultExitCode is for what went wrong in once itself: the command's own
 // codes begin at 0 and 1, so those of other commands would be mistaken for them.
-func (o *once) brokenUnlessCoded(err error) error {
+func (o *once) withDefaultExitCode(err error) error {
 	if _, coded := errors.AsType[*exit.Error](err); err == nil || coded {
 		return err
 	}

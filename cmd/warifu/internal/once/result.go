@@ -31,19 +31,19 @@ type onceResult struct {
 	StderrCut int64  `json:"stderr_bytes_cut,omitempty"`
 }
 
-// noAnswerError is a command that ended without saying anything: killed, or told
+// interruptedError is a command that ended without saying anything: killed, or told
 // to stop. Nobody knows how far it came, so the lease is left to its policy.
-type noAnswerError struct {
+type interruptedError struct {
 	how  string
 	code int // 128 + the signal
 }
 
-func (e noAnswerError) Error() string { return fmt.Sprintf("the command %s", e.how) }
+func (e interruptedError) Error() string { return fmt.Sprintf("the command %s", e.how) }
 
-// laterError is a command that said "not now".
-type laterError struct{ code int }
+// retryRequestedError is a command that said "not now".
+type retryRequestedError struct{ code int }
 
-func (e laterError) Error() string {
+func (e retryRequestedError) Error() string {
 	return fmt.Sprintf("the command asked for a retry (exit code %d)", e.code)
 }
 
@@ -60,30 +60,30 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 	o.grant = g
 	r, err := o.child.run(ctx, &g)
 	switch {
-	case err != nil && o.child.hasBegun():
+	case err != nil && o.child.hasStarted():
 		return warifu.Completion{}, err
 	case err != nil:
 		return warifu.Completion{}, warifu.Retryable(notStartedError{err}) // nothing has happened
 	}
-	done, err := o.judge(r)
-	if _, silent := errors.AsType[noAnswerError](err); silent || r.told != 0 {
-		o.child.endTree()
+	done, err := o.classifyExit(r)
+	if _, interrupted := errors.AsType[interruptedError](err); interrupted || r.stopSignal != 0 {
+		o.child.stopDescendants()
 	}
 	return done, err
 }
 
-// judge says what the end of the command means.
-func (o *once) judge(r *ran) (warifu.Completion, error) {
+// classifyExit says what the end of the command means.
+func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	code := exit.CodeOfProcess(r.state)
 	switch {
 	case !r.state.Exited():
-		return warifu.Completion{}, noAnswerError{"was terminated by a signal", code}
-	case code != 0 && o.isLater(code):
-		return warifu.Completion{}, warifu.Retryable(laterError{code})
-	case code != 0 && r.told != 0: // it failed because it was stopped: not its answer
-		return warifu.Completion{}, noAnswerError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.told)}
-	case o.isSignal(code):
-		return warifu.Completion{}, noAnswerError{fmt.Sprintf("exited with code %d, which means that %s terminated one of its steps", code, signalName(code)), code}
+		return warifu.Completion{}, interruptedError{"was terminated by a signal", code}
+	case code != 0 && o.isRetryCode(code):
+		return warifu.Completion{}, warifu.Retryable(retryRequestedError{code})
+	case code != 0 && r.stopSignal != 0: // it failed because it was stopped: not its answer
+		return warifu.Completion{}, interruptedError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.stopSignal)}
+	case o.isSignalCode(code):
+		return warifu.Completion{}, interruptedError{fmt.Sprintf("exited with code %d, which means that %s terminated one of its steps", code, signalName(code)), code}
 	}
 	done, err := r.completion(code)
 	if err != nil {
@@ -95,16 +95,16 @@ func (o *once) judge(r *ran) (warifu.Completion, error) {
 	return done, nil
 }
 
-func (o *once) isLater(code int) bool {
+func (o *once) isRetryCode(code int) bool {
 	return slices.Contains(o.retryExit, exitAny) || slices.Contains(o.retryExit, strconv.Itoa(code))
 }
 
 // signalMax is the largest number of a signal.
 const signalMax = 64
 
-// isSignal reports what shells and many wrappers say about a step that a signal
+// isSignalCode reports what shells and many wrappers say about a step that a signal
 // ended. Stored, an end for want of memory would be replayed for ever.
-func (o *once) isSignal(code int) bool {
+func (o *once) isSignalCode(code int) bool {
 	return code > exit.Signalled && code <= exit.Signalled+signalMax &&
 		!slices.Contains(o.answerExit, exitAny) && !slices.Contains(o.answerExit, strconv.Itoa(code))
 }
@@ -119,9 +119,9 @@ func validExit(text string, low, high int) bool {
 	return text == exitAny || (err == nil && code >= low && code <= high)
 }
 
-func (r *ran) completion(code int) (warifu.Completion, error) {
+func (r *childResult) completion(code int) (warifu.Completion, error) {
 	body, err := json.Marshal(onceResult{
-		Stdout: r.stdout.kept, StdoutCut: r.stdout.cut, Stderr: r.stderr.kept, StderrCut: r.stderr.cut,
+		Stdout: r.stdout.kept, StdoutCut: r.stdout.dropped, Stderr: r.stderr.kept, StderrCut: r.stderr.dropped,
 	})
 	if err != nil {
 		return warifu.Completion{}, fmt.Errorf("store the output: %w", err)
@@ -132,25 +132,25 @@ func (r *ran) completion(code int) (warifu.Completion, error) {
 	}, nil
 }
 
-// conclude turns what Do said into this process's output and exit code.
-func (o *once) conclude(result warifu.Result, err error) error {
+// finish turns what Do said into this process's output and exit code.
+func (o *once) finish(result warifu.Result, err error) error {
 	if rejected, ok := errors.AsType[*warifu.RejectedError](err); ok {
-		return o.answer(rejected.Stored, !result.Replayed)
+		return o.exitWithStored(rejected.Stored, !result.Replayed)
 	}
 	if err == nil {
-		return o.answer(result.Stored, !result.Replayed)
+		return o.exitWithStored(result.Stored, !result.Replayed)
 	}
-	if e, ok := errors.AsType[noAnswerError](err); ok && !client.IsAny(err, warifu.ErrLeaseLost, warifu.ErrStale) {
+	if e, ok := errors.AsType[interruptedError](err); ok && !client.IsAny(err, warifu.ErrLeaseLost, warifu.ErrStale) {
 		return exit.With(e.code, fmt.Errorf("%w; no result is stored, and the consumer's policy applies when the lease expires", e))
 	}
-	if e, ok := errors.AsType[laterError](err); ok {
-		return e.conclude(err)
+	if e, ok := errors.AsType[retryRequestedError](err); ok {
+		return e.finish(err)
 	}
 	if e, ok := errors.AsType[notStartedError](err); ok {
 		return exit.With(exit.OnceNotExecutable, e.cause)
 	}
 	switch {
-	case result.Applied || o.child.hasBegun(): // whatever else is wrong, this must not pass for "not run"
+	case result.Applied || o.child.hasStarted(): // whatever else is wrong, this must not pass for "not run"
 		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the command ran, but its outcome is not recorded: %w", err))
 	case client.IsAny(err, warifu.ErrMismatch, warifu.ErrInDoubt, warifu.ErrTooOld):
 		return exit.With(exit.OnceRefused, fmt.Errorf("not run: %w", err))
@@ -161,18 +161,18 @@ func (o *once) conclude(result warifu.Result, err error) error {
 	return exit.With(exit.OnceBroken, err)
 }
 
-// conclude leaves it to the command to say why, unless the event was not given
+// finish leaves it to the command to say why, unless the event was not given
 // back.
-func (e laterError) conclude(err error) error {
+func (e retryRequestedError) finish(err error) error {
 	if failed, ok := errors.AsType[*warifu.Error](err); ok {
 		return exit.With(exit.OnceLater, fmt.Errorf("%w; releasing the claim failed, so the consumer's policy applies when the lease expires: %w", e, failed))
 	}
 	return exit.With(exit.OnceLater, nil)
 }
 
-// answer ends with the exit code of the command, whose output is printed when
+// exitWithStored ends with the exit code of the command, whose output is printed when
 // it did not run just now.
-func (o *once) answer(stored warifu.Stored, ranNow bool) error {
+func (o *once) exitWithStored(stored warifu.Stored, ranNow bool) error {
 	code, err := strconv.Atoi(stored.Metadata[exitCodeName])
 	if err != nil || code < 0 || code > 255 || stored.ContentType != onceContentType {
 		return exit.With(exit.OnceRefused, fmt.Errorf("not run: the event was completed by a client other than 'warifu once' (%s, content type %s)",

@@ -17,19 +17,19 @@ import (
 // Instead once is the subreaper of the command: who loses their parent becomes
 // a child of once, so everybody stays below it and is found there.
 type tree struct {
-	first member // the command itself
-	err   error  // why nobody but the command can be found
-	told  map[identity]bool
+	root      process // the command itself
+	err       error   // why nobody but the command can be found
+	signalled map[processID]bool
 }
 
-// identity names a process for good, where a PID alone may be used again.
-type identity struct {
-	pid   int
-	began uint64 // in ticks since boot
+// processID names a process for good, where a PID alone may be used again.
+type processID struct {
+	pid       int
+	startTime uint64 // in ticks since boot
 }
 
-type member struct {
-	identity
+type process struct {
+	processID
 	parent int
 	zombie bool // it has ended, and its parent has not looked yet
 }
@@ -48,9 +48,9 @@ func (t *tree) prepare(cmd *exec.Cmd, _ bool) {
 
 // started is called once the command runs, and before anybody waits for it.
 func (t *tree) started(cmd *exec.Cmd) {
-	t.told = map[identity]bool{}
-	t.first, t.err = readMember(strconv.Itoa(cmd.Process.Pid))
-	if t.err == nil && t.first.parent != os.Getpid() {
+	t.signalled = map[processID]bool{}
+	t.root, t.err = readProcess(strconv.Itoa(cmd.Process.Pid))
+	if t.err == nil && t.root.parent != os.Getpid() {
 		t.err = errors.New("list the command's child processes: /proc shows the processes of another PID namespace")
 	}
 }
@@ -62,8 +62,8 @@ func (t *tree) reap() (stop func()) {
 	go func() {
 		defer close(done)
 		for range ended {
-			members, _ := t.look() // what is not seen now is seen at the next end
-			for _, m := range members {
+			processes, _ := t.descendants() // what is not seen now is seen at the next end
+			for _, m := range processes {
 				if m.zombie && m.parent == os.Getpid() {
 					_, _ = syscall.Wait4(m.pid, nil, syscall.WNOHANG, nil) // nobody asks how it ended
 				}
@@ -82,47 +82,47 @@ func (t *tree) reap() (stop func()) {
 // those who have been signalled before are spared. It returns how many there
 // are besides the command.
 func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (others int, err error) {
-	members, err := t.look()
-	faults := []error{err}
+	processes, err := t.descendants()
+	errs := []error{err}
 	if command != nil && !onlyNew {
 		if err := command.Signal(sig); !errors.Is(err, os.ErrProcessDone) {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
-	for _, m := range members {
+	for _, m := range processes {
 		if m.zombie {
 			continue
 		}
 		others++
-		if onlyNew && t.told[m.identity] {
+		if onlyNew && t.signalled[m.processID] {
 			continue
 		}
-		t.told[m.identity] = true
+		t.signalled[m.processID] = true
 		if err := syscall.Kill(m.pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
-			faults = append(faults, fmt.Errorf("process %d: %w", m.pid, err))
+			errs = append(errs, fmt.Errorf("process %d: %w", m.pid, err))
 		}
 	}
-	return others, errors.Join(faults...)
+	return others, errors.Join(errs...)
 }
 
-// look finds everybody below once but the command, parents first. A process
+// descendants finds everybody below once but the command, parents first. A process
 // whose parent ends during the look may be missed.
-func (t *tree) look() ([]member, error) {
+func (t *tree) descendants() ([]process, error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	below, err := readMembers()
+	children, err := readProcesses()
 	if err != nil {
 		return nil, err
 	}
-	var found []member
+	var found []process
 	for parents := []int{os.Getpid()}; len(parents) > 0; parents = parents[1:] {
-		for _, m := range below[parents[0]] {
-			if m.began < t.first.began {
+		for _, m := range children[parents[0]] {
+			if m.startTime < t.root.startTime {
 				continue // of whoever became once by exec
 			}
 			parents = append(parents, m.pid)
-			if m.identity != t.first.identity {
+			if m.processID != t.root.processID {
 				found = append(found, m)
 			}
 		}
@@ -130,8 +130,8 @@ func (t *tree) look() ([]member, error) {
 	return found, nil
 }
 
-// readMembers reads all processes that can be seen, by their parents.
-func readMembers() (map[int][]member, error) {
+// readProcesses reads all processes that can be seen, by their parents.
+func readProcesses() (map[int][]process, error) {
 	proc, err := os.Open("/proc")
 	if err != nil {
 		return nil, fmt.Errorf("list the command's child processes: %w", err)
@@ -141,21 +141,21 @@ func readMembers() (map[int][]member, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the command's child processes: %w", err)
 	}
-	below := map[int][]member{}
+	children := map[int][]process{}
 	for _, name := range names {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		if m, err := readMember(name); err == nil { // else it has ended
-			below[m.parent] = append(below[m.parent], m)
+		if m, err := readProcess(name); err == nil { // else it has ended
+			children[m.parent] = append(children[m.parent], m)
 		}
 	}
-	return below, nil
+	return children, nil
 }
 
-// readMember reads fields 3, 4 and 22 of a process's stat. The second is a name
+// readProcess reads fields 3, 4 and 22 of a process's stat. The second is a name
 // in parentheses that may hold anything, so counting begins behind its end.
-func readMember(pid string) (m member, err error) {
+func readProcess(pid string) (m process, err error) {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
 		return m, fmt.Errorf("list the command's child processes: %w", err)
@@ -168,6 +168,6 @@ func readMember(pid string) (m member, err error) {
 	var errs [3]error
 	m.pid, errs[0] = strconv.Atoi(pid)
 	m.parent, errs[1] = strconv.Atoi(string(fields[1]))
-	m.began, errs[2] = strconv.ParseUint(string(fields[19]), 10, 64)
+	m.startTime, errs[2] = strconv.ParseUint(string(fields[19]), 10, 64)
 	return m, errors.Join(errs[:]...)
 }

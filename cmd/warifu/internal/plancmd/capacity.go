@@ -88,7 +88,7 @@ func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
 	if f.from == "" {
 		return exit.Usagef("--from is missing; give the JSON report from `warifu loadtest run`")
 	}
-	f.take(cmd)
+	f.fillDemand(cmd)
 	r, err := loadcmd.ReadWholeReport(f.from)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
 	}
 	plan, err := capacity.Of(f.demand, m)
 	if err != nil {
-		return refusedPlan(cmd, err)
+		return usageError(cmd, err)
 	}
 	if f.out == outputMarkdown {
 		return plan.Markdown(sys.Stdout)
@@ -107,8 +107,8 @@ func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
 	return out.Write(sys.Stdout, plan, func(w io.Writer) { tableOfCapacity(w, plan) })
 }
 
-// take has what was given, and not what was left out.
-func (f *capacityFlags) take(cmd *cobra.Command) {
+// fillDemand has what was given, and not what was left out.
+func (f *capacityFlags) fillDemand(cmd *cobra.Command) {
 	given := cmd.Flags().Changed
 	if given("duplicates") {
 		f.demand.Duplicates = &f.duplicates
@@ -125,10 +125,10 @@ func (f *capacityFlags) take(cmd *cobra.Command) {
 	f.demand.DatabaseCPU = f.databaseUS / 1e6
 }
 
-// refusedPlan names flags in the place of settings.
-func refusedPlan(cmd *cobra.Command, err error) error {
+// usageError names flags in the place of settings.
+func usageError(cmd *cobra.Command, err error) error {
 	var lines []string
-	for _, one := range unjoined(err) {
+	for _, one := range splitErrors(err) {
 		if setting, ok := errors.AsType[*size.SettingError](one); ok {
 			lines = append(lines, flagOf(cmd, setting.Setting)+": "+setting.Why)
 		} else {
@@ -138,8 +138,8 @@ func refusedPlan(cmd *cobra.Command, err error) error {
 	return exit.Usagef("%s", strings.Join(lines, "\n  "))
 }
 
-// unjoined takes errors.Join apart.
-func unjoined(err error) []error {
+// splitErrors takes errors.Join apart.
+func splitErrors(err error) []error {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return many.Unwrap()
 	}

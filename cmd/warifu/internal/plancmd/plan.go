@@ -34,9 +34,9 @@ func Command(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// planned prints what a plan comes to. Flags have the names of the API's fields,
+// printPlan prints what a plan comes to. Flags have the names of the API's fields,
 // so that a refusal names the flag.
-func planned[R proto.Message](sys *system.System, cmd *cobra.Command, out *output.Flag, plan func() (R, error), table func(io.Writer, R)) error {
+func printPlan[R proto.Message](sys *system.System, cmd *cobra.Command, out *output.Flag, plan func() (R, error), table func(io.Writer, R)) error {
 	if err := out.Validate(); err != nil {
 		return err
 	}
@@ -64,10 +64,10 @@ func flagOf(cmd *cobra.Command, field string) string {
 	return name
 }
 
-// spanFlag is a duration in a message, days included; nil where none is given.
-type spanFlag struct{ to **durationpb.Duration }
+// durationFlag is a duration in a message, days included; nil where none is given.
+type durationFlag struct{ to **durationpb.Duration }
 
-func (f spanFlag) Set(text string) error {
+func (f durationFlag) Set(text string) error {
 	d, err := input.Duration(text)
 	if err != nil {
 		return err
@@ -76,19 +76,19 @@ func (f spanFlag) Set(text string) error {
 	return nil
 }
 
-func (f spanFlag) String() string {
+func (f durationFlag) String() string {
 	if f.to == nil || *f.to == nil {
 		return ""
 	}
 	return (*f.to).AsDuration().String()
 }
 
-func (spanFlag) Type() string { return "duration" }
+func (durationFlag) Type() string { return "duration" }
 
-// spansFlag is a list of durations: "1m,5m,1h", or the flag again and again.
-type spansFlag struct{ to *[]*durationpb.Duration }
+// durationsFlag is a list of durations: "1m,5m,1h", or the flag again and again.
+type durationsFlag struct{ to *[]*durationpb.Duration }
 
-func (f spansFlag) Set(text string) error {
+func (f durationsFlag) Set(text string) error {
 	for part := range strings.SplitSeq(text, ",") {
 		d, err := input.Duration(strings.TrimSpace(part))
 		if err != nil {
@@ -99,10 +99,10 @@ func (f spansFlag) Set(text string) error {
 	return nil
 }
 
-func (f spansFlag) String() string { return "" }
+func (f durationsFlag) String() string { return "" }
 
-func (spansFlag) Type() string { return "durations" }
+func (durationsFlag) Type() string { return "durations" }
 
-func spanText(d *durationpb.Duration) string {
+func formatDuration(d *durationpb.Duration) string {
 	return window.Text(d.AsDuration().Round(time.Microsecond))
 }

@@ -34,7 +34,7 @@ and at least --upstream-window, which 'warifu plan window' calculates.`,
 	remote.Bind(sys, cmd)
 	remote.BindTenant(cmd)
 	out.Bind(cmd)
-	cmd.Flags().Var(spanFlag{&upstream.Duration}, "upstream-window", "redelivery window of the upstream; the recommendation is never shorter")
+	cmd.Flags().Var(durationFlag{&upstream.Duration}, "upstream-window", "redelivery window of the upstream; the recommendation is never shorter")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := out.Validate(); err != nil {
 			return err
@@ -65,8 +65,8 @@ func tableOfRetention(w io.Writer, res *warifuv1.PlanRetentionResponse) {
 	output.Row(w, "verdict", output.Enum(res.GetVerdict(), "RETENTION_VERDICT_"), output.Plain(res.GetWhy()))
 	output.Row(w, "")
 	output.Row(w, "", "CURRENT", "RECOMMENDED")
-	output.Row(w, "redelivery window", spanText(res.GetWindow()), spanText(res.GetRecommendedWindow()))
-	output.Row(w, "retention", spanText(res.GetRetention()), spanText(res.GetRecommendedRetention()))
+	output.Row(w, "redelivery window", formatDuration(res.GetWindow()), formatDuration(res.GetRecommendedWindow()))
+	output.Row(w, "retention", formatDuration(res.GetRetention()), formatDuration(res.GetRecommendedRetention()))
 	tableOfRedeliveries(w, res.GetRedeliveries())
 	for i, note := range res.GetNotes() {
 		if i == 0 {
@@ -86,14 +86,14 @@ func tableOfRedeliveries(w io.Writer, seen *warifuv1.Redeliveries) {
 		by = "this server since it started"
 	}
 	output.Row(w, "redeliveries", fmt.Sprint(seen.GetTotal()), "since "+output.Time(seen.GetSince())+", counted by "+by)
-	output.Row(w, "50 % within", spanText(seen.GetP50()))
-	output.Row(w, "99 % within", spanText(seen.GetP99()))
-	output.Row(w, "99.9 % within", spanText(seen.GetP999()))
-	output.Row(w, "longest delay", spanText(seen.GetOldest()))
+	output.Row(w, "50 % within", formatDuration(seen.GetP50()))
+	output.Row(w, "99 % within", formatDuration(seen.GetP99()))
+	output.Row(w, "99.9 % within", formatDuration(seen.GetP999()))
+	output.Row(w, "longest delay", formatDuration(seen.GetOldest()))
 	output.Row(w, "after the window", fmt.Sprint(seen.GetAfterWindow()))
 	output.Row(w, "too old", fmt.Sprint(seen.GetTooOld()))
 	if seen.GetTooOld() > 0 {
-		output.Row(w, "too old by up to", spanText(seen.GetTooOldBeyond()), "time past the age limit")
+		output.Row(w, "too old by up to", formatDuration(seen.GetTooOldBeyond()), "time past the age limit")
 	}
 	if n := seen.GetTooOldForThePast(); n > 0 {
 		output.Row(w, "too old (earlier limit)", fmt.Sprint(n), "caused by an earlier, shorter retention or by a restore")
@@ -103,7 +103,7 @@ func tableOfRedeliveries(w io.Writer, seen *warifuv1.Redeliveries) {
 	for _, b := range seen.GetBuckets() {
 		age := "longer"
 		if b.GetUpTo() != nil {
-			age = "under " + spanText(b.GetUpTo())
+			age = "under " + formatDuration(b.GetUpTo())
 		}
 		output.Row(w, age, fmt.Sprint(b.GetCount()))
 	}

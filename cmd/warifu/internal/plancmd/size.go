@@ -33,8 +33,8 @@ CockroachDB uses the PostgreSQL figure. The formulas are in docs/retention.md.`,
 	out.Bind(cmd)
 	f := cmd.Flags()
 	f.Float64Var(&m.EventsPerSecond, "events-per-second", 0, "distinct events per second")
-	f.Var(spanFlag{&m.Retention}, "retention", "how long records are kept")
-	f.Var(spanFlag{&m.SweepGrace}, "sweep-grace", "minimum time that expired records are kept before deletion (default 1h)")
+	f.Var(durationFlag{&m.Retention}, "retention", "how long records are kept")
+	f.Var(durationFlag{&m.SweepGrace}, "sweep-grace", "minimum time that expired records are kept before deletion (default 1h)")
 	f.StringVar(&store, "store", "embedded", "store to plan for: embedded, postgresql or cockroachdb")
 	f.Float64Var(&m.RecordBytes, "record-bytes", 0, "size of a record without its result, in bytes (default: the store's reference size)")
 	f.Float64Var(&m.ResultBytes, "result-bytes", 0, "average size of a stored result in bytes")
@@ -43,7 +43,7 @@ CockroachDB uses the PostgreSQL figure. The formulas are in docs/retention.md.`,
 	f.Float64Var(&m.FalsePositives, "false-positives", 0, "false positive rate of the Bloom filter (default 0.01)")
 	f.Float64Var(&backlog.InPerSecond, "in-per-second", 0, "backlog estimate: messages that enter the queue per second")
 	f.Float64Var(&backlog.OutPerSecond, "out-per-second", 0, "backlog estimate: messages that leave the queue per second")
-	f.Var(spanFlag{&backlog.Duration}, "duration", "backlog estimate: how long these rates last")
+	f.Var(durationFlag{&backlog.Duration}, "duration", "backlog estimate: how long these rates last")
 	f.Float64Var(&backlog.MessageBytes, "message-bytes", 0, "backlog estimate: size of one message in bytes")
 	_ = cmd.RegisterFlagCompletionFunc("store", cobra.FixedCompletions([]string{"embedded", "postgresql", "cockroachdb"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -54,7 +54,7 @@ CockroachDB uses the PostgreSQL figure. The formulas are in docs/retention.md.`,
 		if f.Changed("in-per-second") || f.Changed("out-per-second") || f.Changed("duration") || f.Changed("message-bytes") {
 			m.Backlog = backlog
 		}
-		return planned(sys, cmd, &out, func() (*warifuv1.PlanSizeResponse, error) { return server.PlanSize(m) }, tableOfSize)
+		return printPlan(sys, cmd, &out, func() (*warifuv1.PlanSizeResponse, error) { return server.PlanSize(m) }, tableOfSize)
 	}
 	return cmd
 }
@@ -62,7 +62,7 @@ CockroachDB uses the PostgreSQL figure. The formulas are in docs/retention.md.`,
 func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 	output.Row(w, "FIGURE", "VALUE", "", "EXPLANATION")
 	for _, f := range res.GetFigures() {
-		output.Row(w, f.GetName(), strings.TrimSpace(figure(f.GetValue())+" "+f.GetUnit()), scaled(f), f.GetWhy())
+		output.Row(w, f.GetName(), strings.TrimSpace(formatFigure(f.GetValue())+" "+f.GetUnit()), scaled(f), f.GetWhy())
 	}
 	output.Row(w, "")
 	for _, f := range res.GetFigures() {
@@ -72,8 +72,8 @@ func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 	}
 }
 
-// figure is a number digit by digit, which %g would round.
-func figure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
+// formatFigure is a number digit by digit, which %g would round.
+func formatFigure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
 // scaled returns a size with a unit, or "" for other figures and for less than 1 KiB.
 func scaled(f *warifuv1.PlanFigure) string {

@@ -37,8 +37,8 @@ docs/retention.md.`,
 func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) *cobra.Command {
 	var out output.Flag
 	out.Bind(cmd)
-	cmd.Flags().Var(spanFlag{&m.Retention}, "retention", "retention to check against the window (default: twice the window)")
-	cmd.Flags().Var(spanFlag{&m.ProducerResend}, "producer-resend",
+	cmd.Flags().Var(durationFlag{&m.Retention}, "retention", "retention to check against the window (default: twice the window)")
+	cmd.Flags().Var(durationFlag{&m.ProducerResend}, "producer-resend",
 		"how long after the first send a producer, such as an outbox relay, can resend an event (default: no resends)")
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
@@ -50,7 +50,7 @@ func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRe
 				return err
 			}
 		}
-		return planned(sys, cmd, &out, func() (*warifuv1.PlanWindowResponse, error) { return server.PlanWindow(m) }, tableOfWindow)
+		return printPlan(sys, cmd, &out, func() (*warifuv1.PlanWindowResponse, error) { return server.PlanWindow(m) }, tableOfWindow)
 	}
 	return cmd
 }
@@ -60,16 +60,16 @@ func tableOfWindow(w io.Writer, res *warifuv1.PlanWindowResponse) {
 	output.Row(w, "")
 	output.Row(w, "TERM", "TIME", "EXPLANATION")
 	for _, t := range res.GetTerms() {
-		time := spanText(t.GetValue())
+		time := formatDuration(t.GetValue())
 		if !t.GetCounted() {
 			time = "(" + time + ")"
 		}
 		output.Row(w, t.GetName(), time, t.GetWhy())
 	}
 	output.Row(w, "")
-	output.Row(w, "redelivery window", spanText(res.GetWindow()), "the sum of the counted terms")
-	output.Row(w, "retention", spanText(res.GetRetention()), res.GetRetentionWhy())
-	output.Row(w, "skew allowance", spanText(res.GetSkewAllowance()), "how far event times may be ahead of the store's clock")
+	output.Row(w, "redelivery window", formatDuration(res.GetWindow()), "the sum of the counted terms")
+	output.Row(w, "retention", formatDuration(res.GetRetention()), res.GetRetentionWhy())
+	output.Row(w, "skew allowance", formatDuration(res.GetSkewAllowance()), "how far event times may be ahead of the store's clock")
 	for i, warning := range res.GetWarnings() {
 		if i == 0 {
 			output.Row(w, "")
@@ -91,15 +91,15 @@ func newPlanSQS(sys *system.System) *cobra.Command {
 		Example: `  warifu plan window sqs --message-retention 4d --max-receives 5 --dlq-retention 14d`,
 	}
 	f := cmd.Flags()
-	f.Var(spanFlag{&m.VisibilityTimeout}, "visibility-timeout",
+	f.Var(durationFlag{&m.VisibilityTimeout}, "visibility-timeout",
 		"visibility timeout of the queue, or the longest that consumers extend it to (default 30s)")
 	f.Uint32Var(&m.MaxReceives, "max-receives", 0, "maxReceiveCount of the redrive policy (default: no limit)")
-	f.Var(spanFlag{&m.MessageRetention}, "message-retention", "MessageRetentionPeriod of the queue (required)")
-	f.Var(spanFlag{&m.NackDelayMax}, "nack-delay-max", "longest retry delay that the consumer sets on a message (default 15m)")
+	f.Var(durationFlag{&m.MessageRetention}, "message-retention", "MessageRetentionPeriod of the queue (required)")
+	f.Var(durationFlag{&m.NackDelayMax}, "nack-delay-max", "longest retry delay that the consumer sets on a message (default 15m)")
 	f.BoolVar(&m.Fifo, "fifo", false, "the queue is a FIFO queue")
-	f.Var(spanFlag{&m.DlqRetention}, "dlq-retention", "MessageRetentionPeriod of the dead-letter queue (default: messages are never redriven)")
+	f.Var(durationFlag{&m.DlqRetention}, "dlq-retention", "MessageRetentionPeriod of the dead-letter queue (default: messages are never redriven)")
 	f.Uint32Var(&m.Redrives, "redrives", 0, "maximum number of times that one message is redriven (default 1)")
-	f.Var(spanFlag{&m.LongestWait}, "longest-wait", "longest time that a message waits for a consumer; --max-receives counts only if this is set")
+	f.Var(durationFlag{&m.LongestWait}, "longest-wait", "longest time that a message waits for a consumer; --max-receives counts only if this is set")
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Sqs{Sqs: m}})
 }
 
@@ -113,12 +113,12 @@ func newPlanRabbitMQ(sys *system.System) *cobra.Command {
 	f.BoolVar(&m.Classic, "classic", false, "the queue is a classic queue, which has no delivery limit (default: quorum queue)")
 	f.Uint32Var(&m.DeliveryLimit, "delivery-limit", 0, "maximum number of redeliveries of a message (default 20)")
 	f.BoolVar(&m.NoDeliveryLimit, "no-delivery-limit", false, "the queue has no delivery limit")
-	f.Var(spanFlag{&m.ConsumerTimeout}, "consumer-timeout", "how long a delivery may stay unacknowledged (default 30m)")
-	f.Var(spanFlag{&m.MessageTtl}, "message-ttl", "x-message-ttl of the queue (default: none)")
-	f.Var(spanFlag{&m.QueueTtl}, "queue-ttl", "x-expires of the queue (default: none)")
-	f.Var(spanFlag{&m.LongestWait}, "longest-wait",
+	f.Var(durationFlag{&m.ConsumerTimeout}, "consumer-timeout", "how long a delivery may stay unacknowledged (default 30m)")
+	f.Var(durationFlag{&m.MessageTtl}, "message-ttl", "x-message-ttl of the queue (default: none)")
+	f.Var(durationFlag{&m.QueueTtl}, "queue-ttl", "x-expires of the queue (default: none)")
+	f.Var(durationFlag{&m.LongestWait}, "longest-wait",
 		"longest time that a message waits for a consumer; --delivery-limit counts only if this is set")
-	f.Var(spansFlag{&m.DeadLetterTtls}, "dead-letter-ttls",
+	f.Var(durationsFlag{&m.DeadLetterTtls}, "dead-letter-ttls",
 		"TTLs of the queues that a dead letter passes through before it returns, such as 1m,10m")
 	f.Uint32Var(&m.Cycles, "cycles", 0, "maximum number of dead-letter cycles that the consumer allows (required with --dead-letter-ttls)")
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Rabbitmq{Rabbitmq: m}})
@@ -133,14 +133,14 @@ func newPlanKafka(sys *system.System) *cobra.Command {
   warifu plan window kafka --compacted --replay-horizon 3d --offset-reset none`,
 	}
 	f := cmd.Flags()
-	f.Var(spanFlag{&m.TopicRetention}, "topic-retention", "retention.ms of the topic (required unless --replay-horizon is set)")
-	f.Var(spanFlag{&m.Segment}, "segment", "segment.ms of the topic (default 7d)")
+	f.Var(durationFlag{&m.TopicRetention}, "topic-retention", "retention.ms of the topic (required unless --replay-horizon is set)")
+	f.Var(durationFlag{&m.Segment}, "segment", "segment.ms of the topic (default 7d)")
 	f.BoolVar(&m.Compacted, "compacted", false, "the topic has cleanup.policy=compact without delete")
 	f.StringVar(&reset, "offset-reset", "",
 		"auto.offset.reset: earliest, latest or none (required; franz-go and Warifu's adapters default to earliest)")
-	f.Var(spanFlag{&m.LagMax}, "lag-max", "maximum lag of the group's committed offsets (default: unknown)")
-	f.Var(spanFlag{&m.MaxPollInterval}, "max-poll-interval", "max.poll.interval.ms of the consumer (default 5m)")
-	f.Var(spanFlag{&m.ReplayHorizon}, "replay-horizon", "age of the oldest record that the group may ever read; you must enforce this limit")
+	f.Var(durationFlag{&m.LagMax}, "lag-max", "maximum lag of the group's committed offsets (default: unknown)")
+	f.Var(durationFlag{&m.MaxPollInterval}, "max-poll-interval", "max.poll.interval.ms of the consumer (default 5m)")
+	f.Var(durationFlag{&m.ReplayHorizon}, "replay-horizon", "age of the oldest record that the group may ever read; you must enforce this limit")
 	_ = cmd.RegisterFlagCompletionFunc("offset-reset", cobra.FixedCompletions([]string{"earliest", "latest", "none"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if reset == "" {
@@ -162,12 +162,12 @@ func newPlanNATS(sys *system.System) *cobra.Command {
 		Example: `  warifu plan window nats --max-age 3d --ack-wait 1m`,
 	}
 	f := cmd.Flags()
-	f.Var(spanFlag{&m.AckWait}, "ack-wait", "acknowledgement timeout; --backoff overrides it (default 30s)")
+	f.Var(durationFlag{&m.AckWait}, "ack-wait", "acknowledgement timeout; --backoff overrides it (default 30s)")
 	f.Uint32Var(&m.MaxDeliver, "max-deliver", 0, "maximum number of deliveries of a message (default: no limit)")
-	f.Var(spansFlag{&m.Backoff}, "backoff", "acknowledgement timeout of each delivery, such as 1s,5s,1m; the last value repeats")
-	f.Var(spanFlag{&m.NakDelayMax}, "nak-delay-max", "longest delay that the consumer sets on a NAK (default 15m)")
-	f.Var(spanFlag{&m.MaxAge}, "max-age", "max age of the stream (default: no limit)")
-	f.Var(spanFlag{&m.LongestWait}, "longest-wait",
+	f.Var(durationsFlag{&m.Backoff}, "backoff", "acknowledgement timeout of each delivery, such as 1s,5s,1m; the last value repeats")
+	f.Var(durationFlag{&m.NakDelayMax}, "nak-delay-max", "longest delay that the consumer sets on a NAK (default 15m)")
+	f.Var(durationFlag{&m.MaxAge}, "max-age", "max age of the stream (default: no limit)")
+	f.Var(durationFlag{&m.LongestWait}, "longest-wait",
 		"longest time that a message waits for a consumer to pull it; --max-deliver counts only if this is set")
 	f.BoolVar(&m.Recreated, "recreated", false, "the consumer may be recreated and read the stream from the start")
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Nats{Nats: m}})
@@ -181,13 +181,13 @@ func newPlanWebhook(sys *system.System) *cobra.Command {
   warifu plan window webhook --initial 1s --attempts 10 --resend 30d`,
 	}
 	f := cmd.Flags()
-	f.Var(spansFlag{&m.Delays}, "delays", "delays between a failed attempt and the next one, such as 5s,5m,30m")
-	f.Var(spanFlag{&m.Initial}, "initial", "first delay of an exponential backoff (alternative to --delays)")
+	f.Var(durationsFlag{&m.Delays}, "delays", "delays between a failed attempt and the next one, such as 5s,5m,30m")
+	f.Var(durationFlag{&m.Initial}, "initial", "first delay of an exponential backoff (alternative to --delays)")
 	f.Float64Var(&m.Factor, "factor", 0, "backoff multiplier (default 2)")
-	f.Var(spanFlag{&m.DelayMax}, "delay-max", "longest backoff delay (default: no limit)")
+	f.Var(durationFlag{&m.DelayMax}, "delay-max", "longest backoff delay (default: no limit)")
 	f.Uint32Var(&m.Attempts, "attempts", 0, "total number of attempts (required with --initial)")
-	f.Var(spanFlag{&m.AttemptTimeout}, "attempt-timeout", "how long the sender waits for a response (default 30s)")
-	f.Var(spanFlag{&m.Resend}, "resend", "how long after an event a user can resend it manually (default: no manual resends)")
+	f.Var(durationFlag{&m.AttemptTimeout}, "attempt-timeout", "how long the sender waits for a response (default 30s)")
+	f.Var(durationFlag{&m.Resend}, "resend", "how long after an event a user can resend it manually (default: no manual resends)")
 	return planWindow(sys, cmd, &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Webhook{Webhook: m}})
 }
 

@@ -28,19 +28,19 @@ import (
 // restoreActor is who the audit log says marked a restore that was made without a server.
 const restoreActor = "restore"
 
-// backupFacts is what the commands print of a backup.
-type backupFacts struct {
+// backupInfo is what the commands print of a backup.
+type backupInfo struct {
 	Dir   string    `json:"dir"`
 	Of    time.Time `json:"of"`
 	Files int       `json:"files"`
 	Bytes int64     `json:"bytes"`
 }
 
-func factsOf(dir string, m *pebble.Manifest) backupFacts {
-	return backupFacts{Dir: system.Absolute(dir), Of: m.Of.Std().UTC(), Files: len(m.Files), Bytes: m.Bytes()}
+func backupInfoOf(dir string, m *pebble.Manifest) backupInfo {
+	return backupInfo{Dir: system.Absolute(dir), Of: m.Of.Std().UTC(), Files: len(m.Files), Bytes: m.Bytes()}
 }
 
-func (b *backupFacts) print(w io.Writer) {
+func (b *backupInfo) print(w io.Writer) {
 	output.Row(w, "backup", b.Dir)
 	output.Row(w, "as of", b.Of.Format(time.RFC3339Nano))
 	output.Row(w, "files", strconv.Itoa(b.Files))
@@ -110,8 +110,8 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	made := factsOf(dir, m)
-	return c.out.Write(c.sys.Stdout, made, made.print)
+	info := backupInfoOf(dir, m)
+	return c.out.Write(c.sys.Stdout, info, info.print)
 }
 
 // RestoreFromCommand returns `warifu restore from`.
@@ -172,9 +172,9 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 		output.Row(c.sys.Stderr, "warning: this machine's clock is behind the backup's time; no new claim is granted until you correct "+
 			"the clock and run 'warifu restore mark' or 'warifu restore accept'")
 	}
-	made := factsOf(from, m)
-	return c.out.Write(c.sys.Stdout, made, func(w io.Writer) {
-		made.print(w)
+	info := backupInfoOf(from, m)
+	return c.out.Write(c.sys.Stdout, info, func(w io.Writer) {
+		info.print(w)
 		output.Row(w, "restored into", system.Absolute(c.data))
 		output.Row(w, "")
 		output.Row(w, "The restore is marked. Events that have no record or were unfinished in the backup")
@@ -185,12 +185,12 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 
 // markRestored says in the store itself that what was made until now may be lost, as
 // `warifu restore mark` does by a server.
-func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifest, reason string, clockBehind bool) error {
-	marks, err := tenant.ReadMarks(ctx, rows)
+func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest, reason string, clockBehind bool) error {
+	marks, err := tenant.ReadMarks(ctx, reg)
 	if err != nil {
 		return err
 	}
-	leases, err := rows.Leases(ctx) // for the store's time
+	leases, err := reg.Leases(ctx) // for the store's time
 	if err != nil {
 		return fmt.Errorf("read the store's time: %w", err)
 	}
@@ -210,12 +210,12 @@ func markRestored(ctx context.Context, rows registry.Registry, m *pebble.Manifes
 	change := registry.Change{Jobs: jobs, Audit: []registry.AuditEntry{{
 		Actor: restoreActor, Action: "restore.mark", Target: "restore", Reason: reason, After: after,
 	}}}
-	return applyChange(ctx, rows, change)
+	return applyChange(ctx, reg, change)
 }
 
-// verifiedFacts is what is known of a backup that was read whole.
-type verifiedFacts struct {
-	backupFacts
+// verifiedBackup is what is known of a backup that was read whole.
+type verifiedBackup struct {
+	backupInfo
 	Records int64 `json:"records"`
 }
 
@@ -243,9 +243,9 @@ if the backup cannot be restored.`,
 		if err != nil {
 			return exit.With(exit.Precondition, err)
 		}
-		looked := verifiedFacts{factsOf(args[0], m), records}
-		return out.Write(sys.Stdout, looked, func(w io.Writer) {
-			looked.print(w)
+		info := verifiedBackup{backupInfoOf(args[0], m), records}
+		return out.Write(sys.Stdout, info, func(w io.Writer) {
+			info.print(w)
 			output.Row(w, "records", output.Number(records))
 		})
 	}

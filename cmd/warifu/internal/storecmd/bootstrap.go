@@ -30,11 +30,11 @@ const bootstrapActor = "bootstrap"
 
 const (
 	// bootstrapLease keeps two bootstraps at once from making two keys.
-	bootstrapLease = "keys.bootstrap"
-	bootstrapTime  = time.Minute
-	// changeTriesMax bounds how often a change whose outcome is unknown is
+	bootstrapLease    = "keys.bootstrap"
+	bootstrapLeaseTTL = time.Minute
+	// changeAttemptsMax bounds how often a change whose outcome is unknown is
 	// sent; its ID makes it one.
-	changeTriesMax = 3
+	changeAttemptsMax = 3
 )
 
 // bootstrapKey is what `warifu keys bootstrap` prints.
@@ -47,7 +47,7 @@ type bootstrapKey struct {
 
 // KeysBootstrapCommand returns `warifu keys bootstrap`.
 func KeysBootstrapCommand(sys *system.System) *cobra.Command {
-	b := &bootstrapping{sys: sys}
+	b := &bootstrapCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "bootstrap", Short: "Create the first platform admin key directly in the store", Args: cobra.NoArgs,
 		Long: `Creates a platform admin key directly in the store and prints it once. Use that key with
@@ -64,7 +64,7 @@ database can keep running, and accept the key within 5 s.`,
 	config.BindSettings(cmd, "data")
 	b.out.Bind(cmd)
 	cmd.Flags().StringVar(&b.reason, "reason", "first platform admin key", reasonHelp)
-	cmd.Flags().StringSliceVar(&b.more, "scope", nil, "scopes to add to admin:platform and admin:tenant: read, resolve")
+	cmd.Flags().StringSliceVar(&b.extraScopes, "scope", nil, "scopes to add to admin:platform and admin:tenant: read, resolve")
 	cmd.Flags().StringVar(&b.env, "env", "live", "environment label in the key's text, 1-16 characters of [a-z0-9]")
 	cmd.Flags().BoolVar(&b.force, "force", false, "create a key even if an active platform admin key exists")
 	_ = cmd.RegisterFlagCompletionFunc("scope", cobra.FixedCompletions([]string{"read", "resolve"}, cobra.ShellCompDirectiveNoFileComp))
@@ -81,19 +81,19 @@ database can keep running, and accept the key within 5 s.`,
 	return cmd
 }
 
-// bootstrapping makes the first key.
-type bootstrapping struct {
-	sys    *system.System
-	out    output.Flag
-	reason string
-	more   []string
-	env    string
-	force  bool
+// bootstrapCommand makes the first key.
+type bootstrapCommand struct {
+	sys         *system.System
+	out         output.Flag
+	reason      string
+	extraScopes []string
+	env         string
+	force       bool
 }
 
-func (b *bootstrapping) validate() error {
-	for i, name := range b.more {
-		if b.more[i] = input.Fold(name); !slices.Contains([]string{"read", "resolve"}, b.more[i]) {
+func (b *bootstrapCommand) validate() error {
+	for i, name := range b.extraScopes {
+		if b.extraScopes[i] = input.Fold(name); !slices.Contains([]string{"read", "resolve"}, b.extraScopes[i]) {
 			return exit.Usagef("--scope must be read or resolve, not %q; the key always has admin:platform and admin:tenant", name)
 		}
 	}
@@ -106,13 +106,13 @@ func (b *bootstrapping) validate() error {
 	return b.out.Validate()
 }
 
-func (b *bootstrapping) run(ctx context.Context, c *config.Config) (err error) {
-	rows, closeStore, err := stores.OpenRegistry(ctx, b.sys, c)
+func (b *bootstrapCommand) run(ctx context.Context, c *config.Config) (err error) {
+	reg, closeStore, err := stores.OpenRegistry(ctx, b.sys, c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
-	text, row, err := b.make(ctx, rows)
+	text, row, err := b.createKey(ctx, reg)
 	if err != nil {
 		return c.Target().WrapError("create a key in", err)
 	}
@@ -122,55 +122,55 @@ func (b *bootstrapping) run(ctx context.Context, c *config.Config) (err error) {
 	return nil
 }
 
-func (b *bootstrapping) print(made bootstrapKey) error {
-	return b.out.Write(b.sys.Stdout, made, func(w io.Writer) {
-		output.Row(w, "# This key is shown only once. It can administer all tenants in "+made.Store)
-		output.Row(w, "WARIFU_API_KEY="+made.Key)
+func (b *bootstrapCommand) print(created bootstrapKey) error {
+	return b.out.Write(b.sys.Stdout, created, func(w io.Writer) {
+		output.Row(w, "# This key is shown only once. It can administer all tenants in "+created.Store)
+		output.Row(w, "WARIFU_API_KEY="+created.Key)
 		output.Row(w, "")
-		output.Row(w, "id", made.ID)
-		output.Row(w, "scopes", strings.Join(made.Scopes, ", "))
+		output.Row(w, "id", created.ID)
+		output.Row(w, "scopes", strings.Join(created.Scopes, ", "))
 	})
 }
 
-// make makes the key, with nobody else at it.
-func (b *bootstrapping) make(ctx context.Context, rows registry.Registry) (text string, made registry.Key, err error) {
-	lease, held, err := rows.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapTime)
+// createKey makes the key, with nobody else at it.
+func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry) (text string, created registry.Key, err error) {
+	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
 	if err != nil {
-		return "", made, err
+		return "", created, err
 	}
 	if !held {
-		return "", made, exit.With(exit.Conflict, errors.New("another bootstrap is running or was interrupted; try again in a minute"))
+		return "", created, exit.With(exit.Conflict, errors.New("another bootstrap is running or was interrupted; try again in a minute"))
 	}
-	defer b.unlease(ctx, rows, lease)
-	all, err := rows.Load(ctx, 0)
+	defer b.releaseLease(ctx, reg, lease)
+	all, err := reg.Load(ctx, 0)
 	if err != nil {
-		return "", made, err
+		return "", created, err
 	}
-	if k := platformKey(all.Keys, claim.FromTime(b.sys.Now())); k != nil && !b.force {
-		return "", made, exit.With(exit.Conflict,
+	if k := activePlatformKey(all.Keys, claim.FromTime(b.sys.Now())); k != nil && !b.force {
+		return "", created, exit.With(exit.Conflict,
 			fmt.Errorf("platform admin key %s already exists; use it to create other keys, or pass --force if it is lost", k.ID))
 	}
 	text, key := tenant.NewKey(b.env)
 	scopes := []string{"admin:platform", "admin:tenant"}
-	for _, name := range b.more {
+	for _, name := range b.extraScopes {
 		if !slices.Contains(scopes, name) {
 			scopes = append(scopes, name)
 		}
 	}
-	made = registry.Key{ID: key.ID, Secret: registry.Hash(key.SecretSHA256), Scopes: scopes, Note: "made by keys bootstrap"}
-	return text, made, b.apply(ctx, rows, made)
+	created = registry.Key{ID: key.ID, Secret: registry.Hash(key.SecretSHA256), Scopes: scopes, Note: "made by keys bootstrap"}
+	return text, created, b.apply(ctx, reg, created)
 }
 
-// unlease lets others make a key. When it fails they wait until the lease is over;
+// releaseLease lets others make a key. When it fails they wait until the lease is over;
 // the key that was made must be told all the same.
-func (b *bootstrapping) unlease(ctx context.Context, rows registry.Registry, lease registry.Lease) {
-	if err := rows.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
-		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapTime, err))
+func (b *bootstrapCommand) releaseLease(ctx context.Context, reg registry.Registry, lease registry.Lease) {
+	if err := reg.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
+		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapLeaseTTL, err))
 	}
 }
 
-// platformKey is a key of the platform that works at now; nil: there is none.
-func platformKey(keys []registry.Key, now claim.Time) *registry.Key {
+// activePlatformKey is a key of the platform that works at now; nil: there is none.
+func activePlatformKey(keys []registry.Key, now claim.Time) *registry.Key {
 	for i := range keys {
 		k := &keys[i]
 		if k.Tenant == 0 && !k.Deleted && k.Revoked == 0 && (k.Expires == 0 || k.Expires > now) && slices.Contains(k.Scopes, "admin:platform") {
@@ -180,7 +180,7 @@ func platformKey(keys []registry.Key, now claim.Time) *registry.Key {
 	return nil
 }
 
-func (b *bootstrapping) apply(ctx context.Context, rows registry.Registry, key registry.Key) error {
+func (b *bootstrapCommand) apply(ctx context.Context, reg registry.Registry, key registry.Key) error {
 	after, err := json.Marshal(struct {
 		ID     string   `json:"id"`
 		Scopes []string `json:"scopes"`
@@ -193,15 +193,15 @@ func (b *bootstrapping) apply(ctx context.Context, rows registry.Registry, key r
 		Keys:  []registry.Write[registry.Key]{registry.Put(key)},
 		Audit: []registry.AuditEntry{{Actor: bootstrapActor, Action: "key.create", Target: key.ID, Reason: b.reason, After: after}},
 	}
-	return applyChange(ctx, rows, change)
+	return applyChange(ctx, reg, change)
 }
 
 // applyChange applies a change, which its ID makes once however often it is sent.
-func applyChange(ctx context.Context, rows registry.Registry, change registry.Change) error {
+func applyChange(ctx context.Context, reg registry.Registry, change registry.Change) error {
 	change.ID = registry.NewID()
 	for try := 1; ; try++ {
-		_, err := rows.Apply(ctx, change)
-		if err == nil || !errors.Is(err, storage.ErrUnknown) || try == changeTriesMax {
+		_, err := reg.Apply(ctx, change)
+		if err == nil || !errors.Is(err, storage.ErrUnknown) || try == changeAttemptsMax {
 			return err
 		}
 	}

@@ -45,8 +45,8 @@ func embedded(t *testing.T) registry.Registry {
 	return store.Registry()
 }
 
-func newBootstrapping() *bootstrapping {
-	return &bootstrapping{sys: &system.System{Now: time.Now, Stderr: io.Discard}, env: "live", reason: "r"}
+func newBootstrapping() *bootstrapCommand {
+	return &bootstrapCommand{sys: &system.System{Now: time.Now, Stderr: io.Discard}, env: "live", reason: "r"}
 }
 
 // clinging is a registry that gives no lease back.
@@ -61,7 +61,7 @@ func TestBootstrapTellsTheKey(t *testing.T) {
 	var stderr bytes.Buffer
 	b.sys.Stderr = &stderr
 	rows := clinging{embedded(t)}
-	text, made, err := b.make(t.Context(), rows)
+	text, made, err := b.createKey(t.Context(), rows)
 	if err != nil || !strings.Contains(stderr.String(), "warning: could not release the bootstrap lock") {
 		t.Fatalf("%v, %q", err, stderr.String())
 	}
@@ -71,11 +71,11 @@ func TestBootstrapTellsTheKey(t *testing.T) {
 func TestBootstrapScopesIgnoreCase(t *testing.T) {
 	t.Parallel()
 	b := newBootstrapping()
-	b.out.Format, b.more = "table", []string{"READ", "Resolve", "read"}
+	b.out.Format, b.extraScopes = "table", []string{"READ", "Resolve", "read"}
 	if err := b.validate(); err != nil {
 		t.Fatal(err)
 	}
-	_, made, err := b.make(t.Context(), embedded(t))
+	_, made, err := b.createKey(t.Context(), embedded(t))
 	if got := strings.Join(made.Scopes, " "); err != nil || got != "admin:platform admin:tenant read resolve" {
 		t.Errorf("scopes %q: %v", got, err)
 	}
@@ -85,7 +85,7 @@ func TestBootstrapScopesIgnoreCase(t *testing.T) {
 func TestBootstrapInDoubt(t *testing.T) {
 	t.Parallel()
 	rows := &shaky{Registry: embedded(t), doubts: 2}
-	text, made, err := newBootstrapping().make(t.Context(), rows)
+	text, made, err := newBootstrapping().createKey(t.Context(), rows)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,8 +93,8 @@ func TestBootstrapInDoubt(t *testing.T) {
 		t.Errorf("sent: %v", rows.sent)
 	}
 	clitest.WantBootstrapped(t, rows, 1, clitest.BootstrapKey{Key: text, ID: made.ID, Scopes: made.Scopes}, "r")
-	never := &shaky{Registry: embedded(t), doubts: changeTriesMax}
-	if _, _, err := newBootstrapping().make(t.Context(), never); !errors.Is(err, storage.ErrUnknown) || len(never.sent) != changeTriesMax {
+	never := &shaky{Registry: embedded(t), doubts: changeAttemptsMax}
+	if _, _, err := newBootstrapping().createKey(t.Context(), never); !errors.Is(err, storage.ErrUnknown) || len(never.sent) != changeAttemptsMax {
 		t.Errorf("%v after %d", err, len(never.sent))
 	}
 }
@@ -103,18 +103,18 @@ func TestBootstrapInDoubt(t *testing.T) {
 func TestBootstrapOneAtATime(t *testing.T) {
 	t.Parallel()
 	rows := embedded(t)
-	other, held, err := rows.Lease(t.Context(), bootstrapLease, "other", bootstrapTime)
+	other, held, err := rows.Lease(t.Context(), bootstrapLease, "other", bootstrapLeaseTTL)
 	if err != nil || !held {
 		t.Fatal(held, err)
 	}
-	if _, _, err := newBootstrapping().make(t.Context(), rows); exit.CodeOf(err) != exit.Conflict {
+	if _, _, err := newBootstrapping().createKey(t.Context(), rows); exit.CodeOf(err) != exit.Conflict {
 		t.Errorf("beside another: %v", err)
 	}
 	if err := rows.Unlease(t.Context(), bootstrapLease, other.Fence); err != nil {
 		t.Fatal(err)
 	}
 	for n, want := range []int{exit.OK, exit.Conflict} {
-		_, _, err := newBootstrapping().make(t.Context(), rows)
+		_, _, err := newBootstrapping().createKey(t.Context(), rows)
 		if err == nil && want != exit.OK || err != nil && exit.CodeOf(err) != want {
 			t.Errorf("try %d: %v", n, err)
 		}
@@ -138,7 +138,7 @@ func TestBootstrapCountsActiveKeys(t *testing.T) {
 		"reads only":   {registry.Key{ID: "k", Scopes: []string{"read"}}, false},
 		"has no scope": {registry.Key{ID: "k"}, false},
 	} {
-		if got := platformKey([]registry.Key{c.key}, 10) != nil; got != c.want {
+		if got := activePlatformKey([]registry.Key{c.key}, 10) != nil; got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

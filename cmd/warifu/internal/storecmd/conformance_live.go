@@ -21,20 +21,20 @@ import (
 // suites, which are shared by all stores, cannot reach.
 var liveCases = []struct {
 	name string
-	Run  func(*scratch, context.Context, *sqlstore.Store) error
+	Run  func(*scratchDB, context.Context, *sqlstore.Store) error
 }{
-	{"sweep deletes only expired records", (*scratch).checkSweep},
-	{"a locked row is busy", (*scratch).checkLock},
-	{"a transaction restarts", func(_ *scratch, ctx context.Context, store *sqlstore.Store) error { return store.CheckRestart(ctx) }},
+	{"sweep deletes only expired records", (*scratchDB).checkSweep},
+	{"a locked row is busy", (*scratchDB).checkLock},
+	{"a transaction restarts", func(_ *scratchDB, ctx context.Context, store *sqlstore.Store) error { return store.CheckRestart(ctx) }},
 }
 
 const sweepRetryPause = 500 * time.Millisecond
 
-func (s *scratch) runLiveCases(ctx context.Context, w io.Writer) (failed error) {
+func (s *scratchDB) runLiveCases(ctx context.Context, w io.Writer) (failed error) {
 	cfg := s.cfg
 	cfg.LockTimeout = sqlstore.LockTimeoutDefault
 	for _, c := range liveCases {
-		if err := cmp.Or(ctx.Err(), s.refuseUsed(ctx)); err != nil {
+		if err := cmp.Or(ctx.Err(), s.checkEmpty(ctx)); err != nil {
 			return err
 		}
 		err := withSQLStore(ctx, cfg, func(store *sqlstore.Store) error { return c.Run(s, ctx, store) })
@@ -71,7 +71,7 @@ func grantScratch(ctx context.Context, store *sqlstore.Store, event string) (sto
 	return found[0], found[0].Err
 }
 
-func (s *scratch) checkSweep(ctx context.Context, store *sqlstore.Store) error {
+func (s *scratchDB) checkSweep(ctx context.Context, store *sqlstore.Store) error {
 	kept, err := grantScratch(ctx, store, "kept")
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func sweepUntilDeleted(ctx context.Context, store *sqlstore.Store) error {
 	}
 }
 
-func (s *scratch) checkLock(ctx context.Context, store *sqlstore.Store) error {
+func (s *scratchDB) checkLock(ctx context.Context, store *sqlstore.Store) error {
 	granted, err := grantScratch(ctx, store, "locked")
 	if err != nil {
 		return err

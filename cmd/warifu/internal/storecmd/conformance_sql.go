@@ -25,8 +25,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// scratch is a database that the suite may fill and empty.
-type scratch struct {
+// scratchDB is a database that the suite may fill and empty.
+type scratchDB struct {
 	target config.Target
 	cfg    sqlstore.Config
 	pool   *pgxpool.Pool
@@ -57,13 +57,13 @@ func conformanceOnDatabase(ctx context.Context, sys *system.System, t config.Tar
 		return t.WrapError("connect to", err)
 	}
 	defer pool.Close()
-	s := &scratch{target: t, cfg: cfg, pool: pool}
+	s := &scratchDB{target: t, cfg: cfg, pool: pool}
 	if err := s.prepare(ctx, sys.Stdout, mayMigrate); err != nil {
 		return err
 	}
 	err = s.run(ctx, sys.Stdout, seen.Dialect)
-	if _, printed := fmt.Fprintf(sys.Stdout, "ran against %s, %s %s, %s\n", t, seen.Dialect, output.Plain(seen.Version), seen.Wanted); printed != nil {
-		return errors.Join(err, printed)
+	if _, printErr := fmt.Fprintf(sys.Stdout, "ran against %s, %s %s, %s\n", t, seen.Dialect, output.Plain(seen.Version), seen.Wanted); printErr != nil {
+		return errors.Join(err, printErr)
 	}
 	if errors.Is(err, storagetest.ErrFailed) {
 		return exit.With(exit.Failed, err)
@@ -80,11 +80,11 @@ func scratchConfig(t config.Target, isolation string) sqlstore.Config {
 }
 
 // run continues after failed cases, and stops at any other error.
-func (s *scratch) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) error {
+func (s *scratchDB) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) error {
 	if s.keepRegistry {
 		err := storagetest.RunCases(ctx, w, s.open)
-		_, printed := fmt.Fprintln(w, "NOT RUN the registry, activity, sweep, lock and restart cases: this database has registry data; use an unused one to run every statement")
-		return errors.Join(err, printed)
+		_, printErr := fmt.Fprintln(w, "NOT RUN the registry, activity, sweep, lock and restart cases: this database has registry data; use an unused one to run every statement")
+		return errors.Join(err, printErr)
 	}
 	var failures []error
 	for _, part := range []func() error{
@@ -105,13 +105,13 @@ func (s *scratch) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) erro
 
 // prepare refuses a database with claims and one that lacks tables, unless it
 // may make them.
-func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) error {
+func (s *scratchDB) prepare(ctx context.Context, w io.Writer, mayMigrate bool) error {
 	used, err := s.firstUsed(ctx, tables[claimTables:])
 	if err != nil {
 		return err
 	}
 	s.keepRegistry = used != ""
-	if err := s.refuseUsed(ctx); err != nil {
+	if err := s.checkEmpty(ctx); err != nil {
 		return err
 	}
 	err = stores.CheckSchema(ctx, s.cfg)
@@ -127,7 +127,7 @@ func (s *scratch) prepare(ctx context.Context, w io.Writer, mayMigrate bool) err
 	return nil
 }
 
-func (s *scratch) migrate(ctx context.Context, w io.Writer) error {
+func (s *scratchDB) migrate(ctx context.Context, w io.Writer) error {
 	steps, err := stores.SchemaSteps(s.cfg.URL)
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ type scratchTable struct{ name, all string }
 const claimTables = 2
 
 // writable returns the tables that this run may fill and empty.
-func (s *scratch) writable() []scratchTable {
+func (s *scratchDB) writable() []scratchTable {
 	if s.keepRegistry {
 		return tables[:claimTables]
 	}
@@ -169,11 +169,11 @@ func (s *scratch) writable() []scratchTable {
 }
 
 // firstUsed returns the name of the first table that has a row, or "".
-func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, error) {
+func (s *scratchDB) firstUsed(ctx context.Context, among []scratchTable) (string, error) {
 	for _, table := range among {
 		var one int
 		err := s.pool.QueryRow(ctx, "SELECT 1 FROM "+table.name+" LIMIT 1").Scan(&one)
-		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
+		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
 			continue
 		}
 		if err != nil {
@@ -184,8 +184,8 @@ func (s *scratch) firstUsed(ctx context.Context, among []scratchTable) (string, 
 	return "", nil
 }
 
-// refuseUsed fails if the suite would delete a row that it did not write.
-func (s *scratch) refuseUsed(ctx context.Context) error {
+// checkEmpty fails if the suite would delete a row that it did not write.
+func (s *scratchDB) checkEmpty(ctx context.Context) error {
 	used, err := s.firstUsed(ctx, s.writable())
 	if used != "" {
 		return exit.Usagef("%s: table %s is not empty; the tests delete all rows, so they need an unused database", s.target, used)
@@ -194,13 +194,13 @@ func (s *scratch) refuseUsed(ctx context.Context) error {
 }
 
 // open opens a store for one case, and empties it afterwards.
-func (s *scratch) open(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
+func (s *scratchDB) open(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 	s.reserve(t)
 	return s.connect(t, clock, grace)
 }
 
 // openRegistry is open for a case of the registry suite.
-func (s *scratch) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
+func (s *scratchDB) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 	s.reserve(t)
 	store := s.connect(t, clock, 0)
 	return storagetest.RegistryHandle{Registry: store.Registry(), Reopen: func(t storagetest.T) registry.Registry {
@@ -213,7 +213,7 @@ func (s *scratch) openRegistry(t storagetest.T, clock *storagetest.Clock) storag
 }
 
 // openActivity is open for a case of the activity suite.
-func (s *scratch) openActivity(t storagetest.T, clock *storagetest.Clock) (storagetest.ActivityHandle, func() storagetest.ActivityHandle) {
+func (s *scratchDB) openActivity(t storagetest.T, clock *storagetest.Clock) (storagetest.ActivityHandle, func() storagetest.ActivityHandle) {
 	s.reserve(t)
 	connect := func() storagetest.ActivityHandle {
 		store := s.connect(t, clock, 0)
@@ -223,8 +223,8 @@ func (s *scratch) openActivity(t storagetest.T, clock *storagetest.Clock) (stora
 }
 
 // reserve checks that the tables are empty, and empties them after the case.
-func (s *scratch) reserve(t storagetest.T) {
-	if err := s.refuseUsed(t.Context()); err != nil {
+func (s *scratchDB) reserve(t storagetest.T) {
+	if err := s.checkEmpty(t.Context()); err != nil {
 		t.Fatalf("another client is writing: %v", err)
 	}
 	t.Cleanup(func() {
@@ -234,7 +234,7 @@ func (s *scratch) reserve(t storagetest.T) {
 	})
 }
 
-func (s *scratch) connect(t storagetest.T, clock *storagetest.Clock, grace time.Duration) *sqlstore.Store {
+func (s *scratchDB) connect(t storagetest.T, clock *storagetest.Clock, grace time.Duration) *sqlstore.Store {
 	cfg := s.cfg
 	cfg.Clock, cfg.SweepGrace = clock.Now, grace
 	store, err := sqlstore.Open(t.Context(), cfg)
@@ -250,7 +250,7 @@ func (s *scratch) connect(t storagetest.T, clock *storagetest.Clock, grace time.
 }
 
 // empty deletes all rows, even if ctx is cancelled.
-func (s *scratch) empty(ctx context.Context) error {
+func (s *scratchDB) empty(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), emptyTimeout)
 	defer cancel()
 	for _, table := range s.writable() {

@@ -31,7 +31,7 @@ func TestConformanceEmptiesWhenEnded(t *testing.T) {
 	defer pool.Close()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	s := &scratch{pool: pool}
+	s := &scratchDB{pool: pool}
 	if err := s.empty(ended); err != nil {
 		t.Fatal(err)
 	}
@@ -77,13 +77,13 @@ func TestConformanceNamesStatementsThatDidNotRun(t *testing.T) {
 	}
 }
 
-func testScratch(t *testing.T, url string) *scratch {
+func testScratch(t *testing.T, url string) *scratchDB {
 	t.Helper()
 	at, err := config.ParseTarget(url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scratch{target: at, cfg: scratchConfig(at, "")}
+	s := &scratchDB{target: at, cfg: scratchConfig(at, "")}
 	if s.pool, err = sqlstore.NewMaintenancePool(t.Context(), s.cfg); err != nil {
 		t.Fatal(err)
 	}

@@ -37,19 +37,19 @@ directly on the journal directory.`,
 	return cmd
 }
 
-// journalWork is a command on a journal's folder.
-type journalWork struct {
+// journalCommand is a command on a journal's folder.
+type journalCommand struct {
 	sys *system.System
 	out output.Flag
 }
 
-func (w *journalWork) bind(cmd *cobra.Command) {
+func (w *journalCommand) bind(cmd *cobra.Command) {
 	config.BindStoreFlags(cmd)
 	config.BindSettings(cmd, "data", "journal", "journal_size")
 	w.out.Bind(cmd)
 }
 
-func (w *journalWork) load(cmd *cobra.Command) (*config.Config, error) {
+func (w *journalCommand) load(cmd *cobra.Command) (*config.Config, error) {
 	if err := w.out.Validate(); err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (w *journalWork) load(cmd *cobra.Command) (*config.Config, error) {
 }
 
 // open opens the journal if there is one. What a crash tore is cut off.
-func (w *journalWork) open(c *config.Config) (*journal.Journal, error) {
+func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	dir := c.JournalDir()
 	if dir == "" {
 		return nil, exit.Usagef("--journal is required: pass the journal directory")
@@ -72,8 +72,8 @@ func (w *journalWork) open(c *config.Config) (*journal.Journal, error) {
 	return j, err
 }
 
-// with has a command work on the journal.
-func (w *journalWork) with(cmd *cobra.Command, work func(*journal.Journal) error) error {
+// withJournal has a command work on the journal.
+func (w *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
 	c, err := w.load(cmd)
 	if err != nil {
 		return err
@@ -95,14 +95,14 @@ type journalStatus struct {
 }
 
 func newJournalStatus(sys *system.System) *cobra.Command {
-	w := &journalWork{sys: sys}
+	w := &journalCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the size and age of a journal's backlog", Args: cobra.NoArgs,
 		Example: "  warifu journal status --journal /mnt/old-server/journal",
 	}
 	w.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		return w.with(cmd, func(j *journal.Journal) error {
+		return w.withJournal(cmd, func(j *journal.Journal) error {
 			n := j.Stats()
 			s := journalStatus{Entries: n.Entries, Files: n.Segments, Bytes: n.Bytes, BytesMax: n.BytesMax}
 			if n.Oldest != claim.Never {
@@ -131,7 +131,7 @@ type journalEntry struct {
 }
 
 func newJournalList(sys *system.System) *cobra.Command {
-	w := &journalWork{sys: sys}
+	w := &journalCommand{sys: sys}
 	var limit int
 	cmd := &cobra.Command{
 		Use: "list", Short: "List a journal's entries with their event IDs, oldest first", Args: cobra.NoArgs,
@@ -143,7 +143,7 @@ func newJournalList(sys *system.System) *cobra.Command {
 		if limit < 0 {
 			return exit.Usagef("--limit must not be negative, but is %d", limit)
 		}
-		return w.with(cmd, func(j *journal.Journal) error {
+		return w.withJournal(cmd, func(j *journal.Journal) error {
 			entries := []journalEntry{}
 			for r, err := range j.All(0) {
 				if err != nil {

@@ -24,7 +24,7 @@ import (
 )
 
 func newJournalSettle(sys *system.System) *cobra.Command {
-	w := &journalWork{sys: sys}
+	w := &journalCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "settle", Short: "Reconcile a retired server's journal with the store", Args: cobra.NoArgs,
 		Long: `Reconciles the journal of a server that no longer runs, as that server would have done
@@ -48,14 +48,14 @@ Only one process can open an embedded store, so stop its server first.`,
 	return cmd
 }
 
-// settled is what `warifu journal settle` prints.
-type settled struct {
+// settleReport is what `warifu journal settle` prints.
+type settleReport struct {
 	Files    int64            `json:"files"`
 	Findings int64            `json:"findings"`
 	Runs     map[string]int64 `json:"runs"` // by settlement
 }
 
-func (w *journalWork) settle(ctx context.Context, c *config.Config) (err error) {
+func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err error) {
 	configured, err := config.TenantTable(c.Tenants)
 	if err != nil {
 		return err
@@ -82,22 +82,22 @@ func (w *journalWork) settle(ctx context.Context, c *config.Config) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	done, err := w.once(ctx, j, store, configured)
+	done, err := w.reconcileAll(ctx, j, store, configured)
 	return errors.Join(err, w.out.Write(w.sys.Stdout, done, done.table)) // what was done is done, also where the rest failed
 }
 
 // endOfTime is after every entry, those included of a server whose clock was ahead.
 var endOfTime = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// once settles everything, with the policies that the store has.
-func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settled, error) {
+// reconcileAll settles everything, with the policies that the store has.
+func (w *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settleReport, error) {
 	known, err := store.Registry.Load(ctx, 0)
 	if err != nil {
-		return settled{}, fmt.Errorf("load the policies: %w", err)
+		return settleReport{}, fmt.Errorf("load the policies: %w", err)
 	}
 	rows, err := tenant.NewRows(configured)
 	if err != nil {
-		return settled{}, err
+		return settleReport{}, err
 	}
 	rows.Merge(&known) // a row that cannot be followed is one without leniency
 	table := rows.Table()
@@ -106,11 +106,11 @@ func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *store
 		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // its clients have had their time, whatever its clock said
 	})
 	if err != nil {
-		return settled{}, err
+		return settleReport{}, err
 	}
 	_, err = s.Once(ctx)
 	n := s.Stats()
-	done := settled{Files: n.Files, Findings: n.Findings, Runs: map[string]int64{}}
+	done := settleReport{Files: n.Files, Findings: n.Findings, Runs: map[string]int64{}}
 	for k, runs := range n.Settled {
 		if runs > 0 {
 			done.Runs[claim.Settlement(k).String()] = runs
@@ -119,7 +119,7 @@ func (w *journalWork) once(ctx context.Context, j *journal.Journal, store *store
 	return done, err
 }
 
-func (s settled) table(out io.Writer) {
+func (s settleReport) table(out io.Writer) {
 	output.Row(out, "files", strconv.FormatInt(s.Files, 10))
 	for k := range claim.Settlement(claim.Settlements) {
 		if n := s.Runs[k.String()]; n > 0 {

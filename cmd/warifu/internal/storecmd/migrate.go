@@ -63,7 +63,7 @@ the command at any point and run it again. Concurrent runs wait for each other.`
 		if err != nil {
 			return s.Target.WrapError("migrate", err)
 		}
-		return sayVersion(ctx, s, sys.Stdout)
+		return printSchemaVersion(ctx, s, sys.Stdout)
 	}
 	return cmd
 }
@@ -88,11 +88,11 @@ newer than this version of warifu.`,
 			return err
 		}
 		defer s.Close()
-		now, err := s.Migrator.Status(cmd.Context())
+		status, err := s.Migrator.Status(cmd.Context())
 		if err != nil {
 			return s.Target.WrapError("inspect", err)
 		}
-		shown := statusOf(now)
+		shown := statusOf(status)
 		if err := out.Write(sys.Stdout, shown, shown.table); err != nil {
 			return err
 		}
@@ -123,11 +123,11 @@ whole schema without connecting, and uses only the scheme of the store's URL.`,
 		defer s.Close()
 		steps := s.Steps
 		if !all {
-			now, err := s.Migrator.Status(cmd.Context())
+			status, err := s.Migrator.Status(cmd.Context())
 			if err != nil {
 				return s.Target.WrapError("inspect", err)
 			}
-			steps = now.Pending
+			steps = status.Pending
 		}
 		if len(steps) == 0 {
 			_, err := fmt.Fprintln(sys.Stderr, "no migrations are pending")
@@ -151,13 +151,13 @@ func openSchema(ctx context.Context, sys *system.System, cmd *cobra.Command) (*s
 	return stores.OpenSchema(ctx, sys, c)
 }
 
-func sayVersion(ctx context.Context, s *stores.Schema, w io.Writer) error {
-	now, err := s.Migrator.Status(ctx)
+func printSchemaVersion(ctx context.Context, s *stores.Schema, w io.Writer) error {
+	status, err := s.Migrator.Status(ctx)
 	if err != nil {
 		return s.Target.WrapError("inspect", err)
 	}
-	text := fmt.Sprintf("the schema is at version %d; no migrations are pending", now.Version)
-	if now.Newer {
+	text := fmt.Sprintf("the schema is at version %d; no migrations are pending", status.Version)
+	if status.Newer {
 		text += "; the schema is newer than this version of warifu"
 	}
 	_, err = fmt.Fprintln(w, text)
@@ -179,13 +179,13 @@ type pendingStep struct {
 	File string `json:"file"`
 }
 
-func statusOf(now migrate.Status) schemaStatus {
-	out := schemaStatus{Version: now.Version, Known: now.Known, Newer: now.Newer, Holder: now.Holder, Pending: []pendingStep{}}
-	for _, step := range now.Pending {
+func statusOf(status migrate.Status) schemaStatus {
+	out := schemaStatus{Version: status.Version, Known: status.Known, Newer: status.Newer, Holder: status.Holder, Pending: []pendingStep{}}
+	for _, step := range status.Pending {
 		out.Pending = append(out.Pending, pendingStep{step.ID(), step.File})
 	}
-	if now.Holder != "" {
-		out.HeldUntil = now.HeldUntil.UTC().Format(time.RFC3339)
+	if status.Holder != "" {
+		out.HeldUntil = status.HeldUntil.UTC().Format(time.RFC3339)
 	}
 	return out
 }

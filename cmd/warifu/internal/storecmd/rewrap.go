@@ -24,8 +24,8 @@ import (
 // rewrapActor is who the audit log says did it: the command has no key.
 const rewrapActor = "data-keys rewrap"
 
-// rewrapped is what `warifu data-keys rewrap` prints.
-type rewrapped struct {
+// rewrapReport is what `warifu data-keys rewrap` prints.
+type rewrapReport struct {
 	KEK   string `json:"kek"`
 	Rows  int    `json:"rows"` // tenants and consumers
 	Keys  int    `json:"keys"` // data keys of theirs
@@ -34,7 +34,7 @@ type rewrapped struct {
 
 // DataKeysRewrapCommand returns `warifu data-keys rewrap`.
 func DataKeysRewrapCommand(sys *system.System) *cobra.Command {
-	r := &rewrapping{sys: sys}
+	r := &rewrapCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "rewrap", Short: "Re-encrypt all data keys with the first key in seal_key_files", Args: cobra.NoArgs,
 		Long: `Re-encrypts (wraps) every data key with the first key-encryption key in seal_key_files,
@@ -78,21 +78,21 @@ database can keep running, and see the change within 5 s.`,
 	return cmd
 }
 
-// rewrapping wraps data keys anew.
-type rewrapping struct {
+// rewrapCommand wraps data keys anew.
+type rewrapCommand struct {
 	sys    *system.System
 	out    output.Flag
 	reason string
 }
 
-func (r *rewrapping) validate() error {
+func (r *rewrapCommand) validate() error {
 	if err := checkReason(r.reason); err != nil {
 		return err
 	}
 	return r.out.Validate()
 }
 
-func (r *rewrapping) run(ctx context.Context, c *config.Config) (err error) {
+func (r *rewrapCommand) run(ctx context.Context, c *config.Config) (err error) {
 	keks, err := c.KEKs()
 	if err != nil {
 		return exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))
@@ -103,32 +103,32 @@ func (r *rewrapping) run(ctx context.Context, c *config.Config) (err error) {
 	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
 		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; pass its location with --data or --store", c.Target().Dir))
 	}
-	rows, closeStore, err := stores.OpenRegistry(ctx, r.sys, c)
+	reg, closeStore, err := stores.OpenRegistry(ctx, r.sys, c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
-	done, err := r.wrap(ctx, rows, keks)
+	done, err := r.wrap(ctx, reg, keks)
 	if err != nil {
-		err = r.explained(ctx, rows, keks, c.Target().WrapError("wrap all data keys in", err))
+		err = r.explainMissingKEK(ctx, reg, keks, c.Target().WrapError("wrap all data keys in", err))
 	}
 	// What was done is done, also where the rest failed.
-	return errors.Join(err, r.print(rewrapped{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.Target().String()}))
+	return errors.Join(err, r.print(rewrapReport{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.Target().String()}))
 }
 
-func (r *rewrapping) wrap(ctx context.Context, rows registry.Registry, keks []sealed.KEK) (sealed.Rewrapped, error) {
-	ring, err := sealed.NewRing(sealed.RingConfig{Registry: rows, KEKs: keks, Clock: r.sys.Now})
+func (r *rewrapCommand) wrap(ctx context.Context, reg registry.Registry, keks []sealed.KEK) (sealed.Rewrapped, error) {
+	ring, err := sealed.NewRing(sealed.RingConfig{Registry: reg, KEKs: keks, Clock: r.sys.Now})
 	if err != nil {
 		return sealed.Rewrapped{}, err
 	}
 	return ring.Rewrap(ctx, keks[0].ID(), registry.AuditEntry{Actor: rewrapActor, Reason: r.reason})
 }
 
-// explained gives an error that no other try would mend its code: a key that is
+// explainMissingKEK gives an error that no other try would mend its code: a key that is
 // not configured.
-func (r *rewrapping) explained(ctx context.Context, rows registry.Registry, keks []sealed.KEK, err error) error {
-	all, fault := rows.Load(ctx, 0)
-	if fault != nil {
+func (r *rewrapCommand) explainMissingKEK(ctx context.Context, reg registry.Registry, keks []sealed.KEK, err error) error {
+	all, loadErr := reg.Load(ctx, 0)
+	if loadErr != nil {
 		return err
 	}
 	for id := range stores.LiveKeys(&all) {
@@ -139,7 +139,7 @@ func (r *rewrapping) explained(ctx context.Context, rows registry.Registry, keks
 	return err
 }
 
-func (r *rewrapping) print(done rewrapped) error {
+func (r *rewrapCommand) print(done rewrapReport) error {
 	return r.out.Write(r.sys.Stdout, done, func(w io.Writer) {
 		output.Row(w, "wrapped with", output.Plain(done.KEK))
 		output.Row(w, "data keys", strconv.Itoa(done.Keys))

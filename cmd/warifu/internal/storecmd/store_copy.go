@@ -32,8 +32,8 @@ type copyCommand struct {
 	ignoreSilent bool
 	out          output.Flag
 
-	phase   storecopy.Phase // of the last progress line
-	printed time.Time
+	phase     storecopy.Phase // of the last progress line
+	printedAt time.Time
 }
 
 func newStoreCopy(sys *system.System) *cobra.Command {
@@ -99,8 +99,8 @@ func sameStore(a, b config.Target) bool {
 }
 
 func (c *copyCommand) progress(p storecopy.Progress) {
-	if now := c.sys.Now(); p.Records > 0 && (p.Phase != c.phase || now.Sub(c.printed) >= progressEvery) {
-		c.phase, c.printed = p.Phase, now
+	if now := c.sys.Now(); p.Records > 0 && (p.Phase != c.phase || now.Sub(c.printedAt) >= progressEvery) {
+		c.phase, c.printedAt = p.Phase, now
 		c.note("%s: %d records, about %.0f%%", p.Phase, p.Records, 100*p.Fraction)
 	}
 }

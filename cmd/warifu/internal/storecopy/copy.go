@@ -27,9 +27,9 @@ import (
 // ErrMismatch means that the target differs from the source. Both stay locked.
 var ErrMismatch = errors.New("the target differs from the source")
 
-// beginTries bounds how often a run reads the marks again. The last transaction
+// beginAttemptsMax bounds how often a run reads the marks again. The last transaction
 // of a killed process can commit after the next process has read them.
-const beginTries = 3
+const beginAttemptsMax = 3
 
 // Phase is what a copy is doing.
 type Phase string
@@ -71,7 +71,7 @@ type Copy struct {
 // Run starts or resumes the copy. After an error it can be run again.
 func (c *Copy) Run(ctx context.Context) (Result, error) {
 	next, err := c.begin(ctx)
-	for try := 1; errors.Is(err, transfer.ErrMarkChanged) && try < beginTries; try++ {
+	for try := 1; errors.Is(err, transfer.ErrMarkChanged) && try < beginAttemptsMax; try++ {
 		next, err = c.begin(ctx)
 	}
 	if err != nil {
@@ -137,10 +137,10 @@ func (c *Copy) checkContents(ctx context.Context) error {
 		return err
 	}
 	if !empty {
-		return refuse(ErrTargetNotEmpty, "%s has been used; copy to a new directory or a newly migrated database", c.To.Location)
+		return preconditionError(ErrTargetNotEmpty, "%s has been used; copy to a new directory or a newly migrated database", c.To.Location)
 	}
 	if empty, err = c.From.empty(ctx); err == nil && empty {
-		return refuse(ErrSourceEmpty, "check that %s is the right store", c.From.Location)
+		return preconditionError(ErrSourceEmpty, "check that %s is the right store", c.From.Location)
 	}
 	return err
 }
@@ -158,7 +158,7 @@ func (c *Copy) compareClocks(ctx context.Context) (transfer.Clock, error) {
 	}
 	ahead := target.Now.Sub(source.Now)
 	if ahead > claim.SkewMax {
-		return source, refuse(ErrClockAhead, "records would expire %v early; correct the clocks", ahead.Round(time.Second))
+		return source, preconditionError(ErrClockAhead, "records would expire %v early; correct the clocks", ahead.Round(time.Second))
 	}
 	c.result.ClockBehind = max(-ahead, 0)
 	return source, nil

@@ -47,7 +47,7 @@ var (
 	ErrClockAhead     = errors.New("the target's clock is ahead of the source's")
 )
 
-func refuse(reason error, format string, args ...any) error {
+func preconditionError(reason error, format string, args ...any) error {
 	return exit.With(exit.Precondition, fmt.Errorf("%w: %s", reason, fmt.Sprintf(format, args...)))
 }
 
@@ -65,15 +65,15 @@ func nextStep(source, target Mark) (step, error) {
 	paired := source.ID == target.ID
 	switch {
 	case source.State == Receiving:
-		return 0, refuse(ErrUnfinished, "finish its copy from %s first", source.Peer)
+		return 0, preconditionError(ErrUnfinished, "finish its copy from %s first", source.Peer)
 	case source.State == Sending && paired && target.State == Receiving:
 		return resume, nil
 	case source.State == Sent && paired && (target.State == Receiving || target.State == Received):
 		return finish, nil
 	case source.State == Sending:
-		return 0, refuse(ErrSourceLocked, "resume its copy to %s, or abandon that copy with 'warifu store reopen'", source.Peer)
+		return 0, preconditionError(ErrSourceLocked, "resume its copy to %s, or abandon that copy with 'warifu store reopen'", source.Peer)
 	case source.State == Sent:
-		return 0, refuse(ErrSourceLocked, "it was copied to %s and may be out of date; copy from that store instead", source.Peer)
+		return 0, preconditionError(ErrSourceLocked, "it was copied to %s and may be out of date; copy from that store instead", source.Peer)
 	}
 	return start, nil
 }
@@ -111,7 +111,7 @@ func (s *Store) Reopen(ctx context.Context, confirm func(Mark) error) error {
 		return err
 	}
 	if m.State == Receiving && len(m.Cursor) > 0 {
-		return refuse(ErrUnfinished, "it would forget events; resume the copy from %s, or delete this store", m.Peer)
+		return preconditionError(ErrUnfinished, "it would forget events; resume the copy from %s, or delete this store", m.Peer)
 	}
 	if err := confirm(m); err != nil {
 		return err

@@ -94,7 +94,7 @@ func (s *Store) checkStopped(ctx context.Context, ignoreSilent bool) error {
 	}
 	for _, m := range servers {
 		if !m.Silent() || !ignoreSilent {
-			return refuse(ErrServersRunning, "%s sent a heartbeat to %s %v ago; stop it. If it was killed, wait until its heartbeat is %v old and pass --ignore-silent-servers",
+			return preconditionError(ErrServersRunning, "%s sent a heartbeat to %s %v ago; stop it. If it was killed, wait until its heartbeat is %v old and pass --ignore-silent-servers",
 				output.Plain(output.OrDash(m.Name)), s.Location, m.Heard.Round(time.Second), presence.SilentAfter)
 		}
 	}

@@ -28,12 +28,12 @@ type Server struct {
 	ClientCA string // PEM, one or more
 }
 
-// tlsPoll is how long changed files may go unnoticed. They are looked at when
+// reloadInterval is how long changed files may go unnoticed. They are looked at when
 // somebody connects.
-const tlsPoll = 10 * time.Second
+const reloadInterval = 10 * time.Second
 
-// tlsExpirySoon is how long before its end a certificate is warned about.
-const tlsExpirySoon = 7 * 24 * time.Hour
+// expiryWarning is how long before its end a certificate is warned about.
+const expiryWarning = 7 * 24 * time.Hour
 
 // Reloader serves TLS and reloads the files when they change. If new files are
 // invalid, it logs that once and keeps the old ones. Open connections keep the
@@ -42,21 +42,21 @@ type Reloader struct {
 	files   Server
 	now     func() time.Time
 	log     *slog.Logger
-	current atomic.Pointer[tlsLoaded]
+	current atomic.Pointer[loadedFiles]
 	mu      struct {
 		sync.Mutex
-		checked time.Time
-		refused [sha256.Size]byte // what was logged as broken last
-		fault   string            // and how
-		warned  [sha256.Size]byte // whose expiry was logged
+		checkedAt  time.Time
+		invalidSum [sha256.Size]byte // what was logged as broken last
+		invalidErr string            // and how
+		warnedSum  [sha256.Size]byte // whose expiry was logged
 	}
 }
 
-// tlsLoaded is one state of the files.
-type tlsLoaded struct {
-	config *tls.Config
-	sum    [sha256.Size]byte // of all files
-	end    time.Time
+// loadedFiles is one state of the files.
+type loadedFiles struct {
+	config  *tls.Config
+	sum     [sha256.Size]byte // of all files
+	expires time.Time
 }
 
 // NewReloader reads the files and fails if they are invalid. It uses now for the
@@ -71,7 +71,7 @@ func NewReloader(files Server, now func() time.Time, log *slog.Logger) (*Reloade
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
 	r.current.Store(loaded)
-	r.mu.checked = now()
+	r.mu.checkedAt = now()
 	r.warnExpiry(loaded)
 	return r, nil
 }
@@ -82,58 +82,58 @@ func (r *Reloader) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: tlsProtocols(), Time: r.now,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-			r.check()
+			r.reloadIfDue()
 			return r.current.Load().config, nil
 		},
 	}
 }
 
 // Expires returns when the current certificate expires.
-func (r *Reloader) Expires() time.Time { return r.current.Load().end }
+func (r *Reloader) Expires() time.Time { return r.current.Load().expires }
 
-// check looks at the files unless somebody does or did within tlsPoll.
-func (r *Reloader) check() {
+// reloadIfDue looks at the files unless somebody does or did within tlsPoll.
+func (r *Reloader) reloadIfDue() {
 	if !r.mu.TryLock() {
 		return
 	}
 	defer r.mu.Unlock()
 	now := r.now()
-	if since := now.Sub(r.mu.checked); since >= 0 && since < tlsPoll {
+	if since := now.Sub(r.mu.checkedAt); since >= 0 && since < reloadInterval {
 		return
 	}
-	r.mu.checked = now
+	r.mu.checkedAt = now
 	loaded, sum, err := r.load()
 	switch old := r.current.Load(); {
 	case err != nil:
-		if sum != r.mu.refused || err.Error() != r.mu.fault {
-			r.log.Error("the changed TLS files are invalid; keeping the previous certificate", "error", err, "expires", old.end)
+		if sum != r.mu.invalidSum || err.Error() != r.mu.invalidErr {
+			r.log.Error("the changed TLS files are invalid; keeping the previous certificate", "error", err, "expires", old.expires)
 		}
-		r.mu.refused, r.mu.fault = sum, err.Error()
+		r.mu.invalidSum, r.mu.invalidErr = sum, err.Error()
 		r.warnExpiry(old)
 	case sum != old.sum:
 		r.current.Store(loaded)
-		r.log.Info("TLS files loaded", "expires", loaded.end)
+		r.log.Info("TLS files loaded", "expires", loaded.expires)
 		fallthrough
 	default:
-		r.mu.refused, r.mu.fault = [sha256.Size]byte{}, ""
+		r.mu.invalidSum, r.mu.invalidErr = [sha256.Size]byte{}, ""
 		r.warnExpiry(r.current.Load())
 	}
 }
 
 // warnExpiry logs once for each certificate; mu is held, or nobody else is there.
-func (r *Reloader) warnExpiry(l *tlsLoaded) {
-	if r.now().Before(l.end.Add(-tlsExpirySoon)) || r.mu.warned == l.sum {
+func (r *Reloader) warnExpiry(l *loadedFiles) {
+	if r.now().Before(l.expires.Add(-expiryWarning)) || r.mu.warnedSum == l.sum {
 		return
 	}
-	r.mu.warned = l.sum
-	r.log.Warn("the TLS certificate expires soon", "file", r.files.Cert, "expires", l.end)
+	r.mu.warnedSum = l.sum
+	r.log.Warn("the TLS certificate expires soon", "file", r.files.Cert, "expires", l.expires)
 }
 
 // load reads all files and checks that they belong together and are valid now.
 // Their content is compared, not their times: those can be kept by whoever
 // replaces a file, and links be switched. What is in force already is not
 // refused for having expired meanwhile: there is nothing to go back to.
-func (r *Reloader) load() (*tlsLoaded, [sha256.Size]byte, error) {
+func (r *Reloader) load() (*loadedFiles, [sha256.Size]byte, error) {
 	contents, sum, err := readFiles(r.files.Cert, r.files.Key, r.files.ClientCA)
 	if err != nil {
 		return nil, sum, err
@@ -156,7 +156,7 @@ func (r *Reloader) load() (*tlsLoaded, [sha256.Size]byte, error) {
 		// Also for a session that is resumed: the library asks the CAs of now.
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 	}
-	return &tlsLoaded{config: config, sum: sum, end: pair.Leaf.NotAfter}, sum, nil
+	return &loadedFiles{config: config, sum: sum, expires: pair.Leaf.NotAfter}, sum, nil
 }
 
 func tlsProtocols() []string { return []string{"h2", "http/1.1"} }
@@ -168,9 +168,9 @@ func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err e
 	for _, path := range paths {
 		var b []byte
 		if path != "" {
-			var fault error
-			if b, fault = os.ReadFile(path); fault != nil {
-				err = errors.Join(err, fault)
+			var readErr error
+			if b, readErr = os.ReadFile(path); readErr != nil {
+				err = errors.Join(err, readErr)
 			}
 		}
 		contents = append(contents, input.Text(b))

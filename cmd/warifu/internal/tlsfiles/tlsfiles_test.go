@@ -175,7 +175,7 @@ func TestTLSReload(t *testing.T) {
 	standing := r.client(nil)
 	r.wantName(standing, "first")
 	r.writePair(r.ca.Issue("second", 2*clitest.Year))
-	r.advance(tlsPoll - time.Nanosecond)
+	r.advance(reloadInterval - time.Nanosecond)
 	r.wantName(r.client(nil), "first")
 	r.advance(time.Nanosecond)
 	r.wantName(r.client(nil), "second")
@@ -194,7 +194,7 @@ func TestTLSReload(t *testing.T) {
 	for i, pair := range broken {
 		r.writePair(pair.cert, pair.key)
 		for range 3 {
-			r.advance(tlsPoll)
+			r.advance(reloadInterval)
 			r.wantName(r.client(nil), "second")
 		}
 		if n := r.lines("level=ERROR"); n != i+1 {
@@ -204,10 +204,10 @@ func TestTLSReload(t *testing.T) {
 	if err := os.Remove(r.files.Key); err != nil {
 		t.Fatal(err)
 	}
-	r.advance(tlsPoll)
+	r.advance(reloadInterval)
 	r.wantName(r.client(nil), "second")
 	r.writePair(third, thirdKey)
-	r.advance(tlsPoll)
+	r.advance(reloadInterval)
 	r.wantName(r.client(nil), "third")
 	r.wantName(standing, "first")
 }
@@ -252,7 +252,7 @@ func TestTLSExpiry(t *testing.T) {
 	for _, step := range []struct {
 		advance time.Duration
 		lines   int
-	}{{0, 0}, {24*time.Hour - tlsPoll, 0}, {tlsPoll, 1}, {24 * time.Hour, 1}} {
+	}{{0, 0}, {24*time.Hour - reloadInterval, 0}, {reloadInterval, 1}, {24 * time.Hour, 1}} {
 		r.advance(step.advance)
 		r.wantName(r.client(nil), "short")
 		if n := r.lines("expires soon"); n != step.lines {
@@ -304,7 +304,7 @@ func TestMutualTLS(t *testing.T) {
 	}
 	known.CloseIdleConnections()
 	r.write(r.files.ClientCA, others.PEM)
-	r.advance(tlsPoll)
+	r.advance(reloadInterval)
 	if _, _, err := r.ask(known); err == nil {
 		t.Error("let in by a CA that was taken away")
 	}
