@@ -87,13 +87,13 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// applier makes a server what a file says.
+// applier implements `warifu apply`.
 type applier struct {
 	sys         *system.System
 	client      client.Flags
 	change      client.ChangeFlags
 	out         output.Flag
-	keyDir      string // the folder for the texts of new keys
+	keyDir      string // directory for the secrets of new keys
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
 }
@@ -118,7 +118,7 @@ func (a *applier) connect() error {
 	return nil
 }
 
-// compare finds out what is to be done.
+// compare returns the steps that make the server match the file.
 func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) ([]*step, error) {
 	var steps []*step
 	for i := range wanted.Tenants {
@@ -140,8 +140,8 @@ func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) 
 	return append(steps, more...), err
 }
 
-// compareLists finds out what is to be done within a tenant. Consumers come first: a key
-// that is there before them would claim under the default policy.
+// compareLists returns the steps for one tenant's consumers and keys. Consumers come first, so that
+// a new key cannot claim under the default policy in the meantime.
 func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, wanted *declaredLists, prune bool) (steps []*step, err error) {
 	if wanted.Consumers != nil {
 		if steps, err = a.compareConsumers(ctx, tenant, exists, wanted.Consumers, prune); err != nil {
@@ -155,7 +155,7 @@ func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, 
 	return append(steps, more...), err
 }
 
-// run shows the difference, asks where it has to, and makes it in order.
+// run prints the steps, asks for confirmation if any has a warning, and applies them in order.
 func (a *applier) run(ctx context.Context, steps []*step) error {
 	dangerous := false
 	for _, s := range steps {
@@ -195,9 +195,8 @@ func (a *applier) run(ctx context.Context, steps []*step) error {
 	return a.print(steps)
 }
 
-// dryRun has the server judge every change before the first is made, and says
-// what they mean for what is stored. What needs another change first cannot be
-// rehearsed.
+// dryRun has the server validate the steps before any is applied, and prints the effect of risky
+// ones on stored records. It skips steps whose tenant does not exist yet.
 func (a *applier) dryRun(ctx context.Context, steps []*step) error {
 	var errs []error
 	for _, s := range steps {
@@ -220,7 +219,7 @@ func (a *applier) dryRun(ctx context.Context, steps []*step) error {
 	return nil
 }
 
-// changeOf is the same for a step whenever it is sent.
+// changeOf reuses the step's change ID, which makes retries idempotent.
 func (a *applier) changeOf(s *step, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: a.change.Reason, ChangeId: s.changeID, DryRun: dryRun, ExpectedVersion: s.version}
 }

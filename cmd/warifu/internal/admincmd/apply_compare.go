@@ -18,22 +18,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// step is one change on the way from what is declared on a server to what a
-// file says.
+// step is one API call of `warifu apply`. The exported fields form its JSON output.
 type step struct {
 	Action   string        `json:"action"` // create, update, delete
 	Tenant   string        `json:"tenant,omitempty"`
 	Consumer string        `json:"consumer,omitempty"`
-	Key      string        `json:"key,omitempty"` // its name
+	Key      string        `json:"key,omitempty"` // the key's name
 	KeyID    string        `json:"keyId,omitempty"`
-	File     string        `json:"file,omitempty"` // that has the text of a new key
+	File     string        `json:"file,omitempty"` // path of a new key's secret
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
 
-	changeID   string // of the change
+	changeID   string
 	version    int64
-	warnings   []string // why it has to be confirmed
-	skipDryRun bool     // its tenant is not there yet
+	warnings   []string // reasons to ask for confirmation
+	skipDryRun bool     // set if the tenant does not exist yet
 	send       func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
 }
 
@@ -76,7 +75,7 @@ func (s *step) show(w io.Writer) {
 	}
 }
 
-// compareTenant returns what is to be done about a tenant itself; nil: nothing.
+// compareTenant returns the step that creates or updates a tenant, or nil if it is up to date.
 func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step, exists bool, err error) {
 	next := &warifuv1.Tenant{Name: t.Name, StrictConsumers: t.Strict, Note: t.Note, Quotas: t.Quotas.message()}
 	stored, err := a.storedTenant(ctx, t.Name)
@@ -110,16 +109,16 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	return s, true, nil
 }
 
-// storedTenant is a tenant as it is now; nil where there is none.
+// storedTenant fetches a tenant. It returns nil if the tenant is missing or deleted.
 func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
 	found, err := client.Call(ctx, &a.client, a.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 	switch {
 	case err != nil && exit.CodeOf(err) == exit.NotFound:
-		return nil, nil //nolint:nilnil // documented: there is none
+		return nil, nil //nolint:nilnil // no such tenant
 	case err != nil:
 		return nil, err
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETED:
-		return nil, nil //nolint:nilnil // documented: there is none
+		return nil, nil //nolint:nilnil // no such tenant
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETING:
 		return nil, exit.With(exit.Precondition,
 			fmt.Errorf("tenant %s is being deleted; its name can be reused after its records are purged", output.Plain(name)))
@@ -144,7 +143,7 @@ func appendIfChanged(all []fieldChange, field, before, after string) []fieldChan
 	return append(all, fieldChange{field, before, after})
 }
 
-// compareConsumers returns what is to be done about a tenant's consumers.
+// compareConsumers returns the steps for a tenant's consumers.
 func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bool, wanted []declaredConsumer, prune bool) ([]*step, error) {
 	stored := map[string]*warifuv1.Consumer{}
 	if exists {
@@ -181,8 +180,8 @@ func allConsumers(ctx context.Context, remote *client.Flags, api warifuv1connect
 	return found, err
 }
 
-// compareConsumer returns what is to be done about one consumer; nil: nothing.
-// stored is nil where it is not declared.
+// compareConsumer returns the step that creates or updates a consumer, or nil if it is up to date.
+// stored is nil if the server has no such consumer.
 func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, wanted *declaredConsumer) (*step, error) {
 	policy, err := wanted.Policy.message()
 	if err != nil {
@@ -194,7 +193,7 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 		s.Fields = consumerDifference(stored, policy, wanted)
 		s.warnings = weakenedGuarantees(stored.GetPolicy(), policy)
 		if len(s.Fields) == 0 {
-			return nil, nil //nolint:nilnil // documented: nothing is to be done
+			return nil, nil //nolint:nilnil // no change
 		}
 	}
 	name, note, labels := wanted.Name, wanted.Note, wanted.Labels
@@ -217,7 +216,7 @@ func consumerDifference(stored *warifuv1.Consumer, policy *warifuv1.ConsumerPoli
 	return appendIfChanged(out, "note", stored.GetNote(), wanted.Note)
 }
 
-// deleteConsumerSteps are the ends of consumers that a file does not name.
+// deleteConsumerSteps returns a step for each consumer to prune, sorted by name.
 func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.Consumer) []*step {
 	var steps []*step
 	for name, c := range left {

@@ -11,21 +11,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// declaration is a file that says which tenants, consumers and keys there are.
+// declaration is the YAML file that `warifu apply` reads and `warifu export` writes.
 type declaration struct {
 	Tenants []declaredTenant `yaml:"tenants"`
-	// The lists are those of the tenant that the key or --tenant names.
+	// The top-level lists belong to the API key's tenant, or to --tenant.
 	declaredLists `yaml:",inline"`
 }
 
-// declaredLists are all that a tenant is to have. No list (nil) is not an empty list: the
-// file does not say.
+// declaredLists holds a tenant's desired consumers and keys. A nil list was omitted from the file
+// and changes nothing, whereas an empty list lets --prune remove every entry.
 type declaredLists struct {
 	Consumers []declaredConsumer `yaml:"consumers"`
 	Keys      []declaredKey      `yaml:"keys"`
 }
 
-// declaredTenant has the names of the server's configuration where that has any.
+// declaredTenant shares its field names with the server's configuration file where possible.
 type declaredTenant struct {
 	Name   string         `yaml:"name"`
 	Strict bool           `yaml:"strict"`
@@ -65,10 +65,9 @@ type declaredConsumer struct {
 	Policy declaredPolicy `yaml:",inline"`
 }
 
-// declarationBytesMax bounds a file, which somebody writes by hand.
 const declarationBytesMax = 4 << 20
 
-// readDeclaration reads and checks a file; all faults are reported together.
+// readDeclaration reads and validates a file, and reports all validation errors together.
 func readDeclaration(sys *system.System, path string) (*declaration, error) {
 	var text []byte
 	var err error

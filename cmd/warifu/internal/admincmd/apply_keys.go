@@ -20,13 +20,13 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// declaredKey is an API key that there is to be. A file has nothing secret and no ID:
-// the server makes both, and the name is the key's note, which rotations keep.
+// declaredKey is an API key in the file. The server generates the ID and secret, so the key is
+// identified by Name. That is stored as the key's note, which survives rotation.
 type declaredKey struct {
 	Name           string    `yaml:"name"`
 	Scopes         []string  `yaml:"scopes"`
 	ConsumerPrefix string    `yaml:"consumer_prefix"`
-	Expires        time.Time `yaml:"expires"` // zero: never
+	Expires        time.Time `yaml:"expires"` // zero means never
 }
 
 // checkKeys validates the keys and converts their scopes to lower case in place.
@@ -50,7 +50,7 @@ func checkKeys(errPrefix string, all []declaredKey) (errs []error) {
 	return errs
 }
 
-// expiry is as exact as servers keep it; nil: never.
+// expiry returns Expires at the server's precision, or nil if the key never expires.
 func (d *declaredKey) expiry() *timestamppb.Timestamp {
 	if d.Expires.IsZero() {
 		return nil
@@ -58,14 +58,14 @@ func (d *declaredKey) expiry() *timestamppb.Timestamp {
 	return timestamppb.New(d.Expires.Truncate(time.Microsecond))
 }
 
-// allows reports whether k has the declared name and rights and ends no later: so does
-// the old key during the overlap of a rotation.
+// allows reports whether k has the declared name and permissions, and expires no later than
+// declared. Unlike matches, it accepts the old key during a rotation's overlap.
 func (d *declaredKey) allows(k *warifuv1.Key) bool {
 	ends := d.expiry() == nil || (k.GetExpiresAt() != nil && !k.GetExpiresAt().AsTime().After(d.Expires))
 	return ends && k.GetNote() == d.Name && k.GetConsumerPrefix() == d.ConsumerPrefix && scopeText(k.GetScopes()) == scopeText(d.Scopes)
 }
 
-// matches reports whether k is the declared key.
+// matches reports whether k has exactly the declared name, permissions and expiry.
 func (d *declaredKey) matches(k *warifuv1.Key) bool {
 	return d.allows(k) && k.GetExpiresAt().AsTime().Equal(d.expiry().AsTime())
 }
@@ -74,8 +74,8 @@ func scopeText(scopes []string) string {
 	return strings.Join(slices.Compact(slices.Sorted(slices.Values(scopes))), ", ")
 }
 
-// compareKeys returns what is to be done about a tenant's keys. Rights of a key never
-// change: other rights are another key, and the old one works until it is pruned.
+// compareKeys returns the steps for a tenant's keys. A key's permissions are immutable, so changing
+// them creates a new key. The old key works until it is pruned.
 func (a *applier) compareKeys(ctx context.Context, tenantName string, exists bool, wanted []declaredKey, prune bool) (steps []*step, err error) {
 	var active []*warifuv1.Key
 	if exists {
@@ -108,10 +108,10 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 	return steps, nil
 }
 
-// activeKeys are those of a tenant that work now.
+// activeKeys returns the tenant's keys that are neither revoked nor expired.
 func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv1.Key, error) {
-	// Without a tenant, a key of the platform would be shown the platform's keys, and a team's
-	// file would make keys to all tenants. Only tenants have consumers, so this is refused then.
+	// With a platform admin key and no tenant, a tenant's file would list and create platform-wide
+	// keys. ListConsumers fails in exactly that case, so it serves as a guard.
 	if tenantName == "" {
 		if _, err := client.Call(ctx, &a.client, a.tenantAPI.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
 			return nil, err
@@ -142,8 +142,8 @@ func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
 	return s
 }
 
-// saveSecret writes a new key's text into a file of its own. Where that fails the key is
-// revoked: the next run would take it for the declared one, and nobody has it.
+// saveSecret writes a new key's secret to a file. If that fails, it revokes the key. Otherwise the
+// next run would accept a key whose secret is lost as the declared one.
 func (a *applier) saveSecret(ctx context.Context, s *step, created *warifuv1.CreateKeyResponse) error {
 	s.KeyID = created.GetKey().GetId()
 	name := s.Key + "." + s.KeyID + ".key"
@@ -173,7 +173,7 @@ func (a *applier) revokeKeyStep(tenantName string, k *warifuv1.Key) *step {
 	}
 }
 
-// prepareKeyDir refuses to begin where the text of a new key could not be kept.
+// prepareKeyDir checks that new secrets can be saved, before any change is applied.
 func (a *applier) prepareKeyDir(steps []*step) error {
 	switch {
 	case !slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate && s.Key != "" }):

@@ -20,8 +20,7 @@ func AuditCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// auditLimitDefault is how many entries are shown unless more are asked for: the log is
-// kept for good.
+// auditLimitDefault is the default --limit. The audit log grows without bound.
 const auditLimitDefault = 100
 
 func newAuditList(sys *system.System) *cobra.Command {

@@ -18,7 +18,6 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// backupPollInterval is how often a command that waits for a backup asks for it.
 const backupPollInterval = time.Second
 
 // BackupsCommand returns `warifu backups` with the subcommands that call a server.
@@ -40,7 +39,6 @@ stopped, use 'warifu backup'.`,
 	return cmd
 }
 
-// backupsCommand is a command about a server's backups.
 type backupsCommand struct {
 	sys    *system.System
 	client client.Flags
@@ -55,7 +53,6 @@ func (c *backupsCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// connect checks the output flag and finds the service.
 func (c *backupsCommand) connect() error {
 	if err := c.out.Validate(); err != nil {
 		return err
@@ -115,7 +112,7 @@ func (c *backupsCommand) create(ctx context.Context, noWait bool) error {
 	return client.PrintMessage(c.sys, &c.out, b, func(w io.Writer) { printBackup(w, b) })
 }
 
-// wait waits until a backup is whole, or failed.
+// wait polls until the backup completes or fails.
 func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backup, error) {
 	for {
 		all, err := c.list(ctx)
@@ -136,7 +133,7 @@ func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backu
 	}
 }
 
-// findBackup is the backup of that name; one without a state where there is none.
+// findBackup returns the named backup, or a placeholder with no state if it is missing.
 func findBackup(all []*warifuv1.Backup, name string) *warifuv1.Backup {
 	for _, b := range all {
 		if b.GetName() == name {

@@ -70,7 +70,7 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 	return cmd
 }
 
-// getClaim asks for one record. Who acts for a tenant asks for a list of one.
+// getClaim fetches one record. Lookup cannot select a tenant, so --tenant uses ListClaims.
 func getClaim(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
 	if remote.Tenant() != "" {
 		api, err := remote.ClaimAdmin()
@@ -97,7 +97,7 @@ func claimNotFound(consumer, eventID string) error {
 	return exit.With(exit.NotFound, fmt.Errorf("no claim found for event %s of consumer %s", output.Plain(eventID), output.Plain(consumer)))
 }
 
-// describeClaim writes a record; body says whether the reply it is from holds results.
+// describeClaim prints a record. withResult is false if the response omits result bodies.
 func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 	output.Row(w, "consumer", output.Plain(r.GetConsumer()))
 	output.Row(w, "event ID", output.Plain(r.GetEventId()))
@@ -135,7 +135,6 @@ func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 	output.Row(w, "result", input.FormatSize(float64(len(stored.GetResult())))+": "+preview(stored.GetResult()))
 }
 
-// claimStateNames are the states that records can have.
 const claimStateNames = "IN_PROGRESS, RELEASED, IN_DOUBT, COMPLETED, FORGOTTEN"
 
 func newClaimsList(sys *system.System) *cobra.Command {
@@ -192,12 +191,10 @@ func newClaimsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// claimsLimitDefault is how many claims are shown unless more are asked for.
 const claimsLimitDefault = 50
 
-// completeStates completes a flag that takes states of records.
+// completeStates adds shell completion to a flag that takes claim states.
 func completeStates(cmd *cobra.Command, flag string) {
-	// The only error is a flag that does not exist, and the caller has made it.
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(claimStateNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 }
 
@@ -220,10 +217,10 @@ func parseOutcomes(flag string, words []string) ([]warifuv1.Outcome, error) {
 	return parseEnums[warifuv1.Outcome](flag, words, "OUTCOME_", warifuv1.Outcome_value, outcomeNames)
 }
 
-// parseAge reads --age; nil where nothing was given.
+// parseAge parses --age. It returns nil for "".
 func parseAge(text string) (*durationpb.Duration, error) {
 	if text == "" {
-		return nil, nil //nolint:nilnil // documented: nothing was given
+		return nil, nil //nolint:nilnil // the flag is not set
 	}
 	d, err := input.Duration(text)
 	if err != nil || d < 0 {

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// bulkCounts is what became of many claims.
+// bulkCounts is a bulk command's output. MovedOn counts claims that changed concurrently.
 type bulkCounts struct {
 	Matched uint64 `json:"matched"`
 	Changed uint64 `json:"changed"`
@@ -46,7 +46,7 @@ is interrupted, run it again to process the claims that still match.`,
 	cmd.Flags().StringVar(&req.EventIdPrefix, "prefix", "", "only event IDs with this prefix")
 	bindAge(cmd, &age)
 	completeStates(cmd, "states")
-	if verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET { // the others are for claims that have no outcome
+	if verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET { // resolve and retry apply only to claims without an outcome
 		bindOutcomes(cmd, "outcomes", &outcomes)
 	}
 	bindAttempts(cmd, &req.AttemptsMin)
@@ -72,7 +72,7 @@ is interrupted, run it again to process the claims that still match.`,
 	return cmd
 }
 
-// runBulk counts, asks, and then decides page by page.
+// runBulk counts the matching claims, asks for confirmation and applies the action.
 func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
 	counted, err := d.sendPages(ctx, req, true)
 	if err != nil {
@@ -100,8 +100,7 @@ func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveC
 	return nil
 }
 
-// sendPages sends one request for each page. What was counted is returned with an
-// error, too.
+// sendPages sends one request per page. On an error, it also returns the counts so far.
 func (d *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
 	var sum bulkCounts
 	request := proto.CloneOf(req)

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// claimVerb is what an operator decides about claims.
+// claimVerb describes an operator action on claims: resolve, retry or forget.
 type claimVerb struct {
 	name, short, long, example string
 	shortAll, exampleAll       string // for the bulk command
@@ -57,7 +57,7 @@ claim of the event is granted. If the work already happened, it will happen twic
   warifu claims forget-all imports --states COMPLETED --outcomes REJECTED --reason "fixed the parser"`,
 }
 
-// completionFlags are the result that resolve stores.
+// completionFlags specify the result that `claims resolve` stores.
 type completionFlags struct {
 	outcome, text, file, contentType string
 	metadata                         map[string]string
@@ -77,10 +77,10 @@ func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
 	_ = cmd.RegisterFlagCompletionFunc("outcome", cobra.FixedCompletions([]string{"SUCCEEDED", "REJECTED"}, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// message is nil for verbs that store no result.
+// message builds the completion, or returns nil for verbs that store no result.
 func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	if !f.used {
-		return nil, nil //nolint:nilnil // documented: no result
+		return nil, nil //nolint:nilnil // no result to store
 	}
 	outcomes, err := parseEnums[warifuv1.Outcome]("--outcome", []string{f.outcome}, "OUTCOME_", warifuv1.Outcome_value, "SUCCEEDED, REJECTED")
 	if err != nil {
@@ -95,7 +95,7 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	return c, nil
 }
 
-// claimActionCommand is a command that decides about claims.
+// claimActionCommand runs a claimVerb on one claim or in bulk.
 type claimActionCommand struct {
 	sys    *system.System
 	verb   claimVerb
@@ -180,8 +180,8 @@ func (d *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 	return client.PrintMessage(d.sys, &d.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
 }
 
-// send decides about a claim as it was looked at. It may be sent again: what it
-// did already it does not do twice.
+// send applies the action only if the claim still has rec's fencing token and state, which makes
+// retries safe.
 func (d *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
 	tenant, consumer, eventID, reason := d.client.Tenant(), rec.GetConsumer(), rec.GetEventId(), d.change.Reason
 	if d.verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET {
@@ -201,13 +201,11 @@ func (d *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord
 	return a.GetRecord(), err
 }
 
-// findPagesMax bounds how many pages of expired records are skipped on the way
-// to one that is there.
+// findPagesMax limits how many pages findClaim skips because they hold only expired records.
 const findPagesMax = 100
 
-// findClaim finds one record through the list: with a key of the platform there
-// is no other way. The list is ordered, so that an event ID comes before all that
-// begin with it.
+// findClaim fetches one record through ListClaims, since a platform admin key cannot call Lookup.
+// It passes the event ID as a prefix, and an exact match sorts first.
 func findClaim(
 	ctx context.Context, remote *client.Flags, api warifuv1connect.ClaimAdminServiceClient, consumer, eventID string,
 ) (*warifuv1.ClaimRecord, error) {

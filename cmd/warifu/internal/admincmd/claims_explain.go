@@ -154,7 +154,7 @@ func keyText(name, id string) string {
 	return output.Plain(name) + " (" + output.Plain(id) + ")"
 }
 
-// labelled returns "" for an unknown value.
+// labelled returns "label value", or "" if value is empty.
 func labelled(label, value string) string {
 	if value == "" {
 		return ""

@@ -103,7 +103,7 @@ func (c *clockCommand) bind(sys *system.System, cmd *cobra.Command, call func(co
 	return cmd
 }
 
-// bindChange is bind for a change, which is previewed and confirmed first.
+// bindChange is like bind, but previews the change and asks for confirmation first.
 func (c *clockCommand) bindChange(sys *system.System, cmd *cobra.Command, send func(context.Context, *warifuv1.Change) (clockChanged, error)) *cobra.Command {
 	var change client.ChangeFlags
 	change.Bind(sys, cmd)

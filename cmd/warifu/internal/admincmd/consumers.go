@@ -28,7 +28,7 @@ func ConsumersCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// tenantAdminCommand is a command about something of one tenant.
+// tenantAdminCommand holds the flags and client of a command that calls TenantAdminService.
 type tenantAdminCommand struct {
 	sys    *system.System
 	client client.Flags
@@ -37,7 +37,7 @@ type tenantAdminCommand struct {
 	api    warifuv1connect.TenantAdminServiceClient
 }
 
-// bindRead is for commands that change nothing.
+// bindRead adds the flags of a read-only command.
 func (c *tenantAdminCommand) bindRead(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
 	c.client.Bind(sys, cmd)
@@ -50,7 +50,7 @@ func (c *tenantAdminCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.change.Bind(sys, cmd)
 }
 
-// connect checks the output flag and finds the service.
+// connect validates --output and creates the API client.
 func (c *tenantAdminCommand) connect() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (c *tenantAdminCommand) connect() (err error) {
 	return err
 }
 
-// prepare is find for a change.
+// prepare connects and validates the change flags.
 func (c *tenantAdminCommand) prepare() error {
 	if err := c.connect(); err != nil {
 		return err
@@ -147,7 +147,7 @@ records and asks for confirmation.`,
 	return cmd
 }
 
-// put declares what next says over what is stored, which may be nil.
+// put creates or replaces a consumer. stored is its current state, or nil if it is new.
 func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Consumer) error {
 	version, err := c.change.Version(func() (int64, error) { return stored.GetVersion(), nil })
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
-// declaredPolicy is a consumer's policy as people write it: in files with the
-// names of the server's configuration, as flags with dashes in them. Lengths of
-// time are text: "36h", "7d", "1d12h". What is left out is the default.
+// declaredPolicy is a consumer's policy as written in YAML or flags. The flag names are the YAML
+// keys with dashes. Durations are strings such as "36h" or "1d12h". A zero value selects the
+// default.
 type declaredPolicy struct {
 	OnLeaseLoss          string `yaml:"on_lease_loss"`
 	OnUnavailable        string `yaml:"on_unavailable"`
@@ -38,7 +38,7 @@ type declaredPolicy struct {
 	EventTimeRequired    bool   `yaml:"event_time_required"`
 }
 
-// policyHelp says what each field means.
+// policyHelp maps each YAML key to its flag's help text.
 var policyHelp = map[string]string{
 	"on_lease_loss":           "when a lease expires: REGRANT (default) grants the next claim; HOLD puts the event in doubt until an operator resolves it",
 	"on_unavailable":          "when the store is unavailable: FAIL_CLOSED (default) fails claims; FAIL_OPEN lets events run without deduplication",
@@ -74,12 +74,11 @@ func (p *declaredPolicy) bind(cmd *cobra.Command) {
 	}
 	cmdline.ShowType(cmd.Flags(), "duration", "redelivery-window", "retention", "lease-default", "lease-max", "hold-max")
 	for flag, words := range map[string][]string{"on-lease-loss": {"REGRANT", "HOLD"}, "on-unavailable": {"FAIL_CLOSED", "FAIL_OPEN"}, "on-too-old": {"REFUSE", "GRANT"}} {
-		// The only error is a flag that does not exist, and it was made above.
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 	}
 }
 
-// keepUnset fills in what no flag gave from what is stored.
+// keepUnset copies the stored value into each field whose flag was not set.
 func (p *declaredPolicy) keepUnset(cmd *cobra.Command, stored *warifuv1.ConsumerPolicy) {
 	from := reflect.ValueOf(declaredPolicyOf(stored)).Elem()
 	v := reflect.ValueOf(p).Elem()
@@ -90,7 +89,7 @@ func (p *declaredPolicy) keepUnset(cmd *cobra.Command, stored *warifuv1.Consumer
 	}
 }
 
-// message is the policy as the API has it: with both words in place.
+// message converts the policy to its API form, with explicit defaults for the enums.
 func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 	out := &warifuv1.ConsumerPolicy{
 		AcceptHoldFailOpen: p.AcceptHoldFailOpen, AttemptsMax: p.AttemptsMax, ResultBytesMax: p.ResultBytesMax,
@@ -125,7 +124,7 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 	return out, nil
 }
 
-// declaredPolicyOf is a policy of the API as people write it.
+// declaredPolicyOf converts a policy from its API form.
 func declaredPolicyOf(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 	length := func(d *durationpb.Duration) string {
 		if d.AsDuration() == 0 {
@@ -152,7 +151,7 @@ func declaredPolicyOf(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 	return out
 }
 
-// rows are the fields with their values; "-" is the default.
+// rows returns name and value pairs for display. An unset value is shown as "-".
 func (p *declaredPolicy) rows() [][2]string {
 	v := reflect.ValueOf(*p)
 	var out [][2]string
@@ -166,7 +165,7 @@ func (p *declaredPolicy) rows() [][2]string {
 	return out
 }
 
-// weakenedGuarantees says what a new policy takes from what was promised before.
+// weakenedGuarantees returns a warning for each guarantee that the new policy weakens.
 func weakenedGuarantees(before, after *warifuv1.ConsumerPolicy) []string {
 	var out []string
 	warnIf := func(is bool, text string) {
@@ -189,7 +188,7 @@ func weakenedGuarantees(before, after *warifuv1.ConsumerPolicy) []string {
 	return out
 }
 
-// windowAndRetention is what window and retention come to.
+// windowAndRetention returns the redelivery window and retention with defaults applied.
 func windowAndRetention(p *warifuv1.ConsumerPolicy) (window, retention time.Duration) {
 	const windowDefault = 24 * time.Hour
 	window = cmp.Or(p.GetRedeliveryWindow().AsDuration(), windowDefault)

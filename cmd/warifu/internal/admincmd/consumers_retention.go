@@ -19,7 +19,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// applyRetentionCommand is the command that has stored records follow their policy.
+// applyRetentionCommand implements `warifu consumers apply-retention`.
 type applyRetentionCommand struct {
 	tenantAdminCommand
 	retention                     warifuv1connect.RetentionServiceClient
@@ -83,7 +83,7 @@ job fails, is cancelled or is paused.`,
 	return cmd
 }
 
-// jobError is the error of a job that was waited for and is not done.
+// jobError returns the result of --wait: an error unless the job succeeded.
 func jobError(job *warifuv1.RetentionJob) error {
 	switch state := job.GetState(); {
 	case state == warifuv1.JobState_JOB_STATE_DONE:
@@ -95,7 +95,7 @@ func jobError(job *warifuv1.RetentionJob) error {
 	}
 }
 
-// run does what the flags say; nil: it is printed already.
+// run performs the selected action. It returns no job if it has printed a dry-run preview.
 func (c *applyRetentionCommand) run(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	if c.status {
 		return c.job(ctx, name)
@@ -126,7 +126,7 @@ func (c *applyRetentionCommand) update(ctx context.Context, name string, action 
 	return a.GetJob(), err
 }
 
-// start counts, asks, and starts the job.
+// start counts the affected records, asks for confirmation if needed, and starts the job.
 func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	effect, version, err := c.preview(ctx, name)
 	if err != nil {
@@ -151,7 +151,7 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 	return job, err
 }
 
-// preview sums the pages.
+// preview totals the effect over all pages, and returns the consumer's version.
 func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {
@@ -211,10 +211,9 @@ func describeEffect(w io.Writer, e *warifuv1.RetentionEffect) {
 	}
 }
 
-// jobPollInterval is between two looks at a job.
 const jobPollInterval = time.Second
 
-// await waits until a job has ended, or waits itself.
+// await polls until the job has finished or is paused.
 func (c *applyRetentionCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (*warifuv1.RetentionJob, error) {
 	for !job.GetPaused() && (job.GetState() == warifuv1.JobState_JOB_STATE_PENDING || job.GetState() == warifuv1.JobState_JOB_STATE_RUNNING) {
 		if err := backoff.Sleep(ctx, jobPollInterval); err != nil {

@@ -96,7 +96,8 @@ new one becomes current. With --api-key-file, only the path of the key is saved.
 	return cmd
 }
 
-// checkContext checks what was given and reads the key, to find a wrong one now.
+// checkContext validates a new context and makes its paths absolute. It reads the API key to catch
+// a malformed one early.
 func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 	if c.URL == "" {
 		return exit.Usagef("--url is required")
@@ -133,7 +134,6 @@ func checkContext(c *client.Context, sys *system.System, stdin bool) error {
 	return nil
 }
 
-// keyBytesMax is more than any key has.
 const keyBytesMax = 4 << 10
 
 func readKeyLine(r io.Reader) (string, error) {
@@ -194,7 +194,7 @@ func newContextRemove(sys *system.System) *cobra.Command {
 	}
 }
 
-// contextOutput is a context as it is printed: its key masked.
+// contextOutput is a context for display, with its API key masked.
 type contextOutput struct {
 	Name       string `json:"name"`
 	Current    bool   `json:"current"`

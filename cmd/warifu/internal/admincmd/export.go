@@ -94,7 +94,7 @@ func (e *exporter) read(ctx context.Context) (*declaration, error) {
 	return d, nil
 }
 
-// tenants returns the selected tenants by name, because IDs differ between installations.
+// tenants returns the selected tenants sorted by name, since IDs differ between installations.
 func (e *exporter) tenants(ctx context.Context) ([]*warifuv1.Tenant, error) {
 	gone := func(t *warifuv1.Tenant) bool {
 		return t.GetState() == warifuv1.TenantState_TENANT_STATE_DELETING || t.GetState() == warifuv1.TenantState_TENANT_STATE_DELETED

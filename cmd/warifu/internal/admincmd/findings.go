@@ -65,7 +65,7 @@ func newFindingsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// findingPages reads the pages of a list with the filters of asked.
+// findingPages returns a function that fetches one page of findings that match filter.
 func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
 	return func(size uint32, token string) (*warifuv1.ListFindingsResponse, error) {
 		return client.Call(ctx, &c.client, c.api.ListFindings, &warifuv1.ListFindingsRequest{
@@ -75,7 +75,7 @@ func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.
 	}
 }
 
-// getFinding returns a finding as it is now.
+// getFinding searches the full list for a finding's ID.
 func (c *tenantAdminCommand) getFinding(ctx context.Context, id string) (*warifuv1.Finding, error) {
 	found, _, err := client.Collect(0, c.findingPages(ctx, &warifuv1.ListFindingsRequest{}), (*warifuv1.ListFindingsResponse).GetFindings)
 	if err != nil {
@@ -122,7 +122,7 @@ func newFindingsResolve(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// updateFinding puts a finding into a state; a nil assignee stays who it is.
+// updateFinding sets a finding's state. A nil assignee keeps the current one.
 func (c *tenantAdminCommand) updateFinding(ctx context.Context, id string, state warifuv1.FindingState, assignee *string) error {
 	if err := c.prepare(); err != nil {
 		return err

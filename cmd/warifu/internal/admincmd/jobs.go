@@ -72,7 +72,8 @@ func progress(j *warifuv1.Job) string {
 	return fmt.Sprintf("%d of %d", j.GetDone(), j.GetTotal())
 }
 
-// parseEnums reads words as values of an enum: in any case, each once.
+// parseEnums parses case-insensitive enum names and drops duplicates. known is the comma-separated
+// list of accepted names.
 func parseEnums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
 	var out []E
 	for _, text := range words {

@@ -136,7 +136,7 @@ func keyState(k *warifuv1.Key, now time.Time) string {
 	return keyActive
 }
 
-// keyVersion is the version of a key as it is now. It says whose key that is.
+// keyVersion returns a key's current version, and describes the key on stderr.
 func (c *tenantAdminCommand) keyVersion(ctx context.Context, id string) (int64, error) {
 	found, _, err := client.Collect(0, keyPages(ctx, &c.client, c.api, c.client.Tenant()), (*warifuv1.ListKeysResponse).GetKeys)
 	if err != nil {
@@ -152,7 +152,7 @@ func (c *tenantAdminCommand) keyVersion(ctx context.Context, id string) (int64, 
 	return 0, exit.With(exit.NotFound, fmt.Errorf("key %s not found; see 'warifu keys list'", output.Plain(id)))
 }
 
-// checkKeyID catches a whole key in place of its ID, before it gets into logs.
+// checkKeyID rejects a full API key passed as an ID, before its secret can reach a log.
 func checkKeyID(id string) error {
 	if strings.HasPrefix(id, "wf_") {
 		return exit.With(exit.Usage, errors.New("pass the key's ID, not the whole key; a key has the form wf_ENVIRONMENT_ID_SECRET_CHECKSUM"))

@@ -38,7 +38,6 @@ that are completed, held or in doubt are not affected.
 	return cmd
 }
 
-// restoreCommand is a command about restores.
 type restoreCommand struct {
 	sys    *system.System
 	client client.Flags
@@ -53,8 +52,7 @@ func (c *restoreCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// currentMark checks the flags, finds the service and returns what is marked now; nil where
-// nothing is.
+// currentMark connects and returns the restore mark, or nil if there is none.
 func (c *restoreCommand) currentMark(ctx context.Context) (*warifuv1.Restore, error) {
 	if err := c.out.Validate(); err != nil {
 		return nil, err
@@ -164,7 +162,7 @@ event_time up to the mark still return TOO_OLD.`,
 	return cmd
 }
 
-// changeMark changes what is marked, after it was shown what that means.
+// changeMark previews a change to the restore mark, asks for confirmation and applies it.
 func (c *restoreCommand) changeMark(
 	ctx context.Context, name string, send func(context.Context, *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error),
 ) error {

@@ -90,7 +90,7 @@ cannot be undone.`,
 	return cmd
 }
 
-// versionOf is the version of a consumer, or of the tenant where it is empty.
+// versionOf returns the consumer's version, or the tenant's if consumer is empty.
 func (c *tenantAdminCommand) versionOf(ctx context.Context, consumer string) (int64, error) {
 	if consumer != "" {
 		found, err := c.consumer(ctx, consumer)

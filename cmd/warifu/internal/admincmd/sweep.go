@@ -32,7 +32,6 @@ require a platform admin key.`,
 	return cmd
 }
 
-// sweepCommand is a command about sweeps.
 type sweepCommand struct {
 	sys    *system.System
 	client client.Flags
@@ -47,7 +46,6 @@ func (c *sweepCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
-// connect checks the output flag and finds the service.
 func (c *sweepCommand) connect() error {
 	if err := c.out.Validate(); err != nil {
 		return err
@@ -98,14 +96,13 @@ func newSweepStatus(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// timeMax is how long the server may take for one call, so that its answer comes
-// before the client has given up.
+// timeMax returns the server's time budget for one call, so that it responds within --timeout.
 func (c *sweepCommand) timeMax() *durationpb.Duration {
-	const limit, marginDivisor = 30 * time.Second, 4 // of the timeout a quarter is for the way
+	const limit, marginDivisor = 30 * time.Second, 4 // leave a quarter of the timeout for the network
 	return durationpb.New(min(limit, max(time.Millisecond, c.client.Timeout-c.client.Timeout/marginDivisor)))
 }
 
-// sweepTotals is what all calls of a run did.
+// sweepTotals is the output of `warifu sweep run`.
 type sweepTotals struct {
 	Looked   int64 `json:"looked"`
 	Deleted  int64 `json:"deleted"`

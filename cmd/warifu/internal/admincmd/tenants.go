@@ -32,14 +32,14 @@ commands require a platform admin key.`,
 	return cmd
 }
 
-// tenantCommand is a command about one tenant.
+// tenantCommand holds the flags and client of a `warifu tenants` subcommand.
 type tenantCommand struct {
 	sys      *system.System
 	client   client.Flags
 	change   client.ChangeFlags
 	out      output.Flag
 	api      warifuv1connect.PlatformAdminServiceClient
-	tenantID int64 // the number of the tenant that was looked at
+	tenantID int64 // set by get
 }
 
 func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
@@ -49,7 +49,7 @@ func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.change.Bind(sys, cmd)
 }
 
-// prepare checks what needs no server and finds one.
+// prepare validates the flags and creates the API client.
 func (c *tenantCommand) prepare() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err
@@ -151,7 +151,7 @@ func newTenantsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// prepareList checks the flags of a list and returns the service that it asks.
+// prepareList validates a list command's flags and returns its API client.
 func prepareList[S any](out *output.Flag, list *client.ListFlags, service func() (S, error)) (S, error) {
 	var none S
 	if err := out.Validate(); err != nil {
@@ -235,7 +235,7 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// tenantVerb is a change of a tenant's state.
+// tenantVerb describes a subcommand that changes a tenant's state.
 type tenantVerb struct {
 	use, short, long string
 	example          string
@@ -270,7 +270,7 @@ records (see 'warifu jobs list'). This cannot be undone.`,
 	example: `  warifu tenants delete shop --dry-run
   warifu tenants delete shop --reason "the product was shut down"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		if c.tenantID == 0 { // the same tenant in the dry run and in earnest
+		if c.tenantID == 0 { // pin the ID, so that the preview and the deletion target the same tenant
 			if _, err := c.get(ctx, name); err != nil {
 				return nil, nil, err
 			}

@@ -9,7 +9,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// tenantFlags are a tenant's settings.
+// tenantFlags are the settings flags of `tenants create` and `tenants update`.
 type tenantFlags struct {
 	cmd    *cobra.Command
 	strict bool
@@ -17,7 +17,7 @@ type tenantFlags struct {
 	quotas warifuv1.Quotas
 }
 
-// quotaField is one of a tenant's quotas, with its name in the API as a flag.
+// quotaField pairs a field of Quotas with its flag's name and help text.
 type quotaField struct {
 	name, help string
 	value      *int64
@@ -34,7 +34,7 @@ func quotaFields(q *warifuv1.Quotas) []quotaField {
 	}
 }
 
-// cloneQuotas is a copy of a tenant's quotas, which may be missing.
+// cloneQuotas returns a copy of a tenant's quotas. It never returns nil.
 func cloneQuotas(t *warifuv1.Tenant) *warifuv1.Quotas {
 	if t.GetQuotas() == nil {
 		return &warifuv1.Quotas{}
@@ -51,7 +51,7 @@ func (t *tenantFlags) bind(cmd *cobra.Command) {
 	}
 }
 
-// anySet reports whether any setting was.
+// anySet reports whether the user set any of the flags.
 func (t *tenantFlags) anySet() bool {
 	names := []string{"strict", "note"}
 	for _, q := range quotaFields(&t.quotas) {
@@ -60,7 +60,7 @@ func (t *tenantFlags) anySet() bool {
 	return slices.ContainsFunc(names, t.cmd.Flags().Changed)
 }
 
-// overlay is what is stored with what was given in its place.
+// overlay returns the stored settings, overridden by the flags that the user set.
 func (t *tenantFlags) overlay(stored *warifuv1.Tenant) *warifuv1.Tenant {
 	next := &warifuv1.Tenant{
 		Name: stored.GetName(), StrictConsumers: stored.GetStrictConsumers(), Note: stored.GetNote(), Quotas: cloneQuotas(stored),
@@ -80,8 +80,7 @@ func (t *tenantFlags) overlay(stored *warifuv1.Tenant) *warifuv1.Tenant {
 	return next
 }
 
-// tightens reports whether a tenant may be refused something after a change that
-// it was not refused before.
+// tightens reports whether the new settings could reject a request that the old ones allow.
 func tightens(before, after *warifuv1.Tenant) bool {
 	if after.GetStrictConsumers() && !before.GetStrictConsumers() {
 		return true
@@ -89,7 +88,7 @@ func tightens(before, after *warifuv1.Tenant) bool {
 	was := quotaFields(cloneQuotas(before))
 	for i, q := range quotaFields(cloneQuotas(after)) {
 		old, now := *was[i].value, *q.value
-		if old != now && (now == 0 || old == 0 || now < old) { // the default may be anything
+		if old != now && (now == 0 || old == 0 || now < old) { // 0 selects the server's default, which is unknown here
 			return true
 		}
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// sdkSchema are those that a package of the SDK keeps in its user's own database.
+// sdkSchema describes the tables that the SDK's inbox or outbox needs in the user's database.
 type sdkSchema struct {
 	name, short, long string
-	tableHelp         string // what --table is
+	tableHelp         string
 	table             string
 	dialects          []string
 	ddl               func(dialect, table string) (string, error)

@@ -16,8 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// newManual writes what a package installs beside the program. It is for those who
-// make packages, and not listed.
+// newManual returns a hidden command that generates man pages and completions for packagers.
 func newManual(sys *system.System) *cobra.Command {
 	var date string
 	cmd := &cobra.Command{
@@ -44,15 +43,15 @@ fish and PowerShell to DIR/completions.`,
 }
 
 func writePages(root *cobra.Command, dir, version string, day time.Time) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // for everybody to read, as what is in packages
+	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // packaged files are world-readable
 		return err
 	}
-	root.DisableAutoGenTag = true // or each page would have the day of the build
+	root.DisableAutoGenTag = true // keeps the build date out of the pages
 	return doc.GenManTree(root, &doc.GenManHeader{Section: "1", Manual: "Warifu", Source: "warifu " + version, Date: &day}, dir)
 }
 
 func writeCompletions(root *cobra.Command, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // for everybody to read, as what is in packages
+	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // packaged files are world-readable
 		return err
 	}
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
@@ -70,7 +69,7 @@ func writeCompletions(root *cobra.Command, dir string) error {
 		}
 		if err == nil {
 			name := strings.Replace("warifu."+shell, "powershell", "ps1", 1)
-			err = os.WriteFile(filepath.Join(dir, name), text.Bytes(), 0o644) //nolint:gosec // for everybody to read, as what is in packages
+			err = os.WriteFile(filepath.Join(dir, name), text.Bytes(), 0o644) //nolint:gosec // packaged files are world-readable
 		}
 		if err != nil {
 			return err

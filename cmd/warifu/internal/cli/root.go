@@ -43,7 +43,7 @@ func Main(version string) int {
 
 // Run executes the command line in sys.Args and returns the exit code.
 func Run(ctx context.Context, sys system.System) int {
-	started := false // whether a command got past its flags and arguments
+	started := false // set after flags and arguments parse; earlier errors are usage errors
 	root := newRoot(&sys, &started)
 	root.SetArgs(sys.Args)
 	root.SetIn(sys.Stdin)
@@ -80,7 +80,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		SilenceErrors: true,
 		Args:          cobra.NoArgs,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmd.ValidateFlagGroups(); err != nil { // cobra does so later
+			if err := cmd.ValidateFlagGroups(); err != nil { // cobra checks these only after this hook
 				return err
 			}
 			*started = true

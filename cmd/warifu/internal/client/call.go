@@ -18,10 +18,8 @@ import (
 )
 
 const (
-	// callAttemptsMax bounds how often one request is sent.
 	callAttemptsMax = 3
-	// retryDelay is the pause before the second try, and doubles; a server that
-	// asks for a longer one is obeyed up to callPauseMax.
+	// retryDelay doubles after each retry. A server can request more, up to retryAfterMax.
 	retryDelay    = 200 * time.Millisecond
 	retryAfterMax = 2 * time.Second
 )
@@ -32,8 +30,7 @@ func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) 
 	return callWithRetry(ctx, f, do, request, func(error) bool { return true })
 }
 
-// CallOnce is Call for a change without an ID: it retries only if nothing was
-// applied.
+// CallOnce is like Call for a change without an ID. It retries only if nothing was applied.
 func CallOnce[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callWithRetry(ctx, f, do, request, notApplied)
 }
@@ -73,7 +70,7 @@ func isTransient(err error) bool {
 	}
 }
 
-// notApplied reports whether an error says that nothing was changed.
+// notApplied reports whether err guarantees that nothing was changed.
 func notApplied(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return true // nothing was sent
@@ -81,13 +78,12 @@ func notApplied(err error) bool {
 	return errorInfo(err).GetNotApplied()
 }
 
-// retryAfter is how long the server wants to be left alone.
+// retryAfter returns the retry delay that the server requested, up to retryAfterMax.
 func retryAfter(err error) time.Duration {
 	return min(errorInfo(err).GetRetryAfter().AsDuration(), retryAfterMax)
 }
 
-// errorInfo returns the detail that errors of this API carry; an empty one where an
-// error is somebody else's.
+// errorInfo returns the ErrorInfo detail of a Warifu error, or an empty one for other errors.
 func errorInfo(err error) *warifuv1.ErrorInfo {
 	info := &warifuv1.ErrorInfo{}
 	failed, ok := errors.AsType[*connect.Error](err)
@@ -109,7 +105,7 @@ func errorInfo(err error) *warifuv1.ErrorInfo {
 // server failed.
 func (f *Flags) WrapError(err error) error {
 	info := errorInfo(err)
-	switch info.GetReason() { //nolint:exhaustive // the others have the code of their kind, below
+	switch info.GetReason() { //nolint:exhaustive // other reasons are mapped by their Connect code below
 	case warifuv1.Reason_REASON_NOT_FOUND:
 		return exit.With(exit.NotFound, err)
 	case warifuv1.Reason_REASON_CONFLICT, warifuv1.Reason_REASON_ALREADY_EXISTS:

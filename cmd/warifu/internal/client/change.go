@@ -26,7 +26,7 @@ type ChangeFlags struct {
 	yes             bool
 	ExpectedVersion int64
 	id              string
-	stdin           *bufio.Reader // what is typed
+	stdin           *bufio.Reader // buffered across prompts
 }
 
 // Bind adds --reason, --dry-run, --yes and --change-id.
@@ -40,7 +40,7 @@ func (f *ChangeFlags) BindVersion(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.ExpectedVersion, "expected-version", 0, "fail unless this is the current version (default: the version that the command reads first)")
 }
 
-// BindReason is Bind for changes that have no ID.
+// BindReason is like Bind, without --change-id.
 func (f *ChangeFlags) BindReason(sys *system.System, cmd *cobra.Command) {
 	f.sys = sys
 	cmd.Flags().StringVar(&f.Reason, "reason", "", "reason for the audit log, up to 1024 bytes (prompted for on a terminal)")
@@ -61,7 +61,7 @@ func (f *ChangeFlags) Prepare() error {
 		return exit.Usagef("--change-id %q is not a UUID", f.id)
 	}
 	if f.DryRun && f.Reason == "" {
-		f.Reason = "dry run" // it gets into no log
+		f.Reason = "dry run" // a placeholder, since dry runs are not audited
 	}
 	if f.Reason == "" && f.interactive() {
 		var err error
@@ -80,7 +80,7 @@ func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.Reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
 }
 
-// Version returns --expected-version, or else the version that look finds.
+// Version returns --expected-version if it is set, and otherwise calls current.
 func (f *ChangeFlags) Version(current func() (int64, error)) (int64, error) {
 	if f.ExpectedVersion < 0 {
 		return 0, exit.Usagef("--expected-version must be at least 1, not %d", f.ExpectedVersion)
@@ -152,10 +152,10 @@ func (f *ChangeFlags) Confirm(name string) error {
 	return nil
 }
 
-// terminal is what a stream can say of itself that is no file.
+// terminal lets a fake stdin in tests act as a terminal.
 type terminal interface{ IsTerminal() bool }
 
-// interactive reports whether somebody can be asked.
+// interactive reports whether the user can be prompted.
 func (f *ChangeFlags) interactive() bool {
 	if t, ok := f.sys.Stdin.(terminal); ok {
 		return t.IsTerminal()
@@ -163,7 +163,7 @@ func (f *ChangeFlags) interactive() bool {
 	return system.IsTerminal(f.sys.Stdin) && system.IsTerminal(f.sys.Stderr)
 }
 
-// prompt asks on stderr: stdout is for what the command prints.
+// prompt reads a line from stdin. It prints text to stderr, to keep stdout for results.
 func (f *ChangeFlags) prompt(text string) (string, error) {
 	if f.stdin == nil {
 		f.stdin = bufio.NewReader(f.sys.Stdin)

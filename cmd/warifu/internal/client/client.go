@@ -50,11 +50,11 @@ type Flags struct {
 	worker     string
 	Timeout    time.Duration
 
-	contextLoaded bool // whether the next two are known
+	contextLoaded bool // true once loadContext has set the next two fields
 	savedContext  *Context
 	contextErr    error
 
-	KeyID string // of the key that the last connection has; its file may be a pipe, which is read once
+	KeyID string // the API key's ID; Connection saves it because a key file may be a read-once pipe
 }
 
 // Bind adds the flags to cmd.
@@ -67,7 +67,6 @@ func (f *Flags) Bind(sys *system.System, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.tlsFiles.Cert, "client-cert-file", "", "PEM `file` with a client certificate for mutual TLS")
 	cmd.Flags().StringVar(&f.tlsFiles.Key, "client-key-file", "", "PEM `file` with the client certificate's private key")
 	cmd.Flags().DurationVar(&f.Timeout, "timeout", 5*time.Second, "timeout for each request")
-	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("context", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return ContextNames(sys), cobra.ShellCompDirectiveNoFileComp
 	})
@@ -80,12 +79,12 @@ func (f *Flags) BindTenant(cmd *cobra.Command) {
 	_ = cmd.RegisterFlagCompletionFunc("tenant", f.CompleteTenants)
 }
 
-// BindWorker adds --worker, which names the claims of the client that SDK returns.
+// BindWorker adds --worker, the worker name that the SDK client sends with its claims.
 func (f *Flags) BindWorker(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.worker, "worker", "", "`name` of this process in event histories, such as a host or pod name")
 }
 
-// loadContext returns the context in use; nil where there is none.
+// loadContext returns the selected context, or nil if there is none. It caches the result.
 func (f *Flags) loadContext() (*Context, error) {
 	if !f.contextLoaded {
 		f.contextLoaded = true
@@ -107,9 +106,8 @@ func (f *Flags) Server() string {
 	return cmp.Or(f.URL, variable, savedURL, defaultURL)
 }
 
-// contextValue is what the context says of its own server. Like its key, that goes
-// nowhere else: another server's tenant of the same name is not the one that was
-// meant, and neither is whom to trust there.
+// contextValue returns a field of the selected context, or "" if the command targets another URL. A
+// context's tenant and TLS files are valid only for its own server.
 func (f *Flags) contextValue(field func(*Context) string) string {
 	if c, err := f.loadContext(); err == nil && c != nil && c.URL == f.Server() {
 		return field(c)
@@ -125,15 +123,15 @@ func (f *Flags) Tenant() string {
 	return f.contextValue(func(c *Context) string { return c.Tenant })
 }
 
-// checkEnvKeyDestination refuses to send the key of a variable to a server that only a context
-// names: whoever set the variable may not know of the context.
+// checkEnvKeyDestination fails if a key from an environment variable would go to a URL that comes
+// only from a context. The user may not know that a context is active.
 func (f *Flags) checkEnvKeyDestination(variable string) error {
-	saved := f.savedContext // the caller has looked
+	saved := f.savedContext // loaded by the caller
 	if saved == nil || saved.URL == "" || f.URL != "" || f.context == "" && f.sys.Env("WARIFU_URL") != "" {
 		return nil
 	}
 	remedy := "set WARIFU_URL or pass --url; to use the context's own key, unset " + variable + " or pass --context " + saved.Name
-	if f.context != "" { // which goes before WARIFU_URL, and has no key
+	if f.context != "" { // --context overrides WARIFU_URL, and this context has no key
 		remedy = "pass --url, or save a key in the context"
 	}
 	return exit.With(exit.Denied, fmt.Errorf("the key in %s was not sent, because the URL %s comes from context %q: to send it there, %s",
@@ -204,7 +202,7 @@ func (f *Flags) RoundTripper() (http.RoundTripper, error) {
 		Key:  cmp.Or(f.tlsFiles.Key, f.contextValue(func(c *Context) string { return c.ClientKeyFile })),
 	}
 	if files == (tlsfiles.Client{}) {
-		return nil, nil //nolint:nilnil // documented: the usual one
+		return nil, nil //nolint:nilnil // nil selects the default transport
 	}
 	config, err := tlsfiles.ClientConfig(files, f.sys.Now)
 	if err != nil {
@@ -235,7 +233,7 @@ func (f *Flags) Connection() (*connect.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.KeyID, _, _ = tenant.ParseKey(key) // what is no key the server refuses
+	f.KeyID, _, _ = tenant.ParseKey(key) // the server rejects a malformed key
 	transport, err := f.RoundTripper()
 	if err != nil {
 		return nil, err

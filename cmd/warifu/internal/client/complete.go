@@ -12,14 +12,12 @@ import (
 )
 
 const (
-	// completionTimeout is how long a shell waits for names.
 	completionTimeout = time.Second
-	// completionsMax is how many names are worth showing.
-	completionsMax = 100
+	completionsMax    = 100
 )
 
-// completeNames asks the server for names within completionTime. A shell that gets none
-// completes nothing: completion reports no errors.
+// completeNames fetches shell completions from the server. On an error or timeout it returns none,
+// because completion cannot report errors.
 func (f *Flags) completeNames(cmd *cobra.Command, fetch func(context.Context) ([]string, error)) ([]string, cobra.ShellCompDirective) {
 	ctx := cmd.Context()
 	if ctx == nil {

@@ -25,19 +25,18 @@ import (
 type Context struct {
 	Name       string `yaml:"-"`
 	URL        string `yaml:"url"`
-	APIKey     string `yaml:"api_key,omitempty"`      // either this
-	APIKeyFile string `yaml:"api_key_file,omitempty"` // or this
+	APIKey     string `yaml:"api_key,omitempty"`
+	APIKeyFile string `yaml:"api_key_file,omitempty"` // used if APIKey is empty
 	Tenant     string `yaml:"tenant,omitempty"`
 	CAFile     string `yaml:"ca_file,omitempty"`
-	// ClientCertFile and ClientKeyFile are for servers that ask for a certificate.
+	// ClientCertFile and ClientKeyFile configure mutual TLS.
 	ClientCertFile string `yaml:"client_cert_file,omitempty"`
 	ClientKeyFile  string `yaml:"client_key_file,omitempty"`
 }
 
 func (c *Context) hasKey() bool { return c.APIKey != "" || c.APIKeyFile != "" }
 
-// keyFor returns the key for a server. A context's key is for the context's
-// server: it does not follow when another URL is given.
+// keyFor returns the context's API key. It fails if server is not the context's URL.
 func (c *Context) keyFor(server string) (string, error) {
 	if server != c.URL {
 		return "", exit.With(exit.Denied, fmt.Errorf(
@@ -59,14 +58,12 @@ type ContextFile struct {
 // ContextNameForm matches names that need no quoting in a shell or in YAML.
 var ContextNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
-// contextFileBytesMax is far more than anybody's contexts.
 const contextFileBytesMax = 1 << 20
 
-// contextPath is where contexts are kept: $XDG_CONFIG_HOME/warifu/contexts.yaml,
-// and below ~/.config where that is not set.
+// contextPath returns $XDG_CONFIG_HOME/warifu/contexts.yaml, by default under ~/.config.
 func contextPath(sys *system.System) (string, error) {
 	dir := sys.Env("XDG_CONFIG_HOME")
-	if !filepath.IsAbs(dir) { // as the specification of that variable asks
+	if !filepath.IsAbs(dir) { // the XDG specification says to ignore relative paths
 		home := sys.Env("HOME")
 		if home == "" {
 			return "", exit.Usagef("cannot locate the contexts file: neither XDG_CONFIG_HOME nor HOME is set")
@@ -90,7 +87,7 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %w", err))
 	}
-	defer f.Close() //nolint:errcheck // it is only read
+	defer f.Close() //nolint:errcheck // read-only file
 	info, err := f.Stat()
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %w", err))
@@ -123,7 +120,7 @@ func (k *ContextFile) Write() error {
 	if err := os.MkdirAll(filepath.Dir(k.Path), 0o700); err != nil {
 		return fmt.Errorf("save the contexts: %w", err)
 	}
-	f, err := os.CreateTemp(filepath.Dir(k.Path), ".new-*") // 0600
+	f, err := os.CreateTemp(filepath.Dir(k.Path), ".new-*") // created with mode 0600
 	if err != nil {
 		return fmt.Errorf("save the contexts: %w", err)
 	}
@@ -157,7 +154,7 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 		name = sys.Env("WARIFU_CONTEXT")
 	}
 	if name == "" && sys.Env("HOME") == "" && sys.Env("XDG_CONFIG_HOME") == "" {
-		return nil, nil //nolint:nilnil // documented: none
+		return nil, nil //nolint:nilnil // no context is selected
 	}
 	file, err := ReadContexts(sys)
 	if err != nil {
@@ -167,7 +164,7 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 		name = file.Current
 	}
 	if name == "" {
-		return nil, nil //nolint:nilnil // documented: none
+		return nil, nil //nolint:nilnil // no context is selected
 	}
 	return file.Get(name)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// pageSizeMax is how many rows one request asks for at most.
 const pageSizeMax = 500
 
 // ListFlags select how much of a list is fetched.
@@ -50,7 +49,7 @@ func (l *ListFlags) onePage() bool {
 	return l.cmd.Flags().Changed("page-size") || l.cmd.Flags().Changed("page-token")
 }
 
-// pageResponse is a page of a list as the API sends it.
+// pageResponse is the response of any paginated List RPC.
 type pageResponse interface {
 	proto.Message
 	GetNextPageToken() string
@@ -59,8 +58,8 @@ type pageResponse interface {
 // ErrSamePage reports a server that returns the same page token twice.
 var ErrSamePage = errors.New("the server returned the same page token twice, so the list is incomplete")
 
-// Collect fetches pages until it has limit rows, or all rows if limit is 0. more
-// is the next page's token, or "" at the end.
+// Collect fetches pages until it has limit rows, or all rows if limit is 0. nextToken is "" at the
+// end of the list.
 func Collect[R proto.Message, P pageResponse](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, nextToken string, err error) {
 	for limit == 0 || len(found) < limit {
 		size := uint32(pageSizeMax)

@@ -68,7 +68,7 @@ func (s *sharedServer) close() error {
 // server does not check it.
 const (
 	Password        = "s3cret/halves"
-	EscapedPassword = "s3cret%2Fhalves" // in a URL
+	EscapedPassword = "s3cret%2Fhalves" // percent-encoded
 )
 
 // Database creates an empty database for the test and returns its URL, with
@@ -78,7 +78,7 @@ func Database(t *testing.T) string {
 	return DatabaseOn(t, Postgres(t))
 }
 
-// DatabaseOn is Database on the given server.
+// DatabaseOn is like Database, on the given server.
 func DatabaseOn(t *testing.T, server *pgtest.Server) string {
 	t.Helper()
 	rawURL, drop, err := server.Database(t.Context())

@@ -26,7 +26,7 @@ func UseSharedParsers(cmd *cobra.Command) {
 			return
 		}
 		if f.DefValue == "0s" {
-			f.DefValue = "0" // pflag leaves it out of the help
+			f.DefValue = "0" // pflag omits a default of "0" from the help
 		}
 		f.Value = parsedValue{Value: f.Value, goType: t, size: strings.Contains(f.Name, "bytes")}
 	})

@@ -30,7 +30,7 @@ type Demo struct {
 	http   *http.Client
 
 	inventory, payments, shipping service
-	typo                          *service // nil if the user has declared a consumer of that name
+	typo                          *service // uses a misspelled consumer name; nil if that name is declared or rejected
 	operator                      *connect.Client
 	firstOrder                    int // the order number of the first scenario
 

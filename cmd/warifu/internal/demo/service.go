@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// order is an event.
+// order is the event that the demo's services process.
 type order struct {
 	id       string
 	quantity int
@@ -83,7 +83,7 @@ func (s service) process(ctx context.Context, o order, worker int, work time.Dur
 	return nil
 }
 
-// succeed is process with a short, successful handler.
+// succeed processes an order with a short, successful handler.
 func (s service) succeed(ctx context.Context, o order, worker int) error {
 	return s.process(ctx, o, worker, between(20*time.Millisecond, 300*time.Millisecond), warifuv1.Outcome_OUTCOME_SUCCEEDED)
 }

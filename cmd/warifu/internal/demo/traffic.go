@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	ordersMax    = 32 // in flight; further orders are dropped
+	ordersMax    = 32 // limit on orders in flight; further ones are dropped
 	typoInterval = 20 // one order in this many goes to the misspelled consumer
 )
 

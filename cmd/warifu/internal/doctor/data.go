@@ -15,11 +15,10 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 )
 
-// freeBytesWarn is below what an operator has time to react; the store itself
-// refuses claims later than that.
+// freeBytesWarn exceeds the level at which the store rejects claims, to give early warning.
 const freeBytesWarn = 2 << 30
 
-// checkDataDir looks at a store's folder from outside and changes nothing.
+// checkDataDir inspects an embedded store's directory without changing it.
 func checkDataDir(dir string, now time.Time) []finding {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -60,7 +59,7 @@ func checkFormat(dir string) finding {
 	return finding{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
 }
 
-// checkLock tells whether a server has the folder now; either is fine.
+// checkLock reports whether a server holds the directory. Both states pass.
 func checkLock(dir string) finding {
 	lock, err := engine.LockDirectory(dir, vfs.Default)
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// finding is what one check of the doctor says.
+// finding is the result of one check.
 type finding struct {
 	Check  string `json:"check"`
 	Status string `json:"status"` // ok, warn, fail
@@ -134,12 +134,11 @@ func (d *doctor) runChecks(ctx context.Context) ([]finding, error) {
 	return append(findings, more...), err
 }
 
-// clockSkewMax is how far the clocks may differ before the doctor warns: event
-// times are refused when they are further ahead, and a Date header has whole
-// seconds.
+// clockSkewMax is the clock difference above which doctor warns, because the server rejects event
+// times too far in the future. It allows for the Date header's one-second precision.
 const clockSkewMax = 5 * time.Second
 
-// checkHealth checks what needs no API key.
+// checkHealth runs the checks that need no API key, and reports whether the server is up.
 func (d *doctor) checkHealth(ctx context.Context) ([]finding, bool) {
 	before := d.sys.Now()
 	alive, err := d.get(ctx, "/livez")
@@ -173,7 +172,7 @@ func checkClockSkew(date time.Time, before, after time.Time) finding {
 	if date.IsZero() {
 		return finding{"clock", statusWarn, "the server's response has no Date header"}
 	}
-	// The header is cut to a second: the server's clock was half of one later.
+	// The Date header is truncated to whole seconds, so add the average error.
 	off := date.Add(500 * time.Millisecond).Sub(before.Add(after.Sub(before) / 2))
 	if off.Abs() > clockSkewMax {
 		return finding{"clock", statusWarn,
@@ -182,7 +181,7 @@ func checkClockSkew(date time.Time, before, after time.Time) finding {
 	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
 }
 
-// checkAPI checks what needs the API key.
+// checkAPI runs the checks that need the API key.
 func (d *doctor) checkAPI(ctx context.Context) []finding {
 	api, err := d.client.Claims()
 	if err != nil {
@@ -192,9 +191,9 @@ func (d *doctor) checkAPI(ctx context.Context) []finding {
 	policy, err := api.GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: doctorConsumer})
 	accepted := "accepted"
 	switch {
-	case connect.CodeOf(err) == connect.CodePermissionDenied: // known, and for other things
+	case connect.CodeOf(err) == connect.CodePermissionDenied: // the key is valid but lacks this permission
 		accepted = "accepted, but not permitted to claim events of " + doctorConsumer
-	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // strict tenants do not know the doctor
+	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // ignore a strict tenant's rejection of doctorConsumer
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
 	findings := []finding{
@@ -214,7 +213,7 @@ func (d *doctor) checkAPI(ctx context.Context) []finding {
 
 const doctorConsumer = "warifu-doctor"
 
-// checkWrite takes one event through its whole life in one durable write.
+// checkWrite claims and completes a new event in one durable write.
 func (d *doctor) checkWrite(ctx context.Context) finding {
 	client, err := d.client.SDK()
 	if err != nil {

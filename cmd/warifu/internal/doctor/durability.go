@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// checkDurability judges whether PostgreSQL keeps what it acknowledges.
+// checkDurability checks that PostgreSQL's commits survive a power failure and a failover.
 func checkDurability(d sqlstore.Durability) []finding {
 	disk := finding{"durability", statusOK, "fsync=on, synchronous_commit=" + d.SynchronousCommit}
 	if !d.Fsync {

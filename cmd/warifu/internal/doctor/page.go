@@ -7,14 +7,13 @@ import (
 	"time"
 )
 
-// healthResponse is the reply to a plain GET, whatever its status.
+// healthResponse is a response from /livez or /readyz, with any status.
 type healthResponse struct {
 	status int
 	body   string
-	date   time.Time // zero when the server does not say
+	date   time.Time // zero if there is no Date header
 }
 
-// healthBytesMax is enough for every health page.
 const healthBytesMax = 16 << 10
 
 func get(ctx context.Context, url string) (healthResponse, error) {
@@ -22,12 +21,12 @@ func get(ctx context.Context, url string) (healthResponse, error) {
 	if err != nil {
 		return healthResponse{}, err
 	}
-	req.Close = true // one page, one connection
+	req.Close = true // leave no idle connection
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return healthResponse{}, err
 	}
-	defer resp.Body.Close() //nolint:errcheck // it has been read by then
+	defer resp.Body.Close() //nolint:errcheck // the body is only read
 	body, err := io.ReadAll(io.LimitReader(resp.Body, healthBytesMax))
 	if err != nil {
 		return healthResponse{}, err

@@ -15,11 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 )
 
-// databaseSkewMax is how far the database's clock may be from this machine's
-// before the doctor mentions it. Nothing depends on it: time is the database's.
+// databaseSkewMax is the clock difference above which doctor warns. It is not a failure, because
+// leases and expiry use only the database's clock.
 const databaseSkewMax = time.Second
 
-// checkStore looks at the configured store.
 func (d *doctor) checkStore(ctx context.Context) ([]finding, error) {
 	c, err := config.Load(d.sys, d.flags, config.ServeDefault)
 	if err != nil {
@@ -38,7 +37,7 @@ func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []finding 
 	}
 	findings := append([]finding{checkConnection(info)}, checkDialect(info)...)
 	if info.Dialect != info.Named {
-		return findings // the rest would be asked in the wrong language
+		return findings // the remaining checks would use the wrong SQL dialect
 	}
 	findings = append(findings, checkSettings(info)...)
 	schema, migrated := d.checkSchema(ctx, c)
@@ -65,7 +64,7 @@ func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []finding 
 
 func checkConnection(info sqlstore.Inspection) finding {
 	host, _, err := net.SplitHostPort(info.Address)
-	local := err != nil || net.ParseIP(host).IsLoopback() // without a port it is a socket of this machine
+	local := err != nil || net.ParseIP(host).IsLoopback() // an address without a port is a Unix socket
 	switch {
 	case info.TLS != "":
 		return finding{"connect", statusOK, info.Address + ", " + info.TLS}
@@ -75,7 +74,7 @@ func checkConnection(info sqlstore.Inspection) finding {
 	return finding{"connect", statusWarn, info.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
 }
 
-// checkDialect is which database it is.
+// checkDialect checks that the database matches the URL's scheme and is new enough.
 func checkDialect(info sqlstore.Inspection) []finding {
 	dialect := finding{"dialect", statusOK, string(info.Dialect)}
 	if info.Dialect != info.Named {
@@ -89,7 +88,7 @@ func checkDialect(info sqlstore.Inspection) []finding {
 	return []finding{dialect, version}
 }
 
-// checkSettings are what the store depends on.
+// checkSettings checks the isolation level, the encoding and write access.
 func checkSettings(info sqlstore.Inspection) []finding {
 	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", info.Isolation)}
 	if info.Isolation != info.Wanted {
@@ -116,12 +115,12 @@ func checkDatabaseClock(info sqlstore.Inspection) finding {
 	return finding{"database clock", statusOK, detail}
 }
 
-// checkConnectionLimit is how many servers the database has connections for.
+// checkConnectionLimit reports how many more servers fit within max_connections.
 func checkConnectionLimit(c sqlstore.Connections) []finding {
 	if c.Max == 0 {
 		return nil
 	}
-	free := c.Max - c.InUse + 1 // one is the doctor's own
+	free := c.Max - c.InUse + 1 // excludes this command's own connection
 	more := max(free, 0) / c.Server
 	f := finding{"connections", statusOK, fmt.Sprintf("%d of %d are in use and each server needs up to %d; servers that can be added: %d", c.InUse, c.Max, c.Server, more)}
 	switch {
@@ -135,7 +134,7 @@ func checkConnectionLimit(c sqlstore.Connections) []finding {
 	return []finding{f}
 }
 
-// checkSchema says where the schema is, and whether it has the tables and indexes to plan for.
+// checkSchema reports the schema version, and whether all migrations are applied.
 func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (f finding, migrated bool) {
 	fail := func(err error) (finding, bool) {
 		return finding{"schema", statusFail, c.Target().WrapError("inspect", err).Error()}, false
@@ -164,7 +163,7 @@ func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (f finding, 
 	return finding{"schema", statusOK, version}, migrated
 }
 
-// checkQueryPlans says which statements would read a table whole.
+// checkQueryPlans finds statements that would scan a table instead of using an index.
 func checkQueryPlans(ctx context.Context, c *config.Config) []finding {
 	all, err := sqlstore.Plans(ctx, c.SQLConfig(nil))
 	if err != nil {
@@ -173,11 +172,10 @@ func checkQueryPlans(ctx context.Context, c *config.Config) []finding {
 	return planFindings(all)
 }
 
-// smallTableBytes is the size of claims up to which the database may well choose
-// another way than by the key: everything is near then.
+// smallTableBytes is the claims table size below which the planner may rightly prefer a scan.
 const smallTableBytes = 1 << 20
 
-// planFindings has one finding for each bad plan, or one for all.
+// planFindings returns one finding per bad plan, or a single summary if none is bad.
 func planFindings(all sqlstore.Planned) []finding {
 	const remedy = ": compare the indexes with 'warifu migrate print --all', drop and recreate any invalid index, and run ANALYZE"
 	var bad []finding

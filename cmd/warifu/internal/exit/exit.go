@@ -9,29 +9,29 @@ import (
 	"syscall"
 )
 
-// Exit codes. They are part of the interface: `warifu help exit-codes`.
+// Exit codes are a stable interface. [Help] documents each of them.
 const (
 	OK           = 0
-	Failed       = 1  // the work was tried and failed
-	Usage        = 2  // a flag, an argument, a variable or the configuration is wrong
-	Unavailable  = 3  // the server, or its database, cannot be reached or cannot answer; try again
-	Denied       = 4  // the API key is missing, wrong, or not allowed to do this
-	NotFound     = 5  // nothing is stored of this key, or there is no such tenant, consumer, key, finding or context
-	Schema       = 6  // the database's schema is older than this program needs; `warifu migrate up`
-	Conflict     = 7  // it has changed since it was looked at, or exists already; look again
-	Quota        = 8  // a quota is used up
-	Precondition = 9  // the installation, or what it keeps, does not allow this now; the text says what would
-	Declined     = 10 // a confirmation was needed and not given; nothing was changed
-	Store        = 70 // EX_SOFTWARE: a server ended at once because its disk failed
+	Failed       = 1
+	Usage        = 2
+	Unavailable  = 3
+	Denied       = 4
+	NotFound     = 5
+	Schema       = 6 // the database needs a migration
+	Conflict     = 7
+	Quota        = 8
+	Precondition = 9
+	Declined     = 10 // the user did not confirm the change
+	Store        = 70 // EX_SOFTWARE: a disk error stopped the server
 
-	// Only `once`, where every other code is the command's own.
-	OnceRefused       = 65  // EX_DATAERR: MISMATCH, IN_DOUBT, TOO_OLD: not run, look at it
-	OnceUnrecorded    = 74  // EX_IOERR: run, and the outcome is not recorded; deliver again, never take it for not run
-	OnceLater         = 75  // EX_TEMPFAIL: not run, or the command said so; deliver again later
-	OnceBroken        = 125 // once itself failed, as env(1) and timeout(1) say it, and has not run the command
-	OnceNotExecutable = 126 // the command cannot be executed
-	OnceNotFound      = 127 // there is no such command
-	Signalled         = 128 // + the signal's number
+	// Codes of `warifu once`, which otherwise exits with its command's code.
+	OnceRefused       = 65  // EX_DATAERR: not run because of MISMATCH, IN_DOUBT or TOO_OLD
+	OnceUnrecorded    = 74  // EX_IOERR: the command ran, but its outcome was not recorded
+	OnceLater         = 75  // EX_TEMPFAIL: not run, or the command requested a retry
+	OnceBroken        = 125 // `once` itself failed before running the command, as in env(1)
+	OnceNotExecutable = 126
+	OnceNotFound      = 127
+	Signalled         = 128 // plus the signal number
 )
 
 // Help is the text of `warifu help exit-codes`.
@@ -70,7 +70,7 @@ replayed it, or with one of these:
 // Error is an error that carries an exit code.
 type Error struct {
 	code int
-	err  error // nil: everything has been said already
+	err  error // nil if there is no message to print
 }
 
 func (e *Error) Error() string {
@@ -102,7 +102,6 @@ func Report(stderr io.Writer, command string, err error) int {
 			return code
 		}
 	}
-	// Nothing is left to be done when stderr itself cannot be written to.
 	_, _ = fmt.Fprintf(stderr, "%s: %v\n", command, err)
 	if code == Usage {
 		_, _ = fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", command)

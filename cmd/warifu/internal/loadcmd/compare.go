@@ -15,7 +15,7 @@ import (
 	loadreport "github.com/warifu/warifu/loadtest/report"
 )
 
-// compareFlags are those of 'warifu loadtest compare'.
+// compareFlags are the flags of `warifu loadtest compare`.
 type compareFlags struct {
 	out       output.Flag
 	tolerance string
@@ -77,7 +77,7 @@ func (f *compareFlags) run(sys *system.System, fileA, fileB string) error {
 	return nil
 }
 
-// parsePercent reads 20% or 0.2.
+// parsePercent accepts "20%" or "0.2", and returns a fraction.
 func parsePercent(flag, text string) (float64, error) {
 	number, isPercent := strings.CutSuffix(text, "%")
 	v, err := input.Float(number)

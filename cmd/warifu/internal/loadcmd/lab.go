@@ -19,8 +19,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// withLab does something while the servers run that a scenario wants for itself,
-// with the flags set to them; without a lab it just does it.
+// withLab calls do. If the scenario has a lab (dedicated servers for fault injection), it first
+// starts those servers and points the client flags at them.
 func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
 	if s.Lab == nil {
 		return do()
@@ -45,8 +45,7 @@ func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.
 	return errors.Join(do(), l.Close())
 }
 
-// withoutWarifuEnv is the environment without settings of this program: servers of a lab
-// have those of the scenario.
+// withoutWarifuEnv drops WARIFU_* variables, so that only the scenario configures lab servers.
 func withoutWarifuEnv(environ []string) []string {
 	kept := make([]string, 0, len(environ))
 	for _, entry := range environ {
@@ -57,7 +56,7 @@ func withoutWarifuEnv(environ []string) []string {
 	return kept
 }
 
-// balancer spreads the load over the servers of a lab; nil: there is none.
+// balancer returns a transport wrapper that spreads load over the lab's servers, or nil.
 func (f *runFlags) balancer() func(http.RoundTripper) http.RoundTripper {
 	if f.lab == nil {
 		return nil
@@ -65,7 +64,8 @@ func (f *runFlags) balancer() func(http.RoundTripper) http.RoundTripper {
 	return f.lab.Balance
 }
 
-// newLoadtestServer is what labs start: 'warifu dev' with a disk that can be slowed.
+// newLoadtestServer returns the command that runs a lab server: `warifu dev` with injectable disk
+// latency.
 func newLoadtestServer(sys *system.System) *cobra.Command {
 	var delays string
 	cmd := &cobra.Command{

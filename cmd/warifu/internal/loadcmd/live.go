@@ -13,20 +13,20 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// progressDisplay shows how a load test stands, once a second: in place on a terminal, and as a
-// line of its own elsewhere. It is told by one goroutine.
+// progressDisplay shows a load test's progress once a second. It redraws in place on a terminal,
+// and otherwise prints one line per update. It is not safe for concurrent use.
 type progressDisplay struct {
 	to       io.Writer
 	scenario *scenario.Scenario
 	inPlace  bool
 	colour   bool
 
-	linesDrawn int // lines of the last picture
+	linesDrawn int
 	lastUsage  *loadreport.Usage
-	lastAt     time.Duration // of the interval before
+	lastAt     time.Duration // time of the previous update
 }
 
-// newProgressDisplay writes to stderr: stdout belongs to the summary.
+// newProgressDisplay writes to stderr, to keep stdout for the summary.
 func newProgressDisplay(sys *system.System, s *scenario.Scenario) *progressDisplay {
 	return &progressDisplay{
 		to: sys.Stderr, scenario: s, colour: sys.Colour(sys.Stderr),
@@ -47,12 +47,10 @@ func (l *progressDisplay) observe(p loadrun.Progress) {
 	} else {
 		text = oneLine(&p, seconds, cores) + "\n"
 	}
-	// Nothing is left to be done when stderr itself cannot be written to.
 	_, _ = io.WriteString(l.to, text)
 }
 
-// Escapes of a terminal. What is too long is cut rather than wrapped: a line that
-// takes two would not be overwritten.
+// ANSI escape sequences. Wrapping is turned off, because a redraw assumes one row per line.
 const (
 	lineUp    = "\x1b[%dA"
 	lineClear = "\x1b[2K"
@@ -62,7 +60,7 @@ const (
 	plainText = "\x1b[0m"
 )
 
-// redraw is lines in the place of those before.
+// redraw returns text that overwrites the previous update with lines.
 func (l *progressDisplay) redraw(lines []string) string {
 	var b strings.Builder
 	b.WriteString(wrapOff)
@@ -98,7 +96,7 @@ func (l *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores stri
 	}
 }
 
-// errorCount is a count that should be 0.
+// errorCount formats a count, in red if it is not 0.
 func (l *progressDisplay) errorCount(n int64, what string) string {
 	text := fmt.Sprintf("%s %s", loadreport.Number(float64(n)), what)
 	if n > 0 && l.colour {
@@ -125,8 +123,8 @@ func stageTitle(p *loadrun.Progress) string {
 	return fmt.Sprintf("%s, step %d", p.Stage, p.Step)
 }
 
-// cores is what the server used since the look before; - where that is not known, as
-// after it was started again.
+// cores formats the server's CPU use since the previous update. It returns "-" if that is unknown,
+// for example after a restart.
 func (l *progressDisplay) cores(now *loadreport.Usage) string {
 	before := l.lastUsage
 	l.lastUsage = now
@@ -136,7 +134,7 @@ func (l *progressDisplay) cores(now *loadreport.Usage) string {
 	return fmt.Sprintf("%.2f", (now.CPU-before.CPU)/(now.At-before.At).Seconds())
 }
 
-// stageFraction is the share of its stage that is over.
+// stageFraction returns the elapsed fraction of the current stage.
 func (l *progressDisplay) stageFraction(p *loadrun.Progress) float64 {
 	for i := range l.scenario.Stages {
 		if s := &l.scenario.Stages[i]; s.Name == p.Stage && s.For > 0 {

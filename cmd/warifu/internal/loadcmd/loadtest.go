@@ -40,7 +40,7 @@ func Command(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// runFlags are those of 'warifu loadtest run'.
+// runFlags are the flags of `warifu loadtest run`.
 type runFlags struct {
 	client      client.Flags
 	keys        []string // tenant=file
@@ -51,7 +51,7 @@ type runFlags struct {
 	allowHost   string
 	quiet       bool
 	distributed distributedFlags
-	lab         *lab.Lab // nil: the server is somebody else's
+	lab         *lab.Lab // nil unless the scenario starts its own servers
 }
 
 func newLoadtestRun(sys *system.System) *cobra.Command {
@@ -109,9 +109,9 @@ func (f *runFlags) run(ctx context.Context, sys *system.System, file string) err
 	if err := checkReportWritable(f.out); err != nil {
 		return err
 	}
-	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM) // the report is written all the same
+	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM) // an interrupted run still writes its report
 	defer stopSignals()
-	context.AfterFunc(ctx, stopSignals) // who asks a second time does not want to wait for it
+	context.AfterFunc(ctx, stopSignals) // a second signal exits immediately
 	if f.distributed.processes > 1 {
 		return f.runProcesses(ctx, sys, s, file)
 	}
@@ -138,7 +138,6 @@ func (f *runFlags) runScenario(ctx context.Context, sys *system.System, s *scena
 	return errors.Join(f.withExitCode(err), f.publish(sys, rep))
 }
 
-// withExitCode gives an error its exit code.
 func (f *runFlags) withExitCode(err error) error {
 	switch {
 	case err == nil:
@@ -155,7 +154,7 @@ func (f *runFlags) withExitCode(err error) error {
 	return f.client.WrapError(err)
 }
 
-// checkHostAllowed refuses servers elsewhere that nobody has named twice.
+// checkHostAllowed rejects a remote server unless --allow-host names it.
 func (f *runFlags) checkHostAllowed(server string) error {
 	if err := client.CheckServerURL(server); err != nil {
 		return err
@@ -189,7 +188,7 @@ func (f *runFlags) config(ctx context.Context, sys *system.System, s *scenario.S
 		closeAll()
 		return nil, nil, exit.With(exit.Usage, err)
 	}
-	if f.distributed.process == 0 { // the others would see the same server
+	if f.distributed.process == 0 { // only process 0 scrapes metrics and shows progress
 		if c.Scrape, c.Metrics, err = f.scraper(ctx); err != nil {
 			closeAll()
 			return nil, nil, err
@@ -206,12 +205,12 @@ func (f *runFlags) config(ctx context.Context, sys *system.System, s *scenario.S
 	return c, closeAll, nil
 }
 
-// targets reaches for the server as each tenant of a scenario.
+// targets creates a client for each tenant in the scenario, and a function that closes them.
 func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func(), error) {
 	targets := map[string]*drive.Target{}
 	closeAll := func() {
 		for _, t := range targets {
-			_ = t.Close() // nothing of it is kept
+			_ = t.Close() // a close error cannot affect the report
 		}
 	}
 	files := map[string]string{}
@@ -229,7 +228,7 @@ func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func
 	if err != nil {
 		return nil, nil, err
 	}
-	transport, _ := roundTripper.(*http.Transport) // nil: the usual one
+	transport, _ := roundTripper.(*http.Transport) // nil selects the default transport
 	for i := range s.Streams {
 		name := s.Streams[i].Tenant
 		if targets[name] != nil {
@@ -243,7 +242,7 @@ func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func
 		target, err := drive.NewTarget(drive.TargetConfig{
 			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(), Timeout: f.client.Timeout,
 		})
-		if err != nil { // before anybody is asked: a flag is wrong
+		if err != nil { // no request was sent yet, so a flag is invalid
 			closeAll()
 			return nil, nil, exit.With(exit.Usage, err)
 		}
@@ -262,8 +261,8 @@ func (f *runFlags) keyOf(tenant string, files map[string]string) (string, error)
 	return client.ReadKey(files[tenant])
 }
 
-// scraper finds the server's metrics: those that were named, or else those at the
-// server's own address, which `warifu dev` has.
+// scraper returns a function that reads the server's metrics, and their URL. Without --metrics it
+// tries /metrics on the API address, which `warifu dev` serves.
 func (f *runFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.Sample, error), string, error) {
 	at := f.metrics
 	if u, err := url.Parse(at); at != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil) {
@@ -283,7 +282,7 @@ func (f *runFlags) scraper(ctx context.Context) (func(context.Context) (*scrape.
 		if f.metrics != "" {
 			return nil, "", exit.With(exit.Unavailable, err)
 		}
-		return nil, "", nil // the report says that there are none
+		return nil, "", nil // the report notes that metrics were unavailable
 	}
 	return get, at, nil
 }

@@ -35,7 +35,7 @@ ID, seed and Warifu version. Scenarios with a ramp cannot be merged.`,
 	return cmd
 }
 
-// mergeFiles reads the parts of a run and judges the whole.
+// mergeFiles merges per-process reports and evaluates the thresholds on the result.
 func mergeFiles(files []string) (*loadreport.Report, error) {
 	parts := make([]*loadreport.Report, len(files))
 	for i, file := range files {

@@ -23,7 +23,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// prepareFlags are those of 'warifu loadtest prepare'.
+// prepareFlags are the flags of `warifu loadtest prepare`.
 type prepareFlags struct {
 	sys       *system.System
 	client    client.Flags
@@ -90,16 +90,16 @@ func (f *prepareFlags) run(ctx context.Context, file string) error {
 	return f.printSummary(s, file, wanted)
 }
 
-// tenantPlan is what a scenario wants of one tenant, and what of it is not there.
+// tenantPlan lists a tenant's consumers in the scenario, and tracks which must be created.
 type tenantPlan struct {
 	name             string
 	consumers        []string
-	missingConsumers []string // of the consumers
-	created          []string // for people
+	missingConsumers []string
+	created          []string // descriptions for the summary
 	absent           bool
 }
 
-// planTenants lists a scenario's tenants in its order.
+// planTenants lists a scenario's tenants in order of first appearance.
 func planTenants(s *scenario.Scenario) []tenantPlan {
 	var all []tenantPlan
 	for i := range s.Streams {
@@ -118,8 +118,8 @@ func planTenants(s *scenario.Scenario) []tenantPlan {
 	return all
 }
 
-// findMissing finds out what is missing, and whether anything speaks against making it:
-// nothing is made before all is known.
+// findMissing records which tenants and consumers are missing. It checks all of them for conflicts
+// before any is created.
 func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error {
 	var errs []error
 	for i := range all {
@@ -154,7 +154,7 @@ func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error 
 	return system.PrepareKeyDir(f.dir)
 }
 
-// createMissing makes a tenant, its consumers and its key, as far as they are not there.
+// createMissing creates the tenant, its consumers and its API key, skipping any that exist.
 func (f *prepareFlags) createMissing(ctx context.Context, t *tenantPlan) error {
 	if t.absent {
 		_, err := client.Call(ctx, &f.client, f.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
@@ -175,8 +175,8 @@ func (f *prepareFlags) createMissing(ctx context.Context, t *tenantPlan) error {
 	return f.createKey(ctx, t)
 }
 
-// createKey makes a key whose file is not there. Whether one that is there still holds,
-// the load test itself asks before any load.
+// createKey creates an API key unless its file exists. `loadtest run` checks that an existing key
+// is still valid.
 func (f *prepareFlags) createKey(ctx context.Context, t *tenantPlan) error {
 	path := f.keyFile(t.name)
 	if _, err := system.ReadSecretFile(path); !errors.Is(err, fs.ErrNotExist) {
@@ -201,7 +201,7 @@ func (f *prepareFlags) change() *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.reason, ChangeId: uuid.NewString()}
 }
 
-// printSummary says what was made, and how to go on.
+// printSummary lists the created objects and the command that runs the scenario.
 func (f *prepareFlags) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {
 	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {

@@ -28,19 +28,16 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Bounds of processes that are started here.
 const (
-	// startLead is from when all processes are ready until they begin.
+	// startLead is the delay between all children being ready and the start of the load.
 	startLead = time.Second
-	// childStopTimeout is how long an interrupted process may take for its report; then it
-	// is killed.
+	// childStopTimeout is how long an interrupted child has to write its report before SIGKILL.
 	childStopTimeout = 20 * time.Second
-	// stderrTailBytes of what a process has to say is kept for errors.
+	// stderrTailBytes is how much of a child's stderr is kept for error messages.
 	stderrTailBytes = 4 << 10
 )
 
-// runProcesses has several processes make the load, and reports of them as of one.
-// What would stop all of them is found before any is started.
+// runProcesses generates the load in several child processes and merges their reports.
 func (f *runFlags) runProcesses(ctx context.Context, sys *system.System, s *scenario.Scenario, file string) error {
 	common, err := f.preflight(ctx, sys, s)
 	if err != nil {
@@ -61,8 +58,8 @@ func (f *runFlags) runProcesses(ctx context.Context, sys *system.System, s *scen
 	return f.publish(sys, m)
 }
 
-// preflight returns the flags that all processes have in common, when a server would
-// have them.
+// preflight checks the flags and the server once, before any child starts. It returns the arguments
+// that all children share.
 func (f *runFlags) preflight(ctx context.Context, sys *system.System, s *scenario.Scenario) ([]string, error) {
 	if err := f.checkHostAllowed(f.client.Server()); err != nil {
 		return nil, err
@@ -82,18 +79,18 @@ func (f *runFlags) preflight(ctx context.Context, sys *system.System, s *scenari
 	if err := r.Preflight(ctx); err != nil {
 		return nil, f.withExitCode(err)
 	}
-	// All at once they would be in each other's way.
+	// Measure the generator's top rate here, since children doing so would compete for the CPU.
 	idle := strconv.FormatFloat(drive.IdleRate(&s.Streams[0]), 'f', -1, 64)
 	return append(f.inheritedArgs(), "--idle-rate="+idle,
 		"--of="+strconv.Itoa(c.Processes), "--run-id="+c.RunID, "--seed="+strconv.FormatUint(c.Seed, 10), "--start-at="+startFromStdin), nil
 }
 
-// inheritedArgs are the flags of this command that its processes are to have too.
+// inheritedArgs returns the user's flags to pass on to the children.
 func (f *runFlags) inheritedArgs() []string {
 	var args []string
 	f.client.Cmd.Flags().Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
-		case "processes", "process", "of", "out", "seed", "quiet": // theirs are others
+		case "processes", "process", "of", "out", "seed", "quiet": // the parent sets these for each child
 			return
 		}
 		list, ok := flag.Value.(pflag.SliceValue)
@@ -116,8 +113,8 @@ func childReportFiles(dir string, n int) []string {
 	return files
 }
 
-// runChildren runs the processes to their ends. When one fails the others are ended:
-// their load would not be the scenario's.
+// runChildren runs the child processes until all exit. If one fails it stops the others, because
+// the remaining load would not match the scenario.
 func (f *runFlags) runChildren(ctx context.Context, sys *system.System, file, dir string, common []string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -147,11 +144,11 @@ func (f *runFlags) runChildren(ctx context.Context, sys *system.System, file, di
 	if errors.Join(errs...) == nil {
 		return nil
 	}
-	return context.Cause(ctx) // what failed first: the others were ended because of it
+	return context.Cause(ctx) // the first failure, which stopped the other children
 }
 
-// runChild runs one process. That a promise was broken, or that it was interrupted, is
-// told by its report.
+// runChild runs one child process. A failed or interrupted test is not an error here, because the
+// child's report records it.
 func (f *runFlags) runChild(ctx context.Context, sys *system.System, start *startBarrier, stderr io.Writer, self string, args []string) error {
 	tail := &tailWriter{to: stderr}
 	cmd := exec.CommandContext(ctx, self, args...)
@@ -181,10 +178,10 @@ func (f *runFlags) runChild(ctx context.Context, sys *system.System, start *star
 	return errors.Join(err, ctx.Err())
 }
 
-// startBarrier is on when processes begin: once all are ready.
+// startBarrier gives the children a common start time once all are ready.
 type startBarrier struct {
-	ready     chan struct{} // once from each
-	scheduled chan struct{} // closed when the next is set
+	ready     chan struct{} // each child sends once
+	scheduled chan struct{} // closed when the start time is set
 	at        string
 }
 
@@ -200,9 +197,9 @@ func (a *startBarrier) schedule(ctx context.Context, now func() time.Time) {
 	close(a.scheduled)
 }
 
-// sendStartTime tells one process. One that cannot be told ends, and says why itself.
+// sendStartTime ignores write errors, because the child then exits and reports the cause.
 func (a *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) {
-	defer stdin.Close() //nolint:errcheck // it may have ended
+	defer stdin.Close() //nolint:errcheck // the child may have exited
 	select {
 	case <-a.scheduled:
 		_, _ = io.WriteString(stdin, a.at+"\n")
@@ -210,7 +207,7 @@ func (a *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) 
 	}
 }
 
-// firstWriteHook does something when the first is written to it.
+// firstWriteHook calls do on the first write, and discards all data.
 type firstWriteHook struct{ do func() }
 
 func (o *firstWriteHook) Write(p []byte) (int, error) {
@@ -221,13 +218,13 @@ func (o *firstWriteHook) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// childGOMAXPROCS has the processes share what one would have had: each would otherwise
-// count on all cores, and so would the report.
+// childGOMAXPROCS divides the cores among the children. Otherwise each would use and report all of
+// them.
 func childGOMAXPROCS(processes int) string {
 	return "GOMAXPROCS=" + strconv.Itoa(max(1, runtime.GOMAXPROCS(0)/processes))
 }
 
-// tailWriter passes on what is written, and keeps the end of it.
+// tailWriter passes writes through and keeps the last stderrTailBytes.
 type tailWriter struct {
 	to   io.Writer
 	kept []byte

@@ -29,8 +29,7 @@ func ownCPU() (float64, error) { return loadprocess.CPUSeconds(os.Getpid()) }
 // stderr, so no other error may contain it.
 var errNotPassed = errors.New("the load test did not pass")
 
-// publish writes a report down and says what it comes to. Its files are there
-// whatever it says.
+// publish writes the report files and prints the summary, even if the test did not pass.
 func (f *runFlags) publish(sys *system.System, r *loadreport.Report) error {
 	err := errors.Join(
 		writeReport(f.out+".json", r.Write),
@@ -49,8 +48,7 @@ func (f *runFlags) publish(sys *system.System, r *loadreport.Report) error {
 	return err
 }
 
-// checkReportWritable finds out before any load whether a report could be kept: hours of
-// it would be lost at their end.
+// checkReportWritable runs before the load, so that a bad --out cannot lose hours of results.
 func checkReportWritable(name string) error {
 	if base := filepath.Base(name); name == "" || base == "." || base == ".." || os.IsPathSeparator(name[len(name)-1]) {
 		return exit.Usagef("--out %q: must be a file path without .html or .json, such as results/run1", name)
@@ -70,12 +68,12 @@ func checkReportWritable(name string) error {
 	return nil
 }
 
-// newReportFile is beside the report, and for nobody else's eyes.
+// newReportFile creates a temporary file with mode 0600 in the report's directory.
 func newReportFile(name string) (*os.File, error) {
-	return os.CreateTemp(filepath.Dir(name), ".new-*") // 0600
+	return os.CreateTemp(filepath.Dir(name), ".new-*")
 }
 
-// writeReport leaves the whole file, or the one before: disks are full at times.
+// writeReport replaces the file atomically, so a failed write keeps the previous report.
 func writeReport(name string, write func(io.Writer) error) error {
 	out, err := newReportFile(name)
 	if err != nil {
@@ -90,13 +88,12 @@ func writeReport(name string, write func(io.Writer) error) error {
 	return nil
 }
 
-// faultTimePrecision is how exact times of faults are told.
 const faultTimePrecision = 10 * time.Millisecond
 
-// reasonsShown of what speaks against the generator are told.
+// reasonsShown limits the printed warnings that the generator lacked headroom.
 const reasonsShown = 5
 
-// printReport is the report for a terminal.
+// printReport prints the report's terminal summary.
 func printReport(w io.Writer, r *loadreport.Report) {
 	output.Row(w, "STAGE", "OFFERED/S", "ACHIEVED/S", "INTENDED P50", "P99", "P99.9", "SERVICE P99", "FAILED", "UNSTARTED", "CPU/CLAIM SERVER", "GENERATOR", "KEPT UP", "HEADROOM")
 	for i := range r.Stages {
@@ -150,7 +147,7 @@ func printStage(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
 		cpuPerClaim(s.Costs.ServerCPU), cpuPerClaim(s.Costs.GeneratorCPU), kept, string(r.StageHeadroom(s).Verdict))
 }
 
-// totals are of all stages that count.
+// totals sums the decisions and errors of all stages except warm-ups.
 func totals(r *loadreport.Report) (decisions, errs map[string]int64) {
 	decisions, errs = map[string]int64{}, map[string]int64{}
 	for i := range r.Stages {
@@ -168,7 +165,7 @@ func totals(r *loadreport.Report) (decisions, errs map[string]int64) {
 	return decisions, errs
 }
 
-// violationsShown of those in the report are told at its end.
+// violationsShown limits the guarantee violations in the summary.
 const violationsShown = 10
 
 func printVerdict(w io.Writer, r *loadreport.Report) {
@@ -226,7 +223,7 @@ func readReport(file string) (*loadreport.Report, error) {
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
-	defer in.Close() //nolint:errcheck // it is only read
+	defer in.Close() //nolint:errcheck // read-only file
 	r, err := loadreport.Read(in)
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("%s: %w", file, err))

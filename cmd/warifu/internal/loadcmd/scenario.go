@@ -21,7 +21,7 @@ func readScenario(arg string) (*scenario.Scenario, error) {
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
-	defer in.Close() //nolint:errcheck // it is only read
+	defer in.Close() //nolint:errcheck // read-only file
 	s, err := scenario.Read(in)
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("%s: %w", arg, err))

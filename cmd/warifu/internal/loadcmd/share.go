@@ -20,14 +20,14 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// distributedFlags say which part of a load a process makes.
+// distributedFlags split a load test across several generator processes.
 type distributedFlags struct {
-	processes int // to start here
-	process   int // this one
+	processes int // number of children to start on this machine
+	process   int // index of this process
 	of        int
 	startAt   string
 	runID     string
-	idleRate  float64 // measured once, by whoever starts them; 0: not yet
+	idleRate  float64 // the generator's top rate, from the parent; 0 means measure it
 }
 
 func (f *distributedFlags) bind(flags *pflag.FlagSet) {
@@ -37,7 +37,6 @@ func (f *distributedFlags) bind(flags *pflag.FlagSet) {
 	flags.StringVar(&f.startAt, "start-at", "", "start time of a distributed run, at least 10 s ahead, such as 2027-01-31T12:00:00Z")
 	flags.StringVar(&f.runID, "run-id", "", "unique ID shared by all processes of a distributed run (8 characters of 0-9 and a-z)")
 	flags.Float64Var(&f.idleRate, "idle-rate", 0, "arrivals per second that one process can generate without a server (0 = measure it)")
-	// The only error is a flag that does not exist, and it was made above.
 	_ = flags.MarkHidden("idle-rate")
 }
 
@@ -62,7 +61,6 @@ func (f *distributedFlags) validate(seed uint64, s *scenario.Scenario) error {
 	return nil
 }
 
-// applyTo sets what the flags say.
 func (f *distributedFlags) applyTo(sys *system.System, c *loadrun.Config) error {
 	c.Process, c.Processes, c.Generator.IdleRate = f.process, f.of, f.idleRate
 	if f.runID != "" {
@@ -82,15 +80,15 @@ func (f *distributedFlags) applyTo(sys *system.System, c *loadrun.Config) error 
 	return nil
 }
 
-// startFromStdin has a process say on stdout that it is ready, and read from stdin when to
-// begin: how long getting ready takes nobody can know before.
+// startFromStdin is the --start-at value for children, whose setup time is unpredictable. A child
+// prints "ready" to stdout and then reads the start time from stdin.
 const startFromStdin = "-"
 
 func readStartTime(sys *system.System) (time.Time, error) {
 	if _, err := io.WriteString(sys.Stdout, "ready\n"); err != nil {
 		return time.Time{}, err
 	}
-	line, err := bufio.NewReader(sys.Stdin).ReadString('\n') // ends with whoever started it
+	line, err := bufio.NewReader(sys.Stdin).ReadString('\n') // fails with EOF if the parent exits
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -105,7 +103,7 @@ func parseStart(text string) (time.Time, error) {
 	return at, nil
 }
 
-// announce says that what is shown is not all.
+// announce warns that the progress display covers only this process.
 func (f *distributedFlags) announce(sys *system.System) {
 	if f.of > 1 {
 		output.Row(sys.Stderr, fmt.Sprintf("process 0 of %d: progress shows only this process's part of the load", f.of))

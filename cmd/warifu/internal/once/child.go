@@ -18,17 +18,16 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Bounds of an end that was asked for.
 const (
-	// killDelay is how long a command that lost its lease has between SIGTERM and
-	// SIGKILL, and at least what else it started has after any signal.
+	// killDelay is the grace period before SIGKILL. It applies to the command after a lost lease,
+	// and to its descendants after any stop signal.
 	killDelay = 10 * time.Second
-	// killWait is how long SIGKILL may take, and treeLook how often is looked.
+	// killWait is how long to wait for processes to exit after SIGKILL.
 	killWait         = 5 * time.Second
 	treePollInterval = 50 * time.Millisecond
 )
 
-// child is the command that `once` runs, at most one time.
+// child is the subprocess that `warifu once` runs. It starts at most once.
 type child struct {
 	sys  *system.System
 	path string
@@ -37,22 +36,22 @@ type child struct {
 	mu struct {
 		sync.Mutex
 		started         bool
-		process         *os.Process    // while it runs
-		tree            tree           // the process and what it started
-		stopSignal      syscall.Signal // the last that asked it to stop, or 0
+		process         *os.Process    // nil unless running
+		tree            tree           // the process and its descendants
+		stopSignal      syscall.Signal // the latest stop signal, or 0
 		stopRequestedAt time.Time
 	}
 }
 
-// childResult is how the command ended and what it said.
+// childResult is the command's exit status and captured output.
 type childResult struct {
 	state          *os.ProcessState
-	stopSignal     syscall.Signal // 0: it ended by itself
+	stopSignal     syscall.Signal // 0 if the command was not asked to stop
 	stdout, stderr capture
 }
 
-// run runs the command to its end. ctx ends when the lease is lost. Whether the
-// command began is what hasBegun says, also after an error.
+// run runs the command until it exits. ctx is canceled if the lease is lost. After an error, use
+// hasStarted to learn whether the command ran.
 func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) {
 	r := &childResult{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
@@ -71,7 +70,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) 
 		fmt.Sprintf("WARIFU_FENCE=%d", g.Fence))
 	cmd.Cancel = func() error { pipes.expire(); c.stop(syscall.SIGTERM); return nil }
 	cmd.WaitDelay = killDelay
-	// The kernel ties the death signal to the thread that started the child.
+	// The kernel sends Pdeathsig when the thread that started the child exits, so pin it.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	if err := c.start(cmd); err != nil {
@@ -105,8 +104,7 @@ func (c *child) hasStarted() bool {
 	return c.mu.started
 }
 
-// markExited says that the command is gone, and returns the signal that had asked
-// it to stop.
+// markExited records that the command has exited, and returns its stop signal or 0.
 func (c *child) markExited() syscall.Signal {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +112,7 @@ func (c *child) markExited() syscall.Signal {
 	return c.mu.stopSignal
 }
 
-// stop asks the command and all that it started to end, while it runs.
+// stop signals the command and its descendants, if the command is running.
 func (c *child) stop(sig syscall.Signal) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,16 +124,15 @@ func (c *child) stop(sig syscall.Signal) {
 		c.mu.stopRequestedAt = time.Now()
 	}
 	if system.IsTerminal(c.sys.Stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
-		sig = 0 // the terminal has sent it to all of them already
+		sig = 0 // only record them as signalled: the terminal has already sent the signal
 	}
 	_, err := c.mu.tree.signal(c.mu.process, sig, false)
 	c.logSignalError(sig, err)
 }
 
-// stopDescendants returns when nothing is left of what an ended command started: nobody
-// who sees this process end without an answer may find that somebody is still at
-// the event. Who came after the signal is told as well, and who does not end is
-// killed.
+// stopDescendants stops the processes that the exited command left behind, and waits for them, so
+// that none is still working on the event when the caller retries it. Processes started since the
+// stop signal get it too. After killDelay, the rest get SIGKILL.
 func (c *child) stopDescendants() {
 	c.mu.Lock()
 	if c.mu.stopSignal == 0 {
@@ -144,7 +141,7 @@ func (c *child) stopDescendants() {
 	c.mu.Unlock()
 	ticker := time.NewTicker(treePollInterval)
 	defer ticker.Stop()
-	// One look may miss a process whose parent ends just then.
+	// Require two empty scans, since one can miss a process that is being reparented.
 	for empty := 0; empty < 2; <-ticker.C {
 		others, overdue, err := c.signalDescendants()
 		if overdue > killWait {
@@ -157,8 +154,8 @@ func (c *child) stopDescendants() {
 	}
 }
 
-// signalDescendants tells or kills who is left, and returns how many there were and for how
-// long they should have been gone.
+// signalDescendants signals new descendants, or kills all of them after killDelay. It returns their
+// number and the time since killDelay expired.
 func (c *child) signalDescendants() (others int, overdue time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,25 +174,23 @@ func (c *child) logSignalError(sig syscall.Signal, err error) {
 	}
 }
 
-// forwardedSignals are the signals that mean the command when they are sent to once.
 var forwardedSignals = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
-// signalledError is the cause of a context that ended by a signal before the
-// command ran.
+// signalledError is the cancellation cause if a signal arrives before the command starts.
 type signalledError struct{ signal syscall.Signal }
 
 func (e signalledError) Error() string { return "terminated by signal " + e.signal.String() }
 
-// forwardSignals passes signals on to the command. Before it runs they end the
-// returned context; after it has run nothing may keep its answer from being
-// stored. forget stops that.
+// forwardSignals relays signals to the command until release is called. Before the command starts,
+// a stop signal cancels the returned context. After it exits, signals are ignored so that its
+// result can be stored.
 func (c *child) forwardSignals(ctx context.Context) (running context.Context, release func()) {
 	running, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, len(forwardedSignals))
 	signal.Notify(signals, forwardedSignals...)
-	// A reader of our output that went away is no reason to abandon the command.
+	// Catch SIGPIPE, so that a closed stdout does not kill this process and the command.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
 	done := make(chan struct{})
@@ -214,8 +209,8 @@ func (c *child) forwardSignals(ctx context.Context) (running context.Context, re
 	}
 }
 
-// forward passes a signal on. Those that ask to stop are for all that the command
-// started, too; what the others mean, the command alone knows.
+// forward sends a stop signal to the whole process tree. SIGUSR1 and SIGUSR2 have
+// application-defined meanings, so only the command gets them.
 func (c *child) forward(sig syscall.Signal, cancel context.CancelCauseFunc) {
 	if sig != syscall.SIGUSR1 && sig != syscall.SIGUSR2 {
 		c.cancelUnlessStarted(sig, cancel)
@@ -227,7 +222,7 @@ func (c *child) forward(sig syscall.Signal, cancel context.CancelCauseFunc) {
 	if c.mu.process == nil {
 		return
 	}
-	// The command may have ended a moment ago; then there is nobody to tell.
+	// The command may have just exited.
 	if err := c.mu.process.Signal(sig); !errors.Is(err, os.ErrProcessDone) {
 		c.logSignalError(sig, err)
 	}
@@ -241,18 +236,17 @@ func (c *child) cancelUnlessStarted(sig syscall.Signal, cancel context.CancelCau
 	}
 }
 
-// captureBytesMax is what is kept of one stream: two of them, in base64, fit
-// into a result of 256 KiB.
+// captureBytesMax limits each stored stream, so that both fit a 256 KiB result in base64.
 const captureBytesMax = 90 << 10
 
-// capture shows a stream as it comes and keeps its beginning.
+// capture passes a stream through and keeps its first captureBytesMax bytes.
 type capture struct {
 	to      io.Writer
 	kept    []byte
-	dropped int64 // bytes that were not kept
+	dropped int64 // bytes beyond the limit
 }
 
-// Write never fails: that nobody looks any more does not change the answer.
+// Write never fails, because a closed destination must not change the stored result.
 func (c *capture) Write(p []byte) (int, error) {
 	_, _ = c.to.Write(p)
 	n := min(len(p), captureBytesMax-len(c.kept))

@@ -25,7 +25,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// exitAny stands for every exit code that a flag could name.
+// exitAny is the wildcard value of --retry-exit and --answer-exit.
 const exitAny = "any"
 
 // Command returns `warifu once`.
@@ -89,7 +89,7 @@ lists the exit codes.`,
 	o.sys = sys
 	o.client.Bind(sys, cmd)
 	o.client.BindWorker(cmd)
-	cmd.Flags().SetInterspersed(false) // the command's flags are the command's
+	cmd.Flags().SetInterspersed(false) // flags after COMMAND belong to it
 	cmd.Flags().StringVar(&o.event.Consumer, "consumer", "", "name of the consumer that handles the event (required)")
 	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "event ID, which must be the same on every redelivery (required)")
 	cmd.Flags().DurationVar(&o.lease, "lease", 0, "lease duration (default: the consumer's)")
@@ -106,7 +106,7 @@ lists the exit codes.`,
 	return cmd
 }
 
-// once is one call of `warifu once`.
+// once holds the flags and state of one `warifu once` invocation.
 type once struct {
 	sys       *system.System
 	client    client.Flags
@@ -116,14 +116,14 @@ type once struct {
 	digests   []string
 	eventTime string
 	retryExit []string
-	// answerExit are exit codes that look like a signal's and are an answer.
+	// answerExit lists codes in 129-192 to store as results instead of treating as signals.
 	answerExit []string
 	argv       []string
 
 	completeTimeout time.Duration
 
 	child child
-	grant warifu.Grant // of the command, once it runs
+	grant warifu.Grant // set when the claim is granted
 }
 
 func (o *once) run(ctx context.Context) error {
@@ -150,7 +150,7 @@ func (o *once) run(ctx context.Context) error {
 	} else {
 		err = o.finish(result, err)
 	}
-	if closeErr := client.Close(); closeErr != nil { // what was concluded stands
+	if closeErr := client.Close(); closeErr != nil { // does not change the exit code
 		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: %v", closeErr))
 	}
 	return err
@@ -180,7 +180,7 @@ func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warif
 	return err
 }
 
-// parseFlags reads the flags that need reading; all faults are told together.
+// parseFlags validates the flags and fills in o.event. It reports all errors together.
 func (o *once) parseFlags() error {
 	var errs []error
 	if o.event.Consumer == "" {
@@ -228,7 +228,7 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s, "", false
 }
 
-// lookPath finds the command before anything is claimed for it.
+// lookPath resolves the command first, so that a missing one does not claim the event.
 func lookPath(name string) (string, error) {
 	path, err := exec.LookPath(name)
 	switch {
@@ -241,8 +241,8 @@ func lookPath(name string) (string, error) {
 	}
 }
 
-// withDefaultExitCode is for what went wrong in once itself: the command's own
-// codes begin at 0 and 1, so those of other commands would be mistaken for them.
+// withDefaultExitCode gives exit.OnceBroken to an error without a code. The usual default of 1
+// would be mistaken for the command's own exit code.
 func (o *once) withDefaultExitCode(err error) error {
 	if _, coded := errors.AsType[*exit.Error](err); err == nil || coded {
 		return err

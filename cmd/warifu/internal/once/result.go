@@ -16,11 +16,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// onceContentType is the type of what `once` stores.
+// onceContentType is the media type of a stored onceResult.
 const onceContentType = "application/vnd.warifu.once+json"
 
-// exitCodeName is the metadata entry with the exit code, which is there also
-// where the output is not.
+// exitCodeName is the exit code's metadata key. Metadata is stored even if the output is not.
 const exitCodeName = "exit-code"
 
 // onceResult is the stored output of a command. Bytes are base64 in JSON.
@@ -31,31 +30,31 @@ type onceResult struct {
 	StderrCut int64  `json:"stderr_bytes_cut,omitempty"`
 }
 
-// interruptedError is a command that ended without saying anything: killed, or told
-// to stop. Nobody knows how far it came, so the lease is left to its policy.
+// interruptedError means that the command was killed or stopped, so its effect is unknown. The
+// lease is left to expire, and the consumer's policy then applies.
 type interruptedError struct {
 	how  string
-	code int // 128 + the signal
+	code int // 128 plus the signal number
 }
 
 func (e interruptedError) Error() string { return fmt.Sprintf("the command %s", e.how) }
 
-// retryRequestedError is a command that said "not now".
+// retryRequestedError means that the command exited with a --retry-exit code.
 type retryRequestedError struct{ code int }
 
 func (e retryRequestedError) Error() string {
 	return fmt.Sprintf("the command asked for a retry (exit code %d)", e.code)
 }
 
-// notStartedError is a command that could not be executed after all.
+// notStartedError means that the command failed to start after the claim was granted.
 type notStartedError struct{ cause error }
 
 func (e notStartedError) Error() string { return e.cause.Error() }
 
 func (e notStartedError) Unwrap() error { return e.cause }
 
-// handle runs the command under its grant, and ends what it left where that would
-// go on without an answer or although it was told to stop.
+// handle is the handler for Client.Do. It runs the command, and stops any remaining descendants if
+// the command was interrupted or asked to stop.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	o.grant = g
 	r, err := o.child.run(ctx, &g)
@@ -63,7 +62,7 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 	case err != nil && o.child.hasStarted():
 		return warifu.Completion{}, err
 	case err != nil:
-		return warifu.Completion{}, warifu.Retryable(notStartedError{err}) // nothing has happened
+		return warifu.Completion{}, warifu.Retryable(notStartedError{err}) // nothing ran, so release the claim
 	}
 	done, err := o.classifyExit(r)
 	if _, interrupted := errors.AsType[interruptedError](err); interrupted || r.stopSignal != 0 {
@@ -72,7 +71,7 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 	return done, err
 }
 
-// classifyExit says what the end of the command means.
+// classifyExit maps the command's exit status to a completion or an error.
 func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	code := exit.CodeOfProcess(r.state)
 	switch {
@@ -80,7 +79,7 @@ func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 		return warifu.Completion{}, interruptedError{"was terminated by a signal", code}
 	case code != 0 && o.isRetryCode(code):
 		return warifu.Completion{}, warifu.Retryable(retryRequestedError{code})
-	case code != 0 && r.stopSignal != 0: // it failed because it was stopped: not its answer
+	case code != 0 && r.stopSignal != 0: // the stop signal caused the failure, so do not store it
 		return warifu.Completion{}, interruptedError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.stopSignal)}
 	case o.isSignalCode(code):
 		return warifu.Completion{}, interruptedError{fmt.Sprintf("exited with code %d, which means that %s terminated one of its steps", code, signalName(code)), code}
@@ -99,11 +98,11 @@ func (o *once) isRetryCode(code int) bool {
 	return slices.Contains(o.retryExit, exitAny) || slices.Contains(o.retryExit, strconv.Itoa(code))
 }
 
-// signalMax is the largest number of a signal.
+// signalMax is the highest signal number.
 const signalMax = 64
 
-// isSignalCode reports what shells and many wrappers say about a step that a signal
-// ended. Stored, an end for want of memory would be replayed for ever.
+// isSignalCode reports whether code is a shell's 128+n for a step killed by signal n. Storing it
+// would replay a transient failure, such as an out-of-memory kill, to every retry.
 func (o *once) isSignalCode(code int) bool {
 	return code > exit.Signalled && code <= exit.Signalled+signalMax &&
 		!slices.Contains(o.answerExit, exitAny) && !slices.Contains(o.answerExit, strconv.Itoa(code))
@@ -132,7 +131,7 @@ func (r *childResult) completion(code int) (warifu.Completion, error) {
 	}, nil
 }
 
-// finish turns what Do said into this process's output and exit code.
+// finish turns the result of Client.Do into this process's output and exit code.
 func (o *once) finish(result warifu.Result, err error) error {
 	if rejected, ok := errors.AsType[*warifu.RejectedError](err); ok {
 		return o.exitWithStored(rejected.Stored, !result.Replayed)
@@ -150,7 +149,7 @@ func (o *once) finish(result warifu.Result, err error) error {
 		return exit.With(exit.OnceNotExecutable, e.cause)
 	}
 	switch {
-	case result.Applied || o.child.hasStarted(): // whatever else is wrong, this must not pass for "not run"
+	case result.Applied || o.child.hasStarted(): // first, so that a command that ran is never reported as not run
 		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the command ran, but its outcome is not recorded: %w", err))
 	case client.IsAny(err, warifu.ErrMismatch, warifu.ErrInDoubt, warifu.ErrTooOld):
 		return exit.With(exit.OnceRefused, fmt.Errorf("not run: %w", err))
@@ -161,8 +160,7 @@ func (o *once) finish(result warifu.Result, err error) error {
 	return exit.With(exit.OnceBroken, err)
 }
 
-// finish leaves it to the command to say why, unless the event was not given
-// back.
+// finish exits with OnceLater. It adds a message only if releasing the claim failed.
 func (e retryRequestedError) finish(err error) error {
 	if failed, ok := errors.AsType[*warifu.Error](err); ok {
 		return exit.With(exit.OnceLater, fmt.Errorf("%w; releasing the claim failed, so the consumer's policy applies when the lease expires: %w", e, failed))
@@ -170,8 +168,7 @@ func (e retryRequestedError) finish(err error) error {
 	return exit.With(exit.OnceLater, nil)
 }
 
-// exitWithStored ends with the exit code of the command, whose output is printed when
-// it did not run just now.
+// exitWithStored returns the stored exit code, and replays the output unless ranNow is set.
 func (o *once) exitWithStored(stored warifu.Stored, ranNow bool) error {
 	code, err := strconv.Atoi(stored.Metadata[exitCodeName])
 	if err != nil || code < 0 || code > 255 || stored.ContentType != onceContentType {

@@ -11,42 +11,41 @@ import (
 	"syscall"
 )
 
-// tree is the command and all that it started, also indirectly. Process groups
-// would not do: a group of its own is stopped by a terminal when it reads from
-// it, and timeout(1) and shells with job control leave the group they are in.
-// Instead once is the subreaper of the command: who loses their parent becomes
-// a child of once, so everybody stays below it and is found there.
+// tree tracks the command and its descendants through /proc. This process becomes a subreaper, so
+// it adopts orphans and can still find them.
+//
+// A process group would not work. A background group is suspended when it reads from the terminal,
+// and timeout(1) and shells with job control leave their group.
 type tree struct {
 	root      process // the command itself
-	err       error   // why nobody but the command can be found
+	err       error   // set if /proc is unusable, so descendants cannot be found
 	signalled map[processID]bool
 }
 
-// processID names a process for good, where a PID alone may be used again.
+// processID identifies a process even if its PID is reused.
 type processID struct {
 	pid       int
-	startTime uint64 // in ticks since boot
+	startTime uint64 // clock ticks since boot
 }
 
 type process struct {
 	processID
 	parent int
-	zombie bool // it has ended, and its parent has not looked yet
+	zombie bool
 }
 
 // prSetChildSubreaper is PR_SET_CHILD_SUBREAPER of prctl(2).
 const prSetChildSubreaper = 36
 
-// prepare is called before the command starts. The kernel kills the command
-// when once is killed: nobody would extend its lease any more, and another
-// attempt may begin. It does so to the command alone.
+// prepare must run before the command starts. It has the kernel kill the command, though not its
+// descendants, if this process dies. Lease renewal stops then, so another attempt could start.
 func (t *tree) prepare(cmd *exec.Cmd, _ bool) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	// A sandbox may refuse; then orphans are not found, and all others are.
+	// A sandbox may deny this. Orphans are then missed, but other descendants are found.
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetChildSubreaper, 1, 0)
 }
 
-// started is called once the command runs, and before anybody waits for it.
+// started must be called between cmd.Start and cmd.Wait.
 func (t *tree) started(cmd *exec.Cmd) {
 	t.signalled = map[processID]bool{}
 	t.root, t.err = readProcess(strconv.Itoa(cmd.Process.Pid))
@@ -55,17 +54,17 @@ func (t *tree) started(cmd *exec.Cmd) {
 	}
 }
 
-// reap buries the orphans that once adopts, while the command runs.
+// reap waits on adopted orphans as they exit, until stop is called.
 func (t *tree) reap() (stop func()) {
 	ended, done := make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(ended, syscall.SIGCHLD)
 	go func() {
 		defer close(done)
 		for range ended {
-			processes, _ := t.descendants() // what is not seen now is seen at the next end
+			processes, _ := t.descendants() // a missed zombie is found at the next SIGCHLD
 			for _, m := range processes {
 				if m.zombie && m.parent == os.Getpid() {
-					_, _ = syscall.Wait4(m.pid, nil, syscall.WNOHANG, nil) // nobody asks how it ended
+					_, _ = syscall.Wait4(m.pid, nil, syscall.WNOHANG, nil) // the exit status is not needed
 				}
 			}
 		}
@@ -77,10 +76,9 @@ func (t *tree) reap() (stop func()) {
 	}
 }
 
-// signal signals the command, while it runs, and those below it, parents first:
-// a shell that was told after its step would begin the next one. With onlyNew
-// those who have been signalled before are spared. It returns how many there
-// are besides the command.
+// signal sends sig to the command, if not nil, and its descendants. Parents go first, or a shell
+// would start its next step when the current one dies. onlyNew skips processes that were signalled
+// before. It returns the number of live descendants.
 func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (others int, err error) {
 	processes, err := t.descendants()
 	errs := []error{err}
@@ -105,8 +103,8 @@ func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (ot
 	return others, errors.Join(errs...)
 }
 
-// descendants finds everybody below once but the command, parents first. A process
-// whose parent ends during the look may be missed.
+// descendants lists the command's descendants, parents first. It may miss a process whose parent
+// exits during the scan.
 func (t *tree) descendants() ([]process, error) {
 	if t.err != nil {
 		return nil, t.err
@@ -119,7 +117,7 @@ func (t *tree) descendants() ([]process, error) {
 	for parents := []int{os.Getpid()}; len(parents) > 0; parents = parents[1:] {
 		for _, m := range children[parents[0]] {
 			if m.startTime < t.root.startTime {
-				continue // of whoever became once by exec
+				continue // a child inherited from the program that exec'd warifu
 			}
 			parents = append(parents, m.pid)
 			if m.processID != t.root.processID {
@@ -130,13 +128,13 @@ func (t *tree) descendants() ([]process, error) {
 	return found, nil
 }
 
-// readProcesses reads all processes that can be seen, by their parents.
+// readProcesses returns all visible processes, keyed by parent PID.
 func readProcesses() (map[int][]process, error) {
 	proc, err := os.Open("/proc")
 	if err != nil {
 		return nil, fmt.Errorf("list the command's child processes: %w", err)
 	}
-	defer proc.Close() //nolint:errcheck // only read
+	defer proc.Close() //nolint:errcheck // read-only directory
 	names, err := proc.Readdirnames(-1)
 	if err != nil {
 		return nil, fmt.Errorf("list the command's child processes: %w", err)
@@ -146,15 +144,15 @@ func readProcesses() (map[int][]process, error) {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		if m, err := readProcess(name); err == nil { // else it has ended
+		if m, err := readProcess(name); err == nil { // an error means that the process has exited
 			children[m.parent] = append(children[m.parent], m)
 		}
 	}
 	return children, nil
 }
 
-// readProcess reads fields 3, 4 and 22 of a process's stat. The second is a name
-// in parentheses that may hold anything, so counting begins behind its end.
+// readProcess parses the state, parent and start time (fields 3, 4 and 22) of /proc/PID/stat. Field
+// 2 is a parenthesized name that may contain any character, so parsing starts after it.
 func readProcess(pid string) (m process, err error) {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {

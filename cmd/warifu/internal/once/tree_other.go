@@ -9,32 +9,32 @@ import (
 	"syscall"
 )
 
-// tree is the command's process group. At a terminal the command stays in the
-// group of once, which the terminal signals as a whole: a group of its own
-// would be stopped when it reads from there. Then only the command itself is
-// signalled from here. Only Linux can find who leaves a group, and tie the
-// command's life to that of once.
+// tree tracks the command and its descendants as a process group. Unlike on Linux, it misses
+// processes that leave the group, and the command survives if this process is killed.
+//
+// On a terminal, the command stays in this process's group, because a background group is suspended
+// when it reads input. Descendants then get only the terminal's own signals.
 type tree struct {
-	group int // 0: none of its own
+	group int // process group ID; 0 on a terminal
 }
 
 func (t *tree) prepare(cmd *exec.Cmd, terminal bool) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !terminal}
 }
 
-// started is called once the command runs.
+// started must be called after cmd.Start.
 func (t *tree) started(cmd *exec.Cmd) {
 	if cmd.SysProcAttr.Setpgid {
 		t.group = cmd.Process.Pid
 	}
 }
 
-// reap has nothing to do: orphans are init's.
+// reap does nothing, because init adopts the orphans.
 func (t *tree) reap() (stop func()) { return func() {} }
 
-// signal signals all of the group, or the command alone where there is none.
-// With onlyNew nobody is: a group is told as one. It returns 1 while there is
-// somebody besides a command that has ended.
+// signal sends sig to the process group, or to the command if it has no separate group. New members
+// cannot be singled out, so onlyNew only checks that the group exists. It returns 1 if the group
+// still has members, and otherwise 0.
 func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (others int, err error) {
 	if onlyNew {
 		sig = 0

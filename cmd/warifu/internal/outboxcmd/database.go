@@ -75,7 +75,7 @@ func (s *session) open(ctx context.Context) (closeDB func() error, err error) {
 
 func (s *session) openPostgres(ctx context.Context, address string) (closeDB func() error, _ error) {
 	cfg, err := pgx.ParseConfig(address)
-	if err != nil { // its text can contain parts of the password
+	if err != nil { // not printed, because it can contain parts of the password
 		return nil, exit.Usagef("the database URL is invalid; check its parameters, and percent-encode special characters in the password")
 	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind a transaction pooler

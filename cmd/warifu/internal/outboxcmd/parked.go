@@ -103,7 +103,7 @@ func bindChange(sys *system.System, cmd *cobra.Command, done string, apply chang
 		return nil
 	}
 	return s.bind(cmd, func(ctx context.Context, ids []string) error {
-		// Selecting first spares the events that the relay parks while the command runs.
+		// Collect the IDs first, so that events parked while this command runs are left alone.
 		ids, err := s.selection(ctx, ids)
 		if err != nil {
 			return err

@@ -35,7 +35,6 @@ type Flag struct{ Format string }
 func (o *Flag) Bind(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&o.Format, "output", "o", Table, "output `format`: table, json or yaml")
 	formats := []string{Table, JSON, YAML}
-	// The only error is a flag that does not exist, and it was made above.
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
@@ -88,7 +87,7 @@ func WriteYAML(w io.Writer, v any) error {
 	return enc.Close()
 }
 
-// withNumbers has the numbers of decoded JSON written in YAML digit by digit.
+// withNumbers turns each json.Number into a YAML scalar, so it prints unquoted and unrounded.
 func withNumbers(v any) any {
 	switch v := v.(type) {
 	case map[string]any:

@@ -18,7 +18,7 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// capacityFlags are those of 'warifu plan capacity'.
+// capacityFlags are the flags of `warifu plan capacity`.
 type capacityFlags struct {
 	from       string
 	out        string
@@ -30,7 +30,7 @@ type capacityFlags struct {
 	databaseUS float64
 }
 
-// outputMarkdown is for meetings.
+// outputMarkdown is an extra --output format, for sharing a plan.
 const outputMarkdown = "markdown"
 
 func newPlanCapacity(sys *system.System) *cobra.Command {
@@ -75,7 +75,7 @@ it was measured or extrapolated. See docs/capacity.md.`,
 	return cmd
 }
 
-// windowFactor is how many windows are remembered where no retention is given.
+// windowFactor is the default retention as a multiple of the redelivery window.
 const windowFactor = 2
 
 func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
@@ -107,7 +107,7 @@ func (f *capacityFlags) run(sys *system.System, cmd *cobra.Command) error {
 	return out.Write(sys.Stdout, plan, func(w io.Writer) { tableOfCapacity(w, plan) })
 }
 
-// fillDemand has what was given, and not what was left out.
+// fillDemand copies the optional flags into f.demand. An unset flag leaves its pointer nil.
 func (f *capacityFlags) fillDemand(cmd *cobra.Command) {
 	given := cmd.Flags().Changed
 	if given("duplicates") {
@@ -125,7 +125,7 @@ func (f *capacityFlags) fillDemand(cmd *cobra.Command) {
 	f.demand.DatabaseCPU = f.databaseUS / 1e6
 }
 
-// usageError names flags in the place of settings.
+// usageError rewrites the planner's errors to name flags instead of settings.
 func usageError(cmd *cobra.Command, err error) error {
 	var lines []string
 	for _, one := range splitErrors(err) {
@@ -138,7 +138,7 @@ func usageError(cmd *cobra.Command, err error) error {
 	return exit.Usagef("%s", strings.Join(lines, "\n  "))
 }
 
-// splitErrors takes errors.Join apart.
+// splitErrors undoes errors.Join.
 func splitErrors(err error) []error {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return many.Unwrap()

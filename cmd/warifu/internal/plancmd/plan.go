@@ -34,8 +34,8 @@ func Command(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// printPlan prints what a plan comes to. Flags have the names of the API's fields,
-// so that a refusal names the flag.
+// printPlan computes and prints a plan. Flags are named after the API's fields, so a validation
+// error can name the flag.
 func printPlan[R proto.Message](sys *system.System, cmd *cobra.Command, out *output.Flag, plan func() (R, error), table func(io.Writer, R)) error {
 	if err := out.Validate(); err != nil {
 		return err
@@ -54,8 +54,8 @@ func printPlan[R proto.Message](sys *system.System, cmd *cobra.Command, out *out
 	return client.PrintMessage(sys, out, res, func(w io.Writer) { table(w, res) })
 }
 
-// flagOf is the flag of a field, "sqs.message_retention"; where there is none,
-// the field itself.
+// flagOf maps a field such as "sqs.message_retention" to "--message-retention". It omits the
+// leading dashes if there is no such flag.
 func flagOf(cmd *cobra.Command, field string) string {
 	name := strings.ReplaceAll(field[strings.LastIndex(field, ".")+1:], "_", "-")
 	if cmd.Flags().Lookup(name) != nil {
@@ -64,7 +64,7 @@ func flagOf(cmd *cobra.Command, field string) string {
 	return name
 }
 
-// durationFlag is a duration in a message, days included; nil where none is given.
+// durationFlag sets a protobuf duration field, and accepts days. The field stays nil if unset.
 type durationFlag struct{ to **durationpb.Duration }
 
 func (f durationFlag) Set(text string) error {
@@ -85,7 +85,7 @@ func (f durationFlag) String() string {
 
 func (durationFlag) Type() string { return "duration" }
 
-// durationsFlag is a list of durations: "1m,5m,1h", or the flag again and again.
+// durationsFlag is a repeatable flag with comma-separated durations, such as "1m,5m,1h".
 type durationsFlag struct{ to *[]*durationpb.Duration }
 
 func (f durationsFlag) Set(text string) error {

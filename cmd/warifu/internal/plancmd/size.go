@@ -72,7 +72,7 @@ func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 	}
 }
 
-// formatFigure is a number digit by digit, which %g would round.
+// formatFigure prints every digit of v, without an exponent.
 func formatFigure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
 // scaled returns a size with a unit, or "" for other figures and for less than 1 KiB.

@@ -33,7 +33,8 @@ docs/retention.md.`,
 	return cmd
 }
 
-// planWindow makes one command; bind adds the flags of the upstream.
+// planWindow adds the shared flags and action to a `plan window` subcommand. An existing cmd.RunE
+// runs first, to finish building m.
 func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) *cobra.Command {
 	var out output.Flag
 	out.Bind(cmd)
@@ -144,7 +145,7 @@ func newPlanKafka(sys *system.System) *cobra.Command {
 	_ = cmd.RegisterFlagCompletionFunc("offset-reset", cobra.FixedCompletions([]string{"earliest", "latest", "none"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if reset == "" {
-			return nil // what is missing is said with all the rest
+			return nil // PlanWindow reports the missing flag together with any other errors
 		}
 		value, known := warifuv1.KafkaOffsetReset_value["KAFKA_OFFSET_RESET_"+strings.ToUpper(reset)]
 		if m.OffsetReset = warifuv1.KafkaOffsetReset(value); !known || value == 0 {

@@ -19,7 +19,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// minCloseTimeout is the least time for storing pending responses at shutdown.
+// minCloseTimeout is the minimum time allowed for storing pending responses at shutdown.
 const minCloseTimeout = 5 * time.Second
 
 // options are the flags of one run.

@@ -109,7 +109,8 @@ func detachWhenConnected(leased context.Context) (context.Context, func()) {
 	}}), func() { detach(); cancel() }
 }
 
-// rewrite keeps the request as an unmodified service expects it.
+// rewrite points the request at the upstream and adds the grant's headers. It preserves the Host,
+// query and forwarding headers, so that the service needs no changes.
 func rewrite(r *httputil.ProxyRequest, upstream *url.URL) {
 	r.SetURL(upstream)
 	r.Out.Host, r.Out.URL.RawQuery = r.In.Host, r.In.URL.RawQuery
@@ -154,7 +155,7 @@ var errNotSent = errors.New("the request was not sent")
 func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	var connected atomic.Bool
 	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
-		// For a request with a key, the transport asks again only if it wrote nothing.
+		// For a keyed request, the transport gets a second connection only if it wrote nothing.
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	}))

@@ -84,7 +84,7 @@ func parseRoutes(text []byte, defaults *Route) ([]Route, error) {
 	var routes []Route
 	for i := range file.Routes {
 		node, r := &file.Routes[i], *defaults
-		r.KeyHeader, r.KeyPointer = "", "" // a route's own key replaces both
+		r.KeyHeader, r.KeyPointer = "", "" // a route that sets either field overrides both defaults
 		if err := input.Decode(node, &r); err != nil {
 			return nil, err
 		}
@@ -136,7 +136,7 @@ var (
 		"": idemhttp.DefaultServerErrors, "leave": idemhttp.LeaveServerErrors,
 		"release": idemhttp.ReleaseServerErrors, "replay": idemhttp.ReplayServerErrors,
 	}
-	// Go's transport resends these on its own, whatever their headers.
+	// Go's transport may resend requests with these methods, so they cannot be deduplicated.
 	safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
 )
 
@@ -198,7 +198,7 @@ func (r *Route) principal() (func(*http.Request) (string, error), error) {
 		return nil, fmt.Errorf("the principal header %q is not a header name", name)
 	}
 	return func(request *http.Request) (string, error) {
-		// With two lines, the service might authenticate the other one.
+		// Reject a repeated header, since the service might authenticate a different value.
 		if values := request.Header.Values(name); len(values) == 1 && values[0] != "" {
 			return values[0], nil
 		}

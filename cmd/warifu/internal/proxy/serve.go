@@ -26,7 +26,7 @@ const (
 	readHeaderTimeout = 10 * time.Second
 	// keepAliveTimeout is above that of common load balancers, so that they close first.
 	keepAliveTimeout = 11 * time.Minute
-	// disconnectGrace lets a request finish that only a slow client was holding up.
+	// disconnectGrace lets requests finish after their slow clients are disconnected.
 	disconnectGrace = 2 * time.Second
 )
 
@@ -70,7 +70,7 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	ctx = context.WithoutCancel(ctx)
 	draining.Store(true)
 	log.InfoContext(ctx, "proxy draining")
-	_ = backoff.Sleep(ctx, o.drainDelay) // ctx has no end
+	_ = backoff.Sleep(ctx, o.drainDelay) // ctx cannot be canceled
 	ctx, cancel := context.WithTimeout(ctx, o.shutdownTimeout)
 	defer cancel()
 	return h.Shutdown(ctx, server)
@@ -84,9 +84,9 @@ func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 	}
 	_ = server.Close() // the listener is closed already
 	for end := time.Now().Add(disconnectGrace); len(h.slots) > 0 && time.Now().Before(end); {
-		_ = backoff.Sleep(context.WithoutCancel(ctx), disconnectGrace/100) // nothing cancels it
+		_ = backoff.Sleep(context.WithoutCancel(ctx), disconnectGrace/100) // the context cannot be canceled
 	}
-	// An open event stream outlasts any timeout, and is no failure.
+	// Only keyed requests count as failures. An open event stream would outlast any timeout.
 	if len(h.slots) > 0 {
 		return fmt.Errorf("%d requests with a key were canceled, and their outcome is unknown; "+
 			"find them with 'warifu claims list', and consider a longer --shutdown-timeout", len(h.slots))

@@ -10,8 +10,8 @@ import (
 
 var errUpstreamTimeout = errors.New("the service exceeded --upstream-timeout")
 
-// roundTripWithin limits the time spent waiting for the service. The time between reads of
-// the body belongs to the client, which must not be able to cause an unknown outcome.
+// roundTripWithin limits the time spent waiting for the service. It excludes the time between body
+// reads, so that a slow client cannot cause a timeout and an unknown outcome.
 func roundTripWithin(timeout time.Duration, transport http.RoundTripper, r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context()) // ends with the request
 	start, timer := time.Now(), time.AfterFunc(timeout, func() { cancel(errUpstreamTimeout) })

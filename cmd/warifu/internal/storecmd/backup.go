@@ -25,10 +25,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// restoreActor is who the audit log says marked a restore that was made without a server.
+// restoreActor is the audit log's actor for an offline restore.
 const restoreActor = "restore"
 
-// backupInfo is what the commands print of a backup.
+// backupInfo describes a backup in command output. Of is the time that it captures.
 type backupInfo struct {
 	Dir   string    `json:"dir"`
 	Of    time.Time `json:"of"`
@@ -47,7 +47,7 @@ func (b *backupInfo) print(w io.Writer) {
 	output.Row(w, "size", input.FormatSize(float64(b.Bytes)))
 }
 
-// dataCommand is a command on the folder of an embedded store that no server uses.
+// dataCommand holds the flags of a command that works on a stopped embedded store.
 type dataCommand struct {
 	sys  *system.System
 	data string
@@ -94,13 +94,13 @@ CockroachDB, use the database's own tools.`,
 }
 
 func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
-	if _, err := os.Stat(c.data); err != nil { // Open would make a store
+	if _, err := os.Stat(c.data); err != nil { // Open would create an empty store
 		return exit.With(exit.NotFound, fmt.Errorf("--data: %w", err))
 	}
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
-	// No time elapses for the store, so a backup never makes it accept a clock jump.
+	// Freeze the monotonic clock, so that the store cannot accept a clock jump by waiting it out.
 	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }})
 	if err != nil {
 		return exit.With(exit.Precondition, err)
@@ -183,14 +183,14 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 	})
 }
 
-// markRestored says in the store itself that what was made until now may be lost, as
-// `warifu restore mark` does by a server.
+// markRestored is the offline equivalent of `warifu restore mark`. It records that the store may
+// have lost events created before now.
 func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest, reason string, clockBehind bool) error {
 	marks, err := tenant.ReadMarks(ctx, reg)
 	if err != nil {
 		return err
 	}
-	leases, err := reg.Leases(ctx) // for the store's time
+	leases, err := reg.Leases(ctx) // called only to read the store's clock
 	if err != nil {
 		return fmt.Errorf("read the store's time: %w", err)
 	}
@@ -213,7 +213,7 @@ func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest
 	return applyChange(ctx, reg, change)
 }
 
-// verifiedBackup is what is known of a backup that was read whole.
+// verifiedBackup is the output of `warifu backups verify`.
 type verifiedBackup struct {
 	backupInfo
 	Records int64 `json:"records"`

@@ -25,15 +25,14 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bootstrapActor is who the audit log says made the key: nobody has one yet.
+// bootstrapActor is the audit log's actor, since no API key exists yet.
 const bootstrapActor = "bootstrap"
 
 const (
-	// bootstrapLease keeps two bootstraps at once from making two keys.
+	// bootstrapLease prevents concurrent bootstraps from each creating a key.
 	bootstrapLease    = "keys.bootstrap"
 	bootstrapLeaseTTL = time.Minute
-	// changeAttemptsMax bounds how often a change whose outcome is unknown is
-	// sent; its ID makes it one.
+	// changeAttemptsMax limits how often applyChange sends a change.
 	changeAttemptsMax = 3
 )
 
@@ -81,7 +80,6 @@ database can keep running, and accept the key within 5 s.`,
 	return cmd
 }
 
-// bootstrapCommand makes the first key.
 type bootstrapCommand struct {
 	sys         *system.System
 	out         output.Flag
@@ -132,7 +130,7 @@ func (b *bootstrapCommand) print(created bootstrapKey) error {
 	})
 }
 
-// createKey makes the key, with nobody else at it.
+// createKey creates the platform admin key while holding the bootstrap lease.
 func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry) (text string, created registry.Key, err error) {
 	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
 	if err != nil {
@@ -161,15 +159,15 @@ func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry)
 	return text, created, b.apply(ctx, reg, created)
 }
 
-// releaseLease lets others make a key. When it fails they wait until the lease is over;
-// the key that was made must be told all the same.
+// releaseLease only warns on failure: the lease expires anyway, and the new key must still be
+// printed.
 func (b *bootstrapCommand) releaseLease(ctx context.Context, reg registry.Registry, lease registry.Lease) {
 	if err := reg.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
 		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapLeaseTTL, err))
 	}
 }
 
-// activePlatformKey is a key of the platform that works at now; nil: there is none.
+// activePlatformKey returns a platform admin key that is valid at now, or nil.
 func activePlatformKey(keys []registry.Key, now claim.Time) *registry.Key {
 	for i := range keys {
 		k := &keys[i]
@@ -196,7 +194,7 @@ func (b *bootstrapCommand) apply(ctx context.Context, reg registry.Registry, key
 	return applyChange(ctx, reg, change)
 }
 
-// applyChange applies a change, which its ID makes once however often it is sent.
+// applyChange retries a change whose outcome is unknown. The change ID makes that idempotent.
 func applyChange(ctx context.Context, reg registry.Registry, change registry.Change) error {
 	change.ID = registry.NewID()
 	for try := 1; ; try++ {

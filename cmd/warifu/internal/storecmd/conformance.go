@@ -94,8 +94,8 @@ func conformanceStore(name string) (storagetest.Opener, error) {
 	return nil, exit.Usagef("--store must be mem, %s", config.TargetForms)
 }
 
-// conformanceName is the store's name. It never comes from the configuration:
-// what is emptied here has to be named here.
+// conformanceName returns the value of --store or --store-file. It ignores the server's
+// configuration, because the tests empty the store and so it must be named explicitly.
 func conformanceName(store, file string) (string, error) {
 	if file == "" {
 		return store, nil
@@ -110,7 +110,7 @@ func conformanceName(store, file string) (string, error) {
 	return name, nil
 }
 
-// openScratch opens a new store below dir and removes it with the test.
+// openScratch opens a temporary store under dir, and removes it when the test ends.
 func openScratch(t storagetest.T, dir string, clock *storagetest.Clock, grace time.Duration) storage.Store {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatalf("create %s: %v", dir, err)

@@ -30,20 +30,19 @@ type scratchDB struct {
 	target config.Target
 	cfg    sqlstore.Config
 	pool   *pgxpool.Pool
-	// keepRegistry: the registry has data, so only the claim tables may be used.
+	// keepRegistry is set if the registry has data. Only the claim tables are used then.
 	keepRegistry bool
 }
 
-// What a conformance store is given: few connections, which each case makes
-// anew, and the patience to wait for them.
+// Each case opens a new pool, so pools are small and timeouts are generous.
 const (
 	scratchConns   = 4
 	scratchTimeout = time.Minute
 	emptyTimeout   = time.Minute
 )
 
-// conformanceOnDatabase runs the suite on a database that has no claims, and
-// removes what it wrote, also when it is interrupted.
+// conformanceOnDatabase runs the suite on a database that has no claims. It deletes its rows
+// afterwards, even if it is interrupted.
 func conformanceOnDatabase(ctx context.Context, sys *system.System, t config.Target, isolation string, mayMigrate bool) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -103,8 +102,7 @@ func (s *scratchDB) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) er
 	return errors.Join(failures...)
 }
 
-// prepare refuses a database with claims and one that lacks tables, unless it
-// may make them.
+// prepare rejects a database that has claims, or that lacks tables unless mayMigrate is set.
 func (s *scratchDB) prepare(ctx context.Context, w io.Writer, mayMigrate bool) error {
 	used, err := s.firstUsed(ctx, tables[claimTables:])
 	if err != nil {
@@ -144,8 +142,8 @@ func (s *scratchDB) migrate(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// tables are those that the suite writes to, each with a condition on its key that
-// matches every row. A database may be set up to reject a DELETE without one.
+// tables lists the tables that the suite writes to, each with a WHERE clause that matches every
+// row. A database may be set up to reject a DELETE without one.
 var tables = []scratchTable{
 	{"claims", "shard >= 0"}, {"claim_results", "shard >= 0"},
 	{"registry_rows", "kind >= 0"}, {"registry_audit", "change_id >= '00000000-0000-0000-0000-000000000000'"},
@@ -157,7 +155,7 @@ const undefinedTable = "42P01"
 
 type scratchTable struct{ name, all string }
 
-// claimTables is how many of tables, from the start, hold claims.
+// claimTables splits tables: tables[:claimTables] hold claims and their results.
 const claimTables = 2
 
 // writable returns the tables that this run may fill and empty.
@@ -199,7 +197,7 @@ func (s *scratchDB) open(t storagetest.T, clock *storagetest.Clock, grace time.D
 	return s.connect(t, clock, grace)
 }
 
-// openRegistry is open for a case of the registry suite.
+// openRegistry is like open, for the registry suite.
 func (s *scratchDB) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 	s.reserve(t)
 	store := s.connect(t, clock, 0)
@@ -212,7 +210,7 @@ func (s *scratchDB) openRegistry(t storagetest.T, clock *storagetest.Clock) stor
 	}}
 }
 
-// openActivity is open for a case of the activity suite.
+// openActivity is like open, for the activity suite.
 func (s *scratchDB) openActivity(t storagetest.T, clock *storagetest.Clock) (storagetest.ActivityHandle, func() storagetest.ActivityHandle) {
 	s.reserve(t)
 	connect := func() storagetest.ActivityHandle {

@@ -37,7 +37,7 @@ directly on the journal directory.`,
 	return cmd
 }
 
-// journalCommand is a command on a journal's folder.
+// journalCommand holds the state that the `warifu journal` subcommands share.
 type journalCommand struct {
 	sys *system.System
 	out output.Flag
@@ -56,7 +56,7 @@ func (w *journalCommand) load(cmd *cobra.Command) (*config.Config, error) {
 	return config.Load(w.sys, cmd.Flags(), config.ServeDefault)
 }
 
-// open opens the journal if there is one. What a crash tore is cut off.
+// open opens an existing journal, which truncates any partial write left by a crash.
 func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	dir := c.JournalDir()
 	if dir == "" {
@@ -72,7 +72,7 @@ func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	return j, err
 }
 
-// withJournal has a command work on the journal.
+// withJournal opens the configured journal, calls work and closes the journal.
 func (w *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
 	c, err := w.load(cmd)
 	if err != nil {

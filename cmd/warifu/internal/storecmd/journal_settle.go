@@ -52,7 +52,7 @@ Only one process can open an embedded store, so stop its server first.`,
 type settleReport struct {
 	Files    int64            `json:"files"`
 	Findings int64            `json:"findings"`
-	Runs     map[string]int64 `json:"runs"` // by settlement
+	Runs     map[string]int64 `json:"runs"` // keyed by reconciliation outcome
 }
 
 func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err error) {
@@ -60,7 +60,7 @@ func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err erro
 	if err != nil {
 		return err
 	}
-	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
+	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // Open would create an empty store
 		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; pass its location with --data or --store", c.Target().Dir))
 	}
 	if !c.Target().IsSQL() && stores.Locked(c.Target().Dir) {
@@ -83,13 +83,13 @@ func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err erro
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
 	done, err := w.reconcileAll(ctx, j, store, configured)
-	return errors.Join(err, w.out.Write(w.sys.Stdout, done, done.table)) // what was done is done, also where the rest failed
+	return errors.Join(err, w.out.Write(w.sys.Stdout, done, done.table)) // report partial progress after an error too
 }
 
-// endOfTime is after every entry, those included of a server whose clock was ahead.
+// endOfTime is later than every journal entry, even if the server's clock was ahead.
 var endOfTime = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// reconcileAll settles everything, with the policies that the store has.
+// reconcileAll reconciles the whole journal under the current consumer policies.
 func (w *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settleReport, error) {
 	known, err := store.Registry.Load(ctx, 0)
 	if err != nil {
@@ -99,11 +99,11 @@ func (w *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, s
 	if err != nil {
 		return settleReport{}, err
 	}
-	rows.Merge(&known) // a row that cannot be followed is one without leniency
+	rows.Merge(&known) // an invalid row falls back to strict digest matching
 	table := rows.Table()
 	s, err := settle.New(settle.Config{
 		Journal: j, Store: store, Registry: store.Registry, Lenient: stores.Lenient(func() *tenant.Table { return table }),
-		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // its clients have had their time, whatever its clock said
+		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // skips the clients' grace period
 	})
 	if err != nil {
 		return settleReport{}, err

@@ -138,8 +138,7 @@ whole schema without connecting, and uses only the scheme of the store's URL.`,
 	return cmd
 }
 
-// openSchema prepares the work on the schema of the configured store. It
-// connects only when it is used.
+// openSchema returns a migrator for the configured SQL store. It connects on first use.
 func openSchema(ctx context.Context, sys *system.System, cmd *cobra.Command) (*stores.Schema, error) {
 	c, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
 	if err != nil {
@@ -164,7 +163,7 @@ func printSchemaVersion(ctx context.Context, s *stores.Schema, w io.Writer) erro
 	return err
 }
 
-// schemaStatus is what `warifu migrate status` says.
+// schemaStatus is the output of `warifu migrate status`.
 type schemaStatus struct {
 	Version   int64         `json:"version"`
 	Known     int64         `json:"known"`

@@ -21,14 +21,14 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// rewrapActor is who the audit log says did it: the command has no key.
+// rewrapActor is the audit log's actor, since the command uses no API key.
 const rewrapActor = "data-keys rewrap"
 
 // rewrapReport is what `warifu data-keys rewrap` prints.
 type rewrapReport struct {
 	KEK   string `json:"kek"`
-	Rows  int    `json:"rows"` // tenants and consumers
-	Keys  int    `json:"keys"` // data keys of theirs
+	Rows  int    `json:"rows"` // tenants and consumers updated
+	Keys  int    `json:"keys"` // data keys rewrapped
 	Store string `json:"store"`
 }
 
@@ -78,7 +78,6 @@ database can keep running, and see the change within 5 s.`,
 	return cmd
 }
 
-// rewrapCommand wraps data keys anew.
 type rewrapCommand struct {
 	sys    *system.System
 	out    output.Flag
@@ -100,7 +99,7 @@ func (r *rewrapCommand) run(ctx context.Context, c *config.Config) (err error) {
 	if len(keks) == 0 {
 		return exit.Usagef("seal_key_files is empty; list the new key first, followed by the keys used so far")
 	}
-	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // opening it would make one
+	if !c.Target().IsSQL() && !stores.Exists(c.Target().Dir) { // OpenRegistry would create an empty store
 		return exit.With(exit.Precondition, fmt.Errorf("there is no store in %s; pass its location with --data or --store", c.Target().Dir))
 	}
 	reg, closeStore, err := stores.OpenRegistry(ctx, r.sys, c)
@@ -112,7 +111,7 @@ func (r *rewrapCommand) run(ctx context.Context, c *config.Config) (err error) {
 	if err != nil {
 		err = r.explainMissingKEK(ctx, reg, keks, c.Target().WrapError("wrap all data keys in", err))
 	}
-	// What was done is done, also where the rest failed.
+	// Report partial progress after an error too.
 	return errors.Join(err, r.print(rewrapReport{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.Target().String()}))
 }
 
@@ -124,8 +123,8 @@ func (r *rewrapCommand) wrap(ctx context.Context, reg registry.Registry, keks []
 	return ring.Rewrap(ctx, keks[0].ID(), registry.AuditEntry{Actor: rewrapActor, Reason: r.reason})
 }
 
-// explainMissingKEK gives an error that no other try would mend its code: a key that is
-// not configured.
+// explainMissingKEK turns err into a usage error if a data key needs a key-encryption key that is
+// not configured, since a retry would not help.
 func (r *rewrapCommand) explainMissingKEK(ctx context.Context, reg registry.Registry, keks []sealed.KEK, err error) error {
 	all, loadErr := reg.Load(ctx, 0)
 	if loadErr != nil {

@@ -32,7 +32,7 @@ type copyCommand struct {
 	ignoreSilent bool
 	out          output.Flag
 
-	phase     storecopy.Phase // of the last progress line
+	phase     storecopy.Phase // phase of the last progress line
 	printedAt time.Time
 }
 

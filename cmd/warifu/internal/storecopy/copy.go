@@ -43,7 +43,7 @@ const (
 // Progress is reported after each batch.
 type Progress struct {
 	Phase    Phase
-	Records  int64   // in this phase, earlier runs included
+	Records  int64   // records processed in this phase, including earlier runs
 	Fraction float64 // an estimate, from 0 to 1
 }
 
@@ -60,7 +60,7 @@ type Result struct {
 // Copy is one run of a copy.
 type Copy struct {
 	From, To *Store
-	// IgnoreSilentServers accepts heartbeats that have stopped.
+	// IgnoreSilentServers treats a server whose heartbeat is stale as stopped.
 	IgnoreSilentServers bool
 	Progress            func(Progress) // required
 
@@ -89,7 +89,7 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	return c.result, c.To.setMark(ctx, c.target)
 }
 
-// begin checks both stores and locks them. A refusal changes neither.
+// begin checks both stores and locks them. If a check fails, neither store is changed.
 func (c *Copy) begin(ctx context.Context) (next step, err error) {
 	if c.source, _, err = c.From.Status(ctx); err != nil {
 		return 0, err
@@ -129,8 +129,8 @@ func (c *Copy) checkStopped(ctx context.Context) error {
 	return c.To.checkStopped(ctx, c.IgnoreSilentServers)
 }
 
-// checkContents also refuses one database under two names, because it cannot be
-// both empty and not empty.
+// checkContents requires an empty target and a non-empty source. That also catches two URLs for the
+// same database.
 func (c *Copy) checkContents(ctx context.Context) error {
 	empty, err := c.To.empty(ctx)
 	if err != nil {
@@ -145,8 +145,8 @@ func (c *Copy) checkContents(ctx context.Context) error {
 	return err
 }
 
-// compareClocks returns the source's clock. A target that is ahead would end
-// leases and forget events early. One that is behind only keeps them longer.
+// compareClocks returns the source's clock. It fails if the target's is too far ahead, which would
+// expire leases and records early. A target that is behind only keeps them longer.
 func (c *Copy) compareClocks(ctx context.Context) (transfer.Clock, error) {
 	source, err := c.From.Clock(ctx)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// State is a store's part in its latest copy. The values are stored.
+// State is a store's role and progress in its latest copy. The values are persisted.
 type State string
 
 // The states. A store is locked while it is Sending, Sent or Receiving.
@@ -23,21 +23,21 @@ const (
 	Received  State = "received"
 )
 
-// Mark is what a store remembers of its latest copy.
+// Mark is the record that a store keeps of its latest copy.
 type Mark struct {
 	State State     `json:"state"`
 	ID    string    `json:"id"`   // the same in source and target
 	Peer  string    `json:"peer"` // the other store, without passwords
 	Began time.Time `json:"began"`
 
-	// The rest is set only in the target. Run changes with each process, so that
-	// a resumed copy stops any earlier process.
+	// The fields below are set only in the target. Each process sets a random Run, which makes any
+	// earlier process's next write fail.
 	Run     string `json:"run,omitempty"`
 	Cursor  []byte `json:"cursor,omitempty"`
 	Records int64  `json:"records,omitempty"`
 }
 
-// The reasons for a refusal. Each comes with exit.Precondition.
+// Reasons why a copy cannot proceed. Each comes with exit.Precondition.
 var (
 	ErrSourceLocked   = errors.New("the source belongs to another copy")
 	ErrUnfinished     = errors.New("the store is the unfinished target of a copy")
@@ -51,7 +51,7 @@ func preconditionError(reason error, format string, args ...any) error {
 	return exit.With(exit.Precondition, fmt.Errorf("%w: %s", reason, fmt.Sprintf(format, args...)))
 }
 
-// step is where a run enters the copy.
+// step is the point in the copy from which a run continues.
 type step int
 
 const (

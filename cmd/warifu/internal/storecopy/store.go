@@ -19,7 +19,7 @@ type Store struct {
 	transfer.Store
 	Location config.Target
 
-	mark []byte // as last read or written
+	mark []byte // the encoded Mark, as last read or written
 }
 
 // wrap names the store in an error and masks its password.
@@ -36,7 +36,7 @@ func localNote(n registry.Note) bool {
 	return strings.HasPrefix(n.Name, "store/") || strings.HasPrefix(n.Name, "server/")
 }
 
-// read calls each with every batch after the cursor, and reads one batch ahead.
+// read passes every batch after the cursor to the callback, and reads one batch ahead.
 func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -52,7 +52,7 @@ func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Bat
 		})
 	}()
 	var err error
-	for b := range batches { // to its end, so that the reader has stopped
+	for b := range batches { // drain the channel even after an error, so that the goroutine exits
 		if err != nil {
 			continue
 		}
@@ -81,9 +81,8 @@ func (s *Store) empty(ctx context.Context) (bool, error) {
 	return len(leases.Leases) == 0, s.wrap("read", err)
 }
 
-// checkStopped fails if a server's heartbeat is in the store. A server that stops
-// in order removes its own. An embedded store needs no check, because its
-// directory lock excludes servers.
+// checkStopped fails if a server's heartbeat is in the store. A server removes its heartbeat on a
+// clean shutdown. An embedded store needs no check, because its directory lock excludes servers.
 func (s *Store) checkStopped(ctx context.Context, ignoreSilent bool) error {
 	if !s.Location.IsSQL() {
 		return nil

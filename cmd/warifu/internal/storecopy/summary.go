@@ -25,7 +25,7 @@ type Summary struct {
 	topFence claim.Fence
 }
 
-// Checksum is the sum of the SHA-256 digests of all items, word by word.
+// Checksum is the sum of all items' SHA-256 digests, added as four 64-bit integers.
 type Checksum [sha256.Size / 8]uint64
 
 func (c Checksum) String() string { return fmt.Sprintf("%016x%016x%016x%016x", c[0], c[1], c[2], c[3]) }
@@ -67,8 +67,8 @@ func (s *Summary) add(b *transfer.Batch) {
 	s.ActivityRows += int64(len(b.Activity))
 }
 
-// addEach adds registry items. They are few, so it can afford Go syntax, which
-// covers every field. Drivers return empty documents as nil.
+// addEach hashes registry items in their %#v form. That is slow but covers every field, and the
+// items are few. All drivers return empty JSON documents as nil, so they print alike.
 func addEach[T any](c *Checksum, items ...T) int64 {
 	for _, item := range items {
 		c.add(fmt.Appendf(nil, "%#v", item))

@@ -23,16 +23,15 @@ import (
 // Server names the files of a TLS listener. If ClientCA is set, clients must
 // present a certificate that it signed.
 type Server struct {
-	Cert     string // PEM, the server's certificate first
-	Key      string // PEM
-	ClientCA string // PEM, one or more
+	Cert     string // PEM certificate chain, leaf first
+	Key      string // PEM private key
+	ClientCA string // PEM CA certificates
 }
 
-// reloadInterval is how long changed files may go unnoticed. They are looked at when
-// somebody connects.
+// reloadInterval is the minimum time between checks of the files. Handshakes trigger them.
 const reloadInterval = 10 * time.Second
 
-// expiryWarning is how long before its end a certificate is warned about.
+// expiryWarning is how long before a certificate expires the server logs a warning.
 const expiryWarning = 7 * 24 * time.Hour
 
 // Reloader serves TLS and reloads the files when they change. If new files are
@@ -46,16 +45,16 @@ type Reloader struct {
 	mu      struct {
 		sync.Mutex
 		checkedAt  time.Time
-		invalidSum [sha256.Size]byte // what was logged as broken last
-		invalidErr string            // and how
-		warnedSum  [sha256.Size]byte // whose expiry was logged
+		invalidSum [sha256.Size]byte // checksum of the files last logged as invalid
+		invalidErr string            // the error logged for those files
+		warnedSum  [sha256.Size]byte // checksum of the files last logged as expiring
 	}
 }
 
-// loadedFiles is one state of the files.
+// loadedFiles is one parsed version of the TLS files.
 type loadedFiles struct {
 	config  *tls.Config
-	sum     [sha256.Size]byte // of all files
+	sum     [sha256.Size]byte // checksum of all the files
 	expires time.Time
 }
 
@@ -91,7 +90,7 @@ func (r *Reloader) Config() *tls.Config {
 // Expires returns when the current certificate expires.
 func (r *Reloader) Expires() time.Time { return r.current.Load().expires }
 
-// reloadIfDue looks at the files unless somebody does or did within tlsPoll.
+// reloadIfDue rereads the files unless a check is running or ran within reloadInterval.
 func (r *Reloader) reloadIfDue() {
 	if !r.mu.TryLock() {
 		return
@@ -120,7 +119,7 @@ func (r *Reloader) reloadIfDue() {
 	}
 }
 
-// warnExpiry logs once for each certificate; mu is held, or nobody else is there.
+// warnExpiry logs once per certificate. The caller holds mu, except in NewReloader.
 func (r *Reloader) warnExpiry(l *loadedFiles) {
 	if r.now().Before(l.expires.Add(-expiryWarning)) || r.mu.warnedSum == l.sum {
 		return
@@ -129,10 +128,9 @@ func (r *Reloader) warnExpiry(l *loadedFiles) {
 	r.log.Warn("the TLS certificate expires soon", "file", r.files.Cert, "expires", l.expires)
 }
 
-// load reads all files and checks that they belong together and are valid now.
-// Their content is compared, not their times: those can be kept by whoever
-// replaces a file, and links be switched. What is in force already is not
-// refused for having expired meanwhile: there is nothing to go back to.
+// load reads and validates the files. It detects changes by content, since replacing a file or
+// switching a symlink can preserve the modification time. It accepts the active certificate even
+// after it expires, because there is no fallback.
 func (r *Reloader) load() (*loadedFiles, [sha256.Size]byte, error) {
 	contents, sum, err := readFiles(r.files.Cert, r.files.Key, r.files.ClientCA)
 	if err != nil {
@@ -153,7 +151,7 @@ func (r *Reloader) load() (*loadedFiles, [sha256.Size]byte, error) {
 		if config.ClientCAs, err = certPool(r.files.ClientCA, contents[2]); err != nil {
 			return nil, sum, err
 		}
-		// Also for a session that is resumed: the library asks the CAs of now.
+		// crypto/tls also checks resumed sessions against the current CAs.
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 	}
 	return &loadedFiles{config: config, sum: sum, expires: pair.Leaf.NotAfter}, sum, nil
@@ -161,8 +159,8 @@ func (r *Reloader) load() (*loadedFiles, [sha256.Size]byte, error) {
 
 func tlsProtocols() []string { return []string{"h2", "http/1.1"} }
 
-// readFiles returns the contents, none for an empty path, and their sum: also
-// with an error, so that a fault is told from the next one.
+// readFiles returns each file's contents (empty for an empty path) and a combined checksum. The
+// checksum is set even on an error, so that the caller can log each failure once.
 func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err error) {
 	h := sha256.New()
 	for _, path := range paths {
@@ -180,8 +178,8 @@ func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err e
 	return contents, [sha256.Size]byte(h.Sum(nil)), err
 }
 
-// keyPair checks a certificate and its key, and that it is valid now: nobody
-// would accept it otherwise, and say so less clearly.
+// keyPair parses a certificate and its key. It checks the validity period too, to give a clearer
+// error than a failed handshake would.
 func keyPair(certPath, keyPath string, cert, key []byte, now time.Time) (tls.Certificate, error) {
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
@@ -206,9 +204,9 @@ func certPool(path string, pem []byte) (*x509.CertPool, error) {
 
 // Client names the files of a TLS client. All fields are optional.
 type Client struct {
-	CA         string // PEM: who signs servers, in place of the system's list
-	Cert, Key  string // PEM: who we are, for servers that ask
-	serverName string // what the server's certificate says, where the URL says otherwise
+	CA         string // PEM CA certificates that replace the system roots
+	Cert, Key  string // PEM client certificate and key for mutual TLS
+	serverName string // overrides the host name to verify
 }
 
 // ClientConfig reads a client's files. It does not reload them, because commands
@@ -240,7 +238,7 @@ func CheckPlaintext(address string, insecure bool) error {
 	if err != nil {
 		return fmt.Errorf("%q is not host:port", address)
 	}
-	host, _, _ = strings.Cut(host, "%") // an IPv6 zone
+	host, _, _ = strings.Cut(host, "%") // drop an IPv6 zone
 	if insecure || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback() {
 		return nil
 	}
