@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -26,45 +25,6 @@ func ConsumersCommand(sys *system.System) *cobra.Command {
 	}
 	cmd.AddCommand(newConsumersPut(sys), newConsumersGet(sys), newConsumersList(sys), newConsumersDelete(sys), newConsumersApplyRetention(sys))
 	return cmd
-}
-
-// tenantAdminCommand holds the flags and client of a command that calls TenantAdminService.
-type tenantAdminCommand struct {
-	sys    *system.System
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
-	api    warifuv1connect.TenantAdminServiceClient
-}
-
-// bindRead adds the flags of a read-only command.
-func (c *tenantAdminCommand) bindRead(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.client.BindTenant(cmd)
-	c.out.Bind(cmd)
-}
-
-func (c *tenantAdminCommand) bind(sys *system.System, cmd *cobra.Command) {
-	c.bindRead(sys, cmd)
-	c.change.Bind(sys, cmd)
-}
-
-// connect validates --output and creates the API client.
-func (c *tenantAdminCommand) connect() (err error) {
-	if err := c.out.Validate(); err != nil {
-		return err
-	}
-	c.api, err = c.client.TenantAdmin()
-	return err
-}
-
-// prepare connects and validates the change flags.
-func (c *tenantAdminCommand) prepare() error {
-	if err := c.connect(); err != nil {
-		return err
-	}
-	return c.change.Prepare()
 }
 
 func (c *tenantAdminCommand) consumer(ctx context.Context, name string) (*warifuv1.Consumer, error) {

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,7 +9,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -70,20 +68,4 @@ func progress(j *warifuv1.Job) string {
 		return output.Number(j.GetDone())
 	}
 	return fmt.Sprintf("%d of %d", j.GetDone(), j.GetTotal())
-}
-
-// parseEnums parses case-insensitive enum names and drops duplicates. known is the comma-separated
-// list of accepted names.
-func parseEnums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
-	var out []E
-	for _, text := range words {
-		value := values[prefix+strings.ToUpper(text)]
-		if value == 0 || !slices.Contains(strings.Split(known, ", "), strings.ToUpper(text)) {
-			return nil, exit.Usagef("%s must be one of %s, not %q", flag, known, text)
-		}
-		if !slices.Contains(out, E(value)) {
-			out = append(out, E(value))
-		}
-	}
-	return out, nil
 }

@@ -151,18 +151,6 @@ func newTenantsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// prepareList validates a list command's flags and returns its API client.
-func prepareList[S any](out *output.Flag, list *client.ListFlags, service func() (S, error)) (S, error) {
-	var none S
-	if err := out.Validate(); err != nil {
-		return none, err
-	}
-	if err := list.Validate(); err != nil {
-		return none, err
-	}
-	return service()
-}
-
 func newTenantsGet(sys *system.System) *cobra.Command {
 	var c tenantCommand
 	cmd := &cobra.Command{

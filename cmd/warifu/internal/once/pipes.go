@@ -58,3 +58,22 @@ func (p *outputPipes) close() {
 	}
 	p.copying.Wait()
 }
+
+// captureBytesMax limits each stored stream, so that both fit a 256 KiB result in base64.
+const captureBytesMax = 90 << 10
+
+// capture passes a stream through and keeps its first captureBytesMax bytes.
+type capture struct {
+	to      io.Writer
+	kept    []byte
+	dropped int64 // bytes beyond the limit
+}
+
+// Write never fails, because a closed destination must not change the stored result.
+func (c *capture) Write(p []byte) (int, error) {
+	_, _ = c.to.Write(p)
+	n := min(len(p), captureBytesMax-len(c.kept))
+	c.kept = append(c.kept, p[:n]...)
+	c.dropped += int64(len(p) - n)
+	return len(p), nil
+}

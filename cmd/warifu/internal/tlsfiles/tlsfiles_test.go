@@ -166,7 +166,7 @@ func (r *tlsRig) wantName(c *http.Client, want string) {
 	}
 }
 
-// TestTLSReload: a new pair is taken within tlsPoll, connections that stand
+// TestTLSReload: a new pair is taken within reloadInterval, connections that stand
 // stay, and a broken pair changes nothing and is logged once.
 func TestTLSReload(t *testing.T) {
 	t.Parallel()

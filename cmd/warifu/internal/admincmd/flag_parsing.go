@@ -1,6 +1,8 @@
 package admincmd
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -37,4 +39,20 @@ func parseTimeFlag(now time.Time, sign int, flag, text string) (*timestamppb.Tim
 		return nil, exit.Usagef("%s %q is not a date such as 2027-01-31, a time such as 2027-01-31T12:00:00Z or a duration such as 7d", flag, text)
 	}
 	return timestamppb.New(now.Add(time.Duration(sign) * d)), nil
+}
+
+// parseEnums parses case-insensitive enum names and drops duplicates. known is the comma-separated
+// list of accepted names.
+func parseEnums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
+	var out []E
+	for _, text := range words {
+		value := values[prefix+strings.ToUpper(text)]
+		if value == 0 || !slices.Contains(strings.Split(known, ", "), strings.ToUpper(text)) {
+			return nil, exit.Usagef("%s must be one of %s, not %q", flag, known, text)
+		}
+		if !slices.Contains(out, E(value)) {
+			out = append(out, E(value))
+		}
+	}
+	return out, nil
 }
