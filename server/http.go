@@ -80,7 +80,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
-	api := s.gated(codec.ReportUnknownFields(mux, func(method string) { s.metrics.UnknownFields(method).Inc() }))
+	api := s.gated(codec.ReportUnknownFields(mux, func(method string) { s.stats.Metrics.UnknownFields(method).Inc() }))
 	if cfg.Streams {
 		api = s.streams.Handler(api)
 	}

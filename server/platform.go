@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -13,11 +12,7 @@ import (
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/presence"
-	"github.com/warifu/warifu/server/redelivery"
-	"github.com/warifu/warifu/server/repeats"
 	"github.com/warifu/warifu/server/tenant"
-	"github.com/warifu/warifu/storage/activity"
-	"github.com/warifu/warifu/storage/claim"
 )
 
 // administer prepares the administration of tenants.
@@ -31,39 +26,18 @@ func (s *Server) administer(cfg *Config) (err error) {
 	if s.sweeper, err = s.newSweeper(cfg); err != nil {
 		return err
 	}
-	if s.overview, err = overview.New(overview.Config{Gatherer: cfg.Registry, Clock: cfg.Clock, Pause: p.Pause, Logger: cfg.Logger}); err != nil {
+	if err := s.setUpAdminStats(cfg); err != nil {
 		return err
 	}
-	if s.activity = p.Activity; s.activity == nil {
-		s.activity = &activity.Memory{}
-	}
-	s.setUpTraffic(cfg)
-	s.setUpDeliveries(cfg)
-	s.repeats = repeats.New(claim.FromTime(cfg.Clock()))
 	if s.presence, err = s.newPresence(cfg); err != nil {
 		return err
 	}
 	s.admin, err = adminapi.New(adminapi.Config{
 		Registry: p.Registry, Records: cfg.Store, Activity: s.activity, Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
 		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
-		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
+		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.stats.Redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
 	})
 	return err
-}
-
-// newMeter makes what measures redeliveries: for all servers of a store that is
-// administered, and else for this one alone.
-func newMeter(cfg *Config) (*redelivery.Meter, error) {
-	c := redelivery.Config{Clock: cfg.Clock, Logger: cfg.Logger}
-	if cfg.Platform != nil {
-		c.Registry, c.Rand = cfg.Platform.Registry, rand.Float64
-		c.Lives = func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) }
-	}
-	m, err := redelivery.New(c)
-	if err != nil {
-		return nil, err
-	}
-	return m, metrics.RegisterRedeliveries(cfg.Registry, m)
 }
 
 // newPresence is what tells the other servers of this one.
@@ -74,7 +48,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
 			r := presence.Report{Name: s.name, Version: cfg.Version, Started: began.UTC(), Draining: s.draining.Load()}
-			series, _, p99, _ := s.overview.Server()
+			series, _, p99, _ := s.stats.Overview.Server()
 			r.ClaimsPerSecond, r.P99Seconds = lastStep(&series), p99[overview.Steps-1]
 			return r
 		},
@@ -136,7 +110,7 @@ func (s *Server) busy() bool {
 
 // background is what runs beside the answering of claims.
 func (s *Server) background() []func(context.Context) error {
-	all := []func(context.Context) error{s.admin.Run, s.sweeper.Run, s.redeliveries.Run, s.overview.Run, s.presence.Run}
+	all := []func(context.Context) error{s.admin.Run, s.sweeper.Run, s.stats.Redeliveries.Run, s.stats.Overview.Run, s.presence.Run}
 	if s.backups != nil {
 		all = append(all, s.backups.Run)
 	}

@@ -11,11 +11,13 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	adminapi "github.com/warifu/warifu/server/admin"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/activitysvc"
 	"github.com/warifu/warifu/server/internal/claimadmin"
 	"github.com/warifu/warifu/server/internal/claimsvc"
 	"github.com/warifu/warifu/server/internal/historysvc"
 	"github.com/warifu/warifu/server/internal/overviewsvc"
 	"github.com/warifu/warifu/server/internal/plansvc"
+	"github.com/warifu/warifu/server/internal/problemsvc"
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/server/tenant"
 )
@@ -77,7 +79,7 @@ func (s *Server) register(cfg *Config) error {
 		maps.Copy(table, overviewMethods())
 	}
 	for _, method := range table {
-		s.metrics.UnknownFields(method.Name) // export zero, so that the first increase shows
+		s.stats.Metrics.UnknownFields(method.Name) // export zero, so that the first increase shows
 	}
 	chain, err := s.outer(cfg, table)
 	if err != nil {
@@ -92,8 +94,7 @@ func (s *Server) register(cfg *Config) error {
 	s.claims = claimsvc.New(claimsvc.Config{
 		Store: s.store, Directory: s.directory, Registry: s.registry, Journal: cfg.Journal, Clock: s.clock,
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
-		Metrics: s.metrics, Meter: s.meter, Redeliveries: s.redeliveries, Overview: s.overview, Repeats: s.repeats,
-		Traffic: s.traffic, Deliveries: s.deliveries, StoreTime: s.storeTime,
+		Metrics: s.stats.Metrics, Meter: s.meter, Stats: &s.stats, StoreTime: s.storeTime,
 	})
 	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
 	s.registerServices(cfg)
@@ -114,19 +115,22 @@ func (s *Server) registerServices(cfg *Config) {
 		Store: s.store, Directory: s.directory, Registry: s.registry, Quotas: s.quotas, Tokens: s.tokens, Logger: s.logger,
 	}))
 	warifuv1connect.RegisterPlanServiceHandler(s.connect, plansvc.New(plansvc.Config{
-		Directory: s.directory, Redeliveries: s.redeliveries, Clock: s.clock,
+		Directory: s.directory, Redeliveries: s.stats.Redeliveries, Clock: s.clock,
 	}))
 	if s.admin == nil {
 		return
 	}
 	s.admin.Register(s.connect)
-	s.registerTraffic(cfg)
-	s.registerProblems()
+	warifuv1connect.RegisterActivityServiceHandler(s.connect, activitysvc.New(activitysvc.Config{
+		Traffic: s.stats.Traffic, Directory: s.directory, Store: s.store, Registry: s.registry, Journal: cfg.Journal,
+		Tokens: s.tokens, Clock: s.clock, Logger: s.logger,
+	}))
+	warifuv1connect.RegisterProblemServiceHandler(s.connect, problemsvc.New(s.directory, s.stats.Deliveries))
 	warifuv1connect.RegisterHistoryServiceHandler(s.connect, historysvc.New(historysvc.Config{
-		Store: s.store, Consumers: cfg.Platform.Consumers, Deliveries: s.deliveries, Directory: s.directory,
+		Store: s.store, Consumers: cfg.Platform.Consumers, Deliveries: s.stats.Deliveries, Directory: s.directory,
 	}))
 	warifuv1connect.RegisterOverviewServiceHandler(s.connect, overviewsvc.New(overviewsvc.Config{
-		Name: s.name, Directory: s.directory, Quotas: s.quotas, Overview: s.overview, Presence: s.presence, Repeats: s.repeats, Clock: s.clock,
+		Name: s.name, Directory: s.directory, Quotas: s.quotas, Overview: s.stats.Overview, Presence: s.presence, Repeats: s.stats.Repeats, Clock: s.clock,
 	}))
 }
 

@@ -30,18 +30,14 @@ import (
 	"github.com/warifu/warifu/server/console"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/claimsvc"
-	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/stats"
 	"github.com/warifu/warifu/server/internal/streams"
-	"github.com/warifu/warifu/server/internal/traffic"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
-	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/pagetoken"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/quota"
-	"github.com/warifu/warifu/server/redelivery"
-	"github.com/warifu/warifu/server/repeats"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
@@ -163,9 +159,6 @@ type Platform struct {
 type Server struct {
 	store     storage.Store
 	directory *tenant.Directory
-	registry  registry.Registry // nil: there is no audit log
-	admin     *adminapi.Admin   // nil: tenants are not administered here
-	sweeper   *sweep.Sweeper    // with admin
 	clock     func() time.Time
 	storeTime storetime.Keeper
 	arbiter   *arbiter.Arbiter
@@ -175,23 +168,19 @@ type Server struct {
 	quotas    *quota.Quotas
 
 	quotaDefaults quota.Limits
-	redeliveries  *redelivery.Meter
-	name          string          // of this server among all, as people call it
-	overview      *overview.Meter // nil without administration: nobody looks
-	presence      *presence.Presence
-	repeats       *repeats.Meter // with overview
-	backups       *backup.Keeper // nil: it makes none
+	stats         stats.Sinks
 
-	// These are set with admin.
-	activity   activity.Store
-	traffic    *traffic.Recorder
-	deliveries *deliveries.Log
-	// recorders run until the arbiter has answered its last claim.
-	recorders []func(context.Context) error
+	// These fields are set only if Config.Platform is.
+	registry registry.Registry
+	admin    *adminapi.Admin
+	sweeper  *sweep.Sweeper
+	activity activity.Store
+	presence *presence.Presence
+	backups  *backup.Keeper // optional
+	name     string         // display name of this server
 
-	logger  *slog.Logger
-	metrics *metrics.Metrics
-	meter   *interceptor.Meter
+	logger *slog.Logger
+	meter  *interceptor.Meter
 
 	tokens  *pagetoken.Sealer
 	limiter *interceptor.Limiter
@@ -230,7 +219,7 @@ func New(cfg Config) (*Server, error) {
 	if s.arbiter, err = arbiter.New(cfg.Arbiter); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
-	if s.redeliveries, err = newMeter(&cfg); err != nil {
+	if s.stats.Redeliveries, err = newMeter(&cfg); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
 	if cfg.Platform != nil {
@@ -247,7 +236,7 @@ func New(cfg Config) (*Server, error) {
 		Streams: func() int { return s.streams.Open() },
 		Ready:   func() bool { return s.running() && !s.draining.Load() },
 	}
-	if s.metrics, err = metrics.New(cfg.Registry, sources, cfg.Version); err != nil {
+	if s.stats.Metrics, err = metrics.New(cfg.Registry, sources, cfg.Version); err != nil {
 		return nil, fmt.Errorf("server: register metrics: %w", err)
 	}
 	if err := s.register(&cfg); err != nil {
@@ -313,12 +302,14 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	background, cancel := context.WithCancel(ctx)
 	beside := s.background()
-	ended := make(chan error, len(beside)+len(s.recorders))
+	// The flushers stop after the arbiter, so that they store the last claims too.
+	flushers := []func(context.Context) error{s.stats.Traffic.Run, s.stats.Deliveries.Run}
+	ended := make(chan error, len(beside)+len(flushers))
 	for _, run := range beside {
 		go func() { ended <- run(background) }()
 	}
 	recording, stopRecording := context.WithCancel(context.WithoutCancel(ctx))
-	for _, run := range s.recorders {
+	for _, run := range flushers {
 		go func() { ended <- run(recording) }()
 	}
 	err := s.arbiter.Run(ctx)

@@ -14,7 +14,9 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/stats"
 	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -22,6 +24,8 @@ import (
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	cs := s.newCallState(call)
+	rec := s.cfg.Stats.Recorder(cs.Tenant, cs.Now)
+	defer rec.Flush()
 	var r claim.Request
 	digests := make([]claim.Digest, 0, min(len(m.GetDigests()), claim.DigestsMax))
 	wait, f := cs.Claim(m, &r, &digests)
@@ -29,7 +33,7 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 		wait, f = cs.Claim(m, &r, &digests)
 	}
 	if f != nil {
-		s.claimFailed(cs, m.GetConsumer(), metrics.ClassUnknown, f)
+		recordFailure(&rec, cs, m.GetConsumer(), metrics.ClassUnknown, f)
 		return nil, f
 	}
 	call.About(m.GetConsumer(), m.GetEventId())
@@ -43,15 +47,12 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	} else {
 		a = s.ask(ctx, cs, call, []claim.Request{r})[0]
 	}
+	consumer := cs.Policy(r.Key.Consumer)
 	if f := settle(&a); f != nil {
-		s.claimFailed(cs, m.GetConsumer(), classOf(cs, &r), f)
+		recordFailure(&rec, cs, m.GetConsumer(), stats.ClassOf(cs.Tenant, consumer, &r), f)
 		return nil, f
 	}
-	s.decided(cs, r.Key.Consumer, classOf(cs, &r), a.Decision, 1)
-	if beyondHorizon(cs, &r, &a.Answer) {
-		s.cfg.Metrics.BeyondHorizon(classOf(cs, &r))
-	}
-	s.measure(cs, &r, &a.Answer)
+	rec.Decided(consumer, &r, &a.Answer)
 	reply := &struct {
 		wire.ClaimReply
 		times wire.Times
@@ -102,6 +103,18 @@ func settle(a *arbiter.Answered) *fault.Fault {
 	return apierr.ForWrite(a.Err)
 }
 
+func recordFailure(rec *stats.Recorder, cs *callState, consumer string, class metrics.Class, f *fault.Fault) {
+	// An API key must not add consumers outside its prefix to the statistics.
+	if !tenant.ValidConsumer(consumer) || !cs.Principal.Consumer(consumer) {
+		consumer = ""
+	}
+	d := claim.Undecided
+	if f.Reason == warifuv1.Reason_REASON_ATTEMPT_ENDED {
+		d = claim.AttemptEnded
+	}
+	rec.Failed(consumer, class, d)
+}
+
 // batchItem is one item of a claim batch: its answer and everything the answer
 // points to, so that a batch is one allocation.
 type batchItem struct {
@@ -121,24 +134,12 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 	call.Items(len(items))
 	w := newClaimWork(s, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
-		rooms: &claimRooms, check: w.check, fail: w.fail,
+		rooms: &claimRooms, check: w.check, settle: w.answer, fail: w.fail,
 		recheck: func() bool { return s.readGrants(ctx, w.state) },
 		ask:     func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.state, call, rs) },
-		settle: func(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
-			w.class = classOf(w.state, r)
-			if f := settle(a); f != nil {
-				return f
-			}
-			if beyondHorizon(w.state, r, &a.Answer) {
-				w.service.cfg.Metrics.BeyondHorizon(w.class)
-			}
-			s.measure(w.state, r, &a.Answer)
-			w.answer(i, r, &a.Answer)
-			return nil
-		},
 	}
 	b.run(items)
-	w.count()
+	w.stats.Flush()
 	return &warifuv1.BatchClaimResponse{Results: w.results}, nil
 }
 
@@ -157,10 +158,7 @@ type claimWork struct {
 	times   wire.Times
 	budget  bodyBudget
 	class   metrics.Class // of the item at hand; unknown until the items are valid
-	// decided counts the current run of items with the same consumer.
-	decided  [metrics.Decisions]int
-	consumer string
-	runClass metrics.Class
+	stats   stats.Recorder
 }
 
 func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimWork {
@@ -174,6 +172,7 @@ func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimReq
 		slab:    make([]batchItem, len(items)),
 		results: make([]*warifuv1.BatchClaimResult, len(items)),
 	}
+	w.stats = s.cfg.Stats.Recorder(w.state.Tenant, w.state.Now)
 	for i := range w.slab {
 		w.results[i] = &w.slab[i].result
 	}
@@ -188,20 +187,22 @@ func (w *claimWork) check(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fau
 	return f
 }
 
-// answer writes the answer to item i.
-func (w *claimWork) answer(i int, r *claim.Request, a *claim.Answer) {
-	if r.Key.Consumer != w.consumer {
-		w.count()
-		w.consumer, w.runClass = r.Key.Consumer, w.class
+// answer writes the response to item i, or returns its error.
+func (w *claimWork) answer(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
+	consumer := w.state.Policy(r.Key.Consumer)
+	if f := settle(a); f != nil {
+		w.class = stats.ClassOf(w.state.Tenant, consumer, r)
+		return f
 	}
-	w.decided[a.Decision]++
+	w.stats.Decided(consumer, r, &a.Answer)
 	if a.Completion != nil {
 		a.Completion = w.budget.fit(a.Completion)
 	}
 	item := &w.slab[i]
-	item.reply.Fill(w.items[i], r, a, &w.times, w.storedResult)
+	item.reply.Fill(w.items[i], r, &a.Answer, &w.times, w.storedResult)
 	item.claim.Claim = &item.reply.Response
 	item.result.Result = &item.claim
+	return nil
 }
 
 // storedResult takes a result from a slab that is made when the first
@@ -216,17 +217,9 @@ func (w *claimWork) storedResult() *wire.StoredReply {
 }
 
 func (w *claimWork) fail(i int, f *fault.Fault) {
-	w.service.itemFailed(w.state, w.items[i].GetConsumer(), w.class, f)
+	recordFailure(&w.stats, w.state, w.items[i].GetConsumer(), w.class, f)
+	w.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
 	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}
-}
-
-func (w *claimWork) count() {
-	for d, n := range w.decided {
-		if n > 0 {
-			w.service.decided(w.state, w.consumer, w.runClass, claim.Decision(d), n)
-		}
-	}
-	clear(w.decided[:])
 }
 
 // bodyBudget bounds the result bodies of one batch reply. What does not fit is

@@ -62,10 +62,7 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 			if (*a).err != nil {
 				return apierr.ForWrite((*a).err)
 			}
-			s.cfg.Metrics.Reconciled(r.Evidence, (*a).settlement)
-			if s.cfg.Traffic != nil {
-				s.cfg.Traffic.AddReconciled(1, cs.Now)
-			}
+			s.cfg.Stats.Reconciled(r.Evidence, (*a).settlement, cs.Now)
 			results[i] = &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Reconcile{Reconcile: (*a).message(items[i])}}
 			return nil
 		},

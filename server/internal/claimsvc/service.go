@@ -8,15 +8,11 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/interceptor"
-	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
-	"github.com/warifu/warifu/server/internal/traffic"
+	"github.com/warifu/warifu/server/internal/stats"
 	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/journal"
-	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/quota"
-	"github.com/warifu/warifu/server/redelivery"
-	"github.com/warifu/warifu/server/repeats"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -41,13 +37,9 @@ type Config struct {
 	Quotas        *quota.Quotas // optional
 	QuotaDefaults quota.Limits
 
-	Metrics      *metrics.Metrics
-	Meter        *interceptor.Meter
-	Redeliveries *redelivery.Meter
-	Overview     *overview.Meter   // optional
-	Repeats      *repeats.Meter    // optional
-	Traffic      *traffic.Recorder // optional
-	Deliveries   *deliveries.Log   // optional
+	Metrics *metrics.Metrics
+	Meter   *interceptor.Meter
+	Stats   *stats.Sinks
 }
 
 // Service implements warifuv1connect.ClaimServiceHandler. It is safe for

@@ -79,18 +79,18 @@ func New(cfg Config) *Log {
 
 // Note is called for every claim that got a decision.
 func (l *Log) Note(r *claim.Request, a *claim.Answer, now claim.Time) {
-	if logged(a) {
+	if IsRepeat(a) || a.Decision == claim.Granted && a.Takeover == claim.LeaseLapsed {
 		l.buffer.add(r, a, now)
 	}
 }
 
-func logged(a *claim.Answer) bool {
+// IsRepeat reports whether a claim was denied because its event was, or may have been,
+// claimed by another attempt.
+func IsRepeat(a *claim.Answer) bool {
 	switch a.Decision {
-	case claim.Granted:
-		return a.Takeover == claim.LeaseLapsed
 	case claim.Duplicate, claim.HeldByOther, claim.Mismatch, claim.Doubtful, claim.TooOld:
 		return !a.OwnAttempt
-	case claim.Undecided, claim.Unprotected, claim.AttemptEnded:
+	case claim.Undecided, claim.Granted, claim.Unprotected, claim.AttemptEnded:
 	}
 	return false
 }

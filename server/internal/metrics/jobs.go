@@ -8,7 +8,6 @@ import (
 	"github.com/warifu/warifu/retention/sweep"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/server/redelivery"
-	"github.com/warifu/warifu/server/tenant"
 )
 
 // RegisterBackups registers the backup metrics.
@@ -73,13 +72,4 @@ func RegisterRedeliveries(to prometheus.Registerer, m *redelivery.Meter) error {
 		counter("warifu_redelivery_findings_total", "Findings raised or updated because a redelivery window is too short.", func(s redelivery.Stats) int64 { return s.Findings }),
 		counter("warifu_redelivery_evicted_total", "Consumers evicted from a tenant's stored redelivery statistics to make space for others.", func(s redelivery.Stats) int64 { return s.Evicted }),
 	)
-}
-
-// RedeliveryConsumer returns the name under which a consumer's redeliveries are
-// measured. Consumers with the tenant's default policy share the empty name.
-func RedeliveryConsumer(t *tenant.Tenant, c *tenant.Consumer, name string) string {
-	if c == t.Fallback() {
-		return ""
-	}
-	return name
 }

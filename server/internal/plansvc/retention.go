@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
-	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/stats"
 	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/server/tenant"
@@ -40,7 +40,7 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 	if err != nil {
 		return nil, planFault(err)
 	}
-	seen, err := s.cfg.Redeliveries.Observed(ctx, of.Tenant.ID, metrics.RedeliveryConsumer(of.Tenant, c, name))
+	seen, err := s.cfg.Redeliveries.Observed(ctx, of.Tenant.ID, stats.RedeliveryConsumer(of.Tenant, c, name))
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
