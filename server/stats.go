@@ -3,7 +3,6 @@ package server
 import (
 	"math/rand/v2"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
@@ -34,7 +33,7 @@ func (s *Server) setUpAdminStats(cfg *Config) (err error) {
 	if s.activity = cfg.Platform.Activity; s.activity == nil {
 		s.activity = &activity.Memory{}
 	}
-	s.stats.Traffic = traffic.New(traffic.Config{Store: s.activity, Directory: s.directory, Clock: s.clock, Pause: backoff.Sleep, Logger: cfg.Logger})
+	s.stats.Traffic = traffic.New(traffic.Config{Store: s.activity, Directory: s.directory, Clock: s.clock, Logger: cfg.Logger})
 	s.stats.Deliveries = deliveries.New(deliveries.Config{
 		Activity: s.activity, Records: s.store, Clock: s.clock, Logger: cfg.Logger,
 		Tenants: func(yield func(claim.TenantID) bool) {

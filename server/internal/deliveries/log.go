@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/server/internal/flusher"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
@@ -32,7 +33,6 @@ const (
 	roundTimeout = 10 * time.Second
 
 	// The last flush ignores the rate limits and writes several tenants at once.
-	drainTimeout  = 5 * time.Second
 	drainParallel = 4
 	drainRetries  = 3
 	drainBackoff  = 50 * time.Millisecond
@@ -98,18 +98,11 @@ func IsRepeat(a *claim.Answer) bool {
 // Run stores counts and deletes expired entries until ctx ends. It then stores what
 // is left in the buffer. Call it once.
 func (l *Log) Run(ctx context.Context) error {
-	failing := false
-	// The jitter keeps servers from competing for a tenant's head in every round.
-	for backoff.Sleep(ctx, backoff.Jitter(flushInterval, flushInterval+flushInterval/4, rand.Float64())) == nil {
-		err := errors.Join(l.flush(ctx, 1), l.cleanUp(ctx))
-		if err != nil && !failing && ctx.Err() == nil {
-			l.cfg.Logger.WarnContext(ctx, "cannot update the delivery history; retrying", slog.Any("error", err))
-		}
-		failing = err != nil
-	}
-	if err := l.drain(context.WithoutCancel(ctx)); err != nil {
-		l.cfg.Logger.WarnContext(ctx, "the latest duplicates and rejections were not stored", slog.Any("error", err))
-	}
+	flusher.Run(ctx, flusher.Config{
+		Name: "delivery history", IntervalMin: flushInterval, IntervalMax: flushInterval + flushInterval/4,
+		Flush: func(ctx context.Context) error { return errors.Join(l.flush(ctx, 1), l.cleanUp(ctx)) },
+		Drain: l.drain, Logger: l.cfg.Logger,
+	})
 	return nil
 }
 
@@ -133,8 +126,6 @@ func (l *Log) flush(ctx context.Context, parallel int) error {
 
 // drain flushes until the buffer is empty.
 func (l *Log) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
 	for failures := 0; !l.buffer.empty(); {
 		err := l.flush(ctx, drainParallel)
 		if err != nil {

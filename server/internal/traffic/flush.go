@@ -1,22 +1,23 @@
 package traffic
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/warifu/warifu/server/internal/flusher"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 const (
 	flushInterval = 2 * time.Second
-	// flushTimeout bounds the store calls of one interval, and those at shutdown.
+	// flushTimeout bounds the store calls of one interval.
 	flushTimeout = 5 * time.Second
 	// flushTenantsMax bounds the store load. With more active tenants, each is
 	// flushed less often.
@@ -25,8 +26,8 @@ const (
 	// writeTriesMax bounds the tries of a write that loses to other servers.
 	writeTriesMax = 8
 
-	finalFlushWorkers = 16
-	finalFlushPasses  = 4
+	drainWorkers = 16
+	drainPasses  = 4
 )
 
 var errContended = errors.New("other servers kept changing the traffic rows")
@@ -34,59 +35,50 @@ var errContended = errors.New("other servers kept changing the traffic rows")
 // Run stores the counts and deletes old rows until ctx ends. It then stores what is
 // left. It can be called once.
 func (r *Recorder) Run(ctx context.Context) error {
-	// The jitter keeps servers that started together from competing for guard rows.
-	for r.cfg.Pause(ctx, flushInterval-rand.N(flushInterval/10)) == nil {
-		r.tick(ctx)
-	}
-	r.finalFlush(context.WithoutCancel(ctx))
+	flusher.Run(ctx, flusher.Config{
+		Name: "traffic", IntervalMin: flushInterval - flushInterval/10, IntervalMax: flushInterval,
+		Flush: r.tick, Drain: r.drain, Logger: r.cfg.Logger,
+	})
 	return nil
 }
 
-func (r *Recorder) tick(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, flushTimeout)
+func (r *Recorder) tick(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	err := r.flush(bounded, flushTenantsMax, flushWorkers)
-	if err == nil {
-		err = r.prune(bounded)
+	if err := r.flush(ctx, flushTenantsMax, flushWorkers); err != nil {
+		return err
 	}
-	if err != nil && !r.failing && ctx.Err() == nil {
-		r.cfg.Logger.WarnContext(ctx, "cannot update the traffic statistics; retrying", "error", err)
-	}
-	r.failing = err != nil
+	return r.prune(ctx)
 }
 
-func (r *Recorder) finalFlush(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
+func (r *Recorder) drain(ctx context.Context) error {
 	var err error
-	for range finalFlushPasses {
+	for range drainPasses {
 		r.collect()
-		if err = r.flush(bounded, len(r.backlog.queue), finalFlushWorkers); len(r.backlog.tenants) == 0 {
-			return
+		if err = r.flush(ctx, len(r.backlog.queue), drainWorkers); len(r.backlog.tenants) == 0 {
+			return nil
 		}
 	}
-	r.cfg.Logger.WarnContext(ctx, "stopping without storing the latest traffic statistics", "tenants", len(r.backlog.queue), "error", err)
+	return errors.Join(fmt.Errorf("%d tenants have unstored counts", len(r.backlog.queue)), err)
 }
 
 // flush stores the backlog of the installation and of up to n tenants. It returns
 // the first error.
 func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	r.collect()
-	due := r.backlog.next(n)
-	errs, slots := make([]error, len(due)), make(chan struct{}, workers)
-	var wg sync.WaitGroup
-	for i, p := range due {
-		slots <- struct{}{}
-		wg.Go(func() {
-			if errs[i] = r.store(ctx, p); errs[i] == nil {
+	defer r.backlog.compact()
+	var group errgroup.Group
+	group.SetLimit(workers)
+	for _, p := range r.backlog.next(n) {
+		group.Go(func() error {
+			err := r.store(ctx, p)
+			if err == nil {
 				p.sealed = nil
 			}
-			<-slots
+			return err
 		})
 	}
-	wg.Wait()
-	r.backlog.compact()
-	return cmp.Or(errs...)
+	return group.Wait()
 }
 
 // store adds the sealed counts to the tenant's rows, unless an earlier try did.

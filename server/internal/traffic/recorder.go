@@ -7,7 +7,6 @@
 package traffic
 
 import (
-	"context"
 	"crypto/rand"
 	"log/slog"
 	"strings"
@@ -31,9 +30,7 @@ type Config struct {
 	Store     activity.Store
 	Directory *tenant.Directory
 	Clock     func() time.Time
-	// Pause waits, or returns the context's error.
-	Pause  func(context.Context, time.Duration) error
-	Logger *slog.Logger
+	Logger    *slog.Logger
 }
 
 // Recorder counts claims in memory and adds the counts to the store. It is safe for
@@ -46,7 +43,6 @@ type Recorder struct {
 	// Only Run uses these.
 	backlog backlog
 	pruning pruneRound
-	failing bool
 }
 
 // cell identifies the counts of one consumer in one minute.

@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
@@ -78,7 +77,7 @@ func newFixture(tb testing.TB, tenants int, declared ...string) *fixture {
 		names: tenant.NewDirectory(tableOf(tb, tenants, declared...)),
 	}
 	f.Recorder = New(Config{
-		Store: f.rows, Directory: f.names, Clock: func() time.Time { return f.now }, Pause: backoff.Sleep, Logger: slog.New(slog.DiscardHandler),
+		Store: f.rows, Directory: f.names, Clock: func() time.Time { return f.now }, Logger: slog.New(slog.DiscardHandler),
 	})
 	return f
 }
@@ -87,7 +86,7 @@ func (f *fixture) grant(id claim.TenantID, consumer string, n int) {
 	f.Add(id, consumer, claim.Granted, n, claim.FromTime(f.now))
 }
 
-func (f *fixture) step() { f.tick(f.tb.Context()) }
+func (f *fixture) step() { _ = f.tick(f.tb.Context()) }
 
 func (f *fixture) report(id claim.TenantID, span time.Duration) *Report {
 	f.tb.Helper()
@@ -200,7 +199,7 @@ func TestTotalsAreExactUnderFaults(t *testing.T) {
 		f.now = f.now.Add(10 * time.Second)
 		var wg sync.WaitGroup
 		for _, r := range servers {
-			wg.Go(func() { r.tick(t.Context()) })
+			wg.Go(func() { _ = r.tick(t.Context()) })
 			for id := range claim.TenantID(3) {
 				wg.Go(func() { r.Add(id+1, "orders", claim.Granted, 1, claim.FromTime(f.now)) })
 			}
@@ -209,7 +208,7 @@ func TestTotalsAreExactUnderFaults(t *testing.T) {
 	}
 	f.rows.write = nil
 	for _, r := range servers {
-		r.finalFlush(t.Context())
+		_ = r.drain(t.Context())
 	}
 	for _, span := range []time.Duration{time.Hour, day, 7 * day, RangeMax} {
 		for id := range claim.TenantID(3) {
@@ -403,7 +402,7 @@ func TestPruning(t *testing.T) {
 	for range 2*pruneRowsMax + 50 {
 		f.now = f.now.Add(2 * day)
 		f.grant(1, "orders", 1)
-		f.finalFlush(t.Context())
+		_ = f.drain(t.Context())
 	}
 	f.rows.write = unavailable
 	f.pruneRound()
@@ -426,7 +425,7 @@ func TestClockJumpKeepsHistory(t *testing.T) {
 		for range 300 {
 			f.now = f.now.Add(time.Minute)
 			f.grant(1, "orders", 1)
-			f.finalFlush(t.Context())
+			_ = f.drain(t.Context())
 		}
 		before := f.now
 		f.now = f.now.AddDate(years, 0, 0)
