@@ -3,7 +3,7 @@ package interceptor
 import (
 	"net/http"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 	"time"
 
@@ -78,7 +78,7 @@ func (g *gatekeeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.next.ServeHTTP(w, r)
 		return
 	}
-	if patient(r.Header) {
+	if canDelay(r.Header) {
 		g.hold(r, whose)
 	}
 	g.refuse(w, r, over, began)
@@ -166,20 +166,34 @@ func (g *gatekeeper) refuse(w http.ResponseWriter, r *http.Request, over quota.E
 	_ = g.wire.Write(w, r, f.Wire(id)) // fails only when the caller is gone
 }
 
-// patient reports whether a caller gives its call time enough to be held. Who
-// says nothing does. Whoever left meanwhile would not hear that nothing was
-// applied, so it is a second at least.
-func patient(h http.Header) bool {
-	if ms := h.Get("Connect-Timeout-Ms"); ms != "" {
-		return wholeSecond(ms)
+// canDelay reports whether the client's timeout, if it has one, is at least a second.
+// A client that timed out during the delay would not learn that nothing was applied.
+// A call with a malformed timeout is not delayed.
+func canDelay(h http.Header) bool {
+	if ms := h.Get("Connect-Timeout-Ms"); ms != "" && !atLeastOneSecond(ms, connectTimeoutDigitsMax, time.Millisecond) {
+		return false
 	}
 	timeout := h.Get("Grpc-Timeout")
-	if digits, is := strings.CutSuffix(timeout, "m"); is {
-		return wholeSecond(digits)
+	if timeout == "" {
+		return true
 	}
-	return timeout == "" || strings.HasSuffix(timeout, "S") || strings.HasSuffix(timeout, "M") || strings.HasSuffix(timeout, "H")
+	last := len(timeout) - 1
+	unit, ok := grpcTimeoutUnits[timeout[last]]
+	return ok && atLeastOneSecond(timeout[:last], grpcTimeoutDigitsMax, unit)
 }
 
-// wholeSecond reports whether so many milliseconds are a second at least: then
-// they have four digits.
-func wholeSecond(ms string) bool { return len(ms) > 3 }
+// Limits from the Connect and gRPC protocol specifications.
+const (
+	connectTimeoutDigitsMax = 10
+	grpcTimeoutDigitsMax    = 8
+)
+
+var grpcTimeoutUnits = map[byte]time.Duration{
+	'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond,
+}
+
+// atLeastOneSecond compares in the given unit, because a valid timeout can overflow a time.Duration.
+func atLeastOneSecond(digits string, digitsMax int, unit time.Duration) bool {
+	n, err := strconv.ParseInt(digits, 10, 64)
+	return err == nil && len(digits) <= digitsMax && n >= max(1, int64(time.Second/unit))
+}
