@@ -8,6 +8,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -275,15 +276,9 @@ func (c *Config) validate() error {
 	if c.Registry == nil {
 		c.Registry = prometheus.NewRegistry()
 	}
-	if c.Version == "" {
-		c.Version = "unknown"
-	}
-	if c.InFlightMax == 0 {
-		c.InFlightMax = InFlightDefault
-	}
-	if c.CallTimeout == 0 {
-		c.CallTimeout = CallTimeoutDefault
-	}
+	c.Version = cmp.Or(c.Version, "unknown")
+	c.InFlightMax = cmp.Or(c.InFlightMax, InFlightDefault)
+	c.CallTimeout = cmp.Or(c.CallTimeout, CallTimeoutDefault)
 	if len(c.PageTokenKey) == 0 {
 		c.PageTokenKey = make([]byte, 32)
 		_, _ = rand.Read(c.PageTokenKey) // never fails: it ends the process instead

@@ -28,6 +28,7 @@
 package overload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -102,9 +103,7 @@ func (c *Config) validate() error {
 	if c.QueueWait < 0 || c.QueueWait > QueueWaitMax {
 		faults = append(faults, fmt.Errorf("the QueueWait is %v; it must be 0 to %v", c.QueueWait, QueueWaitMax))
 	}
-	if c.QueueWait == 0 {
-		c.QueueWait = QueueWaitDefault
-	}
+	c.QueueWait = cmp.Or(c.QueueWait, QueueWaitDefault)
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}

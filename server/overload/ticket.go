@@ -45,11 +45,7 @@ func (l *Limiter) Enter(t *Ticket, c Class) error {
 	if c != Finish {
 		most = below(most)
 	}
-	if l.inFlight.Add(1) > int64(most) {
-		l.inFlight.Add(-1)
-		return l.refuse(c)
-	}
-	if l.queueFull(c) {
+	if l.inFlight.Add(1) > int64(most) || l.queueFull(c) {
 		l.inFlight.Add(-1)
 		return l.refuse(c)
 	}

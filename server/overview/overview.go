@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -64,9 +65,7 @@ func New(cfg Config) (*Meter, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	if cfg.Step == 0 {
-		cfg.Step = StepDefault
-	}
+	cfg.Step = cmp.Or(cfg.Step, StepDefault)
 	m := &Meter{keep: keeper{Config: cfg, since: cfg.Clock()}}
 	m.keep.mu.until = m.keep.since
 	return m, nil

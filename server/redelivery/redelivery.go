@@ -29,6 +29,7 @@
 package redelivery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,9 +149,7 @@ func New(cfg Config) (*Meter, error) {
 	if err := errors.Join(faults...); err != nil {
 		return nil, fmt.Errorf("redelivery: %w", err)
 	}
-	if cfg.Interval == 0 {
-		cfg.Interval = IntervalDefault
-	}
+	cfg.Interval = cmp.Or(cfg.Interval, IntervalDefault)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -1,6 +1,7 @@
 package overviewsvc
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -51,10 +52,7 @@ func (s *Service) repeated(of *wire.Actor, m *warifuv1.ListRepeatsRequest) []rep
 		}
 		return nil
 	}
-	limit := int(m.GetLimit())
-	if limit == 0 {
-		limit = repeatsDefault
-	}
+	limit := int(cmp.Or(m.GetLimit(), repeatsDefault))
 	return s.cfg.Repeats.Top(limit, now, func(k *claim.Key) bool {
 		return k.Tenant == of.Tenant.ID && (m.GetConsumer() == "" || k.Consumer == m.GetConsumer()) && of.Call.Principal.Consumer(k.Consumer)
 	})

@@ -38,14 +38,8 @@ func completionWithin(resultBytesMax int32, m *warifuv1.Completion, field string
 }
 
 func checkCompletion(m *warifuv1.Completion, c *claim.Completion, resultBytesMax int32) *fault.Fault {
-	switch m.GetOutcome() {
-	case warifuv1.Outcome_OUTCOME_SUCCEEDED:
-		c.Outcome = claim.Succeeded
-	case warifuv1.Outcome_OUTCOME_REJECTED:
-		c.Outcome = claim.Rejected
-	case warifuv1.Outcome_OUTCOME_UNSPECIFIED:
-		return fault.Invalid("outcome", limitOutcome)
-	default:
+	var ok bool
+	if c.Outcome, ok = ParseOutcome(m.GetOutcome()); !ok {
 		return fault.Invalid("outcome", limitOutcome)
 	}
 	if len(c.Body) > int(resultBytesMax) {
