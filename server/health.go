@@ -22,25 +22,25 @@ const readyTimeout = 2 * time.Second
 // that are revoked in the meantime still work here.
 const directoryAgeMax = time.Minute
 
-// check is one condition of readiness. Its error is for the log; callers are
+// readinessCheck is one condition of readiness. Its error is for the log; callers are
 // told only that it failed.
-type check struct {
+type readinessCheck struct {
 	name string
 	err  error
 }
 
-// checks says what readiness depends on. Liveness depends on nothing: a
+// runChecks says what readiness depends on. Liveness depends on nothing: a
 // restart repairs neither a full disk nor a store that is away.
-func (s *Server) checks(ctx context.Context) []check {
+func (s *Server) runChecks(ctx context.Context) []readinessCheck {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	out := []check{{name: "arbiter"}, {name: "draining"}, {name: "store", err: s.store.Ready(ctx)}}
-	if s.synced != nil {
-		err := s.synced.Ready()
-		if age := s.synced.Age(); err == nil && age > directoryAgeMax {
+	out := []readinessCheck{{name: "arbiter"}, {name: "draining"}, {name: "store", err: s.store.Ready(ctx)}}
+	if s.syncer != nil {
+		err := s.syncer.Ready()
+		if age := s.syncer.Age(); err == nil && age > directoryAgeMax {
 			err = fmt.Errorf("the tenant and key cache was last reloaded %v ago", age)
 		}
-		out = append(out, check{name: "directory", err: err})
+		out = append(out, readinessCheck{name: "directory", err: err})
 	}
 	if !s.running() {
 		out[0].err = errors.New("the arbiter is not running")
@@ -53,37 +53,37 @@ func (s *Server) checks(ctx context.Context) []check {
 
 // ready reports whether all checks pass, and remembers that they once did. A
 // change is logged with its reasons; probers can ask as often as they like.
-func (s *Server) ready(ctx context.Context) (bool, []check) {
-	all := s.checks(ctx)
-	verdict, level, attrs := isReady, slog.LevelInfo, []slog.Attr(nil)
-	for i := range all {
-		if all[i].err != nil {
-			verdict = notReady
+func (s *Server) ready(ctx context.Context) (bool, []readinessCheck) {
+	checks := s.runChecks(ctx)
+	state, level, attrs := isReady, slog.LevelInfo, []slog.Attr(nil)
+	for i := range checks {
+		if checks[i].err != nil {
+			state = notReady
 			if s.started.Load() { // before, it is only not ready yet
 				level = slog.LevelWarn
 			}
-			attrs = append(attrs, slog.String(all[i].name, all[i].err.Error()))
+			attrs = append(attrs, slog.String(checks[i].name, checks[i].err.Error()))
 		}
 	}
-	if s.verdict.Swap(verdict) != verdict {
-		s.logger.LogAttrs(ctx, level, "readiness changed", append(attrs, slog.Bool("ready", verdict == isReady))...)
+	if s.readiness.Swap(state) != state {
+		s.logger.LogAttrs(ctx, level, "readiness changed", append(attrs, slog.Bool("ready", state == isReady))...)
 	}
-	if verdict == isReady {
+	if state == isReady {
 		s.started.Store(true)
 	}
-	return verdict == isReady, all
+	return state == isReady, checks
 }
 
 // Ready returns why claims should not be sent here, nil when they may be.
 func (s *Server) Ready(ctx context.Context) error {
-	_, all := s.ready(ctx)
-	var faults []error
-	for i := range all {
-		if all[i].err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", all[i].name, all[i].err))
+	_, checks := s.ready(ctx)
+	var errs []error
+	for i := range checks {
+		if checks[i].err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", checks[i].name, checks[i].err))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Verdicts of a readiness check; 0 is none yet.
@@ -97,28 +97,28 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { writeHealth(w, 
 
 // readyz says whether claims should be sent here; ?verbose lists the checks.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	ok, all := s.ready(r.Context())
-	s.report(w, r, ok, all)
+	ok, checks := s.ready(r.Context())
+	s.writeChecks(w, r, ok, checks)
 }
 
 // startupz says whether the server was ready once.
 func (s *Server) startupz(w http.ResponseWriter, r *http.Request) {
-	ok, all := s.started.Load(), []check(nil)
+	ok, checks := s.started.Load(), []readinessCheck(nil)
 	if !ok {
-		ok, all = s.ready(r.Context())
+		ok, checks = s.ready(r.Context())
 	}
-	s.report(w, r, ok, all)
+	s.writeChecks(w, r, ok, checks)
 }
 
-func (s *Server) report(w http.ResponseWriter, r *http.Request, ok bool, all []check) {
+func (s *Server) writeChecks(w http.ResponseWriter, r *http.Request, ok bool, checks []readinessCheck) {
 	var text strings.Builder
 	if r.URL.Query().Has("verbose") {
-		for i := range all {
-			if all[i].err == nil {
-				fmt.Fprintf(&text, "[+] %s ok\n", all[i].name)
+		for i := range checks {
+			if checks[i].err == nil {
+				fmt.Fprintf(&text, "[+] %s ok\n", checks[i].name)
 				continue
 			}
-			fmt.Fprintf(&text, "[-] %s failed: the reason is in the log\n", all[i].name)
+			fmt.Fprintf(&text, "[-] %s failed: the reason is in the log\n", checks[i].name)
 		}
 		text.WriteString(s.clockLine())
 	}

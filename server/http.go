@@ -80,15 +80,15 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
-	api := s.gated(codec.ReportUnknownFields(mux, func(method string) { s.stats.Metrics.UnknownFields(method).Inc() }))
+	api := s.withEarlyReject(codec.ReportUnknownFields(mux, func(method string) { s.stats.Metrics.UnknownFields(method).Inc() }))
 	if cfg.Streams {
 		api = s.streams.Handler(api)
 	}
 	if cfg.Docs {
-		api = documented(docs.OnDemand(docs.Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: cfg.PublicPath, Version: cfg.Version}), api)
+		api = withDocs(docs.OnDemand(docs.Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: cfg.PublicPath, Version: cfg.Version}), api)
 	}
 	if !cfg.Console {
-		return secured(below(cfg.PublicPath, api)), nil
+		return withSecurityHeaders(withPathPrefix(cfg.PublicPath, api)), nil
 	}
 	page, err := console.New(console.Config{
 		Files: console.Files(), PublicPath: cfg.PublicPath, Directory: cfg.Directory, Throttle: s.throttle, Notes: s.registry, API: api,
@@ -97,12 +97,12 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return secured(below(cfg.PublicPath, beside(page, cfg.PublicPath, api))), nil
+	return withSecurityHeaders(withPathPrefix(cfg.PublicPath, withConsole(page, cfg.PublicPath, api))), nil
 }
 
-// documented serves the documents beside the API. They ask for no key, and no quota
+// withDocs serves the documents beside the API. They ask for no key, and no quota
 // counts them: they are the same for everybody, and are in memory.
-func documented(site, api http.Handler) http.Handler {
+func withDocs(site, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, docs.Path) || r.URL.Path+"/" == docs.Path {
 			site.ServeHTTP(w, r)
@@ -112,9 +112,9 @@ func documented(site, api http.Handler) http.Handler {
 	})
 }
 
-// beside serves the console beside the API, and leads browsers that come to the
+// withConsole serves the console beside the API, and leads browsers that come to the
 // address alone there.
-func beside(page http.Handler, public string, api http.Handler) http.Handler {
+func withConsole(page http.Handler, public string, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case strings.HasPrefix(r.URL.Path, console.Path):
@@ -127,8 +127,8 @@ func beside(page http.Handler, public string, api http.Handler) http.Handler {
 	})
 }
 
-// below serves next below a path too.
-func below(public string, next http.Handler) http.Handler {
+// withPathPrefix serves next below a path too.
+func withPathPrefix(public string, next http.Handler) http.Handler {
 	if public == "" {
 		return next
 	}
@@ -142,8 +142,8 @@ func below(public string, next http.Handler) http.Handler {
 	})
 }
 
-// gated is next behind the gate, where there are quotas.
-func (s *Server) gated(next http.Handler) http.Handler {
+// withEarlyReject is next behind the gate, where there are quotas.
+func (s *Server) withEarlyReject(next http.Handler) http.Handler {
 	if s.quotas == nil {
 		return next
 	}
@@ -165,19 +165,19 @@ func NewHTTPServer(h http.Handler) *http.Server {
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: headerBytesMax,
 		HTTP2:          &http.HTTP2Config{MaxConcurrentStreams: streamsMax},
-		ConnState:      (&connections{open: map[net.Conn]struct{}{}}).changed,
+		ConnState:      (&connLimiter{open: map[net.Conn]struct{}{}}).onStateChange,
 	}
 }
 
-// connections closes those that are too many, the newest first: what works goes
+// connLimiter closes those that are too many, the newest first: what works goes
 // on working, and who is closed comes again.
-type connections struct {
+type connLimiter struct {
 	mu   sync.Mutex
 	open map[net.Conn]struct{}
 }
 
-// changed is http.Server's ConnState.
-func (c *connections) changed(conn net.Conn, state http.ConnState) {
+// onStateChange is http.Server's ConnState.
+func (c *connLimiter) onStateChange(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		if !c.add(conn) {
@@ -191,7 +191,7 @@ func (c *connections) changed(conn net.Conn, state http.ConnState) {
 	}
 }
 
-func (c *connections) add(conn net.Conn) bool {
+func (c *connLimiter) add(conn net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= connectionsMax {
@@ -220,11 +220,11 @@ var (
 	noFrames   = []string{"default-src 'none'; frame-ancestors 'none'"}
 )
 
-// secured sets the headers that keep answers out of caches and browsers from
+// withSecurityHeaders sets the headers that keep answers out of caches and browsers from
 // guessing. Claims are never cacheable, also where they are asked for by GET.
 // Binary posts go without: no browser sends one by itself or shows its answer,
 // caches do not keep it, and the headers cost both sides a tenth of the call.
-func secured(next http.Handler) http.Handler {
+func withSecurityHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && r.Header.Get("Content-Type") == "application/proto" {
 			next.ServeHTTP(w, r)

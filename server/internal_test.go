@@ -94,12 +94,12 @@ func TestClaimRate(t *testing.T) {
 		want   float64
 	}{
 		{0, 0, -1},
-		{claimRateSpan - 1, 1000, -1},
+		{claimRateWindow - 1, 1000, -1},
 		{1, 0, 100},
-		{claimRateSpan / 2, 9999, 100},
-		{-claimRateSpan, 0, 100}, // set back: counted anew from here
-		{2 * claimRateSpan, 400, 20},
-		{claimRateSpan, 0, 0},
+		{claimRateWindow / 2, 9999, 100},
+		{-claimRateWindow, 0, 100}, // set back: counted anew from here
+		{2 * claimRateWindow, 400, 20},
+		{claimRateWindow, 0, 0},
 	} {
 		now, n = now.Add(step.after), n+step.claims
 		if got := rate(); got != step.want {

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// administer prepares the administration of tenants.
-func (s *Server) administer(cfg *Config) (err error) {
+// setUpAdmin prepares the administration of tenants.
+func (s *Server) setUpAdmin(cfg *Config) (err error) {
 	p := cfg.Platform
 	if s.registry, s.backups = p.Registry, p.Backups; s.backups != nil {
 		if err := metrics.RegisterBackups(cfg.Registry, s.backups); err != nil {
@@ -42,21 +42,21 @@ func (s *Server) administer(cfg *Config) (err error) {
 
 // newPresence is what tells the other servers of this one.
 func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
-	p, began := cfg.Platform, cfg.Clock()
+	p, start := cfg.Platform, cfg.Clock()
 	s.name = cmp.Or(p.Name, p.Owner)
 	return presence.New(presence.Config{
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
-			r := presence.Report{Name: s.name, Version: cfg.Version, Started: began.UTC(), Draining: s.draining.Load()}
+			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load()}
 			series, _, p99, _ := s.stats.Overview.Server()
-			r.ClaimsPerSecond, r.P99Seconds = lastStep(&series), p99[overview.Steps-1]
+			r.ClaimsPerSecond, r.P99Seconds = latestClaimRate(&series), p99[overview.Steps-1]
 			return r
 		},
 	})
 }
 
-// lastStep is the rate of claims of the last step.
-func lastStep(s *overview.Series) float64 {
+// latestClaimRate is the rate of claims of the last step.
+func latestClaimRate(s *overview.Series) float64 {
 	sum := int64(0)
 	for _, n := range s.Claims[overview.Steps-1] {
 		sum += n
@@ -79,25 +79,25 @@ func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	return sw, metrics.RegisterSweeps(cfg.Registry, sw)
 }
 
-// claimRateSpan is over how long claims are counted at least: sweeps ask before
+// claimRateWindow is over how long claims are counted at least: sweeps ask before
 // every step, and of a moment the rate says nothing.
-const claimRateSpan = 10 * time.Second
+const claimRateWindow = 10 * time.Second
 
 // newClaimRate returns a function that says how many claims per second were asked
 // lately, duplicates included; below 0 until a span is over. What is claimed now
 // expires one retention later: a sweep that is as fast keeps up then, too.
 func newClaimRate(clock func() time.Time, claims func() int64) func() float64 {
 	var mu sync.Mutex
-	began, counted, rate := clock(), claims(), -1.0
+	start, counted, rate := clock(), claims(), -1.0
 	return func() float64 {
 		mu.Lock()
 		defer mu.Unlock()
-		if span := clock().Sub(began); span >= claimRateSpan {
+		if span := clock().Sub(start); span >= claimRateWindow {
 			n := claims()
 			rate = float64(n-counted) / span.Seconds()
-			began, counted = began.Add(span), n
+			start, counted = start.Add(span), n
 		} else if span < 0 { // the clock was set back
-			began, counted = began.Add(span), claims()
+			start, counted = start.Add(span), claims()
 		}
 		return rate
 	}
@@ -108,8 +108,8 @@ func (s *Server) busy() bool {
 	return s.limiter.Queued(overload.Claim) > 0 || s.limiter.Working()*4 >= s.limiter.Limit()*3
 }
 
-// background is what runs beside the answering of claims.
-func (s *Server) background() []func(context.Context) error {
+// backgroundJobs is what runs beside the answering of claims.
+func (s *Server) backgroundJobs() []func(context.Context) error {
 	all := []func(context.Context) error{s.admin.Run, s.sweeper.Run, s.stats.Redeliveries.Run, s.stats.Overview.Run, s.presence.Run}
 	if s.backups != nil {
 		all = append(all, s.backups.Run)

@@ -51,8 +51,8 @@ func methods() interceptor.Methods {
 	}
 }
 
-// overviewMethods are those that need administration, which meters for them.
-func overviewMethods() interceptor.Methods {
+// reportingMethods are those that need administration, which meters for them.
+func reportingMethods() interceptor.Methods {
 	return interceptor.Methods{
 		warifuv1connect.OverviewServiceGetOverviewProcedure: {Name: "GetOverview", Scope: tenant.ScopeRead, OrPlatform: true, Class: overload.Console},
 		warifuv1connect.OverviewServiceListRepeatsProcedure: {Name: "ListRepeats", Scope: tenant.ScopeRead, Class: overload.Console},
@@ -76,17 +76,17 @@ func (s *Server) register(cfg *Config) error {
 	table := methods()
 	if s.admin != nil {
 		maps.Copy(table, adminapi.Methods())
-		maps.Copy(table, overviewMethods())
+		maps.Copy(table, reportingMethods())
 	}
 	for _, method := range table {
 		s.stats.Metrics.UnknownFields(method.Name) // export zero, so that the first increase shows
 	}
-	chain, err := s.outer(cfg, table)
+	chain, err := s.outerInterceptors(cfg, table)
 	if err != nil {
 		return err
 	}
-	if s.synced != nil {
-		chain = append(chain, interceptor.Fresh(s.synced.Stale))
+	if s.syncer != nil {
+		chain = append(chain, interceptor.Fresh(s.syncer.Stale))
 	}
 	if s.quotas != nil {
 		chain = append(chain, interceptor.Quota(s.quotas, s.quotaDefaults, s.limiter))
@@ -134,18 +134,18 @@ func (s *Server) registerServices(cfg *Config) {
 	}))
 }
 
-// outer are the interceptors that every call passes, refused or not.
-func (s *Server) outer(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
+// outerInterceptors are the interceptors that every call passes, refused or not.
+func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
 	if s.meter, err = interceptor.NewMeter(cfg.Registry, table, cfg.Clock, cfg.Tracer != nil); err != nil {
 		return nil, fmt.Errorf("register metrics: %w", err)
 	}
 	chain = []connect.ServerInterceptor{interceptor.RequestID(table, cfg.Clock)}
 	if cfg.Tracer != nil {
-		spans, about, err := interceptor.Trace(table, cfg.Tracer)
+		spans, annotate, err := interceptor.Trace(table, cfg.Tracer)
 		if err != nil {
 			return nil, err
 		}
-		chain = []connect.ServerInterceptor{spans, chain[0], about}
+		chain = []connect.ServerInterceptor{spans, chain[0], annotate}
 	}
 	return append(chain,
 		interceptor.Log(cfg.Logger, cfg.Clock, cfg.EventHashKey),

@@ -19,7 +19,7 @@ func TestScopesAreDescribed(t *testing.T) {
 	t.Parallel()
 	table := methods()
 	maps.Copy(table, adminapi.Methods())
-	maps.Copy(table, overviewMethods())
+	maps.Copy(table, reportingMethods())
 	var lines []string
 	for procedure, m := range table {
 		if procedure != reflectionProcedureV1 && procedure != reflectionProcedureV1Alpha {

@@ -165,7 +165,7 @@ type Server struct {
 	arbiter   *arbiter.Arbiter
 	breaker   *breaker.Breaker
 	claims    *claimsvc.Service
-	synced    *tenant.Syncer
+	syncer    *tenant.Syncer
 	quotas    *quota.Quotas
 
 	quotaDefaults quota.Limits
@@ -192,10 +192,10 @@ type Server struct {
 	public   http.Handler
 	scrape   http.Handler
 
-	stopped  atomic.Bool // Run's context ended
-	draining atomic.Bool
-	started  atomic.Bool  // was ready once
-	verdict  atomic.Int32 // of the last readiness check, to log changes
+	stopped   atomic.Bool // Run's context ended
+	draining  atomic.Bool
+	started   atomic.Bool  // was ready once
+	readiness atomic.Int32 // of the last readiness check, to log changes
 }
 
 // New checks the configuration, all of it, and builds the server. It starts
@@ -210,7 +210,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{
 		store: cfg.Store, storeTime: cfg.StoreTime, clock: cfg.Clock, logger: cfg.Logger,
 		tokens: pagetoken.New(cfg.PageTokenKey), directory: cfg.Directory,
-		throttle: interceptor.NewThrottle(0), synced: cfg.Synced, quotas: cfg.Quotas, quotaDefaults: cfg.QuotaDefaults,
+		throttle: interceptor.NewThrottle(0), syncer: cfg.Synced, quotas: cfg.Quotas, quotaDefaults: cfg.QuotaDefaults,
 	}
 	var err error
 	if s.breaker, err = breaker.New(breaker.Config{Clock: cfg.Clock}); err != nil {
@@ -220,11 +220,11 @@ func New(cfg Config) (*Server, error) {
 	if s.arbiter, err = arbiter.New(cfg.Arbiter); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
-	if s.stats.Redeliveries, err = newMeter(&cfg); err != nil {
+	if s.stats.Redeliveries, err = newRedeliveryMeter(&cfg); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}
 	if cfg.Platform != nil {
-		if err := s.administer(&cfg); err != nil {
+		if err := s.setUpAdmin(&cfg); err != nil {
 			return nil, fmt.Errorf("server: %w", err)
 		}
 	}
@@ -232,7 +232,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("server: %w", err)
 	}
 	sources := &metrics.Sources{
-		Store: s.store, Directory: s.directory, Syncer: s.synced, Journal: cfg.Journal,
+		Store: s.store, Directory: s.directory, Syncer: s.syncer, Journal: cfg.Journal,
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Throttle: s.throttle,
 		Streams: func() int { return s.streams.Open() },
 		Ready:   func() bool { return s.running() && !s.draining.Load() },
@@ -253,22 +253,22 @@ func New(cfg Config) (*Server, error) {
 
 // validate fills in the defaults and reports all faults at once.
 func (c *Config) validate() error {
-	var faults []error
-	refuse := func(broken bool, text string) {
-		if broken {
-			faults = append(faults, errors.New(text))
+	var errs []error
+	failIf := func(invalid bool, text string) {
+		if invalid {
+			errs = append(errs, errors.New(text))
 		}
 	}
-	refuse(c.Store == nil, "Store is missing")
-	refuse(c.Directory == nil, "Directory is missing")
-	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.InFlightMax < 0 || c.InFlightMax > overload.CeilingMax, "InFlightMax must be within 0-1048576")
-	refuse(c.CallTimeout < 0 || c.CallTimeout > CallTimeoutDefault, "CallTimeout must be within 0-"+CallTimeoutDefault.String())
-	refuse(len(c.PageTokenKey) > 0 && len(c.PageTokenKey) < pagetoken.KeyBytesMin, "PageTokenKey is shorter than 16 bytes")
-	refuse(len(c.EventHashKey) > 0 && len(c.EventHashKey) < interceptor.EventHashKeyBytesMin, "EventHashKey is shorter than 16 bytes")
-	refuse(c.Console && c.Platform == nil, "Console requires Platform, which stores its sessions")
-	faults = append(faults, CheckPublicPath(c.PublicPath))
-	refuse(c.Arbiter.Store != nil && c.Arbiter.Store != c.Store, "Arbiter.Store must be the same as Store")
+	failIf(c.Store == nil, "Store is missing")
+	failIf(c.Directory == nil, "Directory is missing")
+	failIf(c.Clock == nil, "Clock is missing")
+	failIf(c.InFlightMax < 0 || c.InFlightMax > overload.CeilingMax, "InFlightMax must be within 0-1048576")
+	failIf(c.CallTimeout < 0 || c.CallTimeout > CallTimeoutDefault, "CallTimeout must be within 0-"+CallTimeoutDefault.String())
+	failIf(len(c.PageTokenKey) > 0 && len(c.PageTokenKey) < pagetoken.KeyBytesMin, "PageTokenKey is shorter than 16 bytes")
+	failIf(len(c.EventHashKey) > 0 && len(c.EventHashKey) < interceptor.EventHashKeyBytesMin, "EventHashKey is shorter than 16 bytes")
+	failIf(c.Console && c.Platform == nil, "Console requires Platform, which stores its sessions")
+	errs = append(errs, CheckPublicPath(c.PublicPath))
+	failIf(c.Arbiter.Store != nil && c.Arbiter.Store != c.Store, "Arbiter.Store must be the same as Store")
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -284,7 +284,7 @@ func (c *Config) validate() error {
 		_, _ = rand.Read(c.PageTokenKey) // never fails: it ends the process instead
 	}
 	c.PageTokenKey = slices.Clone(c.PageTokenKey)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Run serves claims until ctx ends, then answers what was accepted before and
@@ -296,22 +296,22 @@ func (s *Server) Run(ctx context.Context) error {
 		return s.arbiter.Run(ctx)
 	}
 	background, cancel := context.WithCancel(ctx)
-	beside := s.background()
+	jobs := s.backgroundJobs()
 	// The flushers stop after the arbiter, so that they store the last claims too.
 	flushers := []func(context.Context) error{s.stats.Traffic.Run, s.stats.Deliveries.Run}
-	ended := make(chan error, len(beside)+len(flushers))
-	for _, run := range beside {
-		go func() { ended <- run(background) }()
+	results := make(chan error, len(jobs)+len(flushers))
+	for _, run := range jobs {
+		go func() { results <- run(background) }()
 	}
 	recording, stopRecording := context.WithCancel(context.WithoutCancel(ctx))
 	for _, run := range flushers {
-		go func() { ended <- run(recording) }()
+		go func() { results <- run(recording) }()
 	}
 	err := s.arbiter.Run(ctx)
 	cancel()
 	stopRecording()
-	for range cap(ended) {
-		err = errors.Join(err, <-ended)
+	for range cap(results) {
+		err = errors.Join(err, <-results)
 	}
 	return err
 }

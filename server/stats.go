@@ -13,9 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// newMeter makes what measures redeliveries: for all servers of a store that is
+// newRedeliveryMeter makes what measures redeliveries: for all servers of a store that is
 // administered, and else for this one alone.
-func newMeter(cfg *Config) (*redelivery.Meter, error) {
+func newRedeliveryMeter(cfg *Config) (*redelivery.Meter, error) {
 	c := redelivery.Config{Clock: cfg.Clock, Logger: cfg.Logger}
 	if cfg.Platform != nil {
 		c.Registry, c.Rand = cfg.Platform.Registry, rand.Float64

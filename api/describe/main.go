@@ -48,19 +48,19 @@ func main() {
 type api struct {
 	services []*protogen.Service
 	scopes   map[string]string // by procedure, without the slash before it
-	types    []*typ            // in the order in which services reach them
-	byName   map[string]*typ
+	types    []*namedType      // in the order in which services reach them
+	byName   map[string]*namedType
 }
 
-// typ is a message or an enum, and the service on whose page it is.
-type typ struct {
+// namedType is a message or an enum, and the service on whose page it is.
+type namedType struct {
 	message *protogen.Message
 	enum    *protogen.Enum
 	home    *protogen.Service
 }
 
 func read(plugin *protogen.Plugin) (*api, error) {
-	a := &api{scopes: map[string]string{}, byName: map[string]*typ{}}
+	a := &api{scopes: map[string]string{}, byName: map[string]*namedType{}}
 	for line := range strings.Lines(scopeText) {
 		procedure, scope, _ := strings.Cut(strings.TrimSpace(line), " ")
 		a.scopes[procedure] = scope
@@ -70,21 +70,21 @@ func read(plugin *protogen.Plugin) (*api, error) {
 			a.services = append(a.services, f.Services...)
 		}
 	}
-	if err := a.reachAll(); err != nil {
+	if err := a.collectTypes(); err != nil {
 		return nil, err
 	}
 	for _, f := range plugin.Files { // details of errors, which no method names
 		for _, m := range f.Messages {
 			if m.Desc.Name() == "ErrorInfo" {
-				a.reach(m, a.services[0])
+				a.collect(m, a.services[0])
 			}
 		}
 	}
 	return a, nil
 }
 
-// reachAll takes what methods take and answer.
-func (a *api) reachAll() error {
+// collectTypes takes what methods take and answer.
+func (a *api) collectTypes() error {
 	methods := 0
 	for _, s := range a.services {
 		for _, m := range s.Methods {
@@ -95,8 +95,8 @@ func (a *api) reachAll() error {
 			if m.Desc.IsStreamingClient() || m.Desc.IsStreamingServer() {
 				return fmt.Errorf("%s is a streaming method, which this generator does not support", procedureOf(m))
 			}
-			a.reach(m.Input, s)
-			a.reach(m.Output, s)
+			a.collect(m.Input, s)
+			a.collect(m.Output, s)
 		}
 	}
 	if methods != len(a.scopes) {
@@ -105,23 +105,23 @@ func (a *api) reachAll() error {
 	return nil
 }
 
-// reach takes a message and all that it has.
-func (a *api) reach(m *protogen.Message, home *protogen.Service) {
+// collect takes a message and all that it has.
+func (a *api) collect(m *protogen.Message, home *protogen.Service) {
 	name := string(m.Desc.FullName())
 	if a.byName[name] != nil || wellKnown(m) != "" {
 		return
 	}
-	t := &typ{message: m, home: home}
+	t := &namedType{message: m, home: home}
 	a.byName[name], a.types = t, append(a.types, t)
 	for _, f := range m.Fields {
 		if f.Desc.IsMap() {
 			f = f.Message.Fields[1]
 		}
 		if f.Message != nil {
-			a.reach(f.Message, home)
+			a.collect(f.Message, home)
 		}
 		if f.Enum != nil && a.byName[string(f.Enum.Desc.FullName())] == nil {
-			t := &typ{enum: f.Enum, home: home}
+			t := &namedType{enum: f.Enum, home: home}
 			a.byName[string(f.Enum.Desc.FullName())], a.types = t, append(a.types, t)
 		}
 	}
@@ -142,8 +142,8 @@ func procedureOf(m *protogen.Method) string {
 	return string(m.Parent.Desc.FullName()) + "/" + string(m.Desc.Name())
 }
 
-// said is a comment as text: its lines without their first space.
-func said(c protogen.CommentSet) string {
+// commentText is a comment as text: its lines without their first space.
+func commentText(c protogen.CommentSet) string {
 	text := string(c.Leading)
 	if strings.TrimSpace(text) == "" {
 		text = string(c.Trailing)

@@ -22,7 +22,7 @@ Responses omit unset fields. Each field's description states its limits, which t
 func (a *api) openAPI() ([]byte, error) {
 	paths, tags := object{}, []any{}
 	for _, s := range a.services {
-		tags = append(tags, object{"name": string(s.Desc.Name()), "description": said(s.Comments)})
+		tags = append(tags, object{"name": string(s.Desc.Name()), "description": commentText(s.Comments)})
 		for _, m := range s.Methods {
 			paths["/"+procedureOf(m)] = object{"post": a.operation(s, m)}
 		}
@@ -59,12 +59,12 @@ func (a *api) openAPI() ([]byte, error) {
 
 func (a *api) operation(s *protogen.Service, m *protogen.Method) object {
 	scope := a.scopes[procedureOf(m)]
-	summary, _, _ := strings.Cut(strings.ReplaceAll(said(m.Comments), "\n", " "), ". ")
+	summary, _, _ := strings.Cut(strings.ReplaceAll(commentText(m.Comments), "\n", " "), ". ")
 	return object{
 		"operationId":   string(s.Desc.Name()) + "_" + string(m.Desc.Name()),
 		"tags":          []any{string(s.Desc.Name())},
 		"summary":       strings.TrimSuffix(summary, "."),
-		"description":   strings.TrimSpace(said(m.Comments) + "\n\nScope: " + scope + "."),
+		"description":   strings.TrimSpace(commentText(m.Comments) + "\n\nScope: " + scope + "."),
 		"x-scope":       scope,
 		"x-idempotency": idempotency(m),
 		"requestBody":   object{"required": true, "content": jsonOf(string(m.Input.Desc.FullName()))},

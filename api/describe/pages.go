@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// made is said in each page: a change there would be lost.
-const made = "<!-- Generated from api/warifu/v1 by `make gen`. Do not edit. -->\n\n"
+// generatedNotice is said in each page: a change there would be lost.
+const generatedNotice = "<!-- Generated from api/warifu/v1 by `make gen`. Do not edit. -->\n\n"
 
-const intro = "# HTTP and RPC\n\n" + made + `Every call is ` + "`POST /SERVICE/METHOD`" + ` with a JSON request and response. The same methods are
+const intro = "# HTTP and RPC\n\n" + generatedNotice + `Every call is ` + "`POST /SERVICE/METHOD`" + ` with a JSON request and response. The same methods are
 available over Connect, gRPC and gRPC-Web with protobuf. Send the API key as ` + "`Authorization: Bearer wf_…`" + `.
 
 Responses omit unset fields. In JSON, 64-bit integers are strings, durations are strings such as
@@ -33,7 +33,7 @@ func (a *api) pages() map[string]string {
 	fmt.Fprintf(&index, intro, pageOf(a.services[0]))
 	all := map[string]string{}
 	for _, s := range a.services {
-		fmt.Fprintf(&index, "| [%s](%s) | %s |\n", s.Desc.Name(), pageOf(s), cell(said(s.Comments)))
+		fmt.Fprintf(&index, "| [%s](%s) | %s |\n", s.Desc.Name(), pageOf(s), cell(commentText(s.Comments)))
 		all[pageOf(s)] = a.page(s)
 	}
 	all["README.md"] = index.String()
@@ -54,7 +54,7 @@ func pageOf(s *protogen.Service) string {
 
 func (a *api) page(s *protogen.Service) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# %s\n\n%s%s\n\n| method | scope | idempotency |\n|---|---|---|\n", s.Desc.Name(), made, escape(said(s.Comments)))
+	fmt.Fprintf(&b, "# %s\n\n%s%s\n\n| method | scope | idempotency |\n|---|---|---|\n", s.Desc.Name(), generatedNotice, escape(commentText(s.Comments)))
 	for _, m := range s.Methods {
 		fmt.Fprintf(&b, "| [%s](#%s) | `%s` | %s |\n", m.Desc.Name(), anchor(string(m.Desc.Name())), a.scopes[procedureOf(m)], retryLabel(m))
 	}
@@ -92,7 +92,7 @@ func retryLabel(m *protogen.Method) string {
 }
 
 func writeText(b *strings.Builder, c protogen.CommentSet) {
-	if text := said(c); text != "" {
+	if text := commentText(c); text != "" {
 		b.WriteString(escape(text) + "\n\n")
 	}
 }
@@ -102,7 +102,7 @@ func writeEnum(b *strings.Builder, e *protogen.Enum) {
 	writeText(b, e.Comments)
 	b.WriteString("| value | description |\n|---|---|\n")
 	for _, v := range e.Values {
-		fmt.Fprintf(b, "| `%s` | %s |\n", v.Desc.Name(), cell(said(v.Comments)))
+		fmt.Fprintf(b, "| `%s` | %s |\n", v.Desc.Name(), cell(commentText(v.Comments)))
 	}
 }
 
@@ -115,13 +115,13 @@ func (a *api) writeMessage(b *strings.Builder, s *protogen.Service, m *protogen.
 	}
 	b.WriteString("| field | type | description |\n|---|---|---|\n")
 	for _, f := range m.Fields {
-		meaning := strings.TrimSpace(cell(said(f.Comments)) + " " + alone(f))
+		meaning := strings.TrimSpace(cell(commentText(f.Comments)) + " " + oneofNote(f))
 		fmt.Fprintf(b, "| `%s` | %s | %s |\n", f.Desc.JSONName(), a.typeOf(s, f), meaning)
 	}
 }
 
-// alone says which fields a field of a oneof is not there with.
-func alone(f *protogen.Field) string {
+// oneofNote says which fields a field of a oneof is not there with.
+func oneofNote(f *protogen.Field) string {
 	if f.Oneof == nil || f.Oneof.Desc.IsSynthetic() {
 		return ""
 	}
@@ -140,12 +140,12 @@ func (a *api) typeOf(s *protogen.Service, f *protogen.Field) string {
 	case f.Desc.IsMap():
 		return "map of " + a.typeOf(s, f.Message.Fields[1])
 	case f.Desc.IsList():
-		return "list of " + a.one(s, f)
+		return "list of " + a.elementType(s, f)
 	}
-	return a.one(s, f)
+	return a.elementType(s, f)
 }
 
-func (a *api) one(s *protogen.Service, f *protogen.Field) string {
+func (a *api) elementType(s *protogen.Service, f *protogen.Field) string {
 	switch {
 	case f.Message != nil && wellKnown(f.Message) != "":
 		return wellKnown(f.Message)
@@ -184,10 +184,10 @@ func escape(text string) string {
 	parts := strings.Split(text, "`")
 	for i := range parts {
 		if i%2 == 0 {
-			parts[i] = marks.Replace(parts[i])
+			parts[i] = markdownEscaper.Replace(parts[i])
 		}
 	}
 	return strings.Join(parts, "`")
 }
 
-var marks = strings.NewReplacer("[", `\[`, "]", `\]`, "<", `\<`, "*", `\*`)
+var markdownEscaper = strings.NewReplacer("[", `\[`, "]", `\]`, "<", `\<`, "*", `\*`)

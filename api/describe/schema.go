@@ -12,24 +12,24 @@ func enumSchema(e *protogen.Enum) object {
 	values, meanings := []any{}, []string{}
 	for _, v := range e.Values {
 		values = append(values, string(v.Desc.Name()))
-		if text := said(v.Comments); text != "" {
+		if text := commentText(v.Comments); text != "" {
 			meanings = append(meanings, fmt.Sprintf("%s: %s", v.Desc.Name(), strings.ReplaceAll(text, "\n", " ")))
 		}
 	}
-	text := strings.TrimSpace(said(e.Comments) + "\n\n" + strings.Join(meanings, "\n"))
+	text := strings.TrimSpace(commentText(e.Comments) + "\n\n" + strings.Join(meanings, "\n"))
 	return described(object{"type": "string", "enum": values}, text)
 }
 
 func messageSchema(m *protogen.Message) object {
 	properties := object{}
 	for _, f := range m.Fields {
-		properties[f.Desc.JSONName()] = described(fieldSchema(f), said(f.Comments))
+		properties[f.Desc.JSONName()] = described(fieldSchema(f), commentText(f.Comments))
 	}
 	schema := object{"type": "object", "properties": properties}
 	if rules := oneofRules(m); len(rules) > 0 {
 		schema["allOf"] = rules
 	}
-	return described(schema, said(m.Comments))
+	return described(schema, commentText(m.Comments))
 }
 
 // oneofRules say of each two fields of a oneof that they are not there together.

@@ -44,10 +44,10 @@ const (
 	// PollMax is the longest time between two looks at a key that somebody
 	// waits for; it finds endings on other replicas. Half of it is jitter.
 	PollMax = 500 * time.Millisecond
-	// patience is how long a caller waits before it listens to its context. The
+	// contextWatchDelay is how long a caller waits before it listens to its context. The
 	// channel of a context is made when it is first asked for, which costs more
 	// than the rest of the wait; few calls take as long.
-	patience = 50 * time.Millisecond
+	contextWatchDelay = 50 * time.Millisecond
 	// lostRacesMax bounds how often a call asks again because somebody else
 	// wrote between its read and its write.
 	lostRacesMax = 4
@@ -91,29 +91,29 @@ type Config struct {
 
 // validate fills in the defaults and reports all faults at once.
 func (c *Config) validate() error {
-	var faults []error
+	var errs []error
 	if c.Store == nil {
-		faults = append(faults, errors.New("the Store is missing"))
+		errs = append(errs, errors.New("the Store is missing"))
 	}
-	bounded(&faults, "Senders", &c.Senders, SendersDefault, 1, SendersMax)
-	bounded(&faults, "SendersFull", &c.SendersFull, max(SendersFullDefault, c.Senders), max(1, c.Senders), SendersMax)
-	bounded(&faults, "QueueItemsMax", &c.QueueItemsMax, QueueItemsDefault, claim.BatchItemsMax, 1<<20)
-	bounded(&faults, "StoreTimeout", &c.StoreTimeout, StoreTimeoutDefault, time.Millisecond, time.Minute)
-	bounded(&faults, "WaitersPerKeyMax", &c.WaitersPerKeyMax, WaitersPerKeyDefault, 1, 1<<20)
-	bounded(&faults, "WaitersMax", &c.WaitersMax, WaitersDefault, 1, 1<<20)
-	bounded(&faults, "Poll", &c.Poll, PollMax, time.Millisecond, PollMax)
+	defaultAndCheck(&errs, "Senders", &c.Senders, SendersDefault, 1, SendersMax)
+	defaultAndCheck(&errs, "SendersFull", &c.SendersFull, max(SendersFullDefault, c.Senders), max(1, c.Senders), SendersMax)
+	defaultAndCheck(&errs, "QueueItemsMax", &c.QueueItemsMax, QueueItemsDefault, claim.BatchItemsMax, 1<<20)
+	defaultAndCheck(&errs, "StoreTimeout", &c.StoreTimeout, StoreTimeoutDefault, time.Millisecond, time.Minute)
+	defaultAndCheck(&errs, "WaitersPerKeyMax", &c.WaitersPerKeyMax, WaitersPerKeyDefault, 1, 1<<20)
+	defaultAndCheck(&errs, "WaitersMax", &c.WaitersMax, WaitersDefault, 1, 1<<20)
+	defaultAndCheck(&errs, "Poll", &c.Poll, PollMax, time.Millisecond, PollMax)
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-func bounded[T int | time.Duration](faults *[]error, field string, v *T, otherwise, least, most T) {
+func defaultAndCheck[T int | time.Duration](errs *[]error, field string, v *T, fallback, lowest, highest T) {
 	if *v == 0 {
-		*v = otherwise
+		*v = fallback
 	}
-	if *v < least || *v > most {
-		*faults = append(*faults, fmt.Errorf("%s is %v; it must be %v to %v", field, *v, least, most))
+	if *v < lowest || *v > highest {
+		*errs = append(*errs, fmt.Errorf("%s is %v; it must be %v to %v", field, *v, lowest, highest))
 	}
 }
 
@@ -151,7 +151,7 @@ type Arbiter struct {
 	claims      *lane[claim.Request, Answered]
 	transitions *lane[claim.Transition, Replied]
 	lookups     *lane[claim.Key, storage.Found]
-	waits       *waits
+	waits       *waitTable
 	started     chan struct{}
 	once        sync.Once
 }
@@ -167,7 +167,7 @@ func New(cfg Config) (*Arbiter, error) {
 		claims:      newLane("claim", &cfg, storage.ErrUnknown, requestKey, failAnswered),
 		transitions: newLane("transition", &cfg, storage.ErrUnknown, transitionKey, failReplied),
 		lookups:     newLane("lookup", &cfg, storage.ErrUnavailable, lookupKey, failFound),
-		waits:       newWaits(cfg.WaitersPerKeyMax, cfg.WaitersMax),
+		waits:       newWaitTable(cfg.WaitersPerKeyMax, cfg.WaitersMax),
 		started:     make(chan struct{}),
 	}, nil
 }
@@ -183,11 +183,11 @@ func (a *Arbiter) Run(ctx context.Context) error {
 	}
 	var senders sync.WaitGroup
 	for range a.cfg.SendersFull {
-		senders.Go(func() { a.claims.send((&claimWork{a: a}).do) })
-		senders.Go(func() { a.transitions.send(a.transitionBatch) })
-		senders.Go(func() { a.lookups.send(a.lookupBatch) })
+		senders.Go(func() { a.claims.runSender((&claimSender{a: a}).do) })
+		senders.Go(func() { a.transitions.runSender(a.transitionBatch) })
+		senders.Go(func() { a.lookups.runSender(a.lookupBatch) })
 	}
-	a.claims.open((&claimWork{a: a}).do)
+	a.claims.open((&claimSender{a: a}).do)
 	a.transitions.open(a.transitionBatch)
 	a.lookups.open(a.lookupBatch)
 	close(a.started)
@@ -214,7 +214,7 @@ func (a *Arbiter) Claim(ctx context.Context, reqs []claim.Request) []Answered {
 
 // ClaimOne answers one request without waiting for its key to end.
 func (a *Arbiter) ClaimOne(ctx context.Context, req claim.Request) Answered {
-	return a.claims.one(ctx, req)
+	return a.claims.doOne(ctx, req)
 }
 
 // Transition answers each transition, in order. Transitions of one key are
@@ -229,7 +229,7 @@ func (a *Arbiter) Transition(ctx context.Context, ts []claim.Transition) []Repli
 // may carry an error of its own. An error is that of the whole call.
 func (a *Arbiter) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	found := make([]storage.Found, len(keys))
-	if err := a.lookups.ask(ctx, keys, found); err != nil {
+	if err := a.lookups.doInto(ctx, keys, found); err != nil {
 		return nil, err
 	}
 	return found, nil

@@ -14,12 +14,12 @@ const none int32 = -1
 
 // item is one request in a batch.
 type item[Q, A any] struct {
-	call *call[Q, A]
-	at   int32 // index in the call
-	next int32 // next item with the same key, or none
-	last int32 // of a head: the last item of its chain
-	done bool  // answered
-	seen bool  // the store has responded about its key in an earlier pass
+	call  *call[Q, A]
+	index int32 // index in the call
+	next  int32 // next item with the same key, or none
+	last  int32 // of a head: the last item of its chain
+	done  bool  // answered
+	seen  bool  // the store has responded about its key in an earlier pass
 }
 
 // batch is what one sender takes through the store together. It is reused and
@@ -50,22 +50,22 @@ func (b *batch[Q, A]) reset() {
 // add takes the items of c that have no answer yet.
 func (b *batch[Q, A]) add(c *call[Q, A]) {
 	b.calls = append(b.calls, c)
-	if len(c.open) > 0 {
-		for _, at := range c.open {
-			b.items = append(b.items, item[Q, A]{call: c, at: at, next: none, seen: true})
+	if len(c.pending) > 0 {
+		for _, at := range c.pending {
+			b.items = append(b.items, item[Q, A]{call: c, index: at, next: none, seen: true})
 		}
-		c.open = c.open[:0]
+		c.pending = c.pending[:0]
 		return
 	}
 	for at := range c.reqs {
-		b.items = append(b.items, item[Q, A]{call: c, at: int32(at), next: none})
+		b.items = append(b.items, item[Q, A]{call: c, index: int32(at), next: none})
 	}
 }
 
-func (b *batch[Q, A]) req(i int32) *Q { return &b.items[i].call.reqs[b.items[i].at] }
+func (b *batch[Q, A]) req(i int32) *Q { return &b.items[i].call.reqs[b.items[i].index] }
 
-// fold finds the first item of each key and chains the others to it in order.
-func (b *batch[Q, A]) fold() {
+// groupByKey finds the first item of each key and chains the others to it in order.
+func (b *batch[Q, A]) groupByKey() {
 	n := len(b.items)
 	b.lane.count.batches.Add(1)
 	b.lane.count.items.Add(int64(n))
@@ -73,13 +73,13 @@ func (b *batch[Q, A]) fold() {
 		b.heads = append(b.heads, 0)
 		return
 	}
-	b.makeRoom(n)
+	b.resetTable(n)
 	mask := uint64(len(b.slots) - 1)
 	for i := range int32(n) {
 		h := b.hash(b.lane.key(b.req(i)))
 		b.hashes[i] = h
 		slot := h & mask
-		for b.slots[slot] != 0 && !b.same(b.slots[slot]-1, i) {
+		for b.slots[slot] != 0 && !b.sameKey(b.slots[slot]-1, i) {
 			slot = (slot + 1) & mask
 		}
 		if b.slots[slot] == 0 {
@@ -94,8 +94,8 @@ func (b *batch[Q, A]) fold() {
 	b.lane.count.folded.Add(int64(n - len(b.heads)))
 }
 
-// makeRoom clears a table of at least twice n slots, a power of two.
-func (b *batch[Q, A]) makeRoom(n int) {
+// resetTable clears a table of at least twice n slots, a power of two.
+func (b *batch[Q, A]) resetTable(n int) {
 	size := 1 << bits.Len(uint(2*n-1))
 	if cap(b.slots) < size {
 		b.slots = make([]int32, size)
@@ -106,7 +106,7 @@ func (b *batch[Q, A]) makeRoom(n int) {
 	clear(b.slots)
 }
 
-func (b *batch[Q, A]) same(i, j int32) bool {
+func (b *batch[Q, A]) sameKey(i, j int32) bool {
 	return b.hashes[i] == b.hashes[j] && *b.lane.key(b.req(i)) == *b.lane.key(b.req(j))
 }
 
@@ -117,9 +117,9 @@ func (b *batch[Q, A]) hash(k *claim.Key) uint64 {
 	return h + uint64(k.Tenant)*0x9e3779b97f4a7c15
 }
 
-// asked returns the requests of all heads: the caller's own slice when it is
+// storeRequests returns the requests of all heads: the caller's own slice when it is
 // just that, and copies else.
-func (b *batch[Q, A]) asked() []Q {
+func (b *batch[Q, A]) storeRequests() []Q {
 	if c := b.calls[0]; len(b.calls) == 1 && len(b.heads) == len(c.reqs) {
 		return c.reqs
 	}
@@ -133,8 +133,8 @@ func (b *batch[Q, A]) asked() []Q {
 func (b *batch[Q, A]) answer(i int32) *A {
 	it := &b.items[i]
 	it.done = true
-	it.call.left--
-	return &it.call.out[it.at]
+	it.call.remaining--
+	return &it.call.out[it.index]
 }
 
 // failChain answers item i and all behind it with err.
@@ -154,8 +154,8 @@ func (b *batch[Q, A]) fail(i int32, err error) {
 // failChains is failChain for each of is, after a store call that failed as a
 // whole. The store may still be reading what it was sent, so that is not used
 // again.
-func (b *batch[Q, A]) failChains(is []int32, err error) {
-	for _, i := range is {
+func (b *batch[Q, A]) failChains(indexes []int32, err error) {
+	for _, i := range indexes {
 		b.failChain(i, err)
 	}
 	b.reqs = nil
@@ -166,7 +166,7 @@ func (b *batch[Q, A]) failChains(is []int32, err error) {
 func (b *batch[Q, A]) deliver() {
 	kept := b.calls[:0]
 	for _, c := range b.calls {
-		if c.left > 0 {
+		if c.remaining > 0 {
 			kept = append(kept, c)
 			continue
 		}
@@ -176,27 +176,27 @@ func (b *batch[Q, A]) deliver() {
 	b.calls = kept
 }
 
-// lost leaves item i, which lost a race, without an answer: it is asked again.
+// lostRace leaves item i, which lost a race, without an answer: it is asked again.
 // Once its call has lost too many, the item fails, and those chained behind it
 // go on without it.
-func (b *batch[Q, A]) lost(i int32) {
+func (b *batch[Q, A]) lostRace(i int32) {
 	c := b.items[i].call
-	if c.lose = true; c.lost < lostRacesMax {
+	if c.lostThisPass = true; c.lostRaces < lostRacesMax {
 		return
 	}
 	b.fail(i, fmt.Errorf("%s: %w (too many concurrent writes to the key)", b.lane.action, storage.ErrBusy))
 }
 
-// reopen notes in each call which of its items have no answer yet.
-func (b *batch[Q, A]) reopen() {
+// markPending notes in each call which of its items have no answer yet.
+func (b *batch[Q, A]) markPending() {
 	for i := range b.items {
 		if it := &b.items[i]; !it.done {
-			it.call.open = append(it.call.open, it.at)
+			it.call.pending = append(it.call.pending, it.index)
 		}
 	}
 	for _, c := range b.calls {
-		if c.lose {
-			c.lose, c.lost = false, c.lost+1
+		if c.lostThisPass {
+			c.lostThisPass, c.lostRaces = false, c.lostRaces+1
 		}
 	}
 }

@@ -21,22 +21,22 @@ var (
 
 func notSent(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrNotSent, ctx.Err()) }
 
-// checked is the error of a store call: its own, in the words of package
+// checkResponse is the error of a store call: its own, in the words of package
 // storage, or that it did not answer every item.
-func (l *lane[Q, A]) checked(method string, asked, answered int, err error) error {
+func (l *lane[Q, A]) checkResponse(method string, sent, returned int, err error) error {
 	l.count.trips.Add(1)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s: %s: %w", l.action, method, l.known(err))
-	case asked != answered:
-		return fmt.Errorf("%s: %s: %w (the store returned %d of %d items)", l.action, method, l.unsure, answered, asked)
+		return fmt.Errorf("%s: %s: %w", l.action, method, l.classify(err))
+	case sent != returned:
+		return fmt.Errorf("%s: %s: %w (the store returned %d of %d items)", l.action, method, l.fallbackErr, returned, sent)
 	}
 	return nil
 }
 
-// known passes the sentinels on; whatever else a store says means unknown. It
+// classify passes the sentinels on; whatever else a store says means unknown. It
 // is told, not wrapped: a time-out in there is not the caller's.
-func (l *lane[Q, A]) known(err error) error {
+func (l *lane[Q, A]) classify(err error) error {
 	for _, sentinel := range []error{
 		storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect,
 		storage.ErrDamaged, storage.ErrClosed, storage.ErrRepeatedKey, storage.ErrBatchTooLarge,
@@ -45,5 +45,5 @@ func (l *lane[Q, A]) known(err error) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w (%v)", l.unsure, err) //nolint:errorlint // told, as said above
+	return fmt.Errorf("%w (%v)", l.fallbackErr, err) //nolint:errorlint // told, as said above
 }

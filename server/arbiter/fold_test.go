@@ -347,9 +347,9 @@ func TestHashDoesNotDecide(t *testing.T) {
 		req.Key.Tenant = claim.TenantID(i % 2)
 		c.reqs = append(c.reqs, req)
 	}
-	c.left = len(c.reqs)
+	c.remaining = len(c.reqs)
 	b.add(c)
-	b.fold()
+	b.groupByKey()
 	if len(b.heads) != 4 {
 		t.Errorf("%d heads, want 4", len(b.heads))
 	}
@@ -358,8 +358,8 @@ func TestHashDoesNotDecide(t *testing.T) {
 	}
 	for i := range int32(8) {
 		for j := range int32(8) {
-			if b.same(i, j) != (c.reqs[i].Key == c.reqs[j].Key) {
-				t.Errorf("items %d and %d: same is %v", i, j, b.same(i, j))
+			if b.sameKey(i, j) != (c.reqs[i].Key == c.reqs[j].Key) {
+				t.Errorf("items %d and %d: same is %v", i, j, b.sameKey(i, j))
 			}
 		}
 	}

@@ -18,7 +18,7 @@ func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.state != laneOpen || l.mu.sending+len(l.mu.queue)+len(l.mu.again) > 0 {
+	if l.mu.state != laneOpen || l.mu.sending+len(l.mu.queue)+len(l.mu.retries) > 0 {
 		return false
 	}
 	l.mu.sending, l.mu.inline, c.sent = 1, true, true
@@ -37,16 +37,16 @@ func (l *lane[Q, A]) sendInline(c *call[Q, A]) {
 	}()
 	b := l.inlineBatch
 	b.add(c)
-	b.fold()
+	b.groupByKey()
 	l.pass(inlineContext, b, l.inlineWork)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.again = append(l.mu.again, b.calls...)
+	l.mu.retries = append(l.mu.retries, b.calls...)
 	b.reset()
 	l.mu.inline = false
 	l.endTurn()
-	if len(l.mu.queue)+len(l.mu.again) > 0 {
-		l.filled.Signal()
+	if len(l.mu.queue)+len(l.mu.retries) > 0 {
+		l.workReady.Signal()
 	}
 }

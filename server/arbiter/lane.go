@@ -21,14 +21,14 @@ type lane[Q, A any] struct {
 	senders  int // at once, while no full batch is waiting
 	timeout  time.Duration
 	trace    func(context.Context, string, iter.Seq[context.Context], int) (context.Context, func()) // may be nil
-	// unsure is what an error of unknown meaning becomes: ErrUnknown where
+	// fallbackErr is what an error of unknown meaning becomes: ErrUnknown where
 	// something may have been written, ErrUnavailable where only read.
-	unsure error
-	key    func(*Q) *claim.Key
-	fail   func(*A, error)
-	count  laneCounters
-	calls  sync.Pool // of *call[Q, A], owned by no one
-	filled sync.Cond // on mu: calls were queued, or the lane is closed
+	fallbackErr error
+	key         func(*Q) *claim.Key
+	fail        func(*A, error)
+	count       laneCounters
+	calls       sync.Pool // of *call[Q, A], owned by no one
+	workReady   sync.Cond // on mu: calls were queued, or the lane is closed
 
 	// inlineBatch and inlineWork belong to the caller that set mu.inline.
 	inlineBatch *batch[Q, A]
@@ -41,7 +41,7 @@ type lane[Q, A any] struct {
 		sending int           // senders that have a batch
 		items   int           // queued, not yet taken
 		queue   []*call[Q, A] // in order of arrival
-		again   []*call[Q, A] // taken before, not all answered: these go first
+		retries []*call[Q, A] // taken before, not all answered: these go first
 	}
 }
 
@@ -59,28 +59,28 @@ type call[Q, A any] struct {
 	reqs []Q
 	out  []A
 	done chan struct{} // one token when all items are answered
-	// patience ends when it is worth a channel to hear that ctx ended.
-	patience *time.Timer
-	sent     bool // guarded by the lane's mu: items were taken by a sender
+	// watchTimer ends when it is worth a channel to hear that ctx ended.
+	watchTimer *time.Timer
+	sent       bool // guarded by the lane's mu: items were taken by a sender
 
 	// The sender that holds the call owns what follows.
-	left int     // items without an answer
-	open []int32 // their indices, when the call goes through the lane again
-	lost int     // passes in which an item of it lost a race
-	lose bool    // this is one
+	remaining    int     // items without an answer
+	pending      []int32 // their indices, when the call goes through the lane again
+	lostRaces    int     // passes in which an item of it lost a race
+	lostThisPass bool    // this is one
 
 	oneReq [1]Q // room for a call of one item
 	oneOut [1]A
 }
 
-func newLane[Q, A any](action string, cfg *Config, unsure error, key func(*Q) *claim.Key, fail func(*A, error)) *lane[Q, A] {
+func newLane[Q, A any](action string, cfg *Config, fallbackErr error, key func(*Q) *claim.Key, fail func(*A, error)) *lane[Q, A] {
 	l := &lane[Q, A]{
 		action: action, itemsMax: cfg.QueueItemsMax, senders: cfg.Senders, timeout: cfg.StoreTimeout, trace: cfg.Trace,
-		unsure: unsure, key: key, fail: fail,
+		fallbackErr: fallbackErr, key: key, fail: fail,
 	}
-	l.filled.L = &l.mu
+	l.workReady.L = &l.mu
 	l.calls.New = func() any {
-		return &call[Q, A]{done: make(chan struct{}, 1), patience: time.NewTimer(patience)}
+		return &call[Q, A]{done: make(chan struct{}, 1), watchTimer: time.NewTimer(contextWatchDelay)}
 	}
 	return l
 }
@@ -88,7 +88,7 @@ func newLane[Q, A any](action string, cfg *Config, unsure error, key func(*Q) *c
 // do answers every item; what befalls the whole call is each item's error.
 func (l *lane[Q, A]) do(ctx context.Context, reqs []Q) []A {
 	out := make([]A, len(reqs))
-	if err := l.ask(ctx, reqs, out); err != nil {
+	if err := l.doInto(ctx, reqs, out); err != nil {
 		out = make([]A, len(reqs)) // a sender may still be writing to the other
 		for i := range out {
 			l.fail(&out[i], err)
@@ -97,8 +97,8 @@ func (l *lane[Q, A]) do(ctx context.Context, reqs []Q) []A {
 	return out
 }
 
-// one is do for a single item, without allocations.
-func (l *lane[Q, A]) one(ctx context.Context, req Q) (out A) {
+// doOne is do for a single item, without allocations.
+func (l *lane[Q, A]) doOne(ctx context.Context, req Q) (out A) {
 	c := l.calls.Get().(*call[Q, A])
 	c.oneReq[0] = req
 	if err := l.wait(ctx, c, c.oneReq[:], c.oneOut[:]); err != nil {
@@ -110,8 +110,8 @@ func (l *lane[Q, A]) one(ctx context.Context, req Q) (out A) {
 	return out
 }
 
-// ask fills out. After an error out belongs to the lane.
-func (l *lane[Q, A]) ask(ctx context.Context, reqs []Q, out []A) error {
+// doInto fills out. After an error out belongs to the lane.
+func (l *lane[Q, A]) doInto(ctx context.Context, reqs []Q, out []A) error {
 	if len(reqs) == 0 {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (l *lane[Q, A]) ask(ctx context.Context, reqs []Q, out []A) error {
 // wait queues the call and waits for its answers. After an error the call
 // belongs to the lane.
 func (l *lane[Q, A]) wait(ctx context.Context, c *call[Q, A], reqs []Q, out []A) error {
-	c.ctx, c.reqs, c.out, c.left = ctx, reqs, out, len(reqs)
+	c.ctx, c.reqs, c.out, c.remaining = ctx, reqs, out, len(reqs)
 	if err := l.submit(c); err != nil {
 		return fmt.Errorf("%s: %w", l.action, err)
 	}
@@ -135,23 +135,23 @@ func (l *lane[Q, A]) wait(ctx context.Context, c *call[Q, A], reqs []Q, out []A)
 		return nil
 	default:
 	}
-	c.patience.Reset(patience)
+	c.watchTimer.Reset(contextWatchDelay)
 	select {
 	case <-c.done:
-		c.patience.Stop()
+		c.watchTimer.Stop()
 		return nil
-	case <-c.patience.C:
+	case <-c.watchTimer.C:
 	}
 	select {
 	case <-c.done:
 		return nil
 	case <-ctx.Done():
-		return l.leave(c)
+		return l.abandon(c)
 	}
 }
 
 func (l *lane[Q, A]) recycle(c *call[Q, A]) {
-	*c = call[Q, A]{done: c.done, patience: c.patience, open: c.open[:0]}
+	*c = call[Q, A]{done: c.done, watchTimer: c.watchTimer, pending: c.pending[:0]}
 	l.calls.Put(c)
 }
 
@@ -168,15 +168,15 @@ func (l *lane[Q, A]) submit(c *call[Q, A]) error {
 		return nil
 	}
 	l.mu.Lock()
-	err := l.admit(c)
+	err := l.enqueue(c)
 	l.mu.Unlock()
 	if err == nil {
-		l.filled.Signal()
+		l.workReady.Signal()
 	}
 	return err
 }
 
-func (l *lane[Q, A]) admit(c *call[Q, A]) error {
+func (l *lane[Q, A]) enqueue(c *call[Q, A]) error {
 	switch {
 	case l.mu.state == laneIdle:
 		return fmt.Errorf("%w (not started yet)", storage.ErrUnavailable)
@@ -191,9 +191,9 @@ func (l *lane[Q, A]) admit(c *call[Q, A]) error {
 	return nil
 }
 
-// leave ends the wait of a caller whose context ended. A call that was not
+// abandon ends the wait of a caller whose context ended. A call that was not
 // taken stays queued and is dropped when it is: its context has ended.
-func (l *lane[Q, A]) leave(c *call[Q, A]) error {
+func (l *lane[Q, A]) abandon(c *call[Q, A]) error {
 	l.mu.Lock()
 	sent := c.sent
 	l.mu.Unlock()
@@ -207,7 +207,7 @@ func (l *lane[Q, A]) leave(c *call[Q, A]) error {
 		l.count.left.Add(1)
 		// The cause is told, not wrapped: an error of the context means that
 		// nothing was applied.
-		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.unsure, context.Cause(c.ctx)) //nolint:errorlint // told, as said above
+		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.fallbackErr, context.Cause(c.ctx)) //nolint:errorlint // told, as said above
 	}
 }
 
@@ -223,16 +223,16 @@ func (l *lane[Q, A]) close() {
 	l.mu.Lock()
 	l.mu.state = laneClosed
 	l.mu.Unlock()
-	l.filled.Broadcast()
+	l.workReady.Broadcast()
 }
 
-// send answers what is queued, batch by batch, until the lane is closed and
+// runSender answers what is queued, batch by batch, until the lane is closed and
 // empty. work takes each batch through the store once.
-func (l *lane[Q, A]) send(work func(context.Context, *batch[Q, A])) {
+func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	b := newBatch(l)
-	for l.take(b) {
+	for l.nextBatch(b) {
 		l.pass(context.Background(), b, work)
-		l.end(b)
+		l.finishBatch(b)
 	}
 }
 
@@ -241,19 +241,19 @@ func (l *lane[Q, A]) send(work func(context.Context, *batch[Q, A])) {
 // that lost a race.
 func (l *lane[Q, A]) pass(ctx context.Context, b *batch[Q, A], work func(context.Context, *batch[Q, A])) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
-	ctx, ended := l.traced(ctx, b)
+	ctx, endSpan := l.startTrace(ctx, b)
 	work(ctx, b)
-	ended()
+	endSpan()
 	cancel()
 	b.deliver()
 	if len(b.calls) > 0 {
-		b.reopen()
+		b.markPending()
 		l.count.again.Add(int64(len(b.calls)))
 	}
 }
 
-// traced tells whoever traces of a batch that is about to go to the store.
-func (l *lane[Q, A]) traced(ctx context.Context, b *batch[Q, A]) (traced context.Context, ended func()) {
+// startTrace tells whoever traces of a batch that is about to go to the store.
+func (l *lane[Q, A]) startTrace(ctx context.Context, b *batch[Q, A]) (traced context.Context, endSpan func()) {
 	if l.trace == nil {
 		return ctx, func() {}
 	}
@@ -267,43 +267,43 @@ func (l *lane[Q, A]) traced(ctx context.Context, b *batch[Q, A]) (traced context
 	return l.trace(ctx, l.action, calls, len(b.items))
 }
 
-// take moves what is queued into b, at most claim.BatchItemsMax items, waiting
+// nextBatch moves what is queued into b, at most claim.BatchItemsMax items, waiting
 // for the first. False: the lane is closed and empty.
-func (l *lane[Q, A]) take(b *batch[Q, A]) bool {
+func (l *lane[Q, A]) nextBatch(b *batch[Q, A]) bool {
 	b.reset()
-	for l.begin() {
+	for l.beginTurn() {
 		// Whoever can run and is about to ask comes first, the callers that
 		// this sender has just answered among them: fewer and fuller batches,
 		// and no delay when nobody does.
 		runtime.Gosched()
 		l.mu.Lock()
-		l.mu.again = l.takeFrom(b, l.mu.again)
+		l.mu.retries = l.takeFrom(b, l.mu.retries)
 		l.mu.queue = l.takeFrom(b, l.mu.queue)
 		if len(b.items) == 0 { // all their callers have gone
 			l.endTurn()
 		}
 		l.mu.Unlock()
 		if len(b.items) > 0 {
-			b.fold()
+			b.groupByKey()
 			return true
 		}
 	}
 	return false
 }
 
-// begin waits until this sender has something to take.
-func (l *lane[Q, A]) begin() bool {
+// beginTurn waits until this sender has something to take.
+func (l *lane[Q, A]) beginTurn() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		switch queued := len(l.mu.queue)+len(l.mu.again) > 0; {
+		switch queued := len(l.mu.queue)+len(l.mu.retries) > 0; {
 		case queued && (l.mu.sending < l.senders || l.mu.items >= claim.BatchItemsMax):
 			l.mu.sending++
 			return true
 		case !queued && l.mu.state == laneClosed && !l.mu.inline:
 			return false
 		}
-		l.filled.Wait()
+		l.workReady.Wait()
 	}
 }
 
@@ -313,17 +313,17 @@ func (l *lane[Q, A]) takeFrom(b *batch[Q, A], queue []*call[Q, A]) []*call[Q, A]
 	n := 0
 	for ; n < len(queue); n++ {
 		c := queue[n]
-		if len(b.items)+c.left > claim.BatchItemsMax {
+		if len(b.items)+c.remaining > claim.BatchItemsMax {
 			break
 		}
-		gone := c.ctx.Err() != nil
+		canceled := c.ctx.Err() != nil
 		if !c.sent {
-			l.mu.items -= c.left
-			if gone {
-				l.count.dropped.Add(int64(c.left))
+			l.mu.items -= c.remaining
+			if canceled {
+				l.count.dropped.Add(int64(c.remaining))
 			}
 		}
-		if !gone {
+		if !canceled {
 			c.sent = true
 			b.add(c)
 		}
@@ -333,11 +333,11 @@ func (l *lane[Q, A]) takeFrom(b *batch[Q, A], queue []*call[Q, A]) []*call[Q, A]
 	return queue[:rest]
 }
 
-// end ends the turn of a sender and queues its unfinished calls again.
-func (l *lane[Q, A]) end(b *batch[Q, A]) {
+// finishBatch ends the turn of a sender and queues its unfinished calls again.
+func (l *lane[Q, A]) finishBatch(b *batch[Q, A]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.again = append(l.mu.again, b.calls...)
+	l.mu.retries = append(l.mu.retries, b.calls...)
 	l.endTurn()
 }
 
@@ -346,6 +346,6 @@ func (l *lane[Q, A]) end(b *batch[Q, A]) {
 func (l *lane[Q, A]) endTurn() {
 	l.mu.sending--
 	if l.mu.state == laneClosed {
-		l.filled.Broadcast()
+		l.workReady.Broadcast()
 	}
 }

@@ -31,10 +31,10 @@ func TestPatience(t *testing.T) {
 		asked            int64
 		decision         claim.Decision
 	}{
-		{"soon", patience - 1, time.Hour, patience - 1, 0, claim.Granted},
-		{"late", patience + 1, time.Hour, patience + 1, 1, claim.Granted},
-		{"left early", time.Second, patience / 2, patience, 1, claim.Undecided},
-		{"left late", time.Second, 3 * patience, 3 * patience, 1, claim.Undecided},
+		{"soon", contextWatchDelay - 1, time.Hour, contextWatchDelay - 1, 0, claim.Granted},
+		{"late", contextWatchDelay + 1, time.Hour, contextWatchDelay + 1, 1, claim.Granted},
+		{"left early", time.Second, contextWatchDelay / 2, contextWatchDelay, 1, claim.Undecided},
+		{"left late", time.Second, 3 * contextWatchDelay, 3 * contextWatchDelay, 1, claim.Undecided},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := setup(t)

@@ -30,35 +30,35 @@ const pollMin = time.Millisecond
 //
 // asking is called by this goroutine each time that it is about to ask the
 // store: a grant was decided after its last call.
-func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Duration, asking func()) Answered {
-	ask := func() Answered {
-		asking()
-		return a.claims.one(ctx, req)
+func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Duration, onQuery func()) Answered {
+	query := func() Answered {
+		onQuery()
+		return a.claims.doOne(ctx, req)
 	}
 	wait = min(wait, claim.WaitMax)
 	if wait <= 0 {
-		return ask()
+		return query()
 	}
 	w := a.waits.join(&req)
 	if w == nil {
-		return ask()
+		return query()
 	}
 	defer a.waits.leave(w)
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	ans := ask()
+	ans := query()
 	for ans.Err == nil && ans.Decision == claim.HeldByOther {
-		if !a.hold(w, &ans.Answer) {
+		if !a.park(w, &ans.Answer) {
 			return ans // going down: the caller asks elsewhere
 		}
 		select {
-		case v := <-w.verdict:
+		case v := <-w.result:
 			if v.Decision != claim.Undecided {
 				return v
 			}
-			ans = a.waits.orLastSeen(ctx, w, ask())
+			ans = a.waits.orLastSeen(ctx, w, query())
 		case <-timer.C:
-			return a.waits.orLastSeen(ctx, w, ask())
+			return a.waits.orLastSeen(ctx, w, query())
 		case <-ctx.Done():
 			return Answered{Err: fmt.Errorf("claim: %w", notSent(ctx))}
 		case <-a.waits.closing:
@@ -71,7 +71,7 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 // orLastSeen replaces the failure of a waiter's repeated claim with IN_PROGRESS
 // while the lease that it last saw is live. Otherwise the failure stays, marked
 // so that it does not fail open.
-func (ws *waits) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
+func (ws *waitTable) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
 	// With ErrKeySeen, the failed claim read something newer than the lease.
 	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
 		return ans
@@ -89,8 +89,8 @@ func monotonic() time.Time {
 	return time.Now() //nolint:forbidigo // measures a wait, on the same clock as its timers
 }
 
-// waits keeps who waits for which key.
-type waits struct {
+// waitTable keeps who waits for which key.
+type waitTable struct {
 	perKeyMax, max int
 	closing        chan struct{}
 	watches        sync.WaitGroup // one for each running watch
@@ -108,7 +108,7 @@ type waits struct {
 // watch is a key somebody waits for. All but poke is guarded by waits.mu.
 type watch struct {
 	key     claim.Key
-	poke    chan struct{} // one token: look now
+	wakeup  chan struct{} // one token: look now
 	waiters []*waiter     // in order of arrival
 	running bool          // its goroutine was started
 }
@@ -117,32 +117,32 @@ type watch struct {
 type waiter struct {
 	watch *watch
 	req   *claim.Request
-	// verdict takes one answer; Undecided means that it is the waiter's turn
+	// result takes one answer; Undecided means that it is the waiter's turn
 	// to ask the store.
-	verdict chan Answered
-	held    bool // waits; else it is asking the store itself
-	turn    bool // was let through, and the others stay until it leaves or waits again
-	missed  bool // the watch looked while it was asking
+	result     chan Answered
+	parked     bool // waits; else it is asking the store itself
+	hasTurn    bool // was let through, and the others stay until it leaves or waits again
+	missedPoll bool // the watch looked while it was asking
 
 	// The other attempt's lease and record expiry, as last read.
 	leaseEnd  time.Time
 	expiresAt claim.Time
 }
 
-// saw notes the latest decision. Only IN_PROGRESS has any lease left.
-func (w *waiter) saw(a *claim.Answer) {
+// recordLease notes the latest decision. Only IN_PROGRESS has any lease left.
+func (w *waiter) recordLease(a *claim.Answer) {
 	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
 }
 
-func newWaits(perKeyMax, most int) *waits {
-	ws := &waits{perKeyMax: perKeyMax, max: most, closing: make(chan struct{})}
+func newWaitTable(perKeyMax, totalMax int) *waitTable {
+	ws := &waitTable{perKeyMax: perKeyMax, max: totalMax, closing: make(chan struct{})}
 	ws.mu.byKey = make(map[claim.Key]*watch)
 	return ws
 }
 
 // join registers a waiter before it asks for the first time, so that no ending
 // falls between the answer and the wait. Nil: too many wait.
-func (ws *waits) join(req *claim.Request) *waiter {
+func (ws *waitTable) join(req *claim.Request) *waiter {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	k := ws.mu.byKey[req.Key]
@@ -151,11 +151,11 @@ func (ws *waits) join(req *claim.Request) *waiter {
 		return nil
 	}
 	if k == nil {
-		k = &watch{key: req.Key, poke: make(chan struct{}, 1)}
+		k = &watch{key: req.Key, wakeup: make(chan struct{}, 1)}
 		ws.mu.byKey[req.Key] = k
 		ws.keys.Add(1)
 	}
-	w := &waiter{watch: k, req: req, verdict: make(chan Answered, 1)}
+	w := &waiter{watch: k, req: req, result: make(chan Answered, 1)}
 	k.waiters = append(k.waiters, w)
 	ws.mu.count++
 	return w
@@ -163,7 +163,7 @@ func (ws *waits) join(req *claim.Request) *waiter {
 
 // leave takes a waiter away. Its watch hears of it where it would otherwise
 // wait for nobody, or for a turn that is over.
-func (ws *waits) leave(w *waiter) {
+func (ws *waitTable) leave(w *waiter) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	k := w.watch
@@ -173,31 +173,31 @@ func (ws *waits) leave(w *waiter) {
 	ws.mu.count--
 	switch {
 	case len(k.waiters) == 0 && !k.running:
-		ws.forget(k)
-	case len(k.waiters) == 0 || w.turn:
+		ws.remove(k)
+	case len(k.waiters) == 0 || w.hasTurn:
 		k.wake()
 	}
 }
 
-func (ws *waits) forget(k *watch) {
+func (ws *waitTable) remove(k *watch) {
 	delete(ws.mu.byKey, k.key)
 	ws.keys.Add(-1)
 }
 
-// hold marks a waiter as waiting and starts the watch of its key. False: the
+// park marks a waiter as waiting and starts the watch of its key. False: the
 // arbiter is closing.
-func (a *Arbiter) hold(w *waiter, held *claim.Answer) bool {
+func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
 	ws, k, leaseLeft := a.waits, w.watch, held.RetryAfter
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.mu.closed {
 		return false
 	}
-	if w.missed {
+	if w.missedPoll {
 		k.wake()
 	}
-	w.held, w.turn, w.missed = true, false, false
-	w.saw(held)
+	w.parked, w.hasTurn, w.missedPoll = true, false, false
+	w.recordLease(held)
 	if !k.running {
 		k.running = true
 		ws.watches.Go(func() { a.watch(k, leaseLeft) })
@@ -206,7 +206,7 @@ func (a *Arbiter) hold(w *waiter, held *claim.Answer) bool {
 }
 
 // wake tells who waits for key that it was written here.
-func (ws *waits) wake(key *claim.Key) {
+func (ws *waitTable) wake(key *claim.Key) {
 	if ws.keys.Load() == 0 {
 		return
 	}
@@ -219,12 +219,12 @@ func (ws *waits) wake(key *claim.Key) {
 
 func (k *watch) wake() {
 	select {
-	case k.poke <- struct{}{}:
+	case k.wakeup <- struct{}{}:
 	default: // it will look anyhow
 	}
 }
 
-func (ws *waits) close() {
+func (ws *waitTable) close() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.mu.closed = true
@@ -233,79 +233,79 @@ func (ws *waits) close() {
 
 // watch looks at the key until nobody waits for it.
 func (a *Arbiter) watch(k *watch, leaseLeft time.Duration) {
-	timer := time.NewTimer(a.untilPoll(leaseLeft))
+	timer := time.NewTimer(a.pollDelay(leaseLeft))
 	defer timer.Stop()
 	for {
 		select {
-		case <-k.poke:
+		case <-k.wakeup:
 		case <-timer.C:
 		case <-a.waits.closing:
 			return
 		}
-		if a.waits.retire(k) {
+		if a.waits.removeIfUnused(k) {
 			return
 		}
 		a.waits.polls.Add(1)
-		found := a.lookups.one(context.Background(), k.key)
-		timer.Reset(a.untilPoll(a.waits.serve(k, &found)))
+		found := a.lookups.doOne(context.Background(), k.key)
+		timer.Reset(a.pollDelay(a.waits.dispatch(k, &found)))
 	}
 }
 
-// untilPoll is how long to wait until the next look: until the lease ends, but
+// pollDelay is how long to wait until the next look: until the lease ends, but
 // no longer than the poll with its jitter.
-func (a *Arbiter) untilPoll(leaseLeft time.Duration) time.Duration {
+func (a *Arbiter) pollDelay(leaseLeft time.Duration) time.Duration {
 	jittered := a.cfg.Poll/2 + time.Duration(a.cfg.Rand()*float64(a.cfg.Poll/2))
 	return max(pollMin, min(leaseLeft, jittered))
 }
 
-// retire forgets a watch that nobody waits for.
-func (ws *waits) retire(k *watch) bool {
+// removeIfUnused forgets a watch that nobody waits for.
+func (ws *waitTable) removeIfUnused(k *watch) bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if len(k.waiters) > 0 {
 		return false
 	}
-	ws.forget(k)
+	ws.remove(k)
 	return true
 }
 
-// serve answers all waiters that what was found decides, and lets one through
+// dispatch answers all waiters that what was found decides, and lets one through
 // that needs a write or would be granted what it has, unless another is through
 // already: what was read a while ago must not grant anything. It returns what
 // is left of the holder's lease; when the store could not be asked, or nobody
 // holds it, the next look is a poll.
-func (ws *waits) serve(k *watch, found *storage.Found) time.Duration {
+func (ws *waitTable) dispatch(k *watch, found *storage.Found) time.Duration {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	leaseLeft := PollMax
 	if found.Err != nil {
 		return leaseLeft
 	}
-	through := slices.ContainsFunc(k.waiters, func(w *waiter) bool { return w.turn })
+	turnTaken := slices.ContainsFunc(k.waiters, func(w *waiter) bool { return w.hasTurn })
 	for _, w := range k.waiters {
-		if !w.held {
-			w.missed = true
+		if !w.parked {
+			w.missedPoll = true
 			continue
 		}
 		step := claim.Decide(&found.Record, w.req, found.Now)
-		w.saw(&step.Answer)
-		ask := step.Insert || step.Swap.Kind != claim.NoSwap || step.Answer.Decision == claim.Granted
+		w.recordLease(&step.Answer)
+		needsStore := step.Insert || step.Swap.Kind != claim.NoSwap || step.Answer.Decision == claim.Granted
 		switch {
-		case ask && !through:
-			through, w.turn, w.held = true, true, false
-			w.verdict <- Answered{}
-		case ask && step.Swap.Kind != claim.Slide: // its turn comes
+		case needsStore && !turnTaken:
+			turnTaken, w.hasTurn, w.parked = true, true, false
+			w.result <- Answered{}
+		case needsStore && step.Swap.Kind != claim.Slide: // its turn comes
 		case step.Answer.Decision == claim.HeldByOther:
 			leaseLeft = min(leaseLeft, step.Answer.RetryAfter)
 		default:
-			w.held = false
-			w.verdict <- Answered{Answer: step.Answer}
+			w.parked = false
+			w.result <- Answered{Answer: step.Answer}
 		}
 	}
 	return leaseLeft
 }
 
-func (ws *waits) stats() Stats {
+func (ws *waitTable) stats() Stats {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	return Stats{

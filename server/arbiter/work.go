@@ -22,12 +22,12 @@ type (
 	lookupBatch     = batch[claim.Key, storage.Found]
 )
 
-// claimWork takes batches of claims through the store; one per sender.
-type claimWork struct {
-	a     *Arbiter
-	swaps []claim.Swap
-	open  []int32          // the item of each swap
-	read  []*storage.Found // what each swap was decided on
+// claimSender takes batches of claims through the store; one per sender.
+type claimSender struct {
+	a         *Arbiter
+	swaps     []claim.Swap
+	swapItems []int32          // the item of each swap
+	read      []*storage.Found // what each swap was decided on
 }
 
 // do asks for all keys of the batch in one call, and makes the writes that the
@@ -37,20 +37,20 @@ type claimWork struct {
 // An item that is still open has applied nothing so far, whatever calls it
 // took part in: a write of its own would have been its answer. So every error
 // is true of the item as the store said it.
-func (w *claimWork) do(ctx context.Context, b *claimBatch) {
-	reqs := b.asked()
+func (w *claimSender) do(ctx context.Context, b *claimBatch) {
+	reqs := b.storeRequests()
 	found, err := w.a.cfg.Store.InsertOrGet(ctx, reqs)
-	if err = b.lane.checked("insert or get", len(reqs), len(found), err); err != nil {
+	if err = b.lane.checkResponse("insert or get", len(reqs), len(found), err); err != nil {
 		b.failChains(b.heads, err)
 		return
 	}
-	w.swaps, w.open, w.read = w.swaps[:0], w.open[:0], w.read[:0]
+	w.swaps, w.swapItems, w.read = w.swaps[:0], w.swapItems[:0], w.read[:0]
 	for n, head := range b.heads {
 		i, step := decide(b, head, &found[n])
 		if i != none && step.Swap.Kind != claim.NoSwap {
-			w.swaps, w.open, w.read = append(w.swaps, step.Swap), append(w.open, i), append(w.read, &found[n])
+			w.swaps, w.swapItems, w.read = append(w.swaps, step.Swap), append(w.swapItems, i), append(w.read, &found[n])
 		} else if i == head { // absent again: it was deleted in between
-			b.lost(i)
+			b.lostRace(i)
 		}
 	}
 	if len(w.swaps) > 0 {
@@ -62,23 +62,23 @@ func (w *claimWork) do(ctx context.Context, b *claimBatch) {
 // replace makes the writes. What is only to be remembered for longer need not
 // be written: those claims are answered by what was read, as they would have
 // been without.
-func (w *claimWork) replace(ctx context.Context, b *claimBatch) {
+func (w *claimSender) replace(ctx context.Context, b *claimBatch) {
 	found, err := w.a.cfg.Store.Replace(ctx, w.swaps)
-	err = b.lane.checked("replace", len(w.swaps), len(found), err)
-	for n, first := range w.open {
+	err = b.lane.checkResponse("replace", len(w.swaps), len(found), err)
+	for n, first := range w.swapItems {
 		switch {
 		case w.swaps[n].Kind == claim.Slide && (err != nil || !found[n].Applied):
-			stand(b, first, w.read[n])
+			decideWithoutWrite(b, first, w.read[n])
 		case err != nil:
 			b.failChain(first, storage.KeySeen(err))
 		case found[n].Err != nil:
-			b.failChain(first, storage.KeySeen(fmt.Errorf("claim: %w", b.lane.known(found[n].Err))))
+			b.failChain(first, storage.KeySeen(fmt.Errorf("claim: %w", b.lane.classify(found[n].Err))))
 		default:
 			if found[n].Applied {
 				w.a.waits.wake(&b.req(first).Key)
 			}
 			if i, _ := decide(b, first, &found[n]); i == first {
-				b.lost(i)
+				b.lostRace(i)
 			}
 		}
 	}
@@ -89,9 +89,9 @@ func (w *claimWork) replace(ctx context.Context, b *claimBatch) {
 	clear(w.swaps)
 }
 
-// stand answers the chain from item i on by what was read of its key: a
+// decideWithoutWrite answers the chain from item i on by what was read of its key: a
 // completed record, which every claim is answered from without a write.
-func stand(b *claimBatch, i int32, read *storage.Found) {
+func decideWithoutWrite(b *claimBatch, i int32, read *storage.Found) {
 	for ; i != none; i = b.items[i].next {
 		b.answer(i).Answer = claim.Decide(&read.Record, b.req(i), read.Now).Answer
 	}
@@ -101,7 +101,7 @@ func stand(b *claimBatch, i int32, read *storage.Found) {
 // the first item that needs a write, which it returns with its step.
 func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	if found.Err != nil {
-		b.failChain(i, fmt.Errorf("claim: %w", b.lane.known(found.Err)))
+		b.failChain(i, fmt.Errorf("claim: %w", b.lane.classify(found.Err)))
 		return none, claim.Step{}
 	}
 	for ; i != none; i = b.items[i].next {
@@ -116,16 +116,16 @@ func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 
 // transitionBatch takes a batch of transitions through the store once.
 func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
-	ts := b.asked()
+	ts := b.storeRequests()
 	found, err := a.cfg.Store.Transition(ctx, ts)
-	if err = b.lane.checked("transition", len(ts), len(found), err); err != nil {
+	if err = b.lane.checkResponse("transition", len(ts), len(found), err); err != nil {
 		b.failChains(b.heads, err)
 		return
 	}
 	for n, head := range b.heads {
 		f := &found[n]
 		if f.Err != nil {
-			b.failChain(head, fmt.Errorf("transition: %w", b.lane.known(f.Err)))
+			b.failChain(head, fmt.Errorf("transition: %w", b.lane.classify(f.Err)))
 			continue
 		}
 		next := head
@@ -136,7 +136,7 @@ func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 			}
 		}
 		if explain(b, next, f) == head {
-			b.lost(head)
+			b.lostRace(head)
 		}
 	}
 }
@@ -156,15 +156,15 @@ func explain(b *transitionBatch, i int32, f *storage.Found) int32 {
 
 // lookupBatch reads a batch of keys.
 func (a *Arbiter) lookupBatch(ctx context.Context, b *lookupBatch) {
-	keys := b.asked()
+	keys := b.storeRequests()
 	found, err := a.cfg.Store.Get(ctx, keys)
-	if err = b.lane.checked("get", len(keys), len(found), err); err != nil {
+	if err = b.lane.checkResponse("get", len(keys), len(found), err); err != nil {
 		b.failChains(b.heads, err)
 		return
 	}
 	for n, head := range b.heads {
 		if err := found[n].Err; err != nil {
-			b.failChain(head, fmt.Errorf("lookup: %w", b.lane.known(err)))
+			b.failChain(head, fmt.Errorf("lookup: %w", b.lane.classify(err)))
 			continue
 		}
 		for i := head; i != none; i = b.items[i].next {

@@ -24,25 +24,25 @@ import (
 //
 //nolint:errname // "fault" is the word of this code base: an error is what Go returns
 type Fault struct {
-	Reason  warifuv1.Reason
-	Message string
-	Field   string // INVALID_FIELD: the field, as a path within the request
-	Limit   string // INVALID_FIELD: the limit or rule
-	cause   error
-	after   time.Duration // 0: as the reason says
-	unknown bool          // the call may have been applied, whatever the reason says
+	Reason       warifuv1.Reason
+	Message      string
+	Field        string // INVALID_FIELD: the field, as a path within the request
+	Limit        string // INVALID_FIELD: the limit or rule
+	cause        error
+	retryAfter   time.Duration // 0: as the reason says
+	maybeApplied bool          // the call may have been applied, whatever the reason says
 }
 
-// kind is what a reason means for the caller.
-type kind struct {
+// reasonSpec is what a reason means for the caller.
+type reasonSpec struct {
 	code       connect.Code
 	notApplied bool          // the call certainly changed nothing
 	retryAfter time.Duration // 0: asking again does not help
 }
 
-// kinds says for every reason how it goes over the wire. NotApplied is a
+// reasonSpecs says for every reason how it goes over the wire. NotApplied is a
 // promise: where it is false, the same attempt ID must be resent to find out.
-var kinds = [...]kind{
+var reasonSpecs = [...]reasonSpec{
 	warifuv1.Reason_REASON_UNSPECIFIED:        {connect.CodeUnimplemented, true, 0},
 	warifuv1.Reason_REASON_INVALID_FIELD:      {connect.CodeInvalidArgument, true, 0},
 	warifuv1.Reason_REASON_UNAUTHENTICATED:    {connect.CodeUnauthenticated, true, 0},
@@ -103,23 +103,23 @@ func (f *Fault) Within(outer string) *Fault {
 
 // WithCause returns f with an error that is logged and never sent.
 func (f *Fault) WithCause(err error) *Fault {
-	with := *f
-	with.cause = err
-	return &with
+	clone := *f
+	clone.cause = err
+	return &clone
 }
 
 // After returns f with another time after which asking again may help.
 func (f *Fault) After(d time.Duration) *Fault {
-	with := *f
-	with.after = d
-	return &with
+	clone := *f
+	clone.retryAfter = d
+	return &clone
 }
 
 // MaybeApplied returns f without the promise that nothing was applied.
 func (f *Fault) MaybeApplied() *Fault {
-	with := *f
-	with.unknown = true
-	return &with
+	clone := *f
+	clone.maybeApplied = true
+	return &clone
 }
 
 // Error returns the text for the caller and the cause: it is for logs.
@@ -134,24 +134,24 @@ func (f *Fault) Error() string {
 func (f *Fault) Unwrap() error { return f.cause }
 
 // Code returns the wire code of the fault's reason.
-func (f *Fault) Code() connect.Code { return f.kind().code }
+func (f *Fault) Code() connect.Code { return f.spec().code }
 
 // NotApplied reports whether the call certainly changed nothing.
-func (f *Fault) NotApplied() bool { return !f.unknown && f.kind().notApplied }
+func (f *Fault) NotApplied() bool { return !f.maybeApplied && f.spec().notApplied }
 
 // RetryAfter is when asking again may help; 0 when it does not.
 func (f *Fault) RetryAfter() time.Duration {
-	if f.after > 0 {
-		return f.after
+	if f.retryAfter > 0 {
+		return f.retryAfter
 	}
-	return f.kind().retryAfter
+	return f.spec().retryAfter
 }
 
-func (f *Fault) kind() kind {
-	if f.Reason < 0 || int(f.Reason) >= len(kinds) {
-		return kinds[warifuv1.Reason_REASON_INTERNAL]
+func (f *Fault) spec() reasonSpec {
+	if f.Reason < 0 || int(f.Reason) >= len(reasonSpecs) {
+		return reasonSpecs[warifuv1.Reason_REASON_INTERNAL]
 	}
-	return kinds[f.Reason]
+	return reasonSpecs[f.Reason]
 }
 
 // Info returns the detail that every error of this API carries.
@@ -199,13 +199,13 @@ func Of(err error) *Fault {
 	if errors.As(err, &f) {
 		return f
 	}
-	var authored *connect.Error
-	if !errors.As(err, &authored) || authored.IsRemote() {
+	var connectErr *connect.Error
+	if !errors.As(err, &connectErr) || connectErr.IsRemote() {
 		return Internal(err)
 	}
-	switch authored.Code() {
+	switch connectErr.Code() {
 	case connect.CodeInvalidArgument:
-		return &Fault{Reason: warifuv1.Reason_REASON_INVALID_FIELD, Message: oneLine(authored.Message()), cause: err}
+		return &Fault{Reason: warifuv1.Reason_REASON_INVALID_FIELD, Message: oneLine(connectErr.Message()), cause: err}
 	case connect.CodeResourceExhausted: // the transport's read limit
 		return Invalid("request", "at most 1 MiB").WithCause(err)
 	case connect.CodeCanceled:
@@ -213,7 +213,7 @@ func Of(err error) *Fault {
 	case connect.CodeDeadlineExceeded:
 		return New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED, "the deadline passed before the server read the request").WithCause(err)
 	case connect.CodeUnimplemented:
-		return New(warifuv1.Reason_REASON_UNSPECIFIED, oneLine(authored.Message())).WithCause(err)
+		return New(warifuv1.Reason_REASON_UNSPECIFIED, oneLine(connectErr.Message())).WithCause(err)
 	default:
 		return Internal(err)
 	}

@@ -72,7 +72,7 @@ func TestEveryReasonKeepsItsPromise(t *testing.T) {
 // a bug does.
 func TestReasonsThatAreNotOurs(t *testing.T) {
 	t.Parallel()
-	for _, reason := range []warifuv1.Reason{-1, warifuv1.Reason(len(kinds)), 1 << 30, -1 << 31} {
+	for _, reason := range []warifuv1.Reason{-1, warifuv1.Reason(len(reasonSpecs)), 1 << 30, -1 << 31} {
 		f := New(reason, "text")
 		if got := (promise{f.Code(), !f.NotApplied(), f.RetryAfter()}); got != promises[warifuv1.Reason_REASON_INTERNAL] {
 			t.Errorf("reason %d is %+v", reason, got)

@@ -47,7 +47,7 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := CallFrom(ctx)
 			info, _ := connect.CallInfoForServerContext(ctx)
-			who, ok := principal(ctx, dir, info.RequestHeader().Get("Authorization"), call.Began)
+			caller, ok := resolvePrincipal(ctx, dir, info.RequestHeader().Get("Authorization"), call.Began)
 			if !ok {
 				if !throttle.Failed(info.PeerAddr, call.Began) {
 					return errThrottled
@@ -55,8 +55,8 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 				info.ResponseHeader().Set("WWW-Authenticate", "Bearer")
 				return errUnauthenticated
 			}
-			call.Principal = who
-			if f := refusal(call.Method, who); f != nil {
+			call.Principal = caller
+			if f := authorize(call.Method, caller); f != nil {
 				return f
 			}
 			return next(ctx, spec, stream)
@@ -71,11 +71,11 @@ func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 	if !ok {
 		return errUnauthenticated
 	}
-	return refusal(call.Method, principal)
+	return authorize(call.Method, principal)
 }
 
-// refusal is why a principal may not call a method; nil: it may.
-func refusal(m *Method, p *tenant.Principal) *fault.Fault {
+// authorize is why a principal may not call a method; nil: it may.
+func authorize(m *Method, p *tenant.Principal) *fault.Fault {
 	switch {
 	case !p.Scopes.Has(m.Scope) && !m.admitsAsPlatform(p), p.Tenant == nil && m.Tenant:
 		return permissionDenied(m, p)

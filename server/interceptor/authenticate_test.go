@@ -232,7 +232,7 @@ func TestAddress(t *testing.T) {
 		{false, "", "192.0.2.1:1"},
 		{false, "", "[2001:db8::1]:1"},
 	} {
-		if got := address(row.a) == address(row.b); got != row.same {
+		if got := peerAddress(row.a) == peerAddress(row.b); got != row.same {
 			t.Errorf("%q and %q are one: %v", row.a, row.b, got)
 		}
 	}

@@ -52,9 +52,9 @@ type Call struct {
 	consumer, eventID string
 	items             int
 	parked            bool // the call may wait
-	slot              slot
-	share             quota.Slot
-	bounded           bounded // room for Deadline's context, whose parent is the Call
+	slot              slotStream
+	tenantSlot        quota.Slot
+	deadlineCtx       lazyDeadline // room for Deadline's context, whose parent is the Call
 }
 
 type callKey struct{}
@@ -77,20 +77,20 @@ func CallFrom(ctx context.Context) *Call {
 // store is asked from now on. The log shows a keyed hash of the event.
 func (c *Call) About(consumer, eventID string) {
 	c.consumer, c.eventID = consumer, eventID
-	c.slot.asked = true
+	c.slot.usedStore = true
 }
 
 // Items tells log and limiter how many items the call's batch has, and that the
 // store is asked from now on.
 func (c *Call) Items(n int) {
 	c.items = n
-	c.slot.asked = true
+	c.slot.usedStore = true
 }
 
 // Unanswered tells the limiter that the store did not answer some part of the
 // call, though the call itself succeeds: an item of a batch, or a claim that
 // goes on unprotected. Such a call says nothing about how long answers take.
-func (c *Call) Unanswered() { c.slot.failed = true }
+func (c *Call) Unanswered() { c.slot.storeFailed = true }
 
 // Park gives the call's slot and its room back: from now on it only waits.
 // Long polls have bounds of their own and would otherwise keep claims out, and
@@ -98,5 +98,5 @@ func (c *Call) Unanswered() { c.slot.failed = true }
 func (c *Call) Park() {
 	c.parked = true
 	c.slot.ticket.Park()
-	c.share.Leave()
+	c.tenantSlot.Leave()
 }

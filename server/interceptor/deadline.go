@@ -15,70 +15,70 @@ import (
 
 // Deadline gives every call an end: the caller's, at most longest from now. A
 // call whose deadline has passed is refused before its body is read.
-func Deadline(longest time.Duration) connect.ServerInterceptor {
+func Deadline(timeoutMax time.Duration) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			if err := ctx.Err(); err != nil {
 				return Ended(err)
 			}
-			latest := time.Now().Add(longest) //nolint:forbidigo // contexts end by the process clock, never by an injected one
+			latest := time.Now().Add(timeoutMax) //nolint:forbidigo // contexts end by the process clock, never by an injected one
 			if end, has := ctx.Deadline(); has && !end.After(latest) {
 				return next(ctx, spec, stream)
 			}
-			b := &bounded{}
+			b := &lazyDeadline{}
 			if call := CallFrom(ctx); call != nil {
-				b = &call.bounded
+				b = &call.deadlineCtx
 			}
-			b.Context, b.end = ctx, latest
+			b.Context, b.deadline = ctx, latest
 			defer b.stop()
 			return next(b, spec, stream)
 		}
 	}
 }
 
-// bounded is a context that ends with its parent, at a deadline, or when it is
+// lazyDeadline is a context that ends with its parent, at a deadline, or when it is
 // stopped: context.WithDeadline, except that the timer, the channel and the
 // parent's entry for them are made when somebody first asks for the channel.
 // Most calls are answered before anybody does.
-type bounded struct {
+type lazyDeadline struct {
 	context.Context //nolint:containedctx // it is a context
-	end             time.Time
-	making          sync.Mutex
-	made            atomic.Pointer[timed] // nil until the channel is asked for
+	deadline        time.Time
+	initMu          sync.Mutex
+	inner           atomic.Pointer[cancelableContext] // nil until the channel is asked for
 	stopped         atomic.Bool
 }
 
-// timed is a context with its cancel function.
-type timed struct {
+// cancelableContext is a context with its cancel function.
+type cancelableContext struct {
 	context.Context //nolint:containedctx // it is a context
 	cancel          context.CancelFunc
 }
 
 // Deadline implements context.Context.
-func (b *bounded) Deadline() (time.Time, bool) { return b.end, true }
+func (b *lazyDeadline) Deadline() (time.Time, bool) { return b.deadline, true }
 
 // Done implements context.Context.
-func (b *bounded) Done() <-chan struct{} { return b.timed().Done() }
+func (b *lazyDeadline) Done() <-chan struct{} { return b.ensureTimer().Done() }
 
 // Err implements context.Context.
-func (b *bounded) Err() error {
-	if b.made.Load() == nil && b.Context.Err() == nil && !b.stopped.Load() && time.Until(b.end) > 0 { //nolint:forbidigo // as above
+func (b *lazyDeadline) Err() error {
+	if b.inner.Load() == nil && b.Context.Err() == nil && !b.stopped.Load() && time.Until(b.deadline) > 0 { //nolint:forbidigo // as above
 		return nil
 	}
-	return b.timed().Err() // the first error stays
+	return b.ensureTimer().Err() // the first error stays
 }
 
-func (b *bounded) timed() *timed {
-	if t := b.made.Load(); t != nil {
+func (b *lazyDeadline) ensureTimer() *cancelableContext {
+	if t := b.inner.Load(); t != nil {
 		return t
 	}
-	b.making.Lock()
-	defer b.making.Unlock()
-	t := b.made.Load()
+	b.initMu.Lock()
+	defer b.initMu.Unlock()
+	t := b.inner.Load()
 	if t == nil {
-		t = &timed{}
-		t.Context, t.cancel = context.WithDeadline(b.Context, b.end)
-		b.made.Store(t)
+		t = &cancelableContext{}
+		t.Context, t.cancel = context.WithDeadline(b.Context, b.deadline)
+		b.inner.Store(t)
 		if b.stopped.Load() { // stop may have looked before
 			t.cancel()
 		}
@@ -86,9 +86,9 @@ func (b *bounded) timed() *timed {
 	return t
 }
 
-func (b *bounded) stop() {
+func (b *lazyDeadline) stop() {
 	b.stopped.Store(true)
-	if t := b.made.Load(); t != nil {
+	if t := b.inner.Load(); t != nil {
 		t.cancel()
 	}
 }

@@ -19,18 +19,18 @@ func TestBounded(t *testing.T) {
 	type key struct{}
 	for _, row := range []struct {
 		name string
-		end  func(b *bounded, leave context.CancelFunc)
+		end  func(b *lazyDeadline, leave context.CancelFunc)
 		want error
 	}{
-		{"deadline", func(*bounded, context.CancelFunc) { time.Sleep(time.Minute) }, context.DeadlineExceeded},
-		{"caller leaves", func(_ *bounded, leave context.CancelFunc) { leave() }, context.Canceled},
-		{"call is over", func(b *bounded, _ context.CancelFunc) { b.stop() }, context.Canceled},
+		{"deadline", func(*lazyDeadline, context.CancelFunc) { time.Sleep(time.Minute) }, context.DeadlineExceeded},
+		{"caller leaves", func(_ *lazyDeadline, leave context.CancelFunc) { leave() }, context.Canceled},
+		{"call is over", func(b *lazyDeadline, _ context.CancelFunc) { b.stop() }, context.Canceled},
 	} {
 		for _, asked := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				parent, leave := context.WithCancel(context.WithValue(t.Context(), key{}, "kept"))
 				defer leave()
-				b := &bounded{Context: parent, end: time.Now().Add(time.Minute)}
+				b := &lazyDeadline{Context: parent, deadline: time.Now().Add(time.Minute)}
 				defer b.stop()
 				if asked && ended(b) {
 					t.Errorf("%s: ended before its end", row.name)

@@ -10,12 +10,12 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// freshAfter is when a caller who was refused by Fresh may ask again: another
+// staleRetryAfter is when a caller who was refused by Fresh may ask again: another
 // server may know more at once.
-const freshAfter = time.Second
+const staleRetryAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
-	"this server's tenant and key cache is older than directory_max_age and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(freshAfter)
+	"this server's tenant and key cache is older than directory_max_age and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(staleRetryAfter)
 
 // Fresh refuses callers whose keys are in the store, while stale says that too
 // little is known of them: their key may have been revoked meanwhile. It stands

@@ -27,7 +27,7 @@ func TestFresh(t *testing.T) {
 			}
 		}
 	}
-	if errStale.Code() != connect.CodeUnavailable || !errStale.NotApplied() || errStale.RetryAfter() != freshAfter {
+	if errStale.Code() != connect.CodeUnavailable || !errStale.NotApplied() || errStale.RetryAfter() != staleRetryAfter {
 		t.Errorf("%v, %v, %v", errStale.Code(), errStale.NotApplied(), errStale.RetryAfter())
 	}
 }

@@ -22,13 +22,13 @@ const (
 	// second for each of its calls, and not ten thousand times.
 	// It is what callers are told to wait at least.
 	HoldMax = quotaRetryMin
-	// heldMax bounds the calls that are held. Those beyond are refused at once.
+	// delayedMax bounds the calls that are held. Those beyond are refused at once.
 	// It is below half of the streams of an HTTP/2 connection, which tenants
 	// behind one proxy may share.
-	heldMax = 100
-	// heldOfTenantMax bounds those of one tenant: what another does over its rate
+	delayedMax = 100
+	// delayedPerTenantMax bounds those of one tenant: what another does over its rate
 	// is not to show in how fast one is refused oneself, nor to spare one the wait.
-	heldOfTenantMax = heldMax / 2
+	delayedPerTenantMax = delayedMax / 2
 )
 
 // GateConfig configures a Gate. All but Single are required.
@@ -52,61 +52,61 @@ type GateConfig struct {
 // first. It is refused even if there is room by then: all that wait for the same
 // token would go on together, and all but one cost a whole call.
 func Gate(cfg GateConfig, next http.Handler) http.Handler {
-	return &gatekeeper{
-		GateConfig: cfg, next: next, ids: newIDs(),
-		held: newPlaces(), wire: connecthttp.NewErrorWriter(),
+	return &earlyRejecter{
+		GateConfig: cfg, next: next, ids: newIDGenerator(),
+		delayed: newDelaySlots(), errorWriter: connecthttp.NewErrorWriter(),
 	}
 }
 
-type gatekeeper struct {
+type earlyRejecter struct {
 	GateConfig
-	next http.Handler
-	ids  *ids
-	held *places
-	wire *connecthttp.ErrorWriter
+	next        http.Handler
+	ids         *idGenerator
+	delayed     *delaySlots
+	errorWriter *connecthttp.ErrorWriter
 }
 
 // ServeHTTP implements http.Handler.
-func (g *gatekeeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *earlyRejecter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !g.Quotas.Pressed() {
 		g.next.ServeHTTP(w, r)
 		return
 	}
-	began := g.Clock()
-	whose, over := g.over(r, began)
-	if !over.Over() {
+	start := g.Clock()
+	tenantID, exceeded := g.checkRateLimit(r, start)
+	if !exceeded.Over() {
 		g.next.ServeHTTP(w, r)
 		return
 	}
 	if canDelay(r.Header) {
-		g.hold(r, whose)
+		g.delay(r, tenantID)
 	}
-	g.refuse(w, r, over, began)
+	g.reject(w, r, exceeded, start)
 }
 
-// over is what quota a call is over, and whose, as far as its headers tell. The
+// checkRateLimit is what quota a call is over, and whose, as far as its headers tell. The
 // zero Exceeded is for everybody else to judge: a key that is not valid, or may
 // not do this, hears of that and not of quotas.
-func (g *gatekeeper) over(r *http.Request, now time.Time) (claim.TenantID, quota.Exceeded) {
+func (g *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.TenantID, quota.Exceeded) {
 	method := g.Meter.table[r.URL.Path]
-	if method == nil || !method.Tenant || method.Class == overload.Finish || !g.wire.IsSupported(r) {
+	if method == nil || !method.Tenant || method.Class == overload.Finish || !g.errorWriter.IsSupported(r) {
 		return 0, quota.Exceeded{}
 	}
-	p, ok := principal(r.Context(), g.Directory, r.Header.Get("Authorization"), now)
-	if !ok || refusal(method, p) != nil || p.Tenant == nil {
+	p, ok := resolvePrincipal(r.Context(), g.Directory, r.Header.Get("Authorization"), now)
+	if !ok || authorize(method, p) != nil || p.Tenant == nil {
 		return 0, quota.Exceeded{}
 	}
 	limits := g.Defaults.Resolve(p.Tenant.Limits)
 	return p.Tenant.ID, g.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(g.Single, r.URL.Path))
 }
 
-// hold lets a call wait for HoldMax, if there is a place, or until its caller
+// delay lets a call wait for HoldMax, if there is a place, or until its caller
 // leaves.
-func (g *gatekeeper) hold(r *http.Request, whose claim.TenantID) {
-	if !g.held.take(whose) {
+func (g *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
+	if !g.delayed.acquire(tenantID) {
 		return
 	}
-	defer g.held.leave(whose)
+	defer g.delayed.release(tenantID)
 	timer := time.NewTimer(HoldMax)
 	defer timer.Stop()
 	select {
@@ -115,55 +115,55 @@ func (g *gatekeeper) hold(r *http.Request, whose claim.TenantID) {
 	}
 }
 
-// places are those of calls that are held, by tenant.
-type places struct {
+// delaySlots are those of calls that are held, by tenant.
+type delaySlots struct {
 	mu struct {
 		sync.Mutex
-		all int
-		of  map[claim.TenantID]int // without those that have none
+		total    int
+		byTenant map[claim.TenantID]int // without those that have none
 	}
 }
 
-func newPlaces() *places {
-	p := &places{}
-	p.mu.of = map[claim.TenantID]int{}
+func newDelaySlots() *delaySlots {
+	p := &delaySlots{}
+	p.mu.byTenant = map[claim.TenantID]int{}
 	return p
 }
 
-func (p *places) take(t claim.TenantID) bool {
+func (p *delaySlots) acquire(t claim.TenantID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.all >= heldMax || p.mu.of[t] >= heldOfTenantMax {
+	if p.mu.total >= delayedMax || p.mu.byTenant[t] >= delayedPerTenantMax {
 		return false
 	}
-	p.mu.all++
-	p.mu.of[t]++
+	p.mu.total++
+	p.mu.byTenant[t]++
 	return true
 }
 
-func (p *places) leave(t claim.TenantID) {
+func (p *delaySlots) release(t claim.TenantID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.all--
-	if p.mu.of[t]--; p.mu.of[t] == 0 {
-		delete(p.mu.of, t)
+	p.mu.total--
+	if p.mu.byTenant[t]--; p.mu.byTenant[t] == 0 {
+		delete(p.mu.byTenant, t)
 	}
 }
 
-// refuse answers in the caller's protocol, and counts.
-func (g *gatekeeper) refuse(w http.ResponseWriter, r *http.Request, over quota.Exceeded, began time.Time) {
+// reject answers in the caller's protocol, and counts.
+func (g *earlyRejecter) reject(w http.ResponseWriter, r *http.Request, exceeded quota.Exceeded, start time.Time) {
 	id := r.Header.Get(RequestIDHeader)
 	if !validRequestID(id) {
 		id = g.ids.next()
 	}
 	w.Header().Set(RequestIDHeader, id)
-	f := QuotaFault(over)
-	g.Meter.refused(g.Meter.table[r.URL.Path], f, g.Clock().Sub(began))
-	if unaryConnect(r) {
-		writeConnect(w, f, id)
+	f := QuotaFault(exceeded)
+	g.Meter.recordEarlyReject(g.Meter.table[r.URL.Path], f, g.Clock().Sub(start))
+	if isUnaryConnect(r) {
+		writeConnectError(w, f, id)
 		return
 	}
-	_ = g.wire.Write(w, r, f.Wire(id)) // fails only when the caller is gone
+	_ = g.errorWriter.Write(w, r, f.Wire(id)) // fails only when the caller is gone
 }
 
 // canDelay reports whether the client's timeout, if it has one, is at least a second.

@@ -79,11 +79,11 @@ func (d *door) ask(ctx context.Context, path, key string, headers ...string) (st
 // nobodyIsHeld demands that every place that was taken is left.
 func (d *door) nobodyIsHeld() {
 	d.t.Helper()
-	p := d.handler.(*gatekeeper).held
+	p := d.handler.(*earlyRejecter).delayed
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.all != 0 || len(p.mu.of) != 0 {
-		d.t.Errorf("%d places are taken by nobody, of %d tenants", p.mu.all, len(p.mu.of))
+	if p.mu.total != 0 || len(p.mu.byTenant) != 0 {
+		d.t.Errorf("%d places are taken by nobody, of %d tenants", p.mu.total, len(p.mu.byTenant))
 	}
 }
 
@@ -134,27 +134,27 @@ func TestGateLetsOthersThrough(t *testing.T) {
 // has no time.
 func TestGateHolds(t *testing.T) {
 	t.Parallel()
-	const calls = heldOfTenantMax + 20
+	const calls = delayedPerTenantMax + 20
 	for name, row := range map[string]struct {
 		headers []string
 		held    int // of calls
 	}{
-		"the bound":              {held: heldOfTenantMax},
+		"the bound":              {held: delayedPerTenantMax},
 		"999 ms":                 {headers: []string{"Connect-Timeout-Ms", "999"}},
-		"1 s":                    {headers: []string{"Connect-Timeout-Ms", "1000"}, held: heldOfTenantMax},
+		"1 s":                    {headers: []string{"Connect-Timeout-Ms", "1000"}, held: delayedPerTenantMax},
 		"gRPC, 999 ms":           {headers: []string{"Grpc-Timeout", "999m"}},
-		"gRPC, 1 s in ms":        {headers: []string{"Grpc-Timeout", "1000m"}, held: heldOfTenantMax},
-		"gRPC, 1 s":              {headers: []string{"Grpc-Timeout", "1S"}, held: heldOfTenantMax},
+		"gRPC, 1 s in ms":        {headers: []string{"Grpc-Timeout", "1000m"}, held: delayedPerTenantMax},
+		"gRPC, 1 s":              {headers: []string{"Grpc-Timeout", "1S"}, held: delayedPerTenantMax},
 		"gRPC, many nanoseconds": {headers: []string{"Grpc-Timeout", "99999999n"}},
 		"gRPC, 999999 µs":        {headers: []string{"Grpc-Timeout", "999999u"}},
-		"gRPC, 1 s in µs":        {headers: []string{"Grpc-Timeout", "1000000u"}, held: heldOfTenantMax},
+		"gRPC, 1 s in µs":        {headers: []string{"Grpc-Timeout", "1000000u"}, held: delayedPerTenantMax},
 		"gRPC, 0 s":              {headers: []string{"Grpc-Timeout", "0S"}},
 		"gRPC, 0 min":            {headers: []string{"Grpc-Timeout", "0M"}},
-		"gRPC, 1 min":            {headers: []string{"Grpc-Timeout", "1M"}, held: heldOfTenantMax},
+		"gRPC, 1 min":            {headers: []string{"Grpc-Timeout", "1M"}, held: delayedPerTenantMax},
 		"gRPC, 0 h":              {headers: []string{"Grpc-Timeout", "0H"}},
-		"gRPC, 1 h":              {headers: []string{"Grpc-Timeout", "1H"}, held: heldOfTenantMax},
-		"gRPC, overflow":         {headers: []string{"Grpc-Timeout", "2562048H"}, held: heldOfTenantMax},
-		"gRPC, largest":          {headers: []string{"Grpc-Timeout", "99999999H"}, held: heldOfTenantMax},
+		"gRPC, 1 h":              {headers: []string{"Grpc-Timeout", "1H"}, held: delayedPerTenantMax},
+		"gRPC, overflow":         {headers: []string{"Grpc-Timeout", "2562048H"}, held: delayedPerTenantMax},
+		"gRPC, largest":          {headers: []string{"Grpc-Timeout", "99999999H"}, held: delayedPerTenantMax},
 		"gRPC, leading zeros":    {headers: []string{"Grpc-Timeout", "0005m"}},
 		"gRPC, nine digits":      {headers: []string{"Grpc-Timeout", "100000000S"}},
 		"gRPC, negative":         {headers: []string{"Grpc-Timeout", "-500m"}},
@@ -165,7 +165,7 @@ func TestGateHolds(t *testing.T) {
 		"leading zeros":          {headers: []string{"Connect-Timeout-Ms", "0005"}},
 		"negative":               {headers: []string{"Connect-Timeout-Ms", "-500"}},
 		"not a number":           {headers: []string{"Connect-Timeout-Ms", "soon"}},
-		"largest":                {headers: []string{"Connect-Timeout-Ms", "9999999999"}, held: heldOfTenantMax},
+		"largest":                {headers: []string{"Connect-Timeout-Ms", "9999999999"}, held: delayedPerTenantMax},
 		"eleven digits":          {headers: []string{"Connect-Timeout-Ms", "10000000000"}},
 		"the shorter of both":    {headers: []string{"Connect-Timeout-Ms", "5000", "Grpc-Timeout", "5m"}},
 	} {
@@ -206,7 +206,7 @@ func TestGateHolds(t *testing.T) {
 			d := newDoor(t, quota.Limits{Requests: 1})
 			for !d.quotas.TakeRequest(11, &d.limits).Over() { // until the burst is taken
 			}
-			for d.handler.(*gatekeeper).held.take(12) { // all that it gets
+			for d.handler.(*earlyRejecter).delayed.acquire(12) { // all that it gets
 			}
 			began := time.Now()
 			d.ask(t.Context(), "/t/Batch", "active")
@@ -237,24 +237,24 @@ func TestGateHolds(t *testing.T) {
 // are, and those that were left are there again, and nothing is kept of them.
 func TestPlaces(t *testing.T) {
 	t.Parallel()
-	p := newPlaces()
+	p := newDelaySlots()
 	for range 3 {
 		taken := map[claim.TenantID]int{}
 		for id := range claim.TenantID(5) {
-			for p.take(id) {
+			for p.acquire(id) {
 				taken[id]++
 			}
 		}
-		if taken[0] != heldOfTenantMax || taken[1] != heldMax-heldOfTenantMax || len(taken) != 2 {
+		if taken[0] != delayedPerTenantMax || taken[1] != delayedMax-delayedPerTenantMax || len(taken) != 2 {
 			t.Errorf("places were taken: %v", taken)
 		}
 		for id, n := range taken {
 			for range n {
-				p.leave(id)
+				p.release(id)
 			}
 		}
 	}
-	if p.mu.all != 0 || len(p.mu.of) != 0 {
-		t.Errorf("%d places are taken by nobody, %d tenants are remembered", p.mu.all, len(p.mu.of))
+	if p.mu.total != 0 || len(p.mu.byTenant) != 0 {
+		t.Errorf("%d places are taken by nobody, %d tenants are remembered", p.mu.total, len(p.mu.byTenant))
 	}
 }

@@ -13,19 +13,19 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// unaryConnect reports whether the answer to a request is that of a unary call of
+// isUnaryConnect reports whether the answer to a request is that of a unary call of
 // the Connect protocol, where an error is a JSON object with a status of HTTP.
-func unaryConnect(r *http.Request) bool {
+func isUnaryConnect(r *http.Request) bool {
 	kind := r.Header.Get("Content-Type")
 	return r.Method == http.MethodGet || r.Method == http.MethodPost &&
 		strings.HasPrefix(kind, "application/") &&
 		!strings.HasPrefix(kind, "application/grpc") && !strings.HasPrefix(kind, "application/connect+")
 }
 
-// writeConnect writes a quota's fault as Connect does, but for the "debug" fields
+// writeConnectError writes a quota's fault as Connect does, but for the "debug" fields
 // of the details: making JSON of what is there already is most of what such an
 // error costs, here and where it is read, and clients must not rely on it.
-func writeConnect(w http.ResponseWriter, f *fault.Fault, requestID string) {
+func writeConnectError(w http.ResponseWriter, f *fault.Fault, requestID string) {
 	b := make([]byte, 0, 512)
 	b = append(b, `{"code":"`...)
 	b = append(b, f.Code().String()...)

@@ -81,7 +81,7 @@ func TestUnlistedProcedureIsClosed(t *testing.T) {
 
 func TestRequestIDsAreUnique(t *testing.T) {
 	t.Parallel()
-	s, seen := newIDs(), map[string]bool{}
+	s, seen := newIDGenerator(), map[string]bool{}
 	for range 1000 {
 		id := s.next()
 		if seen[id] || len(id) != 21 || !validRequestID(id) {
@@ -89,7 +89,7 @@ func TestRequestIDsAreUnique(t *testing.T) {
 		}
 		seen[id] = true
 	}
-	if a, b := newIDs().next(), newIDs().next(); a == b {
+	if a, b := newIDGenerator().next(), newIDGenerator().next(); a == b {
 		t.Errorf("two processes make the same ID %s", a)
 	}
 }

@@ -18,10 +18,10 @@ import (
 // the same time (package overload).
 type Limiter struct {
 	*overload.Limiter
-	// refusals are made once: by when to come back, in steps of retryStep.
-	refusals [overload.RetryAfterMax/retryStep + 1]*fault.Fault
-	late     *fault.Fault
-	streams  atomic.Int64
+	// overloadErrors are made once: by when to come back, in steps of retryStep.
+	overloadErrors [overload.RetryAfterMax/retryStep + 1]*fault.Fault
+	tooLateError   *fault.Fault
+	streams        atomic.Int64
 }
 
 // streamsMax bounds streams, which only reflection has.
@@ -49,10 +49,10 @@ func newLimiter(cfg overload.Config) (*Limiter, error) {
 	l := &Limiter{Limiter: inner}
 	overloaded := fault.New(warifuv1.Reason_REASON_OVERLOADED,
 		"too many calls are in flight; nothing was applied; retry after retry_after").WithCause(overload.ErrOverloaded)
-	for i := range l.refusals {
-		l.refusals[i] = overloaded.After(time.Duration(i) * retryStep)
+	for i := range l.overloadErrors {
+		l.overloadErrors[i] = overloaded.After(time.Duration(i) * retryStep)
 	}
-	l.late = fault.New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED,
+	l.tooLateError = fault.New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED,
 		"the deadline is too short for this call at current latency; nothing was applied; retry with a longer deadline").WithCause(overload.ErrTooLate)
 	return l, nil
 }
@@ -80,14 +80,14 @@ func Limit(l *Limiter) connect.ServerInterceptor {
 				// claims: a few are let in beside everything else.
 				if l.streams.Add(1) > streamsMax {
 					l.streams.Add(-1)
-					return l.refusals[0]
+					return l.overloadErrors[0]
 				}
 				defer l.streams.Add(-1)
 				return next(ctx, spec, stream)
 			}
 			s := &call.slot
 			if err := l.Enter(&s.ticket, call.Method.Class); err != nil {
-				return l.refusal(err)
+				return l.apiError(err)
 			}
 			defer s.ticket.Leave() // also when the handler panics
 			s.limiter, s.call, s.ServerStream = l, call, stream
@@ -98,55 +98,55 @@ func Limit(l *Limiter) connect.ServerInterceptor {
 	}
 }
 
-// refusal is what a caller is told who got no room or no slot.
-func (l *Limiter) refusal(err error) error {
+// apiError is what a caller is told who got no room or no slot.
+func (l *Limiter) apiError(err error) error {
 	switch {
 	case errors.Is(err, overload.ErrOverloaded):
-		return l.refusals[l.RetryAfter()/retryStep]
+		return l.overloadErrors[l.RetryAfter()/retryStep]
 	case errors.Is(err, overload.ErrTooLate):
-		return l.late
+		return l.tooLateError
 	}
 	return Ended(err)
 }
 
-// slot is the part of a Call that the limiter sees: the stream of a unary call,
+// slotStream is the part of a Call that the limiter sees: the stream of a unary call,
 // between whose request and answer the call is worked on. A body that drips in
 // and an answer that nobody reads hold no slot.
-type slot struct {
+type slotStream struct {
 	connect.ServerStream
-	limiter *Limiter
-	call    *Call
-	ticket  overload.Ticket
-	asked   bool // the handler found the request valid, and asks the store
-	failed  bool // a part of the call was not answered for want of a store
+	limiter     *Limiter
+	call        *Call
+	ticket      overload.Ticket
+	usedStore   bool // the handler found the request valid, and asks the store
+	storeFailed bool // a part of the call was not answered for want of a store
 }
 
 // Receive implements connect.ServerStream: a request that has come in waits for
 // a slot.
-func (s *slot) Receive(msg any) error {
+func (s *slotStream) Receive(msg any) error {
 	if err := s.ServerStream.Receive(msg); err != nil {
 		return err
 	}
 	if err := s.ticket.Work(s.call); err != nil {
-		return s.limiter.refusal(err)
+		return s.limiter.apiError(err)
 	}
 	return nil
 }
 
 // Send implements connect.ServerStream: when there is an answer the work is done.
-func (s *slot) Send(msg any) error {
+func (s *slotStream) Send(msg any) error {
 	s.ticket.Done(s.outcome(nil), s.call.items)
 	return s.ServerStream.Send(msg)
 }
 
 // outcome is what the call tells about the store.
-func (s *slot) outcome(err error) overload.Outcome {
+func (s *slotStream) outcome(err error) overload.Outcome {
 	switch {
-	case !s.asked:
+	case !s.usedStore:
 		return overload.Silent
 	case err != nil:
 		return outcomeOf(fault.Of(err).Reason)
-	case s.failed:
+	case s.storeFailed:
 		return overload.Abandoned
 	}
 	return overload.Answered

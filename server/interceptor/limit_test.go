@@ -276,7 +276,7 @@ func TestQueueRefusals(t *testing.T) {
 func TestLate(t *testing.T) {
 	t.Parallel()
 	l := limiterOf(t, 10)
-	if f := fault.Of(l.refusal(overload.ErrTooLate)); f.Reason != warifuv1.Reason_REASON_DEADLINE_EXCEEDED || !f.NotApplied() || f.RetryAfter() != 0 {
+	if f := fault.Of(l.apiError(overload.ErrTooLate)); f.Reason != warifuv1.Reason_REASON_DEADLINE_EXCEEDED || !f.NotApplied() || f.RetryAfter() != 0 {
 		t.Errorf("%v: %v, not applied %v, retry after %v", f.Reason, f, f.NotApplied(), f.RetryAfter())
 	}
 }
@@ -291,7 +291,7 @@ func TestRetryAfterSpreads(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := max(100*time.Millisecond, (50*time.Millisecond + time.Duration(jitter*float64(100*time.Millisecond))).Truncate(retryStep))
-		if f := fault.Of(l.refusal(overload.ErrOverloaded)); f.RetryAfter() != want {
+		if f := fault.Of(l.apiError(overload.ErrOverloaded)); f.RetryAfter() != want {
 			t.Errorf("jitter %v: retry after %v, want %v", jitter, f.RetryAfter(), want)
 		}
 	}
@@ -300,7 +300,7 @@ func TestRetryAfterSpreads(t *testing.T) {
 // TestRefusalsAreCheap: they are made once. It counts allocations, and so runs alone.
 func TestRefusalsAreCheap(t *testing.T) {
 	l := limiterOf(t, 10)
-	if n := testing.AllocsPerRun(100, func() { _ = l.refusal(overload.ErrOverloaded) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { _ = l.apiError(overload.ErrOverloaded) }); n != 0 {
 		t.Errorf("a refusal allocates %v times", n)
 	}
 }
@@ -310,21 +310,21 @@ func TestOutcomes(t *testing.T) {
 	t.Parallel()
 	failed := func(r warifuv1.Reason) error { return fault.New(r, "text") }
 	for name, row := range map[string]struct {
-		slot slot
+		slot slotStream
 		err  error
 		want overload.Outcome
 	}{
-		"answered":              {slot{asked: true}, nil, overload.Answered},
-		"store was not asked":   {slot{}, nil, overload.Silent},
-		"refused before it":     {slot{}, failed(warifuv1.Reason_REASON_OVERLOADED), overload.Silent},
-		"an item has no answer": {slot{asked: true, failed: true}, nil, overload.Abandoned},
-		"the queue behind":      {slot{asked: true}, failed(warifuv1.Reason_REASON_OVERLOADED), overload.Dropped},
-		"no answer in time":     {slot{asked: true}, failed(warifuv1.Reason_REASON_OUTCOME_UNKNOWN), overload.Dropped},
-		"store away":            {slot{asked: true}, failed(warifuv1.Reason_REASON_STORE_UNAVAILABLE), overload.Abandoned},
-		"caller's deadline":     {slot{asked: true}, failed(warifuv1.Reason_REASON_DEADLINE_EXCEEDED), overload.Abandoned},
-		"caller left":           {slot{asked: true}, failed(warifuv1.Reason_REASON_CANCELED), overload.Abandoned},
-		"caller's fault":        {slot{asked: true}, failed(warifuv1.Reason_REASON_ATTEMPT_ENDED), overload.Silent},
-		"our fault":             {slot{asked: true}, errors.New("bug"), overload.Silent},
+		"answered":              {slotStream{usedStore: true}, nil, overload.Answered},
+		"store was not asked":   {slotStream{}, nil, overload.Silent},
+		"refused before it":     {slotStream{}, failed(warifuv1.Reason_REASON_OVERLOADED), overload.Silent},
+		"an item has no answer": {slotStream{usedStore: true, storeFailed: true}, nil, overload.Abandoned},
+		"the queue behind":      {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_OVERLOADED), overload.Dropped},
+		"no answer in time":     {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_OUTCOME_UNKNOWN), overload.Dropped},
+		"store away":            {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_STORE_UNAVAILABLE), overload.Abandoned},
+		"caller's deadline":     {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_DEADLINE_EXCEEDED), overload.Abandoned},
+		"caller left":           {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_CANCELED), overload.Abandoned},
+		"caller's fault":        {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_ATTEMPT_ENDED), overload.Silent},
+		"our fault":             {slotStream{usedStore: true}, errors.New("bug"), overload.Silent},
 	} {
 		if got := row.slot.outcome(row.err); got != row.want {
 			t.Errorf("%s: %v, want %v", name, got, row.want)
@@ -383,7 +383,7 @@ func BenchmarkLimit(b *testing.B) {
 	stream := &pipe{}
 	call := &Call{Context: b.Context(), Method: &claims}
 	for b.Loop() {
-		call.slot = slot{}
+		call.slot = slotStream{}
 		if err := run(call, connect.Spec{}, stream); err != nil {
 			b.Fatal(err)
 		}

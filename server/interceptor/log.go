@@ -18,10 +18,10 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// refusalLinesMax bounds the lines per second about calls that failed through
+// linesPerSecondMax bounds the lines per second about calls that failed through
 // no fault of ours, so that a storm of refusals cannot fill a disk. Those left
 // out are counted in the next line.
-const refusalLinesMax = 50
+const linesPerSecondMax = 50
 
 // EventHashKeyBytesMin bounds the key of EventHash: with one that can be guessed,
 // whoever reads a log could try event IDs.
@@ -85,7 +85,7 @@ func (l *callLog) failed(ctx context.Context, f *fault.Fault) {
 	}
 	if cause := f.Unwrap(); cause != nil && level >= slog.LevelWarn {
 		// Causes of refusals quote the request; ours quote the store.
-		attrs = append(attrs, slog.String("cause", unquoted(cause.Error())))
+		attrs = append(attrs, slog.String("cause", redactQuoted(cause.Error())))
 	}
 	if skipped > 0 {
 		attrs = append(attrs, slog.Int("lines_left_out", skipped))
@@ -124,7 +124,7 @@ func (l *callLog) admit() (skipped int, ok bool) {
 	if second != l.mu.second {
 		l.mu.second, l.mu.lines = second, 0
 	}
-	if l.mu.lines >= refusalLinesMax {
+	if l.mu.lines >= linesPerSecondMax {
 		l.mu.skipped++
 		return 0, false
 	}

@@ -56,8 +56,8 @@ func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time
 	for _, method := range methods {
 		m.methods[method] = newMethodMetrics(method, requests, durations)
 	}
-	for what := quota.Requests; what <= quota.Share; what++ {
-		m.quotas[what.String()] = refused.WithLabelValues(what.String())
+	for kind := quota.Requests; kind <= quota.Share; kind++ {
+		m.quotas[kind.String()] = refused.WithLabelValues(kind.String())
 	}
 	return m, nil
 }
@@ -67,17 +67,17 @@ func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		err := next(ctx, spec, stream)
 		call := CallFrom(ctx)
-		of, took := m.methods[call.Method], m.clock().Sub(call.Began).Seconds()
-		times := &of.times
+		metrics, elapsed := m.methods[call.Method], m.clock().Sub(call.Began).Seconds()
+		latency := &metrics.latency
 		if call.parked {
-			times = &of.waited
+			latency = &metrics.waitLatency
 		}
-		if id := m.sampled(ctx); id != "" {
-			times.exemplar.ObserveWithExemplar(took, prometheus.Labels{"trace_id": id})
+		if id := m.sampledTraceID(ctx); id != "" {
+			latency.exemplar.ObserveWithExemplar(elapsed, prometheus.Labels{"trace_id": id})
 		} else {
-			times.Observe(took)
+			latency.Observe(elapsed)
 		}
-		of.codes[codeOf(err)].Inc()
+		metrics.codes[codeOf(err)].Inc()
 		if err != nil {
 			m.Refused(fault.Of(err))
 		}
@@ -85,11 +85,11 @@ func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 	}
 }
 
-// refused counts and measures a call that no interceptor has seen.
-func (m *Meter) refused(method *Method, f *fault.Fault, took time.Duration) {
-	of := m.methods[method]
-	of.times.Observe(took.Seconds())
-	of.codes[int(f.Code())].Inc()
+// recordEarlyReject counts and measures a call that no interceptor has seen.
+func (m *Meter) recordEarlyReject(method *Method, f *fault.Fault, elapsed time.Duration) {
+	metrics := m.methods[method]
+	metrics.latency.Observe(elapsed.Seconds())
+	metrics.codes[int(f.Code())].Inc()
 	m.Refused(f)
 }
 
@@ -104,8 +104,8 @@ func (m *Meter) Refused(f *fault.Fault) {
 	}
 }
 
-// sampled is the ID of the call's trace, if the trace is kept.
-func (m *Meter) sampled(ctx context.Context) string {
+// sampledTraceID is the ID of the call's trace, if the trace is kept.
+func (m *Meter) sampledTraceID(ctx context.Context) string {
 	if !m.traced {
 		return ""
 	}
@@ -117,25 +117,25 @@ func (m *Meter) sampled(ctx context.Context) string {
 }
 
 type methodMetrics struct {
-	times, waited timesOf                      // waited is of calls that parked
-	codes         [codesMax]prometheus.Counter // 0: ok
+	latency, waitLatency histogram                    // waited is of calls that parked
+	codes                [codesMax]prometheus.Counter // 0: ok
 }
 
-// timesOf is a histogram.
-type timesOf struct {
+// histogram is a histogram.
+type histogram struct {
 	prometheus.Observer
 	exemplar prometheus.ExemplarObserver // the same
 }
 
-func newTimes(o prometheus.Observer) timesOf {
+func newHistogram(o prometheus.Observer) histogram {
 	exemplar, _ := o.(prometheus.ExemplarObserver) // every histogram is one
-	return timesOf{o, exemplar}
+	return histogram{o, exemplar}
 }
 
 func newMethodMetrics(m *Method, requests *prometheus.CounterVec, durations *prometheus.HistogramVec) *methodMetrics {
-	out := &methodMetrics{times: newTimes(durations.WithLabelValues(m.Name))}
+	out := &methodMetrics{latency: newHistogram(durations.WithLabelValues(m.Name))}
 	if m.Waits {
-		out.waited = newTimes(durations.WithLabelValues(m.Name + "Wait"))
+		out.waitLatency = newHistogram(durations.WithLabelValues(m.Name + "Wait"))
 	}
 	out.codes[0] = requests.WithLabelValues(m.Name, "ok")
 	for code := 1; code < codesMax; code++ {

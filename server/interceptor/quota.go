@@ -32,10 +32,10 @@ func Quota(q *quota.Quotas, defaults quota.Limits, l *Limiter) connect.ServerInt
 				return QuotaFault(e)
 			}
 			var entered bool
-			if call.share, entered = q.Enter(t.ID, int64(l.Limit()), finishes); !entered {
+			if call.tenantSlot, entered = q.Enter(t.ID, int64(l.Limit()), finishes); !entered {
 				return QuotaFault(quota.ShareExceeded())
 			}
-			defer call.share.Leave() // also when the handler panics
+			defer call.tenantSlot.Leave() // also when the handler panics
 			return next(ctx, spec, stream)
 		}
 	}

@@ -16,16 +16,16 @@ import (
 // What a store says about events stands in quotes; a store that prints them
 // bare must not be given such a handler's logger.
 func Redacted(h slog.Handler) slog.Handler {
-	if _, done := h.(redacting); done {
+	if _, done := h.(redactingHandler); done {
 		return h
 	}
-	return redacting{h}
+	return redactingHandler{h}
 }
 
-type redacting struct{ slog.Handler }
+type redactingHandler struct{ slog.Handler }
 
 // Handle implements slog.Handler.
-func (r redacting) Handle(ctx context.Context, record slog.Record) error {
+func (r redactingHandler) Handle(ctx context.Context, record slog.Record) error {
 	clean := true
 	record.Attrs(func(a slog.Attr) bool {
 		_, clean = redactAttr(a)
@@ -44,72 +44,74 @@ func (r redacting) Handle(ctx context.Context, record slog.Record) error {
 }
 
 // WithAttrs implements slog.Handler.
-func (r redacting) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (r redactingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	out := make([]slog.Attr, len(attrs))
 	for i := range attrs {
 		out[i], _ = redactAttr(attrs[i])
 	}
-	return redacting{r.Handler.WithAttrs(out)}
+	return redactingHandler{r.Handler.WithAttrs(out)}
 }
 
 // WithGroup implements slog.Handler.
-func (r redacting) WithGroup(name string) slog.Handler { return redacting{r.Handler.WithGroup(name)} }
+func (r redactingHandler) WithGroup(name string) slog.Handler {
+	return redactingHandler{r.Handler.WithGroup(name)}
+}
 
 // redactAttr returns the attribute as it may be shown, and whether it is as it
 // was.
 func redactAttr(a slog.Attr) (shown slog.Attr, same bool) {
 	switch a.Value.Kind() { //nolint:exhaustive // the others are numbers and times
 	case slog.KindString:
-		if text := a.Value.String(); fromDatabase(text) {
-			return slog.String(a.Key, unquoted(text)), false
+		if text := a.Value.String(); isDatabaseError(text) {
+			return slog.String(a.Key, redactQuoted(text)), false
 		}
 	case slog.KindGroup:
 		members := a.Value.Group()
 		out := make([]slog.Attr, len(members))
 		same = true
 		for i := range members {
-			var as bool
-			out[i], as = redactAttr(members[i])
-			same = same && as
+			var unchanged bool
+			out[i], unchanged = redactAttr(members[i])
+			same = same && unchanged
 		}
 		return slog.Attr{Key: a.Key, Value: slog.GroupValue(out...)}, same
 	case slog.KindAny:
 		if err, ok := a.Value.Any().(error); ok && err != nil {
-			return slog.String(a.Key, unquoted(err.Error())), false
+			return slog.String(a.Key, redactQuoted(err.Error())), false
 		}
 	}
 	return a, true
 }
 
-// fromDatabase recognises the text of a database's error wherever it came to
+// isDatabaseError recognises the text of a database's error wherever it came to
 // be text.
-func fromDatabase(text string) bool { return strings.Contains(text, "SQLSTATE") }
+func isDatabaseError(text string) bool { return strings.Contains(text, "SQLSTATE") }
 
-// unquoted is text without what stands in double or single quotes. A quote that
+// redactQuoted is text without what stands in double or single quotes. A quote that
 // does not end takes the rest with it. An apostrophe within a word is no quote.
-func unquoted(text string) string {
+func redactQuoted(text string) string {
 	if !strings.ContainsAny(text, `"'`) {
 		return text
 	}
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {
 		c := text[i]
-		if c != '"' && c != '\'' || c == '\'' && i > 0 && letter(text[i-1]) {
+		if c != '"' && c != '\'' || c == '\'' && i > 0 && isLetter(text[i-1]) {
 			b.WriteByte(c)
 			continue
 		}
 		b.WriteByte(c)
 		b.WriteString("…")
-		if i = closing(text, i); i < len(text) {
+		if i = closingQuote(text, i); i < len(text) {
 			b.WriteByte(c)
 		}
 	}
 	return b.String()
 }
 
-// closing is where the quote that begins at i ends; the text's length when it
+// closingQuote is where the quote that begins at i ends; the text's length when it
 // does not.
-func closing(text string, i int) int {
+func closingQuote(text string, i int) int {
 	quote := text[i]
 	for i++; i < len(text) && text[i] != quote; i++ {
 		if text[i] == '\\' {
@@ -119,4 +121,4 @@ func closing(text string, i int) int {
 	return min(i, len(text))
 }
 
-func letter(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
+func isLetter(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }

@@ -23,7 +23,7 @@ const requestIDCharsMax = 64
 // where there is none worth taking, echoes it, and turns whatever error comes
 // back into a wire error that carries it. It must be the outermost.
 func RequestID(methods Methods, clock func() time.Time) connect.ServerInterceptor {
-	ids := newIDs()
+	ids := newIDGenerator()
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := &Call{Context: ctx, Began: clock(), Method: methods[spec.Procedure]}
@@ -43,23 +43,23 @@ func RequestID(methods Methods, clock func() time.Time) connect.ServerIntercepto
 	}
 }
 
-// ids makes request IDs that are unique across processes and cheap: a random
+// idGenerator makes request IDs that are unique across processes and cheap: a random
 // prefix and a counter, always 21 characters.
-type ids struct {
+type idGenerator struct {
 	prefix  [9]byte
 	counter atomic.Uint64
 }
 
-func newIDs() *ids {
+func newIDGenerator() *idGenerator {
 	var seed [4]byte
 	_, _ = rand.Read(seed[:]) // never fails: it ends the process instead
-	s := &ids{}
+	s := &idGenerator{}
 	hex.Encode(s.prefix[:8], seed[:])
 	s.prefix[8] = '-'
 	return s
 }
 
-func (s *ids) next() string {
+func (s *idGenerator) next() string {
 	var id [21]byte
 	copy(id[:], s.prefix[:])
 	n := s.counter.Add(1)

@@ -24,9 +24,9 @@ func WithSession(ctx context.Context, s Session) context.Context {
 	return context.WithValue(ctx, sessionKey{}, s)
 }
 
-// principal is who makes a call with that Authorization header, or within a session.
-func principal(ctx context.Context, dir *tenant.Directory, authorization string, now time.Time) (*tenant.Principal, bool) {
-	if s, is := ctx.Value(sessionKey{}).(Session); is {
+// resolvePrincipal is who makes a call with that Authorization header, or within a session.
+func resolvePrincipal(ctx context.Context, dir *tenant.Directory, authorization string, now time.Time) (*tenant.Principal, bool) {
+	if s, ok := ctx.Value(sessionKey{}).(Session); ok {
 		return dir.Current(s.KeyID, now)
 	}
 	return dir.Authenticate(bearerToken(authorization), now)
@@ -35,7 +35,7 @@ func principal(ctx context.Context, dir *tenant.Directory, authorization string,
 // Actor is who makes the call, for the audit log: the key, and the person who signed in
 // with its rights, where that is known.
 func (c *Call) Actor() string {
-	if s, is := c.Context.Value(sessionKey{}).(Session); is && s.Person != "" {
+	if s, ok := c.Context.Value(sessionKey{}).(Session); ok && s.Person != "" {
 		return c.Principal.KeyID + " (" + s.Person + ")"
 	}
 	return c.Principal.KeyID

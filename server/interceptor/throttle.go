@@ -67,7 +67,7 @@ func (t *Throttle) Spent(peer string, now time.Time) bool {
 }
 
 func (t *Throttle) slot(peer string) *atomic.Uint64 {
-	return &t.slots[maphash.Comparable(t.seed, address(peer))%throttleSlots]
+	return &t.slots[maphash.Comparable(t.seed, peerAddress(peer))%throttleSlots]
 }
 
 func minuteOf(now time.Time) uint32 {
@@ -77,12 +77,12 @@ func minuteOf(now time.Time) uint32 {
 // Refused is how many calls were told to stop so far.
 func (t *Throttle) Refused() int64 { return t.refused.Load() }
 
-// address is who a peer is, without what it can change at will: the port, and
+// peerAddress is who a peer is, without what it can change at will: the port, and
 // the lower half of an IPv6 address. What is no IP address is the zero address.
-func address(peer string) netip.Addr {
+func peerAddress(peer string) netip.Addr {
 	var addr netip.Addr
-	if with, err := netip.ParseAddrPort(peer); err == nil {
-		addr = with.Addr()
+	if addrPort, err := netip.ParseAddrPort(peer); err == nil {
+		addr = addrPort.Addr()
 	} else if bare, err := netip.ParseAddr(peer); err == nil {
 		addr = bare
 	}

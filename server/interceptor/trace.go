@@ -25,7 +25,7 @@ import (
 // caller got. Addresses of callers are left out, which is the default there.
 //
 // Without tracing, leave both out: then it costs nothing.
-func Trace(methods Methods, provider trace.TracerProvider) (spans, about connect.ServerInterceptor, err error) {
+func Trace(methods Methods, provider trace.TracerProvider) (spans, annotate connect.ServerInterceptor, err error) {
 	spans, err = otelconnect.NewServerInterceptor(
 		otelconnect.WithTracerProvider(provider),
 		otelconnect.WithPropagator(propagation.TraceContext{}),
@@ -37,11 +37,11 @@ func Trace(methods Methods, provider trace.TracerProvider) (spans, about connect
 	if err != nil {
 		return nil, nil, fmt.Errorf("trace: %w", err)
 	}
-	return spans, describe, nil
+	return spans, annotateSpan, nil
 }
 
-// describe adds what is known of a call to its span once the call ended.
-func describe(next connect.ServerFunc) connect.ServerFunc {
+// annotateSpan adds what is known of a call to its span once the call ended.
+func annotateSpan(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		err := next(ctx, spec, stream)
 		span := trace.SpanFromContext(ctx)

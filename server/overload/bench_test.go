@@ -13,7 +13,7 @@ type ceilingOnly struct {
 }
 
 func (l *ceilingOnly) enter() bool {
-	if l.inFlight.Add(1) > l.max-l.max/reserve {
+	if l.inFlight.Add(1) > l.max-l.max/finishShare {
 		l.inFlight.Add(-1)
 		return false
 	}
@@ -79,8 +79,8 @@ func BenchmarkWindow(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		for i := range samplesMax {
-			c.Answered(Class(i%Classes), 1<<(i%10), durationFine*2)
+			c.Answered(Class(i%Classes), 1<<(i%10), baselineMin*2)
 		}
-		c.Close(c.began+windowMin, 0)
+		c.Close(c.windowStart+windowMin, 0)
 	}
 }

@@ -30,5 +30,5 @@ func (c Class) String() string {
 	return "unknown"
 }
 
-// below is what is left of n for all classes but Finish, at least 1.
-func below(n int) int { return max(1, n-n/reserve) }
+// unreserved is what is left of n for all classes but Finish, at least 1.
+func unreserved(n int) int { return max(1, n-n/finishShare) }

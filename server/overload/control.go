@@ -17,10 +17,10 @@ const (
 	// three times as long under load as for one call alone (the rest of the
 	// group before, its own, and its place in it), and is at its best then.
 	tolerance = 4.0
-	// durationFine is a duration that is never called slow, or lower than
+	// baselineMin is a duration that is never called slow, or lower than
 	// usual. The differences between a duplicate, which reads, and a grant,
 	// which waits for a disk, are within it.
-	durationFine = 4 * time.Millisecond
+	baselineMin = 4 * time.Millisecond
 	// gradientMin is the most that one window takes away because of latency,
 	// and dropFactor because of drops.
 	gradientMin = 0.5
@@ -30,9 +30,9 @@ const (
 	dropShare = 10
 	// smoothing is how far one window moves the limit to where it should be.
 	smoothing = 0.5
-	// drift is how long the usual duration takes to follow a lasting change that
+	// baselineDrift is how long the usual duration takes to follow a lasting change that
 	// shows while there are slots to spare.
-	drift = 3 * time.Minute
+	baselineDrift = 3 * time.Minute
 	// overloadMax bounds what Overload says.
 	overloadMax = 32
 )
@@ -46,19 +46,19 @@ const (
 // It holds no clock, no lock and no randomness: the same calls make the same
 // limits. It is not safe for concurrent use.
 type Controller struct {
-	ceiling   float64
-	limit     float64
-	overload  float64
-	usual     [kinds]time.Duration   // 0: not known
-	median    [Classes]time.Duration // of the last window that had any; 0: not known
-	typical   time.Duration          // median of all calls of the last window
-	began     time.Duration          // of the window
-	busiest   int                    // the most calls at once
-	admitted  int
-	dropped   int
-	samples   window
-	dense     bool // the window before had enough
-	atMinimum bool // the limit was at its minimum when the window began
+	ceiling     float64
+	limit       float64
+	overload    float64
+	baseline    [kinds]time.Duration   // 0: not known
+	median      [Classes]time.Duration // of the last window that had any; 0: not known
+	typical     time.Duration          // median of all calls of the last window
+	windowStart time.Duration          // of the window
+	peak        int                    // the most calls at once
+	admitted    int
+	dropped     int
+	samples     window
+	dense       bool // the window before had enough
+	atMinimum   bool // the limit was at its minimum when the window began
 }
 
 // NewController returns a controller whose limit is never above ceiling.
@@ -93,18 +93,18 @@ func (c *Controller) Queue(wait time.Duration) int {
 // Admitted tells that a call was given a slot, and how many have one now.
 func (c *Controller) Admitted(working int) {
 	c.admitted++
-	c.busiest = max(c.busiest, working)
+	c.peak = max(c.peak, working)
 }
 
 // Answered tells of a call that the store has answered.
-func (c *Controller) Answered(class Class, items int, took time.Duration) {
-	c.samples.add(sample{kindOf(class, items), took})
+func (c *Controller) Answered(class Class, items int, latency time.Duration) {
+	c.samples.add(sample{kindOf(class, items), latency})
 }
 
 // Abandoned tells of a call that ended without the store's answer. If it took
 // no longer than a call may, it tells nothing.
-func (c *Controller) Abandoned(class Class, items int, took time.Duration) {
-	if float64(took) > tolerance*c.expected(kindOf(class, items)) {
+func (c *Controller) Abandoned(class Class, items int, latency time.Duration) {
+	if float64(latency) > tolerance*c.expected(kindOf(class, items)) {
 		c.dropped++
 	}
 }
@@ -118,8 +118,8 @@ func (c *Controller) Dense() bool { return c.dense || c.samples.seen >= windowDe
 
 // Due reports whether the window is over at now.
 func (c *Controller) Due(now time.Duration) bool {
-	passed := now - c.began
-	return passed >= windowMin && (c.samples.seen+c.dropped >= windowSamples || passed >= windowMax)
+	elapsed := now - c.windowStart
+	return elapsed >= windowMin && (c.samples.seen+c.dropped >= windowSamples || elapsed >= windowMax)
 }
 
 // Close ends the window at now, and sets the limit for the next one. shed is
@@ -127,14 +127,14 @@ func (c *Controller) Due(now time.Duration) bool {
 func (c *Controller) Close(now time.Duration, shed int) {
 	offered := float64(c.admitted+shed) / float64(max(1, c.admitted))
 	c.overload += smoothing * (min(max(1, offered), overloadMax) - c.overload)
-	ratio := c.learn(now - c.began)
+	ratio := c.updateBaselines(now - c.windowStart)
 	before := c.limit
 	switch {
 	case c.dropped*dropShare > c.samples.seen+c.dropped:
 		c.limit *= dropFactor
 	case ratio > 0:
 		target := c.limit*min(max(tolerance/ratio, gradientMin), 1) + math.Sqrt(c.limit)
-		if target < c.limit || c.needed() {
+		if target < c.limit || c.halfUsed() {
 			c.limit += smoothing * (target - c.limit)
 		}
 	}
@@ -142,50 +142,50 @@ func (c *Controller) Close(now time.Duration, shed int) {
 	c.limit = min(max(c.limit, lowest), c.ceiling)
 	c.dense = c.samples.seen >= windowDense
 	c.atMinimum = before <= lowest && c.limit <= lowest
-	c.began, c.busiest, c.admitted, c.dropped = now, 0, 0, 0
+	c.windowStart, c.peak, c.admitted, c.dropped = now, 0, 0, 0
 	c.samples.clear()
 }
 
-// needed reports whether at least half of the slots were in use: a limit that
+// halfUsed reports whether at least half of the slots were in use: a limit that
 // nobody comes near says nothing, and must not grow.
-func (c *Controller) needed() bool { return float64(2*c.busiest) >= c.limit }
+func (c *Controller) halfUsed() bool { return float64(2*c.peak) >= c.limit }
 
-// learn takes the window's medians in. It returns how many times as long as
+// updateBaselines takes the window's medians in. It returns how many times as long as
 // usual the median call took; 0 where too few calls were answered to tell.
-func (c *Controller) learn(passed time.Duration) float64 {
-	var most [Classes]int
+func (c *Controller) updateBaselines(elapsed time.Duration) float64 {
+	var largestCount [Classes]int
 	c.samples.eachKind(func(k kind, n int, m time.Duration) {
-		c.usual[k] = c.moved(c.usual[k], m, passed)
-		if class := k.class(); n > most[class] {
-			most[class], c.median[class] = n, m
+		c.baseline[k] = c.nextBaseline(c.baseline[k], m, elapsed)
+		if class := k.class(); n > largestCount[class] {
+			largestCount[class], c.median[class] = n, m
 		}
 	})
-	if typical := c.samples.median(func(s sample) float64 { return float64(s.took) }); typical > 0 {
+	if typical := c.samples.median(func(s sample) float64 { return float64(s.latency) }); typical > 0 {
 		c.typical = time.Duration(typical)
 	}
-	return c.samples.median(func(s sample) float64 { return float64(s.took) / c.expected(s.kind) })
+	return c.samples.median(func(s sample) float64 { return float64(s.latency) / c.expected(s.kind) })
 }
 
-// moved is the usual duration after a window whose median was m. It follows a
+// nextBaseline is the usual duration after a window whose median was m. It follows a
 // lower one at once. A higher one counts where it cannot come from too many
 // calls: slowly while half of the slots are free, and by half as soon as the
 // limit is at its minimum, where little of it can be our doing. So whatever
 // was learnt wrongly is corrected in seconds, and a long overload does not
 // become the new normal. What is seen first may be the middle of one, or a
 // group commit at its best: half of it is a guess between the two.
-func (c *Controller) moved(usual, m, passed time.Duration) time.Duration {
+func (c *Controller) nextBaseline(baseline, m, elapsed time.Duration) time.Duration {
 	switch {
-	case usual == 0 && c.needed():
+	case baseline == 0 && c.halfUsed():
 		return max(1, m/2)
-	case usual == 0 || m < usual:
+	case baseline == 0 || m < baseline:
 		return m
 	case c.atMinimum:
-		return max(usual, m/2)
-	case c.needed():
-		return usual
+		return max(baseline, m/2)
+	case c.halfUsed():
+		return baseline
 	}
-	return usual + time.Duration(float64(m-usual)*min(1, float64(passed)/float64(drift)))
+	return baseline + time.Duration(float64(m-baseline)*min(1, float64(elapsed)/float64(baselineDrift)))
 }
 
 // expected is the usual duration of a kind, in nanoseconds.
-func (c *Controller) expected(k kind) float64 { return float64(max(c.usual[k], durationFine)) }
+func (c *Controller) expected(k kind) float64 { return float64(max(c.baseline[k], baselineMin)) }

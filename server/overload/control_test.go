@@ -59,8 +59,8 @@ func TestLimitMoves(t *testing.T) {
 		"faster than ever":     {func(w *windows) func() { return w.answered(steady / 4) }, func(before, after int) bool { return after > before+40 }},
 		"back from faster":     {func(w *windows) func() { w.pass(5, w.answered(1)); return w.answered(steady / 2) }, func(before, after int) bool { return after > before }},
 		"slow, but never large": {func(w *windows) func() {
-			w.usual[kindOf(Claim, 1)] = time.Microsecond
-			return w.answered(tolerance * durationFine)
+			w.baseline[kindOf(Claim, 1)] = time.Microsecond
+			return w.answered(tolerance * baselineMin)
 		}, func(before, after int) bool { return after > before }},
 	} {
 		w := know(1024)
@@ -141,15 +141,15 @@ func TestDrift(t *testing.T) {
 	t.Parallel()
 	k := kindOf(Claim, 1)
 	c := NewController(1024)
-	c.usual[k] = steady
+	c.baseline[k] = steady
 	for range 600 {
 		for range windowSamples {
 			c.Admitted(1)
 			c.Answered(Claim, 1, 2*steady)
 		}
-		c.Close(c.began+windowMax, 0)
+		c.Close(c.windowStart+windowMax, 0)
 	}
-	if got := c.usual[k]; got < 19*steady/10 || got > 2*steady {
+	if got := c.baseline[k]; got < 19*steady/10 || got > 2*steady {
 		t.Errorf("after 10 minutes of %v %v is usual", 2*steady, got)
 	}
 }
@@ -191,13 +191,13 @@ func TestOverloadOf(t *testing.T) {
 			for range row.admitted {
 				c.Admitted(1)
 			}
-			c.Close(c.began+windowMin, row.shed)
+			c.Close(c.windowStart+windowMin, row.shed)
 		}
 		if got := c.Overload(); got < row.want-0.01 || got > row.want+0.01 {
 			t.Errorf("%d admitted, %d shed: %v, want %v", row.admitted, row.shed, got, row.want)
 		}
 		for range 20 {
-			c.Close(c.began+windowMax, 0)
+			c.Close(c.windowStart+windowMax, 0)
 		}
 		if got := c.Overload(); got > 1.01 {
 			t.Errorf("%d admitted, %d shed, then none: %v", row.admitted, row.shed, got)

@@ -81,7 +81,7 @@ func (c *crowd) hold(class Class) (release func()) {
 // fill takes all slots that class may have.
 func (c *crowd) fill(class Class) (releases []func()) {
 	c.t.Helper()
-	for c.limiter.free(class) {
+	for c.limiter.slotAvailable(class) {
 		releases = append(releases, c.hold(class))
 	}
 	return releases
@@ -153,8 +153,8 @@ func TestReserve(t *testing.T) {
 		class Class
 		want  int
 	}{
-		{Console, limitStart / consoleShare}, {Read, limitStart - limitStart/reserve},
-		{Claim, limitStart - limitStart/reserve}, {Finish, limitStart},
+		{Console, limitStart / consoleShare}, {Read, limitStart - limitStart/finishShare},
+		{Claim, limitStart - limitStart/finishShare}, {Finish, limitStart},
 	} {
 		bubble(t, 1000, func(c *crowd) {
 			releases := c.fill(row.class)
@@ -271,8 +271,8 @@ func TestSlotMeetsLeaver(t *testing.T) {
 	}{{context.Canceled, context.Canceled}, {ErrOverloaded, nil}} {
 		l := newTest(t, 1000)
 		l.mu.Lock()
-		for l.free(Claim) {
-			l.take(Claim)
+		for l.slotAvailable(Claim) {
+			l.acquire(Claim)
 		}
 		w, err := l.admit(Claim, 0)
 		next, nextErr := l.admit(Claim, 0)
@@ -280,10 +280,10 @@ func TestSlotMeetsLeaver(t *testing.T) {
 			t.Fatal(err, nextErr, w, next)
 		}
 		l.release(Claim, 1)
-		if err := l.end(w, 1, row.left); !errors.Is(err, row.want) || len(w.ready) != 0 {
+		if err := l.endWait(w, 1, row.left); !errors.Is(err, row.want) || len(w.ready) != 0 {
 			t.Errorf("%v: %v; %d tokens are left", row.left, err, len(w.ready))
 		}
-		if next.decided != (row.want != nil) || l.mu.working != below(limitStart) {
+		if next.decided != (row.want != nil) || l.mu.working != unreserved(limitStart) {
 			t.Errorf("%v: the next was told: %v; %d have a slot", row.left, next.decided, l.mu.working)
 		}
 		l.mu.Unlock()

@@ -45,15 +45,15 @@ const (
 	QueueWaitDefault = 50 * time.Millisecond
 	// QueueWaitMax is the longest that may be configured.
 	QueueWaitMax = time.Second
-	// finishPatience is how many times as long a Finish call may wait, QueueWaitMax
+	// finishWaitFactor is how many times as long a Finish call may wait, QueueWaitMax
 	// at most: a slot comes with the end of whole batches of a slow store, and a
 	// completion that is refused meanwhile may be work that is done twice.
-	finishPatience = 10
+	finishWaitFactor = 10
 	// CeilingMax is the largest Config.Ceiling.
 	CeilingMax = 1 << 20
-	// reserve is the part (one in reserve) of room and slots that is kept for
+	// finishShare is the part (one in reserve) of room and slots that is kept for
 	// Finish.
-	reserve = 5
+	finishShare = 5
 	// consoleShare is the part (one in consoleShare) of the slots that Console
 	// calls may hold together: a list reads far more than a claim does.
 	consoleShare = 4
@@ -93,27 +93,27 @@ type Config struct {
 
 // validate fills in the defaults and reports all faults at once.
 func (c *Config) validate() error {
-	var faults []error
+	var errs []error
 	if c.Ceiling < 1 || c.Ceiling > CeilingMax {
-		faults = append(faults, fmt.Errorf("the Ceiling is %d; it must be 1 to %d", c.Ceiling, CeilingMax))
+		errs = append(errs, fmt.Errorf("the Ceiling is %d; it must be 1 to %d", c.Ceiling, CeilingMax))
 	}
 	if c.Clock == nil {
-		faults = append(faults, errors.New("the Clock is missing"))
+		errs = append(errs, errors.New("the Clock is missing"))
 	}
 	if c.QueueWait < 0 || c.QueueWait > QueueWaitMax {
-		faults = append(faults, fmt.Errorf("the QueueWait is %v; it must be 0 to %v", c.QueueWait, QueueWaitMax))
+		errs = append(errs, fmt.Errorf("the QueueWait is %v; it must be 0 to %v", c.QueueWait, QueueWaitMax))
 	}
 	c.QueueWait = cmp.Or(c.QueueWait, QueueWaitDefault)
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// patience is how long a call of class c may wait for a slot.
-func (c *Config) patience(of Class) time.Duration {
-	if of == Finish {
-		return min(finishPatience*c.QueueWait, QueueWaitMax)
+// queueTimeout is how long a call of class c may wait for a slot.
+func (c *Config) queueTimeout(class Class) time.Duration {
+	if class == Finish {
+		return min(finishWaitFactor*c.QueueWait, QueueWaitMax)
 	}
 	return c.QueueWait
 }
@@ -129,7 +129,7 @@ type Limiter struct {
 	slots    atomic.Int64 // the controller's limit, for who has no lock
 	queueMax atomic.Int64 // waiters of one class, as of now
 	dense    atomic.Bool  // only one call in denseStep is timed
-	refused  atomic.Int64 // since the controller's window began
+	rejected atomic.Int64 // since the controller's window began
 	overload atomic.Int64 // thousandths: calls that came for each that was admitted
 	classes  [Classes]counters
 

@@ -63,7 +63,7 @@ func (w *world) arrive() {
 	c := Class(rapid.IntRange(0, Classes-1).Draw(w.t, "class"))
 	now := w.now
 	if rapid.IntRange(0, 3).Draw(w.t, "untimed") == 0 {
-		now = unread
+		now = untimed
 	}
 	waiter, err := w.l.admit(c, now)
 	switch {
@@ -88,7 +88,7 @@ func (w *world) given(c Class, since time.Duration) {
 	limit := w.l.mu.control.Limit()
 	if c != Finish {
 		w.lower = w.step
-		limit = below(limit)
+		limit = unreserved(limit)
 	}
 	if w.l.mu.working > limit {
 		w.t.Fatalf("%v was given slot %d of %d", c, w.l.mu.working, limit)
@@ -105,10 +105,10 @@ func (w *world) finish() {
 	w.held = slices.Delete(w.held, i, i+1)
 	now := w.now
 	if rapid.IntRange(0, 3).Draw(w.t, "untimed") == 0 {
-		now = unread
+		now = untimed
 	} else {
 		o := Outcome(rapid.IntRange(0, int(Dropped)).Draw(w.t, "outcome"))
-		w.l.learn(h.class, o, rapid.IntRange(0, 500).Draw(w.t, "items"), w.now-h.since)
+		w.l.recordSample(h.class, o, rapid.IntRange(0, 500).Draw(w.t, "items"), w.now-h.since)
 	}
 	w.l.release(h.class, now)
 }
@@ -122,7 +122,7 @@ func (w *world) leave() {
 	q := w.waiting[i]
 	w.waiting = slices.Delete(w.waiting, i, i+1)
 	left := rapid.SampledFrom([]error{context.Canceled, ErrOverloaded}).Draw(w.t, "why")
-	if err := w.l.end(q.w, w.now, left); !errors.Is(err, left) {
+	if err := w.l.endWait(q.w, w.now, left); !errors.Is(err, left) {
 		w.t.Fatalf("a wait that ended with %v: %v", left, err)
 	}
 	w.refused(q, left)
@@ -146,11 +146,11 @@ func (w *world) settle() {
 		}
 		<-q.w.ready
 		late := q.deadline != 0 && q.deadline-w.now < w.l.mu.control.Median(q.class)
-		if late != (q.w.verdict != nil) {
-			w.t.Fatalf("%v with %v left is told %v; a call takes %v", q.class, q.deadline-w.now, q.w.verdict, w.l.mu.control.Median(q.class))
+		if late != (q.w.err != nil) {
+			w.t.Fatalf("%v with %v left is told %v; a call takes %v", q.class, q.deadline-w.now, q.w.err, w.l.mu.control.Median(q.class))
 		}
 		if late {
-			w.refused(q, q.w.verdict)
+			w.refused(q, q.w.err)
 		} else {
 			given = append(given, q)
 		}
@@ -184,7 +184,7 @@ func (w *world) check() {
 		if w.l.Queued(c) != int64(waiting[c]) {
 			w.t.Fatalf("%d of class %v wait, want %d", w.l.Queued(c), c, waiting[c])
 		}
-		if waiting[c] > 0 && w.l.free(c) {
+		if waiting[c] > 0 && w.l.slotAvailable(c) {
 			w.t.Fatalf("%d of class %v wait though a slot is free", waiting[c], c)
 		}
 	}

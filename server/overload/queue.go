@@ -13,7 +13,7 @@ type waiter struct {
 	timer *time.Timer
 
 	class    Class
-	verdict  error // nil: it has a slot
+	err      error // nil: it has a slot
 	decided  bool
 	since    time.Duration
 	deadline time.Duration // 0: none
@@ -60,21 +60,21 @@ func (q *queue) remove(w *waiter) {
 // held. Whoever could be given a slot has been given one before the lock was
 // released last, so a free slot has no waiter that goes before c.
 func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
-	if now != unread {
+	if now != untimed {
 		l.advance(now)
 	}
-	if l.free(c) {
-		l.take(c)
+	if l.slotAvailable(c) {
+		l.acquire(c)
 		return nil, nil
 	}
-	if now == unread {
+	if now == untimed {
 		now = l.now()
 	}
 	if l.queueFull(c) {
-		return nil, l.refuse(c)
+		return nil, l.reject(c)
 	}
 	w := l.waiters.Get().(*waiter)
-	w.class, w.since, w.decided, w.verdict, w.deadline = c, now, false, nil, 0
+	w.class, w.since, w.decided, w.err, w.deadline = c, now, false, nil, 0
 	l.mu.queues[c].push(w)
 	l.mu.waiting++
 	l.classes[c].queued.Add(1)
@@ -84,27 +84,27 @@ func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
 // queueFull reports whether whoever of class c queued now would wait for longer
 // than it may.
 func (l *Limiter) queueFull(c Class) bool {
-	most := l.queueMax.Load()
+	limit := l.queueMax.Load()
 	if c == Finish {
-		most *= finishPatience
+		limit *= finishWaitFactor
 	}
-	return l.classes[c].queued.Load() >= most
+	return l.classes[c].queued.Load() >= limit
 }
 
-// free reports whether a call of class c may have a slot now. mu is held.
-func (l *Limiter) free(c Class) bool {
+// slotAvailable reports whether a call of class c may have a slot now. mu is held.
+func (l *Limiter) slotAvailable(c Class) bool {
 	limit := l.mu.control.Limit()
 	switch c {
 	case Finish:
 		return l.mu.working < limit
 	case Console:
-		return l.mu.working < below(limit) && l.mu.byClass[Console] < max(1, limit/consoleShare)
+		return l.mu.working < unreserved(limit) && l.mu.byClass[Console] < max(1, limit/consoleShare)
 	case Claim, Read:
 	}
-	return l.mu.working < below(limit)
+	return l.mu.working < unreserved(limit)
 }
 
-func (l *Limiter) take(c Class) {
+func (l *Limiter) acquire(c Class) {
 	l.mu.working++
 	l.mu.byClass[c]++
 	l.classes[c].admitted.Add(1)
@@ -115,7 +115,7 @@ func (l *Limiter) take(c Class) {
 func (l *Limiter) release(c Class, now time.Duration) {
 	l.mu.working--
 	l.mu.byClass[c]--
-	if now == unread {
+	if now == untimed {
 		if l.mu.waiting == 0 {
 			return
 		}
@@ -133,7 +133,7 @@ func (l *Limiter) advance(now time.Duration) bool {
 	if !control.Due(now) {
 		return false
 	}
-	control.Close(now, int(l.refused.Swap(0)))
+	control.Close(now, int(l.rejected.Swap(0)))
 	l.slots.Store(int64(control.Limit()))
 	l.overload.Store(int64(control.Overload() * 1000))
 	l.queueMax.Store(int64(control.Queue(l.cfg.QueueWait)))
@@ -149,14 +149,14 @@ func (l *Limiter) dispatch(now time.Duration) {
 		return
 	}
 	for c := Finish; ; c-- {
-		for l.mu.queues[c].oldest != nil && l.free(c) {
+		for l.mu.queues[c].oldest != nil && l.slotAvailable(c) {
 			w := l.next(c, now)
 			if w.deadline != 0 && w.deadline-now < l.mu.control.Median(c) {
-				l.decide(w, now, ErrTooLate)
+				l.wake(w, now, ErrTooLate)
 				continue
 			}
-			l.take(c)
-			l.decide(w, now, nil)
+			l.acquire(c)
+			l.wake(w, now, nil)
 		}
 		if c == 0 {
 			return
@@ -171,62 +171,62 @@ func (l *Limiter) dispatch(now time.Duration) {
 // the order of arrival is fair and costs nothing.
 func (l *Limiter) next(c Class, now time.Duration) *waiter {
 	q := &l.mu.queues[c]
-	if now-q.oldest.since > l.cfg.patience(c)/2 {
+	if now-q.oldest.since > l.cfg.queueTimeout(c)/2 {
 		return q.newest
 	}
 	return q.oldest
 }
 
-// decide takes a waiter out of its queue and tells it. mu is held.
-func (l *Limiter) decide(w *waiter, now time.Duration, verdict error) {
+// wake takes a waiter out of its queue and tells it. mu is held.
+func (l *Limiter) wake(w *waiter, now time.Duration, err error) {
 	l.unqueue(w, now)
-	if verdict != nil {
-		l.count(w.class)
+	if err != nil {
+		l.countShed(w.class)
 	}
-	w.verdict, w.decided = verdict, true
+	w.err, w.decided = err, true
 	w.ready <- struct{}{} // has room: one token for each time it is queued
 }
 
 // wait returns when the waiter has a slot, and since when, or why it has none.
 func (l *Limiter) wait(ctx context.Context, w *waiter) (time.Duration, error) {
-	w.timer.Reset(l.cfg.patience(w.class))
-	var left error // why it stopped waiting, if it was not told to
+	w.timer.Reset(l.cfg.queueTimeout(w.class))
+	var waitErr error // why it stopped waiting, if it was not told to
 	select {
 	case <-w.ready:
 	case <-w.timer.C:
-		left = ErrOverloaded
+		waitErr = ErrOverloaded
 	case <-ctx.Done():
-		left = ctx.Err()
+		waitErr = ctx.Err()
 	}
 	w.timer.Stop()
 	now := l.now()
 	l.mu.Lock()
-	err := l.end(w, now, left)
+	err := l.endWait(w, now, waitErr)
 	l.mu.Unlock()
 	l.waiters.Put(w)
 	return now, err
 }
 
-// end ends a wait. A slot that came at the same moment as the end of the wait
+// endWait ends a wait. A slot that came at the same moment as the end of the wait
 // is used, unless the caller is gone. mu is held.
-func (l *Limiter) end(w *waiter, now time.Duration, left error) error {
-	gone := left != nil && !errors.Is(left, ErrOverloaded)
+func (l *Limiter) endWait(w *waiter, now time.Duration, waitErr error) error {
+	canceled := waitErr != nil && !errors.Is(waitErr, ErrOverloaded)
 	switch {
-	case left == nil:
-		return w.verdict
+	case waitErr == nil:
+		return w.err
 	case w.decided: // at the same moment
 		<-w.ready
-		if gone && w.verdict == nil {
+		if canceled && w.err == nil {
 			l.release(w.class, now)
-			return left
+			return waitErr
 		}
-		return w.verdict
+		return w.err
 	}
 	l.unqueue(w, now)
-	if gone {
-		return left
+	if canceled {
+		return waitErr
 	}
-	return l.refuse(w.class)
+	return l.reject(w.class)
 }
 
 func (l *Limiter) unqueue(w *waiter, now time.Duration) {

@@ -30,48 +30,48 @@ const (
 // Limiter.Enter; it belongs to one goroutine, and is used for one call. All its
 // methods may be called at any time, also twice, and then do nothing.
 type Ticket struct {
-	limiter *Limiter
-	began   time.Duration // when it got its slot, or unread
-	class   Class
-	room    bool
-	slot    bool
+	limiter   *Limiter
+	start     time.Duration // when it got its slot, or unread
+	class     Class
+	hasPermit bool
+	hasSlot   bool
 }
 
 // Enter gives the call room, or ErrOverloaded. It also refuses where the queue
 // of the class is full: the call would find no slot, and its body needs not be
 // read to know that. It never waits.
 func (l *Limiter) Enter(t *Ticket, c Class) error {
-	most := l.cfg.Ceiling
+	limit := l.cfg.Ceiling
 	if c != Finish {
-		most = below(most)
+		limit = unreserved(limit)
 	}
-	if l.inFlight.Add(1) > int64(most) || l.queueFull(c) {
+	if l.inFlight.Add(1) > int64(limit) || l.queueFull(c) {
 		l.inFlight.Add(-1)
-		return l.refuse(c)
+		return l.reject(c)
 	}
-	*t = Ticket{limiter: l, class: c, room: true}
+	*t = Ticket{limiter: l, class: c, hasPermit: true}
 	return nil
 }
 
-// refuse counts a call that is told to come back.
-func (l *Limiter) refuse(c Class) error {
-	l.count(c)
+// reject counts a call that is told to come back.
+func (l *Limiter) reject(c Class) error {
+	l.countShed(c)
 	return ErrOverloaded
 }
 
-func (l *Limiter) count(c Class) {
+func (l *Limiter) countShed(c Class) {
 	l.classes[c].shed.Add(1)
-	l.refused.Add(1)
+	l.rejected.Add(1)
 }
 
 // Work gives the call a slot, and waits for one if it must. After an error
 // (ErrOverloaded, ErrTooLate, or that of ctx) it has none, and keeps its room.
 func (t *Ticket) Work(ctx context.Context) error {
-	if !t.room || t.slot {
+	if !t.hasPermit || t.hasSlot {
 		return nil
 	}
-	l, now := t.limiter, unread
-	if l.timed(t.class) {
+	l, now := t.limiter, untimed
+	if l.shouldSample(t.class) {
 		now = l.now()
 	}
 	l.mu.Lock()
@@ -84,16 +84,16 @@ func (t *Ticket) Work(ctx context.Context) error {
 		now, err = l.wait(ctx, w)
 	}
 	if err == nil {
-		t.slot, t.began = true, now
+		t.hasSlot, t.start = true, now
 	}
 	return err
 }
 
-// unread is the time of calls for which the clock was not read.
-const unread = time.Duration(math.MinInt64)
+// untimed is the time of calls for which the clock was not read.
+const untimed = time.Duration(math.MinInt64)
 
-// timed reports whether the next call of class c is one that is timed.
-func (l *Limiter) timed(c Class) bool {
+// shouldSample reports whether the next call of class c is one that is timed.
+func (l *Limiter) shouldSample(c Class) bool {
 	return !l.dense.Load() || l.classes[c].admitted.Load()%denseStep == 0
 }
 
@@ -110,29 +110,29 @@ func (l *Limiter) deadline(ctx context.Context) time.Duration {
 // send. items is the size of a batch, 1 or 0 for a single call; batches are
 // compared with batches of about their size.
 func (t *Ticket) Done(o Outcome, items int) {
-	if !t.slot {
+	if !t.hasSlot {
 		return
 	}
-	t.slot = false
-	l, now := t.limiter, unread
-	if t.began != unread {
+	t.hasSlot = false
+	l, now := t.limiter, untimed
+	if t.start != untimed {
 		now = l.now()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now != unread {
-		l.learn(t.class, o, items, now-t.began)
+	if now != untimed {
+		l.recordSample(t.class, o, items, now-t.start)
 	}
 	l.release(t.class, now)
 }
 
-// learn tells the controller of a call that was timed. mu is held.
-func (l *Limiter) learn(c Class, o Outcome, items int, took time.Duration) {
+// recordSample tells the controller of a call that was timed. mu is held.
+func (l *Limiter) recordSample(c Class, o Outcome, items int, latency time.Duration) {
 	switch o {
 	case Answered:
-		l.mu.control.Answered(c, items, took)
+		l.mu.control.Answered(c, items, latency)
 	case Abandoned:
-		l.mu.control.Abandoned(c, items, took)
+		l.mu.control.Abandoned(c, items, latency)
 	case Dropped:
 		l.mu.control.Dropped()
 	case Silent:
@@ -148,8 +148,8 @@ func (t *Ticket) Park() { t.Leave() }
 // Leave gives back whatever the call still holds. Nothing is learnt from it.
 func (t *Ticket) Leave() {
 	t.Done(Silent, 0)
-	if t.room {
-		t.room = false
+	if t.hasPermit {
+		t.hasPermit = false
 		t.limiter.inFlight.Add(-1)
 	}
 }

@@ -46,8 +46,8 @@ func (k kind) class() Class { return Class(k / kind(len(sizes)+1)) }
 
 // sample is one call that the store answered.
 type sample struct {
-	kind kind
-	took time.Duration
+	kind    kind
+	latency time.Duration
 }
 
 // window keeps the latest samples since it was cleared.
@@ -71,7 +71,7 @@ func (w *window) kept() []sample { return w.samples[:min(w.seen, samplesMax)] }
 func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 	kept := w.kept()
 	slices.SortFunc(kept, func(a, b sample) int {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.took, b.took))
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.latency, b.latency))
 	})
 	for len(kept) > 0 {
 		n := 1
@@ -79,17 +79,17 @@ func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 			n++
 		}
 		if n >= medianMin {
-			visit(kept[0].kind, n, max(1, kept[n/2].took))
+			visit(kept[0].kind, n, max(1, kept[n/2].latency))
 		}
 		kept = kept[n:]
 	}
 }
 
 // median of what of says of each sample; 0 if there are fewer than medianMin.
-func (w *window) median(of func(sample) float64) float64 {
+func (w *window) median(value func(sample) float64) float64 {
 	all := w.scratch[:0]
 	for _, s := range w.kept() {
-		all = append(all, of(s))
+		all = append(all, value(s))
 	}
 	if len(all) < medianMin {
 		return 0

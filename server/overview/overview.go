@@ -30,16 +30,16 @@ type Config struct {
 	Step time.Duration
 }
 
-// keeper is what the ends of steps are noted by.
-type keeper struct {
+// sampler is what the ends of steps are noted by.
+type sampler struct {
 	Config
 	since time.Time
 
 	mu struct {
 		sync.Mutex
-		until time.Time
-		times times
-		now   []Figure
+		until   time.Time
+		latency latencyRing
+		figures []Figure
 	}
 }
 
@@ -66,17 +66,17 @@ func New(cfg Config) (*Meter, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	cfg.Step = cmp.Or(cfg.Step, StepDefault)
-	m := &Meter{keep: keeper{Config: cfg, since: cfg.Clock()}}
-	m.keep.mu.until = m.keep.since
+	m := &Meter{sampler: sampler{Config: cfg, since: cfg.Clock()}}
+	m.sampler.mu.until = m.sampler.since
 	return m, nil
 }
 
 // Since is when it began to count.
-func (m *Meter) Since() time.Time { return m.keep.since }
+func (m *Meter) Since() time.Time { return m.sampler.since }
 
 // Run ends a step after each Step, until ctx ends.
 func (m *Meter) Run(ctx context.Context) error {
-	for m.keep.Pause(ctx, m.keep.Step) == nil {
+	for m.sampler.Pause(ctx, m.sampler.Step) == nil {
 		m.step()
 	}
 	return nil
@@ -85,7 +85,7 @@ func (m *Meter) Run(ctx context.Context) error {
 // step ends a step. A clock that is set back, or a process that slept, makes a step
 // that is short or long; what was counted is in it once.
 func (m *Meter) step() {
-	k := &m.keep
+	k := &m.sampler
 	families, err := k.Gatherer.Gather()
 	if err != nil { // what could be gathered is there
 		k.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
@@ -93,9 +93,9 @@ func (m *Meter) step() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mu.until = k.Clock()
-	k.mu.now = figures(families)
-	k.mu.times.push(durations(families))
-	m.whole.ring.push(m.whole.seen())
+	k.mu.figures = figures(families)
+	k.mu.latency.push(durations(families))
+	m.total.ring.push(m.total.snapshot())
 	for i := range m.tenants {
 		t := m.tenants[i].Load()
 		if t == nil {
@@ -103,7 +103,7 @@ func (m *Meter) step() {
 		}
 		// Whoever claims nothing for an hour, or was deleted, makes room for others. A claim
 		// that is counted just now is not seen.
-		if t.ring.push(t.seen()); t.ring.idle() {
+		if t.ring.push(t.snapshot()); t.ring.idle() {
 			m.tenants[i].CompareAndSwap(t, nil)
 		}
 	}
@@ -111,28 +111,28 @@ func (m *Meter) step() {
 
 // Tenant returns what happened to a tenant's claims; false: they are not counted apart.
 func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
-	t, counted := m.place(id, false)
+	t, counted := m.lookup(id, false)
 	if t == nil {
-		t = &tally{}
+		t = &counters{}
 	}
-	m.keep.mu.Lock()
-	defer m.keep.mu.Unlock()
-	return m.keep.series(t), counted
+	m.sampler.mu.Lock()
+	defer m.sampler.mu.Unlock()
+	return m.sampler.series(t), counted
 }
 
 // Server returns what happened to all claims, and how long calls took: those that half
 // and 99 % of them did not exceed, in seconds.
 func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, now []Figure) {
-	k := &m.keep
+	k := &m.sampler
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s = k.series(&m.whole)
-	p50, p99 = k.mu.times.quantiles()
-	return s, p50, p99, k.mu.now
+	s = k.series(&m.total)
+	p50, p99 = k.mu.latency.quantiles()
+	return s, p50, p99, k.mu.figures
 }
 
 // series is for those who hold mu: all that is answered is then of the same steps.
-func (k *keeper) series(t *tally) Series {
+func (k *sampler) series(t *counters) Series {
 	s := Series{Until: k.mu.until, Step: k.Step}
 	for i, c := range t.ring.series() {
 		s.Claims[i] = c
@@ -142,8 +142,8 @@ func (k *keeper) series(t *tally) Series {
 
 const breakerFamily = "warifu_breaker_state"
 
-// shown are the metrics that are figures: those that an operator looks at first.
-var shown = map[string]string{
+// figureNames are the metrics that are figures: those that an operator looks at first.
+var figureNames = map[string]string{
 	"warifu_ready": "ready", "warifu_store_up": "store_up", "warifu_store_records": "store_records", "warifu_store_disk_bytes": "store_disk_bytes",
 	"warifu_filter_fill_ratio": "filter_fill_ratio", "warifu_filter_keys": "filter_keys", "warifu_filter_bytes": "filter_bytes",
 	"warifu_filter_skipped_reads_total": "filter_skipped_reads", "warifu_filter_passed_reads_total": "filter_passed_reads",
@@ -157,13 +157,13 @@ var shown = map[string]string{
 func figures(families []*dto.MetricFamily) []Figure {
 	var all []Figure
 	for _, f := range families {
-		name, wanted := shown[f.GetName()]
+		name, wanted := figureNames[f.GetName()]
 		if !wanted {
 			continue
 		}
 		sum := 0.0
 		for _, m := range f.GetMetric() {
-			if !closed(f, m) {
+			if !isBreakerClosedGauge(f, m) {
 				sum += m.GetGauge().GetValue() + m.GetCounter().GetValue()
 			}
 		}
@@ -172,9 +172,9 @@ func figures(families []*dto.MetricFamily) []Figure {
 	return all
 }
 
-// closed tells the gauge of the breaker's good state. Each state has a gauge and one of
+// isBreakerClosedGauge tells the gauge of the breaker's good state. Each state has a gauge and one of
 // them is 1, so that only the sum of the others says whether claims are kept away.
-func closed(f *dto.MetricFamily, m *dto.Metric) bool {
+func isBreakerClosedGauge(f *dto.MetricFamily, m *dto.Metric) bool {
 	return f.GetName() == breakerFamily && slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool {
 		return l.GetName() == "state" && l.GetValue() == "closed"
 	})

@@ -248,11 +248,11 @@ func TestPlacesBecomeFree(t *testing.T) {
 func TestFirstClaim(t *testing.T) {
 	t.Parallel()
 	m, step := stepped(t, prometheus.NewRegistry())
-	place, _ := m.place(1, true)
+	place, _ := m.lookup(1, true)
 	for range Steps + 2 {
 		step()
 	}
-	place.now[claim.Granted].Add(1)
+	place.current[claim.Granted].Add(1)
 	step()
 	if got, _ := m.Tenant(1); got.Claims[Steps-1] != (counts{claim.Granted: 1}) {
 		t.Errorf("%v", got.Claims[Steps-1])

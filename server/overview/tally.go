@@ -21,32 +21,32 @@ const (
 // counts are of one step, or of all time, by decision.
 type counts [Decisions]int64
 
-// tally counts the claims of one tenant.
-type tally struct {
-	tenant claim.TenantID
-	now    [Decisions]atomic.Int64 // since the server's start
-	ring   ring                    // guarded by keeper.mu
+// counters counts the claims of one tenant.
+type counters struct {
+	tenant  claim.TenantID
+	current [Decisions]atomic.Int64 // since the server's start
+	ring    ring                    // guarded by keeper.mu
 }
 
 // Meter counts claims. Counting waits for nobody and allocates once for each tenant.
 type Meter struct {
-	whole   tally
-	tenants [tenantsMax]atomic.Pointer[tally]
-	keep    keeper
+	total   counters
+	tenants [tenantsMax]atomic.Pointer[counters]
+	sampler sampler
 }
 
 // Add counts n claims of a tenant that were decided so.
 func (m *Meter) Add(tenant claim.TenantID, d claim.Decision, n int) {
-	m.whole.now[d].Add(int64(n))
-	if t, _ := m.place(tenant, true); t != nil {
-		t.now[d].Add(int64(n))
+	m.total.current[d].Add(int64(n))
+	if t, _ := m.lookup(tenant, true); t != nil {
+		t.current[d].Add(int64(n))
 	}
 }
 
-// place finds a tenant's counts, or makes them if it is to begin. Without room for
+// lookup finds a tenant's counts, or makes them if it is to begin. Without room for
 // them there is none. Places become free, so that the first one that is does not end
 // the search.
-func (m *Meter) place(tenant claim.TenantID, begin bool) (t *tally, room bool) {
+func (m *Meter) lookup(tenant claim.TenantID, create bool) (t *counters, ok bool) {
 	first := uint64(tenant) * 0x9e3779b97f4a7c15 >> 32 //nolint:gosec // any bits will do: it is a hash
 	free := -1
 	for i := range probesMax {
@@ -58,20 +58,20 @@ func (m *Meter) place(tenant claim.TenantID, begin bool) (t *tally, room bool) {
 			return t, true
 		}
 	}
-	if free < 0 || !begin {
+	if free < 0 || !create {
 		return nil, free >= 0
 	}
-	made := &tally{tenant: tenant}
-	if m.tenants[free].CompareAndSwap(nil, made) {
-		return made, true
+	created := &counters{tenant: tenant}
+	if m.tenants[free].CompareAndSwap(nil, created) {
+		return created, true
 	}
-	return m.place(tenant, begin) // somebody else was faster: there is one free place less, or this tenant has one
+	return m.lookup(tenant, create) // somebody else was faster: there is one free place less, or this tenant has one
 }
 
-// seen is what was counted so far.
-func (t *tally) seen() (c counts) {
+// snapshot is what was counted so far.
+func (t *counters) snapshot() (c counts) {
 	for d := range c {
-		c[d] = t.now[d].Load()
+		c[d] = t.current[d].Load()
 	}
 	return c
 }

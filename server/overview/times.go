@@ -4,16 +4,16 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// durationsOf are the calls whose times are shown.
-var durationsOf = map[string]bool{"Claim": true, "BatchClaim": true}
+// latencyMethods are the calls whose times are shown.
+var latencyMethods = map[string]bool{"Claim": true, "BatchClaim": true}
 
 const durationFamily = "warifu_rpc_duration_seconds"
 
 // histogram is calls by how long they took at most, cumulative.
 type histogram struct {
-	bounds []float64
-	below  []uint64 // calls that took no longer than the bound
-	all    uint64
+	bounds     []float64
+	cumulative []uint64 // calls that took no longer than the bound
+	count      uint64
 }
 
 // durations adds up the histograms of those calls.
@@ -24,7 +24,7 @@ func durations(families []*dto.MetricFamily) (h histogram) {
 		}
 		for _, m := range f.GetMetric() {
 			for _, l := range m.GetLabel() {
-				if l.GetName() == "method" && durationsOf[l.GetValue()] {
+				if l.GetName() == "method" && latencyMethods[l.GetValue()] {
 					h.add(m.GetHistogram())
 				}
 			}
@@ -35,13 +35,13 @@ func durations(families []*dto.MetricFamily) (h histogram) {
 
 func (h *histogram) add(o *dto.Histogram) {
 	if h.bounds == nil {
-		h.bounds, h.below = make([]float64, len(o.GetBucket())), make([]uint64, len(o.GetBucket()))
+		h.bounds, h.cumulative = make([]float64, len(o.GetBucket())), make([]uint64, len(o.GetBucket()))
 	}
 	for i, b := range o.GetBucket() {
 		h.bounds[i] = b.GetUpperBound()
-		h.below[i] += b.GetCumulativeCount()
+		h.cumulative[i] += b.GetCumulativeCount()
 	}
-	h.all += o.GetSampleCount()
+	h.count += o.GetSampleCount()
 }
 
 // quantile is how long that share of the calls since before took at most, within a
@@ -49,13 +49,13 @@ func (h *histogram) add(o *dto.Histogram) {
 // last bound took as long.
 func (h *histogram) quantile(before *histogram, q float64) float64 {
 	at := func(x *histogram, i int) uint64 {
-		if i < len(x.below) {
-			return x.below[i]
+		if i < len(x.cumulative) {
+			return x.cumulative[i]
 		}
 		return 0
 	}
-	total := h.all - before.all
-	if h.all <= before.all {
+	total := h.count - before.count
+	if h.count <= before.count {
 		return 0
 	}
 	rank, low, under := q*float64(total), 0.0, 0.0
@@ -69,18 +69,18 @@ func (h *histogram) quantile(before *histogram, q float64) float64 {
 	return low
 }
 
-// times keeps the histograms at the ends of the last steps.
-type times struct {
+// latencyRing keeps the histograms at the ends of the last steps.
+type latencyRing struct {
 	ends [Steps + 1]histogram
 	at   int
 }
 
-func (t *times) push(h histogram) {
+func (t *latencyRing) push(h histogram) {
 	t.at = (t.at + 1) % len(t.ends)
 	t.ends[t.at] = h
 }
 
-func (t *times) quantiles() (p50, p99 [Steps]float64) {
+func (t *latencyRing) quantiles() (p50, p99 [Steps]float64) {
 	for i := range p50 {
 		before, after := &t.ends[(t.at+1+i)%len(t.ends)], &t.ends[(t.at+2+i)%len(t.ends)]
 		p50[i], p99[i] = after.quantile(before, 0.5), after.quantile(before, 0.99)

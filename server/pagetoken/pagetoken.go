@@ -29,11 +29,11 @@ const (
 var LimitSize = fmt.Sprintf("1-%d, or 0 for %d", SizeMax, SizeDefault)
 
 // Size is how many rows a page is to have; false where there may not be as many.
-func Size(asked uint32) (rows int, ok bool) {
-	if asked == 0 {
+func Size(requested uint32) (rows int, ok bool) {
+	if requested == 0 {
 		return SizeDefault, true
 	}
-	return int(asked), asked <= SizeMax
+	return int(requested), requested <= SizeMax
 }
 
 // Sealer makes and opens tokens. It is safe for concurrent use.
@@ -44,12 +44,12 @@ func New(key []byte) *Sealer { return &Sealer{key: slices.Clone(key)} }
 
 // Seal returns the token of a cursor. bound are whose list it is and its
 // filter, in an order of the caller's.
-func (s *Sealer) Seal(cursor []byte, bound ...[]byte) string {
-	return base64.RawURLEncoding.EncodeToString(append(s.mac(cursor, bound), cursor...))
+func (s *Sealer) Seal(cursor []byte, scope ...[]byte) string {
+	return base64.RawURLEncoding.EncodeToString(append(s.mac(cursor, scope), cursor...))
 }
 
 // Open returns the cursor of a token that was made with the same bound.
-func (s *Sealer) Open(token string, bound ...[]byte) (cursor []byte, ok bool) {
+func (s *Sealer) Open(token string, scope ...[]byte) (cursor []byte, ok bool) {
 	if len(token) > CharsMax {
 		return nil, false
 	}
@@ -58,15 +58,15 @@ func (s *Sealer) Open(token string, bound ...[]byte) (cursor []byte, ok bool) {
 		return nil, false
 	}
 	cursor = raw[macBytes:]
-	return cursor, hmac.Equal(raw[:macBytes], s.mac(cursor, bound))
+	return cursor, hmac.Equal(raw[:macBytes], s.mac(cursor, scope))
 }
 
 // mac covers every part with its length before it, so that no two lists of
 // parts look alike.
-func (s *Sealer) mac(cursor []byte, bound [][]byte) []byte {
+func (s *Sealer) mac(cursor []byte, scope [][]byte) []byte {
 	h := hmac.New(sha256.New, s.key)
-	b := binary.AppendUvarint(nil, uint64(len(bound)))
-	for _, part := range bound {
+	b := binary.AppendUvarint(nil, uint64(len(scope)))
+	for _, part := range scope {
 		b = binary.AppendUvarint(b, uint64(len(part)))
 		b = append(b, part...)
 	}

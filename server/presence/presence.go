@@ -23,8 +23,8 @@ const (
 	SilentAfter = 3 * Every
 	// ForgottenAfter is when it is not named any more.
 	ForgottenAfter = 15 * time.Minute
-	// leaveTimeout bounds the last call of a server that ends.
-	leaveTimeout = 2 * time.Second
+	// deregisterTimeout bounds the last call of a server that ends.
+	deregisterTimeout = 2 * time.Second
 
 	notePrefix = "server/"
 )
@@ -96,7 +96,7 @@ func New(cfg Config) (*Presence, error) {
 func (p *Presence) Run(ctx context.Context) error {
 	failing := false
 	for {
-		err := p.say(ctx)
+		err := p.heartbeat(ctx)
 		if ctx.Err() == nil && (err != nil) != failing {
 			failing = err != nil
 			p.Logger.Info("server heartbeat status changed", "told", !failing, "cause", err)
@@ -105,7 +105,7 @@ func (p *Presence) Run(ctx context.Context) error {
 			break
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deregisterTimeout)
 	defer cancel()
 	if err := p.Notes.DropNote(ctx, notePrefix+p.ID); err != nil {
 		p.Logger.Info("cannot remove this server's heartbeat; other servers will list it as silent", "cause", err)
@@ -113,7 +113,7 @@ func (p *Presence) Run(ctx context.Context) error {
 	return nil
 }
 
-func (p *Presence) say(ctx context.Context) error {
+func (p *Presence) heartbeat(ctx context.Context) error {
 	doc, err := json.Marshal(p.Report())
 	if err != nil {
 		return fmt.Errorf("encode heartbeat: %w", err)

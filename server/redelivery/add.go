@@ -26,48 +26,48 @@ func (m *Meter) Run(ctx context.Context) error {
 		return nil
 	}
 	for backoff.Sleep(ctx, backoff.Jitter(m.cfg.Interval, m.cfg.Interval-m.cfg.Interval/5, m.cfg.Rand())) == nil {
-		m.addAll(ctx)
+		m.flush(ctx)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
-	m.addAll(last)
+	m.flush(last)
 	return nil
 }
 
-// addAll adds what is new, tenant by tenant. One that fails holds up no other.
-func (m *Meter) addAll(ctx context.Context) {
-	m.forget()
+// flush adds what is new, tenant by tenant. One that fails holds up no other.
+func (m *Meter) flush(ctx context.Context) {
+	m.dropDeletedTenants()
 	for tenant, all := range *m.table.Load() {
 		var deltas []*delta
 		for consumer, s := range all {
-			d := &delta{of: name{tenant, consumer}, series: s, all: s.read()}
-			if d.counts = d.all.since(s.settled()); !d.empty() {
+			d := &delta{key: seriesKey{tenant, consumer}, series: s, total: s.read()}
+			if d.counts = d.total.since(s.flushedCounts()); !d.empty() {
 				deltas = append(deltas, d)
 			}
 		}
 		if len(deltas) == 0 || ctx.Err() != nil {
 			continue
 		}
-		if err := m.add(ctx, tenant, deltas); err != nil && ctx.Err() == nil {
+		if err := m.flushTenant(ctx, tenant, deltas); err != nil && ctx.Err() == nil {
 			m.stats.failures.Add(1)
 			m.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot save redelivery statistics", slog.Any("error", err))
 		}
 	}
 }
 
-// add adds the deltas of one tenant, and raises what they show.
-func (m *Meter) add(ctx context.Context, tenant claim.TenantID, deltas []*delta) error {
+// flushTenant adds the deltas of one tenant, and raises what they show.
+func (m *Meter) flushTenant(ctx context.Context, tenant claim.TenantID, deltas []*delta) error {
 	var entries map[*delta]*entry
 	for try := 1; ; try++ {
-		rows, err := m.sheets(ctx, tenant)
+		rows, err := m.readShards(ctx, tenant)
 		if err != nil {
 			return err
 		}
 		var change registry.Change
 		var evicted int
-		change, entries, evicted = m.added(tenant, rows, deltas)
+		change, entries, evicted = m.buildChange(tenant, rows, deltas)
 		if len(change.Jobs) > 0 {
-			err = m.send(ctx, change)
+			err = m.applyWithRetry(ctx, change)
 		}
 		if err == nil {
 			m.stats.evicted.Add(int64(evicted))
@@ -75,37 +75,37 @@ func (m *Meter) add(ctx context.Context, tenant claim.TenantID, deltas []*delta)
 		}
 		unknown := errors.Is(err, storage.ErrUnknown)
 		if unknown {
-			settle(deltas) // it may have been made: it is not made twice
+			markFlushed(deltas) // it may have been made: it is not made twice
 		}
 		if unknown || !errors.Is(err, registry.ErrConflict) || try == triesMax {
 			return fmt.Errorf("save a tenant's statistics: %w", err)
 		}
 	}
-	settle(deltas)
+	markFlushed(deltas)
 	m.stats.additions.Add(1)
-	var faults []error
+	var errs []error
 	for d, e := range entries {
 		if d.Late > 0 || d.TooOld.Total() > 0 {
-			faults = append(faults, m.raise(ctx, tenant, e))
+			errs = append(errs, m.raiseFinding(ctx, tenant, e))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// settle notes that deltas need not be added any more.
-func settle(deltas []*delta) {
+// markFlushed notes that deltas need not be added any more.
+func markFlushed(deltas []*delta) {
 	for _, d := range deltas {
-		d.series.added.Store(&d.all)
+		d.series.flushed.Store(&d.total)
 	}
 }
 
-// added is the change that adds deltas to a tenant's sheets, with the entries that
+// buildChange is the change that adds deltas to a tenant's sheets, with the entries that
 // it makes.
-func (m *Meter) added(tenant claim.TenantID, rows map[registry.ID]sheetRow, deltas []*delta) (c registry.Change, entries map[*delta]*entry, evicted int) {
+func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow, deltas []*delta) (c registry.Change, entries map[*delta]*entry, evicted int) {
 	c.ID, entries = registry.NewID(), map[*delta]*entry{}
-	now, changed := claim.FromTime(m.cfg.Clock()), map[registry.ID]sheetRow{}
+	now, changed := claim.FromTime(m.cfg.Clock()), map[registry.ID]shardRow{}
 	for _, d := range deltas {
-		id := jobID(tenant, sheetOf(d.of.consumer))
+		id := jobID(tenant, shardOf(d.key.consumer))
 		row := rows[id]
 		e, out, ok := row.add(d, now)
 		if evicted += out; ok {
@@ -115,7 +115,7 @@ func (m *Meter) added(tenant claim.TenantID, rows map[registry.ID]sheetRow, delt
 		rows[id], changed[id] = row, row
 	}
 	for id, row := range changed {
-		params, _ := json.Marshal(&row.sheet) //nolint:errchkjson // numbers and names
+		params, _ := json.Marshal(&row.shard) //nolint:errchkjson // numbers and names
 		j := row.Job
 		j.ID, j.Tenant, j.Kind, j.State, j.Params = id, tenant, JobKind, registry.JobDone, params
 		c.Jobs = append(c.Jobs, registry.Put(j))
@@ -123,12 +123,12 @@ func (m *Meter) added(tenant claim.TenantID, rows map[registry.ID]sheetRow, delt
 	return c, entries, evicted
 }
 
-// sheets reads a tenant's rows.
-func (m *Meter) sheets(ctx context.Context, tenant claim.TenantID) (map[registry.ID]sheetRow, error) {
-	rows := map[registry.ID]sheetRow{}
+// readShards reads a tenant's rows.
+func (m *Meter) readShards(ctx context.Context, tenant claim.TenantID) (map[registry.ID]shardRow, error) {
+	rows := map[registry.ID]shardRow{}
 	q := registry.JobQuery{Scope: registry.Of(tenant), Limit: registry.PageMax}
 	for range pagesMax {
-		page, err := bounded(ctx, func(ctx context.Context) (registry.JobPage, error) { return m.cfg.Registry.Jobs(ctx, q) })
+		page, err := withTimeout(ctx, func(ctx context.Context) (registry.JobPage, error) { return m.cfg.Registry.Jobs(ctx, q) })
 		if err != nil {
 			return nil, fmt.Errorf("read a tenant's statistics: %w", err)
 		}
@@ -144,15 +144,15 @@ func (m *Meter) sheets(ctx context.Context, tenant claim.TenantID) (map[registry
 	return nil, fmt.Errorf("read a tenant's statistics: there are more than %d pages of jobs", pagesMax)
 }
 
-// send makes a change, asking again where the answer is missing. After one that
+// applyWithRetry makes a change, asking again where the answer is missing. After one that
 // may have been made, the error says so.
-func (m *Meter) send(ctx context.Context, c registry.Change) error {
+func (m *Meter) applyWithRetry(ctx context.Context, c registry.Change) error {
 	unknown := false
 	for try := 1; ; try++ {
-		_, err := bounded(ctx, func(ctx context.Context) (registry.Applied, error) { return m.cfg.Registry.Apply(ctx, c) })
+		_, err := withTimeout(ctx, func(ctx context.Context) (registry.Applied, error) { return m.cfg.Registry.Apply(ctx, c) })
 		unknown = unknown || errors.Is(err, storage.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
-		again := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)
-		if err == nil || !again || try == triesMax || backoff.Sleep(ctx, tryPause<<try) != nil {
+		retryable := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)
+		if err == nil || !retryable || try == triesMax || backoff.Sleep(ctx, retryDelay<<try) != nil {
 			if err != nil && unknown {
 				return fmt.Errorf("%w: %w", storage.ErrUnknown, err)
 			}
@@ -161,7 +161,7 @@ func (m *Meter) send(ctx context.Context, c registry.Change) error {
 	}
 }
 
-func bounded[R any](ctx context.Context, do func(context.Context) (R, error)) (R, error) {
+func withTimeout[R any](ctx context.Context, do func(context.Context) (R, error)) (R, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return do(ctx)

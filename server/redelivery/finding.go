@@ -15,8 +15,8 @@ import (
 // than its window allows for.
 const FindingKind = "window_outgrown"
 
-// outgrown are the details of the finding. Times are in words: they are for people.
-type outgrown struct {
+// findingDetails are the details of the finding. Times are in words: they are for people.
+type findingDetails struct {
 	Window    string `json:"window"`
 	Retention string `json:"retention"`
 	// Late came after the window, and were caught by what is left of the retention.
@@ -29,9 +29,9 @@ type outgrown struct {
 	Do           string `json:"do"`
 }
 
-func detailsOf(e *entry) outgrown {
+func detailsOf(e *entry) findingDetails {
 	c := e.counts()
-	d := outgrown{
+	d := findingDetails{
 		Window: window.Text(e.Window), Retention: window.Text(e.Retention), Late: e.Late, TooOld: c.TooOld.Total(),
 		Since: e.Since.Std().Format("2006-01-02T15:04:05Z"),
 		Do:    "run 'warifu plan retention', then declare a longer window or investigate why the upstream redelivers so late",
@@ -47,18 +47,18 @@ func detailsOf(e *entry) outgrown {
 
 // findingID is the ID of a consumer's finding. There is one for each: it is
 // updated, and not multiplied.
-func findingID(of name) registry.ID { return derive("finding/"+of.consumer, of.tenant) }
+func findingID(key seriesKey) registry.ID { return deriveID("finding/"+key.consumer, key.tenant) }
 
-// raise has the finding of a consumer say what its entry does. Who resolves it has
+// raiseFinding has the finding of a consumer say what its entry does. Who resolves it has
 // peace as long as the policy stays: a policy that is outgrown again opens it anew.
-func (m *Meter) raise(ctx context.Context, tenant claim.TenantID, e *entry) error {
+func (m *Meter) raiseFinding(ctx context.Context, tenant claim.TenantID, e *entry) error {
 	details := detailsOf(e)
 	doc, _ := json.Marshal(details) //nolint:errchkjson // text and numbers
 	row := registry.Finding{
-		ID: findingID(name{tenant, e.Consumer}), Tenant: tenant, Kind: FindingKind, State: registry.FindingOpen, Consumer: e.Consumer, Details: doc,
+		ID: findingID(seriesKey{tenant, e.Consumer}), Tenant: tenant, Kind: FindingKind, State: registry.FindingOpen, Consumer: e.Consumer, Details: doc,
 	}
 	for try := 1; ; try++ {
-		err := m.send(ctx, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
+		err := m.applyWithRetry(ctx, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
 			m.stats.findings.Add(1)
@@ -66,13 +66,13 @@ func (m *Meter) raise(ctx context.Context, tenant claim.TenantID, e *entry) erro
 		case !errors.Is(err, registry.ErrConflict) || try == triesMax:
 			return fmt.Errorf("raise a finding: %w", err)
 		}
-		old, err := m.finding(ctx, &row)
+		old, err := m.readFinding(ctx, &row)
 		switch {
 		case err != nil:
 			return fmt.Errorf("raise a finding: %w", err)
 		case old == nil: // the tenant is not in the registry, or on its way out of it
 			return nil
-		case old.State == registry.FindingResolved && details.same(old.Details):
+		case old.State == registry.FindingResolved && details.samePolicy(old.Details):
 			return nil
 		}
 		row = *old
@@ -82,17 +82,17 @@ func (m *Meter) raise(ctx context.Context, tenant claim.TenantID, e *entry) erro
 	}
 }
 
-// same reports whether earlier details are about the same policy.
-func (d *outgrown) same(earlier json.RawMessage) bool {
-	var old outgrown
+// samePolicy reports whether earlier details are about the same policy.
+func (d *findingDetails) samePolicy(earlier json.RawMessage) bool {
+	var old findingDetails
 	return json.Unmarshal(earlier, &old) == nil && old.Window == d.Window && old.Retention == d.Retention
 }
 
-// finding is a finding as it is stored; nil where there is none.
-func (m *Meter) finding(ctx context.Context, like *registry.Finding) (*registry.Finding, error) {
+// readFinding is a finding as it is stored; nil where there is none.
+func (m *Meter) readFinding(ctx context.Context, like *registry.Finding) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Of(like.Tenant), Limit: registry.PageMax}
 	for range pagesMax {
-		page, err := bounded(ctx, func(ctx context.Context) (registry.FindingPage, error) { return m.cfg.Registry.Findings(ctx, q) })
+		page, err := withTimeout(ctx, func(ctx context.Context) (registry.FindingPage, error) { return m.cfg.Registry.Findings(ctx, q) })
 		if err != nil {
 			return nil, err
 		}

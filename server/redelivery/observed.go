@@ -30,20 +30,20 @@ type Observed struct {
 // What other servers have counted and not yet added is missing. The error is the
 // registry's.
 func (m *Meter) Observed(ctx context.Context, tenant claim.TenantID, consumer string) (Observed, error) {
-	of := name{tenant, consumer}
-	var s sheet
+	key := seriesKey{tenant, consumer}
+	var s shard
 	if m.cfg.Registry != nil {
-		rows, err := m.sheets(ctx, tenant)
+		rows, err := m.readShards(ctx, tenant)
 		if err != nil {
 			return Observed{}, err
 		}
-		s = rows[jobID(tenant, sheetOf(consumer))].sheet
+		s = rows[jobID(tenant, shardOf(consumer))].shard
 	}
-	d := &delta{of: of, series: m.table.Load().find(of)}
+	d := &delta{key: key, series: m.table.Load().find(key)}
 	if d.series != nil {
 		d.counts = d.series.read()
 		if m.cfg.Registry != nil {
-			d.counts = d.since(d.series.settled())
+			d.counts = d.since(d.series.flushedCounts())
 		}
 		s.add(d, 0)
 	}

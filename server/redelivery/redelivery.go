@@ -55,7 +55,7 @@ const (
 
 	callTimeout = 15 * time.Second
 	triesMax    = 4 // of one addition
-	tryPause    = 50 * time.Millisecond
+	retryDelay  = 50 * time.Millisecond
 	pagesMax    = 200 // of one tenant's rows
 )
 
@@ -91,19 +91,19 @@ type Meter struct {
 	// table is replaced as a whole, so that readers take no lock: what is measured
 	// changes when a consumer is met for the first time.
 	table atomic.Pointer[table]
-	// known is the way to a series in one step, where two names would be compared.
+	// byPolicy is the way to a series in one step, where two names would be compared.
 	// It may miss what the table has, and is emptied now and then.
-	known atomic.Pointer[map[*claim.Policy]*series]
-	grow  sync.Mutex
-	once  sync.Once
-	stats struct{ late, tooOld, unmeasured, additions, failures, findings, evicted atomic.Int64 }
+	byPolicy atomic.Pointer[map[*claim.Policy]*series]
+	writeMu  sync.Mutex
+	once     sync.Once
+	stats    struct{ late, tooOld, unmeasured, additions, failures, findings, evicted atomic.Int64 }
 }
 
 // table is what is measured. It is immutable. By tenant and then by name, because
 // the runtime is quickest with keys that are one number or one string.
 type table map[claim.TenantID]map[string]*series
 
-func (t table) find(of name) *series { return t[of.tenant][of.consumer] }
+func (t table) find(key seriesKey) *series { return t[key.tenant][key.consumer] }
 
 func (t table) size() (n int) {
 	for _, all := range t {
@@ -113,12 +113,12 @@ func (t table) size() (n int) {
 }
 
 // with is a copy that has s as well.
-func (t table) with(of name, s *series) *table {
+func (t table) with(key seriesKey, s *series) *table {
 	next := maps.Clone(t)
-	if next[of.tenant] = maps.Clone(t[of.tenant]); next[of.tenant] == nil {
-		next[of.tenant] = map[string]*series{}
+	if next[key.tenant] = maps.Clone(t[key.tenant]); next[key.tenant] == nil {
+		next[key.tenant] = map[string]*series{}
 	}
-	next[of.tenant][of.consumer] = s
+	next[key.tenant][key.consumer] = s
 	return &next
 }
 
@@ -136,17 +136,17 @@ type Stats struct {
 
 // New checks the configuration and starts nothing: a Meter measures without Run.
 func New(cfg Config) (*Meter, error) {
-	var faults []error
-	refuse := func(broken bool, text string) {
-		if broken {
-			faults = append(faults, errors.New(text))
+	var errs []error
+	failIf := func(invalid bool, text string) {
+		if invalid {
+			errs = append(errs, errors.New(text))
 		}
 	}
-	refuse(cfg.Clock == nil, "Clock is missing")
-	refuse(cfg.Registry != nil && cfg.Lives == nil, "Lives is missing")
-	refuse(cfg.Registry != nil && cfg.Rand == nil, "Rand is missing")
-	refuse(cfg.Interval < 0, "Interval is negative")
-	if err := errors.Join(faults...); err != nil {
+	failIf(cfg.Clock == nil, "Clock is missing")
+	failIf(cfg.Registry != nil && cfg.Lives == nil, "Lives is missing")
+	failIf(cfg.Registry != nil && cfg.Rand == nil, "Rand is missing")
+	failIf(cfg.Interval < 0, "Interval is negative")
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("redelivery: %w", err)
 	}
 	cfg.Interval = cmp.Or(cfg.Interval, IntervalDefault)
@@ -155,7 +155,7 @@ func New(cfg Config) (*Meter, error) {
 	}
 	m := &Meter{cfg: cfg}
 	m.table.Store(&table{})
-	m.known.Store(&map[*claim.Policy]*series{})
+	m.byPolicy.Store(&map[*claim.Policy]*series{})
 	return m, nil
 }
 
@@ -178,19 +178,19 @@ type Of struct {
 	Policy *claim.Policy
 }
 
-// counts reports whether s is where events of this tenant and policy are counted.
-func (of *Of) counts(s *series) bool {
-	return s != nil && s.window == of.Policy.Window && s.retention == of.Policy.Retention
+// matches reports whether s is where events of this tenant and policy are counted.
+func (source *Of) matches(s *series) bool {
+	return s != nil && s.window == source.Policy.Window && s.retention == source.Policy.Retention
 }
 
 // Duplicate counts a duplicate that came age after the first claim of its key's
 // life. It does not allocate for consumers that are known.
-func (m *Meter) Duplicate(of *Of, age time.Duration) {
-	s := m.series(of)
+func (m *Meter) Duplicate(source *Of, age time.Duration) {
+	s := m.series(source)
 	if s == nil {
 		return
 	}
-	s.ages.note(age)
+	s.ages.observe(age)
 	if age > s.window {
 		s.late.Add(1)
 		m.stats.late.Add(1)
@@ -200,69 +200,69 @@ func (m *Meter) Duplicate(of *Of, age time.Duration) {
 // TooOld counts a claim that was TOO_OLD, by how far its event is beyond the
 // horizon that the retention alone makes. A negative one is due to what the
 // retention was before, or to a restore, for which no window is to blame.
-func (m *Meter) TooOld(of *Of, beyond time.Duration) {
+func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	m.stats.tooOld.Add(1)
-	s := m.series(of)
+	s := m.series(source)
 	switch {
 	case s == nil:
 	case beyond < 0:
 		s.gaps.Add(1)
 	default:
-		s.tooOld.note(beyond)
+		s.tooOld.observe(beyond)
 	}
 }
 
 // series is where to count; nil where there are too many. Tenants may share a
 // policy.
-func (m *Meter) series(of *Of) *series {
-	if s := (*m.known.Load())[of.Policy]; s != nil && s.tenant == of.Tenant {
+func (m *Meter) series(source *Of) *series {
+	if s := (*m.byPolicy.Load())[source.Policy]; s != nil && s.tenant == source.Tenant {
 		return s
 	}
-	return m.begin(of)
+	return m.findOrCreate(source)
 }
 
-// begin finds the series of a consumer by name, and makes one where it was not met
+// findOrCreate finds the series of a consumer by name, and makes one where it was not met
 // before, or has another policy now. What the old one has and was not added to the
 // registry is lost.
-func (m *Meter) begin(of *Of) *series {
-	n := name{of.Tenant, of.Consumer}
-	if s := m.table.Load().find(n); of.counts(s) && !m.worthKnowing(of) {
+func (m *Meter) findOrCreate(source *Of) *series {
+	n := seriesKey{source.Tenant, source.Consumer}
+	if s := m.table.Load().find(n); source.matches(s) && !m.canCache(source) {
 		return s
 	}
-	m.grow.Lock()
-	defer m.grow.Unlock()
-	now := m.table.Load()
-	s := now.find(n)
-	if s == nil && now.size() >= SeriesMax {
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
+	current := m.table.Load()
+	s := current.find(n)
+	if s == nil && current.size() >= SeriesMax {
 		m.stats.unmeasured.Add(1)
 		return nil
 	}
-	if !of.counts(s) {
+	if !source.matches(s) {
 		n.consumer = strings.Clone(n.consumer) // what it is cut from is a message
-		s = &series{tenant: of.Tenant, window: of.Policy.Window, retention: of.Policy.Retention, since: claim.FromTime(m.cfg.Clock())}
-		m.table.Store(now.with(n, s))
+		s = &series{tenant: source.Tenant, window: source.Policy.Window, retention: source.Policy.Retention, since: claim.FromTime(m.cfg.Clock())}
+		m.table.Store(current.with(n, s))
 	}
-	if m.worthKnowing(of) {
-		known := maps.Clone(*m.known.Load())
-		known[of.Policy] = s
-		m.known.Store(&known)
+	if m.canCache(source) {
+		cache := maps.Clone(*m.byPolicy.Load())
+		cache[source.Policy] = s
+		m.byPolicy.Store(&cache)
 	}
 	return s
 }
 
-// worthKnowing reports whether a policy may lead to a series at once: it is not
+// canCache reports whether a policy may lead to a series at once: it is not
 // another tenant's as well, and there is room.
-func (m *Meter) worthKnowing(of *Of) bool {
-	known := *m.known.Load()
-	return known[of.Policy] == nil && len(known) < SeriesMax
+func (m *Meter) canCache(source *Of) bool {
+	cache := *m.byPolicy.Load()
+	return cache[source.Policy] == nil && len(cache) < SeriesMax
 }
 
-// forget takes the series of tenants that are gone out of the table.
-func (m *Meter) forget() {
-	m.grow.Lock()
-	defer m.grow.Unlock()
+// dropDeletedTenants takes the series of tenants that are gone out of the table.
+func (m *Meter) dropDeletedTenants() {
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 	next := maps.Clone(*m.table.Load())
 	maps.DeleteFunc(next, func(id claim.TenantID, _ map[string]*series) bool { return !m.cfg.Lives(id) })
 	m.table.Store(&next)
-	m.known.Store(&map[*claim.Policy]*series{})
+	m.byPolicy.Store(&map[*claim.Policy]*series{})
 }

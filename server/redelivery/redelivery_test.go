@@ -283,7 +283,7 @@ func TestConflict(t *testing.T) {
 		w.set(func() {
 			w.mu.apply = func(registry.Change) (error, error) {
 				w.set(func() { w.mu.apply = nil })
-				b.addAll(t.Context())
+				b.flush(t.Context())
 				return nil, nil
 			}
 		})
@@ -325,12 +325,12 @@ func TestLostAnswers(t *testing.T) {
 				w.set(func() { w.mu.apply = c.hook })
 				m.Duplicate(of(1, "orders"), time.Minute)
 				round()
-				rows, err := m.sheets(t.Context(), 1)
+				rows, err := m.readShards(t.Context(), 1)
 				if err != nil {
 					t.Fatal(err)
 				}
-				row := rows[jobID(1, sheetOf("orders"))]
-				if n := totalOf(row.sheet); n != c.then || m.Stats().Failures != c.failures {
+				row := rows[jobID(1, shardOf("orders"))]
+				if n := totalOf(row.shard); n != c.then || m.Stats().Failures != c.failures {
 					t.Errorf("%d are stored, and %+v", n, m.Stats())
 				}
 				w.set(func() { w.mu.apply = nil })
@@ -343,7 +343,7 @@ func TestLostAnswers(t *testing.T) {
 	}
 }
 
-func totalOf(s sheet) (n uint64) {
+func totalOf(s shard) (n uint64) {
 	for i := range s.Consumers {
 		c := s.Consumers[i].counts()
 		n += c.Ages.Total()
@@ -385,7 +385,7 @@ func TestGoneTenants(t *testing.T) {
 		w.set(func() { w.mu.gone[2] = true })
 		round()
 		for tenant, want := range map[claim.TenantID]int{1: 1, 2: 0} {
-			if rows, err := m.sheets(t.Context(), tenant); err != nil || len(rows) != want {
+			if rows, err := m.readShards(t.Context(), tenant); err != nil || len(rows) != want {
 				t.Errorf("tenant %d has %d rows, %v", tenant, len(rows), err)
 			}
 		}
@@ -412,7 +412,7 @@ func TestFinding(t *testing.T) {
 				t.Fatalf("%s: %d findings", what, len(all))
 			}
 			f := &all[0]
-			var d outgrown
+			var d findingDetails
 			if err := json.Unmarshal(f.Details, &d); err != nil {
 				t.Fatal(err)
 			}

@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// name says whose a series is.
-type name struct {
+// seriesKey says whose a series is.
+type seriesKey struct {
 	tenant   claim.TenantID
 	consumer string // "": all that are not declared
 }
@@ -23,12 +23,12 @@ type series struct {
 	ages, tooOld histogram
 	late, gaps   atomic.Uint64
 
-	added atomic.Pointer[counts] // to the registry; nil: nothing was
+	flushed atomic.Pointer[counts] // to the registry; nil: nothing was
 }
 
-// settled is what need not be added to the registry any more.
-func (s *series) settled() *counts {
-	if c := s.added.Load(); c != nil {
+// flushedCounts is what need not be added to the registry any more.
+func (s *series) flushedCounts() *counts {
+	if c := s.flushed.Load(); c != nil {
 		return c
 	}
 	return &counts{}
@@ -40,7 +40,7 @@ type histogram struct {
 	max     atomic.Int64
 }
 
-func (h *histogram) note(age time.Duration) {
+func (h *histogram) observe(age time.Duration) {
 	h.buckets[advise.Bucket(age)].Add(1)
 	for {
 		largest := h.max.Load()

@@ -29,8 +29,8 @@ const (
 	SheetConsumersMax = 16
 )
 
-// sheet is one row's document.
-type sheet struct {
+// shard is one row's document.
+type shard struct {
 	Consumers []entry `json:"consumers"`
 }
 
@@ -41,27 +41,27 @@ type entry struct {
 	Retention time.Duration `json:"retention_ns"`
 	Since     claim.Time    `json:"since_us"`
 	Until     claim.Time    `json:"until_us"` // last added to
-	Ages      ages          `json:"ages"`
-	TooOld    ages          `json:"too_old"`
+	Ages      storedAges    `json:"ages"`
+	TooOld    storedAges    `json:"too_old"`
 	Late      uint64        `json:"late,omitempty"`
 	Gaps      uint64        `json:"gaps,omitempty"`
 }
 
-// ages are advise.Ages as they are stored: a later version may have more buckets.
-type ages struct {
+// storedAges are advise.Ages as they are stored: a later version may have more buckets.
+type storedAges struct {
 	Counts []uint64      `json:"counts,omitempty"`
 	Max    time.Duration `json:"max_ns,omitempty"`
 }
 
-func stored(a *advise.Ages) ages {
-	out := ages{Counts: a.Counts[:], Max: a.Max}
+func encodeAges(a *advise.Ages) storedAges {
+	out := storedAges{Counts: a.Counts[:], Max: a.Max}
 	for len(out.Counts) > 0 && out.Counts[len(out.Counts)-1] == 0 {
 		out.Counts = out.Counts[:len(out.Counts)-1]
 	}
 	return out
 }
 
-func (s *ages) read() (a advise.Ages) {
+func (s *storedAges) read() (a advise.Ages) {
 	for i, n := range s.Counts {
 		a.Counts[min(i, advise.Buckets-1)] += n
 	}
@@ -74,21 +74,21 @@ func (e *entry) counts() counts {
 }
 
 func (e *entry) set(c *counts) {
-	e.Ages, e.TooOld, e.Late, e.Gaps = stored(&c.Ages), stored(&c.TooOld), c.Late, c.Gaps
+	e.Ages, e.TooOld, e.Late, e.Gaps = encodeAges(&c.Ages), encodeAges(&c.TooOld), c.Late, c.Gaps
 }
 
 // delta is what one process has to add of one consumer.
 type delta struct {
-	of     name
+	key    seriesKey
 	series *series
-	all    counts // of the series, when it was read
+	total  counts // of the series, when it was read
 	counts        // since the last addition
 }
 
 // add puts a delta into the sheet and returns its entry; false where it is of a
 // policy that is not in force any more. It reports how many consumers had to leave.
-func (s *sheet) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
-	at := slices.IndexFunc(s.Consumers, func(e entry) bool { return e.Consumer == d.of.consumer })
+func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
+	at := slices.IndexFunc(s.Consumers, func(e entry) bool { return e.Consumer == d.key.consumer })
 	if at < 0 {
 		for len(s.Consumers) >= SheetConsumersMax {
 			oldest := slices.MinFunc(s.Consumers, func(a, b entry) int {
@@ -97,7 +97,7 @@ func (s *sheet) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 			s.Consumers = slices.DeleteFunc(s.Consumers, func(e entry) bool { return e.Consumer == oldest.Consumer })
 			evicted++
 		}
-		s.Consumers = append(s.Consumers, d.begin())
+		s.Consumers = append(s.Consumers, d.newEntry())
 		at = len(s.Consumers) - 1
 	}
 	if e = &s.Consumers[at]; e.Window != d.series.window || e.Retention != d.series.retention {
@@ -106,7 +106,7 @@ func (s *sheet) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 		if d.series.since < e.Since {
 			return nil, evicted, false
 		}
-		*e = d.begin()
+		*e = d.newEntry()
 	}
 	sum := e.counts()
 	sum.add(&d.counts)
@@ -115,13 +115,13 @@ func (s *sheet) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 	return e, evicted, true
 }
 
-// begin is the entry of a consumer of which nothing is stored.
-func (d *delta) begin() entry {
-	return entry{Consumer: d.of.consumer, Window: d.series.window, Retention: d.series.retention, Since: d.series.since}
+// newEntry is the entry of a consumer of which nothing is stored.
+func (d *delta) newEntry() entry {
+	return entry{Consumer: d.key.consumer, Window: d.series.window, Retention: d.series.retention, Since: d.series.since}
 }
 
-// sheetOf is which sheet a consumer stands on.
-func sheetOf(consumer string) int {
+// shardOf is which sheet a consumer stands on.
+func shardOf(consumer string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(consumer)) // never fails
 	return int(h.Sum32() % Sheets)
@@ -129,25 +129,25 @@ func sheetOf(consumer string) int {
 
 // jobID is the ID of the row with a sheet.
 func jobID(tenant claim.TenantID, n int) registry.ID {
-	return derive(fmt.Sprintf("sheet/%d", n), tenant)
+	return deriveID(fmt.Sprintf("sheet/%d", n), tenant)
 }
 
-func derive(cause string, tenant claim.TenantID) registry.ID {
+func deriveID(cause string, tenant claim.TenantID) registry.ID {
 	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/redelivery/%s/%d", cause, tenant))
 	return registry.ID(sum[:16])
 }
 
-// sheetRow is a sheet and its row. Where the row's document cannot be read it
+// shardRow is a sheet and its row. Where the row's document cannot be read it
 // begins anew: it is a measurement, and can be made again.
-type sheetRow struct {
+type shardRow struct {
 	registry.Job
-	sheet
+	shard
 }
 
-func rowOf(j *registry.Job) sheetRow {
-	r := sheetRow{Job: *j}
-	if json.Unmarshal(j.Params, &r.sheet) != nil {
-		r.sheet = sheet{}
+func rowOf(j *registry.Job) shardRow {
+	r := shardRow{Job: *j}
+	if json.Unmarshal(j.Params, &r.shard) != nil {
+		r.shard = shard{}
 	}
 	return r
 }

@@ -16,9 +16,9 @@ import (
 // deltaOf is one redelivery of a consumer.
 func deltaOf(consumer string, age time.Duration) *delta {
 	s := &series{window: time.Hour, retention: 2 * time.Hour}
-	s.ages.note(age)
-	d := &delta{of: name{1, consumer}, series: s, all: s.read()}
-	d.counts = d.all
+	s.ages.observe(age)
+	d := &delta{key: seriesKey{1, consumer}, series: s, total: s.read()}
+	d.counts = d.total
 	return d
 }
 
@@ -26,7 +26,7 @@ func deltaOf(consumer string, age time.Duration) *delta {
 // room for all sheets of a tenant, and one row for each.
 func TestSheetsFit(t *testing.T) {
 	t.Parallel()
-	var full sheet
+	var full shard
 	for i := range SheetConsumersMax {
 		e := entry{Consumer: strings.Repeat("x", claim.ConsumerCharsMax-2) + fmt.Sprintf("%02d", i), Window: math.MaxInt64, Retention: math.MaxInt64, Since: claim.Never, Until: claim.Never}
 		c := counts{Late: math.MaxUint64, Gaps: math.MaxUint64}
@@ -38,20 +38,20 @@ func TestSheetsFit(t *testing.T) {
 		full.Consumers = append(full.Consumers, e)
 	}
 	m, _ := New(Config{Clock: func() time.Time { return time.Unix(1, 0) }})
-	rows, deltas := map[registry.ID]sheetRow{}, []*delta{}
+	rows, deltas := map[registry.ID]shardRow{}, []*delta{}
 	for n := range Sheets {
-		rows[jobID(1, n)] = sheetRow{sheet: full}
+		rows[jobID(1, n)] = shardRow{shard: full}
 	}
 	for i := 0; len(deltas) < Sheets; i++ { // one consumer on each sheet
-		if name := fmt.Sprint("c", i); sheetOf(name) == len(deltas) {
+		if name := fmt.Sprint("c", i); shardOf(name) == len(deltas) {
 			deltas = append(deltas, deltaOf(name, time.Second))
 		}
 	}
-	c, entries, evicted := m.added(1, rows, deltas)
+	c, entries, evicted := m.buildChange(1, rows, deltas)
 	if _, err := c.Prepare(); err != nil || len(c.Jobs) != Sheets || len(entries) != Sheets || evicted != Sheets {
 		t.Errorf("%d rows, %d entries, %d evicted: %v", len(c.Jobs), len(entries), evicted, err)
 	}
-	c, _, _ = m.added(1, map[registry.ID]sheetRow{jobID(1, 0): {sheet: full}}, nil)
+	c, _, _ = m.buildChange(1, map[registry.ID]shardRow{jobID(1, 0): {shard: full}}, nil)
 	if len(c.Jobs) != 0 {
 		t.Errorf("nothing new makes %d rows", len(c.Jobs))
 	}
@@ -60,7 +60,7 @@ func TestSheetsFit(t *testing.T) {
 // TestFullSheet: the consumer that was not met for the longest time leaves.
 func TestFullSheet(t *testing.T) {
 	t.Parallel()
-	var s sheet
+	var s shard
 	for i := range SheetConsumersMax {
 		if _, evicted, ok := s.add(deltaOf(fmt.Sprint("c", i), time.Second), claim.Time(100+(i+5)%SheetConsumersMax)); evicted != 0 || !ok {
 			t.Fatalf("c%d: %d evicted", i, evicted)
@@ -82,9 +82,9 @@ func TestFullSheet(t *testing.T) {
 func TestUnreadableSheet(t *testing.T) {
 	t.Parallel()
 	if r := rowOf(&registry.Job{Params: []byte(`{"consumers":7}`)}); len(r.Consumers) != 0 {
-		t.Errorf("%+v", r.sheet)
+		t.Errorf("%+v", r.shard)
 	}
-	later := ages{Counts: make([]uint64, advise.Buckets+2)}
+	later := storedAges{Counts: make([]uint64, advise.Buckets+2)}
 	later.Counts[advise.Buckets-1], later.Counts[advise.Buckets+1] = 2, 3
 	if a := later.read(); a.Counts[advise.Buckets-1] != 5 {
 		t.Errorf("%v", a.Counts)

@@ -49,8 +49,8 @@ func (r *Repeat) Total() (sum int64) {
 
 // set is a few places. An event's hash says which set it is in.
 type set struct {
-	mu sync.Mutex
-	at [ways]entry
+	mu      sync.Mutex
+	entries [ways]entry
 }
 
 type entry struct {
@@ -71,44 +71,44 @@ func New(now claim.Time) *Meter { return &Meter{seed: maphash.MakeSeed(), since:
 // Since is when it began to count.
 func (m *Meter) Since() claim.Time { return m.since }
 
-func (m *Meter) place(k *claim.Key) (*set, uint64) {
+func (m *Meter) locate(k *claim.Key) (*set, uint64) {
 	h := maphash.Comparable(m.seed, *k) | 1
 	return &m.sets[h>>32%sets], h
 }
 
 // Note counts a claim that was answered so, because the event had come before.
 func (m *Meter) Note(k *claim.Key, d claim.Decision, now claim.Time) {
-	s, h := m.place(k)
+	s, h := m.locate(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.find(h, k)
 	if e == nil || now.Sub(e.Last) > Kept {
 		if e == nil {
-			e = s.room(now)
+			e = s.victim(now)
 		}
 		// The strings of a request are parts of its message, which is not to stay.
-		own := claim.Key{Tenant: k.Tenant, Consumer: strings.Clone(k.Consumer), EventID: strings.Clone(k.EventID)}
-		*e = entry{hash: h, Repeat: Repeat{Key: own, First: now, Last: now}}
+		cloned := claim.Key{Tenant: k.Tenant, Consumer: strings.Clone(k.Consumer), EventID: strings.Clone(k.EventID)}
+		*e = entry{hash: h, Repeat: Repeat{Key: cloned, First: now, Last: now}}
 	}
 	e.Counts[d]++
 	e.Last = max(e.Last, now)
 }
 
 func (s *set) find(h uint64, k *claim.Key) *entry {
-	for i := range s.at {
-		if e := &s.at[i]; e.hash == h && e.Key == *k {
+	for i := range s.entries {
+		if e := &s.entries[i]; e.hash == h && e.Key == *k {
 			return e
 		}
 	}
 	return nil
 }
 
-// room is the place that is missed least: a free one, one that is over, or that of the
+// victim is the place that is missed least: a free one, one that is over, or that of the
 // event which came again least often.
-func (s *set) room(now claim.Time) *entry {
-	best := &s.at[0]
-	for i := range s.at {
-		e := &s.at[i]
+func (s *set) victim(now claim.Time) *entry {
+	best := &s.entries[0]
+	for i := range s.entries {
+		e := &s.entries[i]
 		if e.hash == 0 || now.Sub(e.Last) > Kept {
 			return e
 		}
@@ -122,7 +122,7 @@ func (s *set) room(now claim.Time) *entry {
 // Of returns what is known of an event; false: it did not come again lately, or others
 // came more often.
 func (m *Meter) Of(k *claim.Key, now claim.Time) (Repeat, bool) {
-	s, h := m.place(k)
+	s, h := m.locate(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.find(h, k)
@@ -134,28 +134,28 @@ func (m *Meter) Of(k *claim.Key, now claim.Time) (Repeat, bool) {
 
 // Top returns the events that came again most, most first, at most limit. wanted says
 // which are looked for; it must not call the Meter.
-func (m *Meter) Top(limit int, now claim.Time, wanted func(*claim.Key) bool) (top []Repeat) {
+func (m *Meter) Top(limit int, now claim.Time, include func(*claim.Key) bool) (top []Repeat) {
 	for i := range m.sets {
-		top = m.sets[i].collect(top, now, wanted)
+		top = m.sets[i].collect(top, now, include)
 		if len(top) >= 4*limit {
-			top = most(top, limit)
+			top = topN(top, limit)
 		}
 	}
-	return most(top, limit)
+	return topN(top, limit)
 }
 
-func (s *set) collect(to []Repeat, now claim.Time, wanted func(*claim.Key) bool) []Repeat {
+func (s *set) collect(to []Repeat, now claim.Time, include func(*claim.Key) bool) []Repeat {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range s.at {
-		if e := &s.at[i]; e.hash != 0 && now.Sub(e.Last) <= Kept && wanted(&e.Key) {
+	for i := range s.entries {
+		if e := &s.entries[i]; e.hash != 0 && now.Sub(e.Last) <= Kept && include(&e.Key) {
 			to = append(to, e.Repeat)
 		}
 	}
 	return to
 }
 
-func most(all []Repeat, limit int) []Repeat {
+func topN(all []Repeat, limit int) []Repeat {
 	slices.SortFunc(all, func(a, b Repeat) int {
 		return cmp.Or(cmp.Compare(b.Total(), a.Total()), cmp.Compare(b.Last, a.Last), strings.Compare(a.Key.Consumer, b.Key.Consumer), strings.Compare(a.Key.EventID, b.Key.EventID))
 	})

@@ -109,8 +109,8 @@ func TestWhoStays(t *testing.T) {
 	}
 	kept := 0
 	for i := range m.sets {
-		for j := range m.sets[i].at {
-			if m.sets[i].at[j].Key.Tenant == 2 {
+		for j := range m.sets[i].entries {
+			if m.sets[i].entries[j].Key.Tenant == 2 {
 				kept++
 			}
 		}

@@ -23,7 +23,7 @@ func get(f *File, method, accept string, has ...string) *httptest.ResponseRecord
 // before what they say of all codings.
 func TestCompressed(t *testing.T) {
 	t.Parallel()
-	text := strings.Repeat("const a = 1;", zipMin)
+	text := strings.Repeat("const a = 1;", gzipBytesMin)
 	f := New("text/javascript", Kept, []byte(text))
 	for accept, zipped := range map[string]bool{
 		"gzip": true, "br, gzip;q=0.5": true, "*": true, "GZIP": true, "*;q=0, gzip": true, "br, gzip;q=0.1": true,
@@ -52,7 +52,7 @@ func TestCompressed(t *testing.T) {
 			t.Errorf("%q: its head is %v", accept, head.Header())
 		}
 	}
-	for _, short := range []string{"", "app", strings.Repeat("a", zipMin-1)} {
+	for _, short := range []string{"", "app", strings.Repeat("a", gzipBytesMin-1)} {
 		if w := get(New("text/plain", Asked, []byte(short)), http.MethodGet, "gzip"); w.Header().Get("Content-Encoding") != "" || w.Body.String() != short {
 			t.Errorf("%d bytes: %v", len(short), w.Header())
 		}
@@ -62,9 +62,9 @@ func TestCompressed(t *testing.T) {
 // TestNotModified: who has it is not sent it again, and who has another is.
 func TestNotModified(t *testing.T) {
 	t.Parallel()
-	f := New("text/plain", Asked, bytes.Repeat([]byte("a"), zipMin))
+	f := New("text/plain", Asked, bytes.Repeat([]byte("a"), gzipBytesMin))
 	plain, zipped := get(f, http.MethodGet, "").Header().Get("ETag"), get(f, http.MethodGet, "gzip").Header().Get("ETag")
-	if plain == zipped || plain == New("text/plain", Asked, []byte("b")).tag {
+	if plain == zipped || plain == New("text/plain", Asked, []byte("b")).etag {
 		t.Fatal(plain, zipped)
 	}
 	for _, row := range []struct {

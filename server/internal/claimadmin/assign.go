@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// assignedFor is how long it is remembered who looks after a claim: whoever has not
+	// assignmentTTL is how long it is remembered who looks after a claim: whoever has not
 	// decided within it looks after it no more.
-	assignedFor = 30 * 24 * time.Hour
+	assignmentTTL = 30 * 24 * time.Hour
 	// assigneeMax bounds a person's name, in bytes.
 	assigneeMax = 128
 
@@ -42,24 +42,24 @@ type assignment struct {
 	At       time.Time   `json:"at"`
 }
 
-// assignments begins the names of the notes of a tenant.
-func assignments(id claim.TenantID) string { return registry.TenantNotes(id) + "assigned/" }
+// assignmentPrefix begins the names of the notes of a tenant.
+func assignmentPrefix(id claim.TenantID) string { return registry.TenantNotes(id) + "assigned/" }
 
-// assignmentOf is the name of a claim's note. Event IDs have characters and lengths that
+// assignmentName is the name of a claim's note. Event IDs have characters and lengths that
 // names have not.
-func assignmentOf(k *claim.Key) string {
+func assignmentName(k *claim.Key) string {
 	sum := sha256.Sum256([]byte(k.Consumer + "\x00" + k.EventID))
-	return assignments(k.Tenant) + base64.RawURLEncoding.EncodeToString(sum[:])
+	return assignmentPrefix(k.Tenant) + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // AssignClaim says who looks after a claim in doubt. The entry in the audit log is written
 // first, as it is of decisions.
 func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest) (*warifuv1.AssignClaimResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	_, key, f := s.named(of, m)
+	_, key, f := s.validateRequest(actor, m)
 	if f != nil {
 		return nil, f
 	}
@@ -79,15 +79,15 @@ func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimReques
 	if r := &found[0].Record; r.Effective(found[0].Now) != claim.InDoubt || r.Fence != claim.Fence(m.GetExpectedFence()) {
 		return nil, apierr.Conflict(&found[0])
 	}
-	if err := s.roomToAssign(ctx, &key); err != nil {
+	if err := s.checkAssignmentLimit(ctx, &key); err != nil {
 		return nil, err
 	}
-	return &warifuv1.AssignClaimResponse{}, s.assign(ctx, of, &key, &found[0], m)
+	return &warifuv1.AssignClaimResponse{}, s.assign(ctx, actor, &key, &found[0], m)
 }
 
-// roomToAssign refuses more than a list shows: nobody would see whose the others are.
-func (s *Service) roomToAssign(ctx context.Context, k *claim.Key) error {
-	all, err := s.cfg.Registry.Notes(ctx, assignments(k.Tenant))
+// checkAssignmentLimit refuses more than a list shows: nobody would see whose the others are.
+func (s *Service) checkAssignmentLimit(ctx context.Context, k *claim.Key) error {
+	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(k.Tenant))
 	if err != nil {
 		return apierr.ForRead(err)
 	}
@@ -95,7 +95,7 @@ func (s *Service) roomToAssign(ctx context.Context, k *claim.Key) error {
 		return nil
 	}
 	for i := range all.Notes {
-		if all.Notes[i].Name == assignmentOf(k) {
+		if all.Notes[i].Name == assignmentName(k) {
 			return nil
 		}
 	}
@@ -103,22 +103,22 @@ func (s *Service) roomToAssign(ctx context.Context, k *claim.Key) error {
 		fmt.Sprintf("the tenant has reached the limit of %d assigned claims; resolve or unassign some first", registry.NotesMax))
 }
 
-func (s *Service) assign(ctx context.Context, of *wire.Actor, k *claim.Key, f *storage.Found, m *warifuv1.AssignClaimRequest) error {
+func (s *Service) assign(ctx context.Context, actor *wire.Actor, k *claim.Key, f *storage.Found, m *warifuv1.AssignClaimRequest) error {
 	doc, err := json.Marshal(assignment{
 		Consumer: k.Consumer, EventID: k.EventID, Fence: f.Record.Fence, Assignee: m.GetAssignee(), At: f.Now.Std(),
 	})
 	if err != nil {
 		return fmt.Errorf("write an assignment: %w", err)
 	}
-	entry := s.entry(of, k, f, "claim.assign", m.GetReason())
+	entry := s.auditEntry(actor, k, f, "claim.assign", m.GetReason())
 	entry.Before, entry.After = nil, doc
 	if err := s.audit(ctx, []registry.AuditEntry{entry}); err != nil {
 		return err
 	}
 	if m.GetAssignee() == "" {
-		err = s.cfg.Registry.DropNote(ctx, assignmentOf(k))
+		err = s.cfg.Registry.DropNote(ctx, assignmentName(k))
 	} else {
-		err = s.cfg.Registry.PutNote(ctx, assignmentOf(k), doc, assignedFor)
+		err = s.cfg.Registry.PutNote(ctx, assignmentName(k), doc, assignmentTTL)
 	}
 	if err != nil {
 		return apierr.ForWrite(err)
@@ -128,7 +128,7 @@ func (s *Service) assign(ctx context.Context, of *wire.Actor, k *claim.Key, f *s
 
 // ListAssignments says who looks after which claims, among consumers that the key may see.
 func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmentsRequest) (*warifuv1.ListAssignmentsResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmen
 	if s.cfg.Registry == nil {
 		return res, nil
 	}
-	all, err := s.cfg.Registry.Notes(ctx, assignments(of.Tenant.ID))
+	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(actor.Tenant.ID))
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
@@ -145,7 +145,7 @@ func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmen
 		if err := json.Unmarshal(all.Notes[i].Doc, &a); err != nil {
 			return nil, fmt.Errorf("read an assignment: %w", err)
 		}
-		if of.Call.Principal.Consumer(a.Consumer) {
+		if actor.Call.Principal.Consumer(a.Consumer) {
 			res.Assignments = append(res.Assignments, &warifuv1.Assignment{
 				Consumer: a.Consumer, EventId: a.EventID, Fence: int64(a.Fence), Assignee: a.Assignee, AssignedTime: timestamppb.New(a.At),
 			})
@@ -156,15 +156,15 @@ func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmen
 
 // unassign forgets who looked after claims that are decided. What it cannot forget is
 // told apart by its fence, and lapses.
-func (s *Service) unassign(ctx context.Context, of *wire.Actor, decided []claim.Key) {
-	all, err := s.cfg.Registry.Notes(ctx, assignments(of.Tenant.ID))
+func (s *Service) unassign(ctx context.Context, actor *wire.Actor, decided []claim.Key) {
+	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(actor.Tenant.ID))
 	if err == nil {
 		assigned := map[string]bool{}
 		for i := range all.Notes {
 			assigned[all.Notes[i].Name] = true
 		}
 		for i := range decided {
-			if name := assignmentOf(&decided[i]); assigned[name] {
+			if name := assignmentName(&decided[i]); assigned[name] {
 				err = errors.Join(err, s.cfg.Registry.DropNote(ctx, name))
 			}
 		}

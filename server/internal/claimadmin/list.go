@@ -26,23 +26,23 @@ const (
 
 // ListClaims pages through the tenant's records. Result bodies are not loaded.
 func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (*warifuv1.ListClaimsResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	l, f := s.list(of, m)
+	l, f := s.list(actor, m)
 	if f != nil {
 		return nil, f
 	}
 	res, size := &warifuv1.ListClaimsResponse{}, l.Limit
-	for range listLooksMax {
+	for range storePagesMax {
 		l.Limit = size - len(res.Claims)
 		page, err := s.cfg.Store.List(ctx, l.List)
 		if err != nil {
 			return nil, apierr.ForRead(err)
 		}
 		for i := range page.Records {
-			if rec := &page.Records[i]; l.shows(rec, page.Now) {
+			if rec := &page.Records[i]; l.matches(rec, page.Now) {
 				res.Claims = append(res.Claims, wire.RecordMessage(rec, page.Now))
 			}
 		}
@@ -51,14 +51,14 @@ func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest)
 		}
 	}
 	if l.Cursor != nil {
-		res.NextPageToken = s.cfg.Tokens.Seal(l.Cursor, l.bound()...)
+		res.NextPageToken = s.cfg.Tokens.Seal(l.Cursor, l.tokenScope()...)
 	}
 	return res, nil
 }
 
-// listLooksMax is how many pages of the store one call looks at, where what it does not
+// storePagesMax is how many pages of the store one call looks at, where what it does not
 // filter is rare in them.
-const listLooksMax = 10
+const storePagesMax = 10
 
 // filter is what a list, or a bulk action, looks for.
 type filter interface {
@@ -77,17 +77,17 @@ type listing struct {
 	ageMin      time.Duration
 	outcomes    []claim.Outcome // empty: all, and those without one
 	attemptsMin uint32
-	what        string // of several lists with the same filter
+	purpose     string // of several lists with the same filter
 }
 
-// shows reports whether a record of the store's page is in the list.
-func (l *listing) shows(rec *claim.Record, now claim.Time) bool {
+// matches reports whether a record of the store's page is in the list.
+func (l *listing) matches(rec *claim.Record, now claim.Time) bool {
 	return !rec.Expired(now) && (l.ageMin == 0 || now.Sub(rec.ClaimedAt) >= l.ageMin) && rec.Attempt >= l.attemptsMin &&
 		(len(l.outcomes) == 0 || rec.State == claim.Completed && slices.Contains(l.outcomes, rec.Completion.Outcome))
 }
 
-// bound is what a page token is bound to: tenant and filter.
-func (l *listing) bound() [][]byte {
+// tokenScope is what a page token is bound to: tenant and filter.
+func (l *listing) tokenScope() [][]byte {
 	states, outcomes := make([]byte, 0, len(l.States)), make([]byte, 0, len(l.outcomes))
 	for _, s := range l.States {
 		states = append(states, byte(s))
@@ -97,26 +97,26 @@ func (l *listing) bound() [][]byte {
 	}
 	number := func(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) } //nolint:gosec // its bits
 	return [][]byte{
-		[]byte(l.what), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.ageMin)), outcomes, number(int64(l.attemptsMin)),
+		[]byte(l.purpose), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.ageMin)), outcomes, number(int64(l.attemptsMin)),
 	}
 }
 
-func (s *Service) list(of *wire.Actor, m *warifuv1.ListClaimsRequest) (listing, *fault.Fault) {
+func (s *Service) list(actor *wire.Actor, m *warifuv1.ListClaimsRequest) (listing, *fault.Fault) {
 	limit, ok := pagetoken.Size(m.GetPageSize())
 	if !ok {
 		return listing{}, fault.Invalid("page_size", pagetoken.LimitSize)
 	}
-	return s.filtered(of, "claims", m, limit)
+	return s.parseFilter(actor, "claims", m, limit)
 }
 
-// filtered checks a filter and opens its page token.
-func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (listing, *fault.Fault) {
-	l := listing{what: what, List: storage.List{Tenant: of.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
+// parseFilter checks a filter and opens its page token.
+func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit int) (listing, *fault.Fault) {
+	l := listing{purpose: purpose, List: storage.List{Tenant: actor.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
 	if l.Consumer != "" && !tenant.ValidConsumer(l.Consumer) {
 		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}
-	if !of.Call.Principal.Consumer(l.Consumer) {
-		return l, wire.OtherConsumerFilter(of.Call.Principal)
+	if !actor.Call.Principal.Consumer(l.Consumer) {
+		return l, wire.OtherConsumerFilter(actor.Call.Principal)
 	}
 	if l.Prefix != "" && (l.Consumer == "" || !wire.ValidEventID(l.Prefix)) {
 		return l, fault.Invalid("event_id_prefix", wire.LimitPrefix)
@@ -151,7 +151,7 @@ func (s *Service) filtered(of *wire.Actor, what string, m filter, limit int) (li
 	if m.GetPageToken() == "" {
 		return l, nil
 	}
-	cursor, ok := s.cfg.Tokens.Open(m.GetPageToken(), l.bound()...)
+	cursor, ok := s.cfg.Tokens.Open(m.GetPageToken(), l.tokenScope()...)
 	if !ok {
 		return l, fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 			"page_token: invalid or issued for a different filter; start again without a token")

@@ -38,7 +38,7 @@ var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 
 // ResolveClaim completes one claim, or gives it back.
 func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -55,55 +55,55 @@ func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequ
 	default:
 		return nil, fault.Invalid("resolution", limitResolution)
 	}
-	rec, err := s.decideOne(ctx, of, m, m.GetCompletion(), v, action)
+	rec, err := s.applyVerb(ctx, actor, m, m.GetCompletion(), v, action)
 	return &warifuv1.ResolveClaimResponse{Record: rec}, err
 }
 
 // ForgetClaim drops what one claim remembers.
 func (s *Service) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimRequest) (*warifuv1.ForgetClaimResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	rec, err := s.decideOne(ctx, of, m, nil, claim.Verb{Kind: claim.Forget}, "claim.forget")
+	rec, err := s.applyVerb(ctx, actor, m, nil, claim.Verb{Kind: claim.Forget}, "claim.forget")
 	return &warifuv1.ForgetClaimResponse{Record: rec}, err
 }
 
-// named is a request about one claim as it was looked at.
-type named interface {
+// claimRequest is a request about one claim as it was looked at.
+type claimRequest interface {
 	GetConsumer() string
 	GetEventId() string
 	GetExpectedFence() int64
 	GetReason() string
 }
 
-// decision is one that changes the claim.
-type decision interface {
-	named
+// changeRequest is one that changes the claim.
+type changeRequest interface {
+	claimRequest
 	GetExpectedState() warifuv1.State
 }
 
-// named checks what all requests about one claim have.
-func (s *Service) named(of *wire.Actor, m named) (*wire.Validator, claim.Key, *fault.Fault) {
+// validateRequest checks what all requests about one claim have.
+func (s *Service) validateRequest(actor *wire.Actor, m claimRequest) (*wire.Validator, claim.Key, *fault.Fault) {
 	if n := len(m.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return nil, claim.Key{}, errReason
 	}
-	check := &wire.Validator{Tenant: of.Tenant, Principal: of.Call.Principal, PostGrant: true, Now: claim.FromTime(of.Call.Began)}
+	check := &wire.Validator{Tenant: actor.Tenant, Principal: actor.Call.Principal, PostGrant: true, Now: claim.FromTime(actor.Call.Began)}
 	key, f := check.Key(m.GetConsumer(), m.GetEventId())
 	if f != nil {
 		return nil, key, f
 	}
-	of.Call.About(m.GetConsumer(), m.GetEventId())
+	actor.Call.About(m.GetConsumer(), m.GetEventId())
 	if m.GetExpectedFence() <= 0 {
 		return nil, key, fault.Invalid("expected_fence", wire.LimitFence)
 	}
 	return check, key, nil
 }
 
-func (s *Service) decideOne(
-	ctx context.Context, of *wire.Actor, m decision, result *warifuv1.Completion, v claim.Verb, action string,
+func (s *Service) applyVerb(
+	ctx context.Context, actor *wire.Actor, m changeRequest, result *warifuv1.Completion, v claim.Verb, action string,
 ) (*warifuv1.ClaimRecord, error) {
-	check, key, f := s.named(of, m)
+	check, key, f := s.validateRequest(actor, m)
 	if f != nil {
 		return nil, f
 	}
@@ -117,11 +117,11 @@ func (s *Service) decideOne(
 			return nil, f
 		}
 	}
-	n, last, err := s.decide(ctx, of, []claim.Verb{v}, action, m.GetReason())
+	n, last, err := s.applyVerbs(ctx, actor, []claim.Verb{v}, action, m.GetReason())
 	if err != nil {
 		return nil, err
 	}
-	if n.movedOn > 0 {
+	if n.conflicts > 0 {
 		return nil, apierr.Conflict(&last)
 	}
 	rec := wire.RecordMessage(&last.Record, last.Now)
@@ -129,13 +129,13 @@ func (s *Service) decideOne(
 	return rec, nil
 }
 
-// decided counts what became of verbs.
-type decided struct{ done, movedOn int }
+// verbCounts counts what became of verbs.
+type verbCounts struct{ done, conflicts int }
 
-// decide carries verbs out, each with an entry in the audit log that is written
+// applyVerbs carries verbs out, each with an entry in the audit log that is written
 // first: what was done is always there, and what did not happen after all has a
 // second entry that says so.
-func (s *Service) decide(ctx context.Context, of *wire.Actor, vs []claim.Verb, action, reason string) (n decided, last storage.Found, err error) {
+func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.Verb, action, reason string) (n verbCounts, last storage.Found, err error) {
 	if s.cfg.Registry == nil {
 		return n, last, errNoAudit
 	}
@@ -149,22 +149,22 @@ func (s *Service) decide(ctx context.Context, of *wire.Actor, vs []claim.Verb, a
 	}
 	var swaps []claim.Swap
 	var entries []registry.AuditEntry
-	doubts := map[claim.Key]bool{}
+	inDoubt := map[claim.Key]bool{}
 	for i := range vs {
 		if last = found[i]; last.Err != nil {
-			apierr.NoteFailure(of.Call, last.Err)
+			apierr.NoteFailure(actor.Call, last.Err)
 			return n, last, apierr.ForRead(last.Err)
 		}
-		vs[i].Actor, vs[i].Reason = of.Call.Actor(), reason
+		vs[i].Actor, vs[i].Reason = actor.Call.Actor(), reason
 		ruling, sw := vs[i].Rule(&last.Record, last.Now)
 		switch ruling {
 		case claim.Done:
 			n.done++
 		case claim.Refused:
-			n.movedOn++
+			n.conflicts++
 		case claim.SwapAllowed:
-			swaps, entries = append(swaps, sw), append(entries, s.entry(of, &vs[i].Key, &last, action, reason))
-			doubts[sw.Key] = last.Record.Effective(last.Now) == claim.InDoubt
+			swaps, entries = append(swaps, sw), append(entries, s.auditEntry(actor, &vs[i].Key, &last, action, reason))
+			inDoubt[sw.Key] = last.Record.Effective(last.Now) == claim.InDoubt
 		}
 	}
 	if len(swaps) == 0 {
@@ -180,74 +180,74 @@ func (s *Service) decide(ctx context.Context, of *wire.Actor, vs []claim.Verb, a
 			found[i].Err = err
 		}
 	}
-	var undoubted []claim.Key
-	var late []registry.AuditEntry
-	var faults []error
+	var resolved []claim.Key
+	var corrections []registry.AuditEntry
+	var errs []error
 	for i := range found {
 		switch last = found[i]; {
 		case last.Applied:
 			n.done++
-			if doubts[swaps[i].Key] {
-				undoubted = append(undoubted, swaps[i].Key)
+			if inDoubt[swaps[i].Key] {
+				resolved = append(resolved, swaps[i].Key)
 			}
 			continue
 		case last.Err == nil:
-			n.movedOn++
+			n.conflicts++
 		default:
-			apierr.NoteFailure(of.Call, last.Err)
-			faults = append(faults, apierr.ForWrite(last.Err))
+			apierr.NoteFailure(actor.Call, last.Err)
+			errs = append(errs, apierr.ForWrite(last.Err))
 		}
-		entries[i].Action += amended(last.Err)
-		late = append(late, entries[i])
+		entries[i].Action += failureSuffix(last.Err)
+		corrections = append(corrections, entries[i])
 	}
-	s.settled(ctx, of, undoubted)
-	if len(late) > 0 {
+	s.clearInDoubt(ctx, actor, resolved)
+	if len(corrections) > 0 {
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 		defer cancel()
-		if err := s.audit(after, late); err != nil {
-			faults = append(faults, err)
+		if err := s.audit(after, corrections); err != nil {
+			errs = append(errs, err)
 		}
 	}
-	if len(faults) > 0 && n.done > 0 {
+	if len(errs) > 0 && n.done > 0 {
 		return n, last, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, fmt.Sprintf(
-			"%d claims were changed, and the outcome for %d is unknown; retry the request", n.done, len(faults))).WithCause(errors.Join(faults...))
+			"%d claims were changed, and the outcome for %d is unknown; retry the request", n.done, len(errs))).WithCause(errors.Join(errs...))
 	}
-	return n, last, errors.Join(faults...)
+	return n, last, errors.Join(errs...)
 }
 
-// settled forgets what was kept of claims while they were in doubt.
-func (s *Service) settled(ctx context.Context, of *wire.Actor, keys []claim.Key) {
+// clearInDoubt forgets what was kept of claims while they were in doubt.
+func (s *Service) clearInDoubt(ctx context.Context, actor *wire.Actor, keys []claim.Key) {
 	if len(keys) == 0 {
 		return
 	}
 	if s.cfg.Quotas != nil {
-		s.cfg.Quotas.Note(of.Tenant.ID, quota.Delta{InDoubt: -int64(len(keys))})
+		s.cfg.Quotas.Note(actor.Tenant.ID, quota.Delta{InDoubt: -int64(len(keys))})
 	}
-	s.unassign(ctx, of, keys)
+	s.unassign(ctx, actor, keys)
 }
 
 // auditTimeout bounds the entry that says what did not happen, which is written
 // although the caller may be gone.
 const auditTimeout = 5 * time.Second
 
-// amended is how the log marks what was announced and did not, or not surely,
+// failureSuffix is how the log marks what was announced and did not, or not surely,
 // happen.
-func amended(err error) string {
+func failureSuffix(err error) string {
 	if errors.Is(err, storage.ErrUnknown) {
 		return ".unknown"
 	}
 	return ".missed"
 }
 
-func (s *Service) entry(of *wire.Actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
+func (s *Service) auditEntry(actor *wire.Actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
 	// The log outlives results, and is not encrypted.
 	before, err := protojson.Marshal(wire.RecordWithoutResult(&f.Record, f.Now))
 	if err != nil { // our own message is valid
 		before = nil
 	}
 	return registry.AuditEntry{
-		Tenant: of.Tenant.ID, Actor: of.Call.Actor(), Action: action, Target: k.Consumer + "/" + k.EventID,
-		Reason: reason, RequestID: of.Call.RequestID, Before: before,
+		Tenant: actor.Tenant.ID, Actor: actor.Call.Actor(), Action: action, Target: k.Consumer + "/" + k.EventID,
+		Reason: reason, RequestID: actor.Call.RequestID, Before: before,
 	}
 }
 
@@ -266,15 +266,15 @@ func (s *Service) audit(ctx context.Context, entries []registry.AuditEntry) erro
 
 // ResolveClaims carries one verb out on a page of claims.
 func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	v, action, f := bulkVerb(of, m)
+	v, action, f := bulkVerb(actor, m)
 	if f != nil {
 		return nil, f
 	}
-	l, f := s.filtered(of, action, m, bulkMax)
+	l, f := s.parseFilter(actor, action, m, bulkMax)
 	if f != nil {
 		return nil, f
 	}
@@ -286,24 +286,24 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	for i := range page.Records {
 		rec := &page.Records[i]
 		v.Key, v.Fence, v.State = rec.Key, rec.Fence, rec.Effective(page.Now)
-		if ruling, _ := v.Rule(rec, page.Now); l.shows(rec, page.Now) && ruling == claim.SwapAllowed {
+		if ruling, _ := v.Rule(rec, page.Now); l.matches(rec, page.Now) && ruling == claim.SwapAllowed {
 			vs = append(vs, v)
 		}
 	}
 	res := &warifuv1.ResolveClaimsResponse{Matched: uint32(len(vs))} //nolint:gosec // at most bulkMax
 	if page.Cursor != nil {
-		res.NextPageToken = s.cfg.Tokens.Seal(page.Cursor, l.bound()...)
+		res.NextPageToken = s.cfg.Tokens.Seal(page.Cursor, l.tokenScope()...)
 	}
 	if m.GetDryRun() || len(vs) == 0 {
 		return res, nil
 	}
-	n, _, err := s.decide(ctx, of, vs, action, m.GetReason())
-	res.Changed, res.MovedOn = uint32(n.done), uint32(n.movedOn) //nolint:gosec // at most bulkMax
+	n, _, err := s.applyVerbs(ctx, actor, vs, action, m.GetReason())
+	res.Changed, res.MovedOn = uint32(n.done), uint32(n.conflicts) //nolint:gosec // at most bulkMax
 	return res, err
 }
 
 // bulkVerb checks what is to be done with each claim.
-func bulkVerb(of *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
+func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
 		return v, "", errReason
@@ -318,7 +318,7 @@ func bulkVerb(of *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, a
 	case warifuv1.BulkAction_BULK_ACTION_FORGET:
 		v.Kind, action = claim.Forget, "claim.forget"
 	case warifuv1.BulkAction_BULK_ACTION_COMPLETE:
-		check := &wire.Validator{Tenant: of.Tenant, Principal: of.Call.Principal, PostGrant: true}
+		check := &wire.Validator{Tenant: actor.Tenant, Principal: actor.Call.Principal, PostGrant: true}
 		if _, f = check.Key(m.GetConsumer(), "any"); f != nil {
 			return v, "", f
 		}

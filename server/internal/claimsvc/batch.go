@@ -24,37 +24,37 @@ var (
 // a question Q, the valid ones are asked together, and every item gets its own
 // answer A or its own fault.
 type batch[M, Q any, A interface{ Failed() bool }] struct {
-	rooms *sync.Pool // of *room[Q]
-	check func(m M, q *Q) *fault.Fault
-	ask   func(qs []Q) []A // not called for none
-	// settle writes the answer to item i, or returns what is wrong with it.
-	settle func(i int, q *Q, a *A) *fault.Fault
-	fail   func(i int, f *fault.Fault)
+	scratchPool *sync.Pool // of *room[Q]
+	validate    func(m M, q *Q) *fault.Fault
+	execute     func(qs []Q) []A // not called for none
+	// respond writes the answer to item i, or returns what is wrong with it.
+	respond func(i int, q *Q, a *A) *fault.Fault
+	fail    func(i int, f *fault.Fault)
 	// recheck, if set, reports whether the items must be checked a second time.
-	recheck func() bool
+	needsRevalidation func() bool
 }
 
-// room is what the valid items of a batch need until they are answered. It is
+// scratch is what the valid items of a batch need until they are answered. It is
 // used again, since it is a third of what a claim would allocate here.
-type room[Q any] struct {
-	asked []Q
-	index []int // where they stand among all items
+type scratch[Q any] struct {
+	requests []Q
+	index    []int // where they stand among all items
 }
 
-func (r *room[Q]) reset() {
-	clear(r.asked) // keep nothing of the messages alive
-	r.asked, r.index = r.asked[:0], r.index[:0]
+func (r *scratch[Q]) reset() {
+	clear(r.requests) // keep nothing of the messages alive
+	r.requests, r.index = r.requests[:0], r.index[:0]
 }
 
 // run answers the items. Those that are not valid fail, and the others are
 // served.
 func (b *batch[M, Q, A]) run(items []M) {
-	r, _ := b.rooms.Get().(*room[Q])
+	r, _ := b.scratchPool.Get().(*scratch[Q])
 	if r == nil {
-		r = &room[Q]{}
+		r = &scratch[Q]{}
 	}
 	invalid := b.decode(items, r)
-	if b.recheck != nil && b.recheck() {
+	if b.needsRevalidation != nil && b.needsRevalidation() {
 		r.reset()
 		invalid = b.decode(items, r)
 	}
@@ -62,34 +62,34 @@ func (b *batch[M, Q, A]) run(items []M) {
 		b.fail(i, f.Within(itemPath(i)))
 	}
 	reusable := true
-	if len(r.asked) > 0 {
-		answers := b.ask(r.asked)
+	if len(r.requests) > 0 {
+		answers := b.execute(r.requests)
 		for v, i := range r.index {
 			// Whoever did not answer may still be reading what was asked.
 			reusable = reusable && !answers[v].Failed()
-			if f := b.settle(i, &r.asked[v], &answers[v]); f != nil {
+			if f := b.respond(i, &r.requests[v], &answers[v]); f != nil {
 				b.fail(i, f)
 			}
 		}
 	}
 	if reusable {
 		r.reset()
-		b.rooms.Put(r)
+		b.scratchPool.Put(r)
 	}
 }
 
 // decode checks the items and keeps the valid ones, in order. It returns the
 // errors of the others by index.
-func (b *batch[M, Q, A]) decode(items []M, r *room[Q]) (invalid map[int]*fault.Fault) {
-	if cap(r.asked) < len(items) {
-		r.asked, r.index = make([]Q, 0, len(items)), make([]int, 0, len(items))
+func (b *batch[M, Q, A]) decode(items []M, r *scratch[Q]) (invalid map[int]*fault.Fault) {
+	if cap(r.requests) < len(items) {
+		r.requests, r.index = make([]Q, 0, len(items)), make([]int, 0, len(items))
 	}
 	for i, m := range items {
-		next := len(r.asked)
-		r.asked = r.asked[:next+1]
-		if f := b.check(m, &r.asked[next]); f != nil {
-			clear(r.asked[next:])
-			r.asked = r.asked[:next]
+		next := len(r.requests)
+		r.requests = r.requests[:next+1]
+		if f := b.validate(m, &r.requests[next]); f != nil {
+			clear(r.requests[next:])
+			r.requests = r.requests[:next]
 			if invalid == nil {
 				invalid = map[int]*fault.Fault{}
 			}

@@ -30,21 +30,21 @@ func TestBatchRun(t *testing.T) {
 		answers := make([]string, len(row.items))
 		var asked, sent []string
 		b := batch[string, string, echo]{
-			rooms: &sync.Pool{},
-			check: func(m string, q *string) *fault.Fault {
+			scratchPool: &sync.Pool{},
+			validate: func(m string, q *string) *fault.Fault {
 				if *q = m; m == "!" {
 					return fault.Invalid("f", "limit")
 				}
 				return nil
 			},
-			ask: func(qs []string) (out []echo) {
+			execute: func(qs []string) (out []echo) {
 				sent, asked = qs, slices.Clone(qs)
 				for _, q := range qs {
 					out = append(out, echo(q))
 				}
 				return out
 			},
-			settle: func(i int, q *string, a *echo) *fault.Fault {
+			respond: func(i int, q *string, a *echo) *fault.Fault {
 				if a.Failed() {
 					return fault.New(warifuv1.Reason_REASON_STORE_FULL, "full")
 				}

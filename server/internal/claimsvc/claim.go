@@ -40,15 +40,15 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	if info, ok := connect.CallInfoForServerContext(ctx); ok && m.GetHistoryTraceId() == "" {
 		r.Caller.TraceID = wire.TraceParent(info.RequestHeader().Get("Traceparent"))
 	}
-	asked := call.Began // the decision is not older
+	queriedAt := call.Began // the decision is not older
 	var a arbiter.Answered
 	if wait > 0 {
-		a = s.askWait(ctx, cs, call, r, wait, func() { asked = s.cfg.Clock() })
+		a = s.decideWithWait(ctx, cs, call, r, wait, func() { queriedAt = s.cfg.Clock() })
 	} else {
-		a = s.ask(ctx, cs, call, []claim.Request{r})[0]
+		a = s.decide(ctx, cs, call, []claim.Request{r})[0]
 	}
 	consumer := cs.Policy(r.Key.Consumer)
-	if f := settle(&a); f != nil {
+	if f := claimError(&a); f != nil {
 		recordFailure(&rec, cs, m.GetConsumer(), stats.ClassOf(cs.Tenant, consumer, &r), f)
 		return nil, f
 	}
@@ -58,42 +58,42 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 		times wire.Times
 	}{}
 	reply.Fill(m, &r, &a.Answer, &reply.times, func() *wire.StoredReply { return &wire.StoredReply{} })
-	reply.SetWaited(asked.Sub(call.Began))
+	reply.SetWaited(queriedAt.Sub(call.Began))
 	return &reply.Response, nil
 }
 
-// askWait is ask for one claim that waits for another attempt to end.
-func (s *Service) askWait(
-	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, asked func(),
+// decideWithWait is ask for one claim that waits for another attempt to end.
+func (s *Service) decideWithWait(
+	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, onQuery func(),
 ) arbiter.Answered {
 	rs, out := []claim.Request{r}, make([]arbiter.Answered, 1)
 	s.withholdGrants(rs)
-	if refused := s.refuse(ctx, cs, rs); refused != nil && refused[0] != nil {
-		out[0].Err = refused[0]
+	if rejected := s.checkQuotas(ctx, cs, rs); rejected != nil && rejected[0] != nil {
+		out[0].Err = rejected[0]
 		return out[0]
 	}
 	call.Park()
 	waiting, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	out[0] = s.arbiter.ClaimWait(waiting, rs[0], wait, func() {
-		asked()
+		onQuery()
 		if f := interceptor.Still(s.cfg.Directory, call, s.cfg.Clock()); f != nil {
 			stop(f) // who waits is let in no more
 		}
 	})
-	var refused *fault.Fault
-	if out[0].Err != nil && errors.As(context.Cause(waiting), &refused) {
-		out[0].Err = refused
+	var rejected *fault.Fault
+	if out[0].Err != nil && errors.As(context.Cause(waiting), &rejected) {
+		out[0].Err = rejected
 		return out[0]
 	}
-	restored(rs, out)
-	s.note(cs, rs, out)
-	s.protect(ctx, cs, call, rs, out)
+	rejectAfterRestore(rs, out)
+	s.recordUsage(cs, rs, out)
+	s.applyFailurePolicy(ctx, cs, call, rs, out)
 	return out[0]
 }
 
-// settle returns the fault of a claim that has no decision.
-func settle(a *arbiter.Answered) *fault.Fault {
+// claimError returns the fault of a claim that has no decision.
+func claimError(a *arbiter.Answered) *fault.Fault {
 	switch {
 	case a.Err == nil && a.Decision == claim.AttemptEnded:
 		return apierr.ErrAttemptEnded
@@ -132,21 +132,21 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 		return nil, f
 	}
 	call.Items(len(items))
-	w := newClaimWork(s, call, items)
+	w := newClaimBatch(s, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
-		rooms: &claimRooms, check: w.check, settle: w.answer, fail: w.fail,
-		recheck: func() bool { return s.readGrants(ctx, w.state) },
-		ask:     func(rs []claim.Request) []arbiter.Answered { return s.ask(ctx, w.state, call, rs) },
+		scratchPool: &claimScratch, validate: w.validate, respond: w.respond, fail: w.fail,
+		needsRevalidation: func() bool { return s.readGrants(ctx, w.state) },
+		execute:           func(rs []claim.Request) []arbiter.Answered { return s.decide(ctx, w.state, call, rs) },
 	}
 	b.run(items)
 	w.stats.Flush()
 	return &warifuv1.BatchClaimResponse{Results: w.results}, nil
 }
 
-var claimRooms sync.Pool // of *room[claim.Request]
+var claimScratch sync.Pool // of *room[claim.Request]
 
-// claimWork is what one batch of claims is answered with.
-type claimWork struct {
+// claimBatch is what one batch of claims is answered with.
+type claimBatch struct {
 	state   *callState
 	service *Service
 	call    *interceptor.Call
@@ -161,12 +161,12 @@ type claimWork struct {
 	stats   stats.Recorder
 }
 
-func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimWork {
+func newClaimBatch(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimBatch {
 	digests := 0
 	for _, m := range items {
 		digests += min(len(m.GetDigests()), claim.DigestsMax)
 	}
-	w := &claimWork{
+	w := &claimBatch{
 		state: s.newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
 		digests: make([]claim.Digest, 0, digests),
 		slab:    make([]batchItem, len(items)),
@@ -179,7 +179,7 @@ func newClaimWork(s *Service, call *interceptor.Call, items []*warifuv1.ClaimReq
 	return w
 }
 
-func (w *claimWork) check(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {
+func (w *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {
 	if m.GetWait() != nil {
 		return fault.Invalid("wait", limitWaitInBatch)
 	}
@@ -187,10 +187,10 @@ func (w *claimWork) check(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fau
 	return f
 }
 
-// answer writes the response to item i, or returns its error.
-func (w *claimWork) answer(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
+// respond writes the response to item i, or returns its error.
+func (w *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
 	consumer := w.state.Policy(r.Key.Consumer)
-	if f := settle(a); f != nil {
+	if f := claimError(a); f != nil {
 		w.class = stats.ClassOf(w.state.Tenant, consumer, r)
 		return f
 	}
@@ -207,7 +207,7 @@ func (w *claimWork) answer(i int, r *claim.Request, a *arbiter.Answered) *fault.
 
 // storedResult takes a result from a slab that is made when the first
 // duplicate is met.
-func (w *claimWork) storedResult() *wire.StoredReply {
+func (w *claimBatch) storedResult() *wire.StoredReply {
 	if w.stored == nil {
 		w.stored = make([]wire.StoredReply, len(w.items))
 	}
@@ -216,7 +216,7 @@ func (w *claimWork) storedResult() *wire.StoredReply {
 	return r
 }
 
-func (w *claimWork) fail(i int, f *fault.Fault) {
+func (w *claimBatch) fail(i int, f *fault.Fault) {
 	recordFailure(&w.stats, w.state, w.items[i].GetConsumer(), w.class, f)
 	w.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
 	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}

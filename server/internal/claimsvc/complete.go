@@ -82,7 +82,7 @@ func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRe
 	}
 	cs := s.newCallState(call)
 	cs.PostGrant = true
-	transitions(ctx, s, cs, claim.Complete, items, cs.Complete, fail, func(i int, r *claim.Reply) {
+	runTransitionBatch(ctx, s, cs, claim.Complete, items, cs.Complete, fail, func(i int, r *claim.Reply) {
 		item := &slab[i]
 		item.reply.Fill(items[i], r)
 		item.complete.Complete = &item.reply.Response
@@ -91,23 +91,23 @@ func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRe
 	return &warifuv1.BatchCompleteResponse{Results: results}, nil
 }
 
-var transitionRooms sync.Pool // of *room[claim.Transition]
+var transitionScratch sync.Pool // of *room[claim.Transition]
 
-// transitions makes one kind of transition for the items of a batch.
-func transitions[M any](
+// runTransitionBatch makes one kind of transition for the items of a batch.
+func runTransitionBatch[M any](
 	ctx context.Context, s *Service, cs *callState, kind claim.TransitionKind, items []M,
-	check func(M, *claim.Transition) *fault.Fault, fail func(int, *fault.Fault), answer func(int, *claim.Reply),
+	check func(M, *claim.Transition) *fault.Fault, fail func(int, *fault.Fault), respond func(int, *claim.Reply),
 ) {
 	b := batch[M, claim.Transition, arbiter.Replied]{
-		rooms: &transitionRooms, check: check, fail: fail,
-		recheck: func() bool { return s.readGrants(ctx, cs) },
-		ask:     func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, cs, ts) },
-		settle: func(i int, _ *claim.Transition, r *arbiter.Replied) *fault.Fault {
+		scratchPool: &transitionScratch, validate: check, fail: fail,
+		needsRevalidation: func() bool { return s.readGrants(ctx, cs) },
+		execute:           func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, cs, ts) },
+		respond: func(i int, _ *claim.Transition, r *arbiter.Replied) *fault.Fault {
 			s.cfg.Metrics.Transition(kind, r)
 			if r.Err != nil {
 				return apierr.ForWrite(r.Err)
 			}
-			answer(i, &r.Reply)
+			respond(i, &r.Reply)
 			return nil
 		},
 	}

@@ -38,7 +38,7 @@ func (s *Service) Extend(ctx context.Context, m *warifuv1.ExtendRequest) (*warif
 	}
 	cs := s.newCallState(call)
 	cs.PostGrant = true
-	transitions(ctx, s, cs, claim.Extend, items, cs.Extend, fail, func(i int, r *claim.Reply) { slab[i].fill(items[i], r) })
+	runTransitionBatch(ctx, s, cs, claim.Extend, items, cs.Extend, fail, func(i int, r *claim.Reply) { slab[i].fill(items[i], r) })
 	return &warifuv1.ExtendResponse{Results: results, ProtocolVersion: wire.ProtocolVersion}, nil
 }
 

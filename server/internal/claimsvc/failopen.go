@@ -27,15 +27,15 @@ func failsOpen(c failedClaim) bool {
 	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
 
-// preread looks keys up before they are claimed, and notes in the call state which of
+// trackingReader looks keys up before they are claimed, and notes in the call state which of
 // them have a record.
-type preread struct {
+type trackingReader struct {
 	arbiter *arbiter.Arbiter
 	state   *callState
 }
 
 // Lookup implements quota.Reader.
-func (p preread) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+func (p trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	found, err := p.arbiter.Lookup(ctx, keys)
 	for i := range found {
 		if found[i].Err != nil {

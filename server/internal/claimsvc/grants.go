@@ -10,7 +10,7 @@ func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	if len(keys) == 0 || !cs.PostGrant && !s.mayReadForClaims(cs, len(keys)) {
 		return false
 	}
-	cs.SetGrants(preread{s.arbiter.Arbiter, cs}.Lookup(ctx, keys))
+	cs.SetGrants(trackingReader{s.arbiter.Arbiter, cs}.Lookup(ctx, keys))
 	return true
 }
 

@@ -54,7 +54,7 @@ func TestWhoIsSpared(t *testing.T) {
 			t.Parallel()
 			s := New(Config{Quotas: row.quotas, QuotaDefaults: row.limits})
 			call := &interceptor.Call{Method: &interceptor.Method{Class: row.class}, Principal: &tenant.Principal{Tenant: &tenant.Tenant{ID: 1}}}
-			if got := s.spared(call, connect.Spec{Procedure: row.procedure}); got != row.want {
+			if got := s.skipsStore(call, connect.Spec{Procedure: row.procedure}); got != row.want {
 				t.Errorf("spared: %v", got)
 			}
 		})
@@ -122,7 +122,7 @@ func TestAwayWithoutJournal(t *testing.T) {
 	cs := failOpenCall(t)
 	rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
 	as := []arbiter.Answered{{Err: apierr.BreakerOpen(after)}}
-	s.protect(t.Context(), cs, &interceptor.Call{Principal: &tenant.Principal{}}, rs, as)
+	s.applyFailurePolicy(t.Context(), cs, &interceptor.Call{Principal: &tenant.Principal{}}, rs, as)
 	f := apierr.ForWrite(as[0].Err)
 	if f.Reason != warifuv1.Reason_REASON_STORE_UNAVAILABLE || f.RetryAfter() != after || !f.NotApplied() {
 		t.Errorf("the answer is %+v", f)
@@ -152,7 +152,7 @@ func TestGoneCallerFailsClosed(t *testing.T) {
 		cs := failOpenCall(t)
 		rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
 		as := []arbiter.Answered{{Err: storage.ErrUnknown}}
-		s.protect(ctx, cs, call, rs, as)
+		s.applyFailurePolicy(ctx, cs, call, rs, as)
 		return as[0]
 	}
 	if a := ask(gone, j); a.Err == nil {

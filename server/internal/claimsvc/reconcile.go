@@ -22,8 +22,8 @@ var (
 	}
 )
 
-// reconciled is what became of one.
-type reconciled struct {
+// reconcileResult is what became of one.
+type reconcileResult struct {
 	settlement claim.Settlement
 	record     claim.Record // as it was read; of no use where the run was written
 	now        claim.Time
@@ -32,7 +32,7 @@ type reconciled struct {
 }
 
 // Failed implements the answer of a batch.
-func (r *reconciled) Failed() bool { return r.err != nil }
+func (r *reconcileResult) Failed() bool { return r.err != nil }
 
 // Reconcile settles runs that nobody had granted, one by one. An invalid item has
 // its own error and the others are settled.
@@ -50,15 +50,15 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	cs := s.newCallState(call)
 	cs.PostGrant = true
 	var digests []claim.Digest
-	b := batch[*warifuv1.ReconcileItem, wire.Run, *reconciled]{
-		rooms: &reconcileRooms,
-		check: func(m *warifuv1.ReconcileItem, r *wire.Run) *fault.Fault { return cs.Run(m, r, &digests) },
-		ask:   func(rs []wire.Run) []*reconciled { return s.reconcile(ctx, cs, rs) },
+	b := batch[*warifuv1.ReconcileItem, wire.Run, *reconcileResult]{
+		scratchPool: &reconcileScratch,
+		validate:    func(m *warifuv1.ReconcileItem, r *wire.Run) *fault.Fault { return cs.Run(m, r, &digests) },
+		execute:     func(rs []wire.Run) []*reconcileResult { return s.reconcile(ctx, cs, rs) },
 		fail: func(i int, f *fault.Fault) {
 			s.cfg.Meter.Refused(f)
 			results[i] = &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Error{Error: f.Item(call.RequestID)}}
 		},
-		settle: func(i int, r *wire.Run, a **reconciled) *fault.Fault {
+		respond: func(i int, r *wire.Run, a **reconcileResult) *fault.Fault {
 			if (*a).err != nil {
 				return apierr.ForWrite((*a).err)
 			}
@@ -71,10 +71,10 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	return &warifuv1.ReconcileResponse{Results: results, ProtocolVersion: wire.ProtocolVersion}, nil
 }
 
-var reconcileRooms sync.Pool // of *room[wire.Run]
+var reconcileScratch sync.Pool // of *room[wire.Run]
 
 // message is the answer to an item.
-func (r *reconciled) message(m *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
+func (r *reconcileResult) message(m *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 	state := r.record.Effective(r.now)
 	switch {
 	case r.settlement == claim.RunCompleted || r.settlement == claim.RunRecorded:
@@ -90,24 +90,24 @@ func (r *reconciled) message(m *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswe
 
 // reconcile charges the runs, settles those that the tenant's rate lets through,
 // and raises what came of them.
-func (s *Service) reconcile(ctx context.Context, cs *callState, rs []wire.Run) []*reconciled {
-	out := make([]*reconciled, len(rs))
+func (s *Service) reconcile(ctx context.Context, cs *callState, rs []wire.Run) []*reconcileResult {
+	out := make([]*reconcileResult, len(rs))
 	for i := range out {
-		out[i] = &reconciled{}
+		out[i] = &reconcileResult{}
 	}
 	n := len(rs)
 	if s.cfg.Quotas != nil {
 		limits := s.limits(cs.Tenant)
 		admitted, after := s.cfg.Quotas.TakeItems(cs.Tenant.ID, &limits, n)
 		if n = admitted; n < len(rs) {
-			over := interceptor.QuotaFault(quota.ItemsExceeded(&limits, after))
+			quotaErr := interceptor.QuotaFault(quota.ItemsExceeded(&limits, after))
 			for i := n; i < len(rs); i++ {
-				out[i].err = over
+				out[i].err = quotaErr
 			}
 		}
 	}
-	w := reconciling{service: s, call: interceptor.CallFrom(ctx), state: cs, runs: rs[:n], out: out[:n]}
-	w.settle(ctx)
-	s.raise(ctx, cs, rs[:n], out[:n])
+	w := reconciler{service: s, call: interceptor.CallFrom(ctx), state: cs, runs: rs[:n], out: out[:n]}
+	w.run(ctx)
+	s.raiseFindings(ctx, cs, rs[:n], out[:n])
 	return out
 }

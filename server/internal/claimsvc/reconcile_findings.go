@@ -22,14 +22,14 @@ const openFindingsMax = registry.PageMax
 // not.
 const findingPagesMax = 10
 
-// raise stores a finding for each run that a person has to look at. The same run
+// raiseFindings stores a finding for each run that a person has to look at. The same run
 // is raised once, whoever sends it how often, and named each time. What cannot be
 // stored makes the answer of its item unknown: it is sent again, and raised then.
-func (s *Service) raise(ctx context.Context, cs *callState, rs []wire.Run, out []*reconciled) {
+func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Run, out []*reconcileResult) {
 	if s.cfg.Registry == nil {
 		return
 	}
-	var of []int
+	var indexes []int
 	var found []registry.Finding
 	known := map[registry.ID]bool{}
 	for i, r := range out {
@@ -37,7 +37,7 @@ func (s *Service) raise(ctx context.Context, cs *callState, rs []wire.Run, out [
 			continue
 		}
 		f := settler.RunFinding(r.settlement, &rs[i].Run, rs[i].At, &r.record, r.now)
-		of = append(of, i)
+		indexes = append(indexes, i)
 		r.finding = f.ID.String()
 		if !known[f.ID] {
 			known[f.ID], found = true, append(found, f)
@@ -46,13 +46,13 @@ func (s *Service) raise(ctx context.Context, cs *callState, rs []wire.Run, out [
 	if len(found) == 0 {
 		return
 	}
-	open, err := s.findings(ctx, cs.Tenant.ID, registry.FindingOpen)
+	open, err := s.findingIDs(ctx, cs.Tenant.ID, registry.FindingOpen)
 	full := len(open) == openFindingsMax
 	found = slices.DeleteFunc(found, func(f registry.Finding) bool { return open[f.ID.String()] })
 	if err == nil && !full {
-		full, err = s.keep(ctx, found)
+		full, err = s.storeFindings(ctx, found)
 	}
-	for _, i := range of {
+	for _, i := range indexes {
 		switch {
 		case open[out[i].finding]: // nothing was to be stored
 		case err != nil:
@@ -63,11 +63,11 @@ func (s *Service) raise(ctx context.Context, cs *callState, rs []wire.Run, out [
 	}
 }
 
-// findings returns the IDs of a tenant's newest findings in these states, of all
+// findingIDs returns the IDs of a tenant's newest findings in these states, of all
 // where none is given: openFindingsMax at most.
-func (s *Service) findings(ctx context.Context, of claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
+func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
 	ids := map[string]bool{}
-	q := registry.FindingQuery{Scope: registry.Of(of), States: states, Limit: openFindingsMax}
+	q := registry.FindingQuery{Scope: registry.Of(tenantID), States: states, Limit: openFindingsMax}
 	for range findingPagesMax {
 		page, err := s.cfg.Registry.Findings(ctx, q)
 		if err != nil {
@@ -84,13 +84,13 @@ func (s *Service) findings(ctx context.Context, of claim.TenantID, states ...reg
 	return ids, nil
 }
 
-// keep stores the findings that are not there yet. homeless says that the tenant
+// storeFindings stores the findings that are not there yet. homeless says that the tenant
 // has no row to belong to: it is one of the configuration, or being deleted.
 //
 // A change names one row that it conflicts with. So that a batch whose findings were
 // resolved costs no change for each of them, the first conflict has all be looked up.
-func (s *Service) keep(ctx context.Context, found []registry.Finding) (homeless bool, err error) {
-	looked := false
+func (s *Service) storeFindings(ctx context.Context, found []registry.Finding) (noTenantRow bool, err error) {
+	listed := false
 	for len(found) > 0 {
 		n := min(len(found), registry.ChangeRowsMax)
 		c := registry.Change{}
@@ -102,19 +102,19 @@ func (s *Service) keep(ctx context.Context, found []registry.Finding) (homeless 
 		if errors.Is(err, storage.ErrUnknown) {
 			_, err = s.cfg.Registry.Apply(ctx, c) // its ID makes it one
 		}
-		var there *registry.ConflictError
+		var conflict *registry.ConflictError
 		switch {
 		case err == nil:
 			found = found[n:]
-		case !errors.As(err, &there):
+		case !errors.As(err, &conflict):
 			return false, err
-		case there.Ref.Kind != registry.KindFinding:
+		case conflict.Ref.Kind != registry.KindFinding:
 			return true, nil
-		case looked:
-			found = slices.DeleteFunc(found, func(f registry.Finding) bool { return f.ID.String() == there.Ref.Name })
+		case listed:
+			found = slices.DeleteFunc(found, func(f registry.Finding) bool { return f.ID.String() == conflict.Ref.Name })
 		default:
-			looked = true
-			known, err := s.findings(ctx, found[0].Tenant)
+			listed = true
+			known, err := s.findingIDs(ctx, found[0].Tenant)
 			if err != nil {
 				return false, err
 			}

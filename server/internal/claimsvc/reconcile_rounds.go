@@ -14,41 +14,41 @@ import (
 )
 
 const (
-	// looksMax bounds how often one run is reckoned: its key is written to by
+	// reconcileTriesMax bounds how often one run is reckoned: its key is written to by
 	// others each time in between.
-	looksMax = 8
+	reconcileTriesMax = 8
 	// reconcileTimeout bounds one write of a round.
 	reconcileTimeout = 5 * time.Second
 )
 
-// reconciling settles the runs of one call in rounds: each reads the keys of what
+// reconciler settles the runs of one call in rounds: each reads the keys of what
 // is open, has the rules say what to write, and writes it. A key's runs come one
 // after the other, as if they were sent so.
-type reconciling struct {
+type reconciler struct {
 	service *Service
 	call    *interceptor.Call
 	state   *callState
 	runs    []wire.Run
-	out     []*reconciled
-	looks   []int
-	open    []int // items, in order
+	out     []*reconcileResult
+	tries   []int
+	pending []int // items, in order
 }
 
-func (w *reconciling) settle(ctx context.Context) {
-	w.looks = make([]int, len(w.runs))
+func (w *reconciler) run(ctx context.Context) {
+	w.tries = make([]int, len(w.runs))
 	for i := range w.runs {
-		w.open = append(w.open, i)
+		w.pending = append(w.pending, i)
 	}
-	for len(w.open) > 0 {
-		now, later := w.distinct()
-		w.open = append(w.round(ctx, now), later...)
+	for len(w.pending) > 0 {
+		now, later := w.splitByKey()
+		w.pending = append(w.round(ctx, now), later...)
 	}
 }
 
-// distinct parts the open items: the first of each key, and the others.
-func (w *reconciling) distinct() (now, later []int) {
-	seen := make(map[claim.Key]bool, len(w.open))
-	for _, i := range w.open {
+// splitByKey parts the open items: the first of each key, and the others.
+func (w *reconciler) splitByKey() (now, later []int) {
+	seen := make(map[claim.Key]bool, len(w.pending))
+	for _, i := range w.pending {
 		if k := w.runs[i].Claim.Key; seen[k] {
 			later = append(later, i)
 		} else {
@@ -58,8 +58,8 @@ func (w *reconciling) distinct() (now, later []int) {
 	return now, later
 }
 
-// writes are those of one round, by their kind, with the items that they are for.
-type writes struct {
+// roundWrites are those of one round, by their kind, with the items that they are for.
+type roundWrites struct {
 	inserts     []claim.Request
 	swaps       []claim.Swap
 	completions []claim.Transition
@@ -68,13 +68,13 @@ type writes struct {
 }
 
 // round looks at each item once and returns those that are still open.
-func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
+func (w *reconciler) round(ctx context.Context, items []int) (pending []int) {
 	keys := make([]claim.Key, len(items))
 	for n, i := range items {
 		keys[n] = w.runs[i].Claim.Key
 	}
 	found, err := w.service.arbiter.Lookup(ctx, keys)
-	var next writes
+	var next roundWrites
 	for n, i := range items {
 		r := w.out[i]
 		if r.err = err; err == nil {
@@ -90,7 +90,7 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 		switch {
 		case !step.Writes():
 			r.settlement = step.Settlement
-		case w.looks[i] == looksMax:
+		case w.tries[i] == reconcileTriesMax:
 			r.err = fmt.Errorf("%w: too many concurrent writes to the key", storage.ErrBusy)
 		case step.Insert:
 			next.inserts, next.inserted = append(next.inserts, w.runs[i].Claim), append(next.inserted, i)
@@ -99,33 +99,33 @@ func (w *reconciling) round(ctx context.Context, items []int) (open []int) {
 		default:
 			next.swaps, next.swapped = append(next.swaps, step.Swap), append(next.swapped, i)
 		}
-		w.looks[i]++
+		w.tries[i]++
 	}
 	return w.write(ctx, &next)
 }
 
 // write makes the writes of a round and returns the items whose write missed.
-func (w *reconciling) write(ctx context.Context, next *writes) (open []int) {
+func (w *reconciler) write(ctx context.Context, next *roundWrites) (pending []int) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileTimeout)
 	defer cancel()
 	store := w.service.cfg.Store
 	if len(next.inserts) > 0 {
 		found, err := store.InsertOrGet(ctx, next.inserts)
-		open = append(open, w.wrote(next.inserted, found, err)...)
+		pending = append(pending, w.checkWrites(next.inserted, found, err)...)
 	}
 	if len(next.swaps) > 0 {
 		found, err := store.Replace(ctx, next.swaps)
-		open = append(open, w.wrote(next.swapped, found, err)...)
+		pending = append(pending, w.checkWrites(next.swapped, found, err)...)
 	}
 	if len(next.completions) > 0 {
-		open = append(open, w.complete(ctx, next)...)
+		pending = append(pending, w.complete(ctx, next)...)
 	}
-	return open
+	return pending
 }
 
-// wrote looks at what the store has after inserts and swaps. What shows there as
+// checkWrites looks at what the store has after inserts and swaps. What shows there as
 // the run's own record is settled, whoever of those that reconcile it wrote it.
-func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open []int) {
+func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) (pending []int) {
 	if err == nil && len(found) != len(items) {
 		err = fmt.Errorf("the store returned %d of %d items", len(found), len(items))
 	}
@@ -136,7 +136,7 @@ func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open
 		}
 		switch {
 		case r.err != nil:
-			r.err = sure(r.err)
+			r.err = classifyWriteError(r.err)
 			apierr.NoteFailure(w.call, r.err)
 		case run.Applied(&found[n].Record):
 			r.settlement = claim.RunRecorded
@@ -144,15 +144,15 @@ func (w *reconciling) wrote(items []int, found []storage.Found, err error) (open
 				q.NoteClaim(w.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true, ExpiresAt: found[n].Record.ExpiresAt})
 			}
 		default:
-			open = append(open, i)
+			pending = append(pending, i)
 		}
 	}
-	return open
+	return pending
 }
 
 // complete ends the attempts that the store had granted. Whoever waits for their
 // keys is told by the arbiter.
-func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
+func (w *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
 	replied := w.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {
 		r := w.out[i]
@@ -166,15 +166,15 @@ func (w *reconciling) complete(ctx context.Context, next *writes) (open []int) {
 				q.NoteTransition(w.state.Tenant.ID, &next.completions[n], &reply.Reply)
 			}
 		default:
-			open = append(open, i)
+			pending = append(pending, i)
 		}
 	}
-	return open
+	return pending
 }
 
-// sure passes on what a store says for sure; after anything else a write may have
+// classifyWriteError passes on what a store says for sure; after anything else a write may have
 // been made.
-func sure(err error) error {
+func classifyWriteError(err error) error {
 	if apierr.IsKnown(err) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
 		return err
 	}

@@ -6,17 +6,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// restored says what TOO_OLD means of a claim without event time: that its end may be
+// rejectAfterRestore says what TOO_OLD means of a claim without event time: that its end may be
 // lost, and nobody has accepted a restore yet. It is a refusal, which no failure
 // policy opens: the store has answered.
-func restored(rs []claim.Request, as []arbiter.Answered) {
-	for i := range as {
+func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
+	for i := range answers {
 		switch {
-		case as[i].Err != nil || as[i].Decision != claim.TooOld:
+		case answers[i].Err != nil || answers[i].Decision != claim.TooOld:
 		case rs[i].Restored == claim.Never:
-			as[i] = arbiter.Answered{Err: apierr.ErrRestoredBehind}
+			answers[i] = arbiter.Answered{Err: apierr.ErrRestoredBehind}
 		case rs[i].EventTime == 0:
-			as[i] = arbiter.Answered{Err: apierr.ErrRestored}
+			answers[i] = arbiter.Answered{Err: apierr.ErrRestored}
 		}
 	}
 }

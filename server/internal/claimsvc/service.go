@@ -46,12 +46,12 @@ type Config struct {
 // concurrent use.
 type Service struct {
 	cfg     Config
-	arbiter guard
+	arbiter breakerArbiter
 }
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, arbiter: guard{cfg.Arbiter, cfg.Breaker}}
+	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}}
 }
 
 // callState is what the service keeps for the duration of one call.

@@ -90,7 +90,7 @@ func BenchmarkShape(b *testing.B) {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		if shapes[reflect.TypeFor[*warifuv1.BatchClaimRequest]()].read(encoded).strange {
+		if schemas[reflect.TypeFor[*warifuv1.BatchClaimRequest]()].scan(encoded).irregular {
 			b.Fatal("strange")
 		}
 	}

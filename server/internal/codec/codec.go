@@ -62,50 +62,50 @@ func (c *binaryCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any)
 	}
 	data := buffered.Bytes() // without the copy that the plain codec would make
 	fast, ok := msg.(generated)
-	s := shapes[reflect.TypeOf(msg)]
+	s := schemas[reflect.TypeOf(msg)]
 	if !ok || s == nil {
 		return proto.Unmarshal(data, into)
 	}
-	r := s.read(data)
+	r := s.scan(data)
 	if r.messages > messagesMax {
 		return fault.Invalid("request", limitRequest)
 	}
-	if r.strange {
+	if r.irregular {
 		return proto.Unmarshal(data, into)
 	}
 	proto.Reset(into)
 	switch batch := msg.(type) {
 	case *warifuv1.BatchClaimRequest:
-		batch.Items = roomForClaims(fieldsIn(data))
+		batch.Items = preallocClaims(countFields(data))
 	case *warifuv1.BatchCompleteRequest:
-		batch.Items = roomForCompletions(fieldsIn(data))
+		batch.Items = preallocCompletions(countFields(data))
 	}
 	return fast.UnmarshalVTUnsafe(bytes.Clone(data))
 }
 
-// claimRoom is a claim with the digest that most have.
-type claimRoom struct {
+// claimSlot is a claim with the digest that most have.
+type claimSlot struct {
 	claim   warifuv1.ClaimRequest
 	digest  warifuv1.Digest
 	digests [1]*warifuv1.Digest
 }
 
-// roomForClaims returns no claims, and room behind them that generated code
+// preallocClaims returns no claims, and room behind them that generated code
 // takes before it allocates: two allocations a batch and not three a claim.
-func roomForClaims(n int) []*warifuv1.ClaimRequest {
+func preallocClaims(n int) []*warifuv1.ClaimRequest {
 	n = min(n, claim.BatchItemsMax) // more are refused
-	slab, items := make([]claimRoom, n), make([]*warifuv1.ClaimRequest, n)
+	slab, items := make([]claimSlot, n), make([]*warifuv1.ClaimRequest, n)
 	for i := range slab {
-		room := &slab[i]
-		room.digests[0] = &room.digest
-		room.claim.Digests = room.digests[:0]
-		items[i] = &room.claim
+		slot := &slab[i]
+		slot.digests[0] = &slot.digest
+		slot.claim.Digests = slot.digests[:0]
+		items[i] = &slot.claim
 	}
 	return items[:0]
 }
 
-// roomForCompletions is roomForClaims for completions.
-func roomForCompletions(n int) []*warifuv1.CompleteRequest {
+// preallocCompletions is roomForClaims for completions.
+func preallocCompletions(n int) []*warifuv1.CompleteRequest {
 	n = min(n, claim.BatchItemsMax)
 	slab, items := make([]warifuv1.CompleteRequest, n), make([]*warifuv1.CompleteRequest, n)
 	for i := range slab {
@@ -118,14 +118,14 @@ func roomForCompletions(n int) []*warifuv1.CompleteRequest {
 func (c *binaryCodec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) error {
 	fast, ok := msg.(generated)
 	buffer, inMemory := dst.(*bytes.Buffer)
-	s := shapes[reflect.TypeOf(msg)]
+	s := schemas[reflect.TypeOf(msg)]
 	if !ok || !inMemory || s == nil {
 		return c.StableCodec.MarshalWrite(ctx, dst, msg)
 	}
 	size := fast.SizeVT()
 	buffer.Grow(size)
 	data := buffer.AvailableBuffer()[:size]
-	if _, err := fast.MarshalToSizedBufferVT(data); err != nil || s.read(data).strange {
+	if _, err := fast.MarshalToSizedBufferVT(data); err != nil || s.scan(data).irregular {
 		return c.StableCodec.MarshalWrite(ctx, dst, msg)
 	}
 	_, err := buffer.Write(data)

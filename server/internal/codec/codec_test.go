@@ -120,7 +120,7 @@ func TestFullBatchIsNotExcessive(t *testing.T) {
 	if err := NewJSON().UnmarshalRead(t.Context(), bytes.NewBuffer(text), got); err != nil || !proto.Equal(got, m) {
 		t.Errorf("JSON: %v", err)
 	}
-	if n := shapes[reflect.TypeOf(m)].read(binary).messages; n != messagesMax {
+	if n := schemas[reflect.TypeOf(m)].scan(binary).messages; n != messagesMax {
 		t.Errorf("a full batch counts %d messages, want %d", n, messagesMax)
 	}
 	// From anything but a buffer the plain codec reads.
@@ -138,25 +138,25 @@ func TestShapes(t *testing.T) {
 		&warifuv1.ClaimRequest{}, &warifuv1.BatchClaimRequest{}, &warifuv1.CompleteRequest{}, &warifuv1.BatchCompleteRequest{},
 		&warifuv1.ExtendRequest{}, &warifuv1.LookupRequest{}, &warifuv1.ReleaseRequest{}, &warifuv1.GetPolicyRequest{}, &warifuv1.ListClaimsRequest{},
 	} {
-		checkShape(t, m.ProtoReflect().Descriptor(), shapes[reflect.TypeOf(m)])
+		checkShape(t, m.ProtoReflect().Descriptor(), schemas[reflect.TypeOf(m)])
 	}
 }
 
-func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *shape) {
+func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *schema) {
 	t.Helper()
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		number := int(f.Number())
 		repeated := f.Message() != nil && (f.IsList() || f.IsMap())
-		if repeated && (number >= shapeFields || s == nil || !s.counted[number]) {
+		if repeated && (number >= fieldNumberLimit || s == nil || !s.repeated[number]) {
 			t.Errorf("%s is a repeated message and is not counted", f.FullName())
 		}
 		if f.Message() == nil || f.IsMap() || strings.HasPrefix(string(f.Message().FullName()), "google.protobuf.") {
 			continue
 		}
-		var within *shape
-		if s != nil && number < shapeFields {
-			within = s.within[number]
+		var within *schema
+		if s != nil && number < fieldNumberLimit {
+			within = s.nested[number]
 		}
 		checkShape(t, f.Message(), within)
 	}

@@ -147,7 +147,7 @@ func TestTextsAreUTF8(t *testing.T) {
 		if err != nil || texts < 2 {
 			t.Fatalf("%s: %d texts, %v", name, texts, err)
 		}
-		if err := sameAsPlain(t, name, data, m); err != nil || shapes[reflect.TypeOf(m)].read(data).strange {
+		if err := sameAsPlain(t, name, data, m); err != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
 			t.Errorf("%s with all fields does not go the short way: %v", name, err)
 		}
 		for n := range texts {
@@ -159,7 +159,7 @@ func TestTextsAreUTF8(t *testing.T) {
 			if err := sameAsPlain(t, name, broken, m); err == nil || !strings.Contains(err.Error(), "invalid UTF-8") {
 				t.Errorf("%s: text %d may be anything: %v", name, n, err)
 			}
-			if !shapes[reflect.TypeOf(m)].read(broken).strange {
+			if !schemas[reflect.TypeOf(m)].scan(broken).irregular {
 				t.Errorf("%s: text %d goes the short way", name, n)
 			}
 		}
@@ -237,7 +237,7 @@ func FuzzBinaryCodec(f *testing.F) {
 	codec := NewBinary()
 	f.Fuzz(func(t *testing.T, data []byte, kind uint8) {
 		m := shaped()[int(kind)%len(shaped())]
-		if sameAsPlain(t, string(m.ProtoReflect().Descriptor().Name()), data, m) != nil || shapes[reflect.TypeOf(m)].read(data).strange {
+		if sameAsPlain(t, string(m.ProtoReflect().Descriptor().Name()), data, m) != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
 			return
 		}
 		var buffer bytes.Buffer

@@ -11,17 +11,17 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// shape is what the schema says of one message, in the form in which bytes are
+// schema is what the schema says of one message, in the form in which bytes are
 // held against it before they are decoded and after they are encoded. Fields
 // from shapeFields on are unknown; their tags have more than one byte.
-type shape struct {
-	kinds   [shapeFields]fieldKind
-	tags    [shapeFields]byte // as they stand before the values
-	counted [shapeFields]bool // messages that come in numbers
-	within  [shapeFields]*shape
+type schema struct {
+	kinds    [fieldNumberLimit]fieldKind
+	tags     [fieldNumberLimit]byte // as they stand before the values
+	repeated [fieldNumberLimit]bool // messages that come in numbers
+	nested   [fieldNumberLimit]*schema
 }
 
-const shapeFields = 16
+const fieldNumberLimit = 16
 
 // fieldKind is how the values of a field are read.
 type fieldKind uint8
@@ -34,35 +34,35 @@ const (
 	kindMessage
 )
 
-// shapes has the messages that have generated code: the batches, what they
+// schemas has the messages that have generated code: the batches, what they
 // carry, and their answers.
-var shapes = shapesOf(
+var schemas = schemasOf(
 	&warifuv1.ClaimRequest{}, &warifuv1.ClaimResponse{}, &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimResponse{},
 	&warifuv1.CompleteRequest{}, &warifuv1.CompleteResponse{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.BatchCompleteResponse{},
 	&warifuv1.ExtendRequest{}, &warifuv1.ExtendResponse{},
 )
 
-func shapesOf(messages ...proto.Message) map[reflect.Type]*shape {
-	out := make(map[reflect.Type]*shape, len(messages))
+func schemasOf(messages ...proto.Message) map[reflect.Type]*schema {
+	out := make(map[reflect.Type]*schema, len(messages))
 	for _, m := range messages {
-		out[reflect.TypeOf(m)] = newShape(m.ProtoReflect().Descriptor())
+		out[reflect.TypeOf(m)] = newSchema(m.ProtoReflect().Descriptor())
 	}
 	return out
 }
 
-func newShape(d protoreflect.MessageDescriptor) *shape {
-	s := &shape{}
+func newSchema(d protoreflect.MessageDescriptor) *schema {
+	s := &schema{}
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		n := f.Number()
-		if n >= shapeFields {
+		if n >= fieldNumberLimit {
 			continue
 		}
 		s.kinds[n] = kindOf(f)
 		s.tags[n] = byte(protowire.EncodeTag(n, wireOf(s.kinds[n]))) //nolint:gosec // below shapeFields they are one byte
 		if s.kinds[n] == kindMessage {
-			s.counted[n] = f.Cardinality() == protoreflect.Repeated
-			s.within[n] = newShape(f.Message())
+			s.repeated[n] = f.Cardinality() == protoreflect.Repeated
+			s.nested[n] = newSchema(f.Message())
 		}
 	}
 	return s
@@ -95,48 +95,48 @@ func wireOf(k fieldKind) protowire.Type {
 	return protowire.BytesType
 }
 
-// reading is what is found of a message while it is still bytes.
-type reading struct {
-	messages int  // the counted ones, or somewhat more than messagesMax
-	strange  bool // not, field by field, what the schema says
+// scanResult is what is found of a message while it is still bytes.
+type scanResult struct {
+	messages  int  // the counted ones, or somewhat more than messagesMax
+	irregular bool // not, field by field, what the schema says
 }
 
-// read holds data against the shape. Where that finds nothing strange, the
+// scan holds data against the shape. Where that finds nothing strange, the
 // generated code, which checks less, makes of data what reflection would.
-func (s *shape) read(data []byte) (r reading) {
-	s.readInto(&r, data)
+func (s *schema) scan(data []byte) (r scanResult) {
+	s.scanInto(&r, data)
 	return r
 }
 
-func (s *shape) readInto(r *reading, data []byte) {
+func (s *schema) scanInto(r *scanResult, data []byte) {
 	for len(data) > 0 && r.messages <= messagesMax {
 		tag := data[0]
-		kind := s.kinds[tag>>3&(shapeFields-1)]
-		if kind == kindUnknown || tag != s.tags[tag>>3&(shapeFields-1)] {
-			data = s.readStrange(r, data)
+		kind := s.kinds[tag>>3&(fieldNumberLimit-1)]
+		if kind == kindUnknown || tag != s.tags[tag>>3&(fieldNumberLimit-1)] {
+			data = s.scanIrregular(r, data)
 			continue
 		}
 		value, size := consumeValue(kind, data[1:])
 		if size < 0 {
-			r.strange = true // decoding says what is wrong
+			r.irregular = true // decoding says what is wrong
 			return
 		}
 		data = data[1+size:]
 		switch kind {
 		case kindText:
-			r.strange = r.strange || !utf8.Valid(value)
+			r.irregular = r.irregular || !utf8.Valid(value)
 		case kindMessage:
-			s.readMessage(r, protowire.Number(tag>>3), value)
+			s.scanMessage(r, protowire.Number(tag>>3), value)
 		case kindUnknown, kindVarint, kindBytes:
 		}
 	}
 }
 
-func (s *shape) readMessage(r *reading, number protowire.Number, value []byte) {
-	if s.counted[number] {
+func (s *schema) scanMessage(r *scanResult, number protowire.Number, value []byte) {
+	if s.repeated[number] {
 		r.messages++
 	}
-	s.within[number].readInto(r, value)
+	s.nested[number].scanInto(r, value)
 }
 
 // consumeValue reads a value of a known kind, the short ones in a short way.
@@ -152,9 +152,9 @@ func consumeValue(kind fieldKind, data []byte) (value []byte, size int) {
 	return protowire.ConsumeBytes(data)
 }
 
-// fieldsIn counts the fields of a message of messages in which nothing is
+// countFields counts the fields of a message of messages in which nothing is
 // strange.
-func fieldsIn(data []byte) (n int) {
+func countFields(data []byte) (n int) {
 	for len(data) > 0 {
 		_, size := consumeValue(kindMessage, data[1:])
 		data = data[1+size:]
@@ -163,11 +163,11 @@ func fieldsIn(data []byte) (n int) {
 	return n
 }
 
-// readStrange goes over a field that the schema does not have or has with
+// scanIrregular goes over a field that the schema does not have or has with
 // another type, or whose tag is longer than it has to be, and counts what
 // reflection would decode. What cannot be read ends the reading.
-func (s *shape) readStrange(r *reading, data []byte) (rest []byte) {
-	r.strange = true
+func (s *schema) scanIrregular(r *scanResult, data []byte) (rest []byte) {
+	r.irregular = true
 	number, wire, size := protowire.ConsumeTag(data)
 	if size < 0 {
 		return nil
@@ -176,9 +176,9 @@ func (s *shape) readStrange(r *reading, data []byte) (rest []byte) {
 	if size = protowire.ConsumeFieldValue(number, wire, data); size < 0 {
 		return nil
 	}
-	if wire == protowire.BytesType && number < shapeFields && s.kinds[number] == kindMessage {
+	if wire == protowire.BytesType && number < fieldNumberLimit && s.kinds[number] == kindMessage {
 		value, _ := protowire.ConsumeBytes(data)
-		s.readMessage(r, number, value)
+		s.scanMessage(r, number, value)
 	}
 	return data[size:]
 }

@@ -97,9 +97,9 @@ func (l *Log) stage(ctx context.Context, tx *transaction, b *batch) error {
 
 // evict deletes the oldest events of each class that is over its limit.
 func (l *Log) evict(ctx context.Context, tx *transaction) error {
-	room := int64(batchEventsMax)
+	budget := int64(batchEventsMax)
 	for c, prefix := range classPrefix {
-		excess := int(min(tx.head.events[c]-l.eventsMax[c], room))
+		excess := int(min(tx.head.events[c]-l.eventsMax[c], budget))
 		if excess <= 0 {
 			continue
 		}
@@ -115,7 +115,7 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 			return tx.before[k].value != nil
 		})
 		rows = rows[:min(len(rows), excess)]
-		room -= int64(len(rows))
+		budget -= int64(len(rows))
 		events, err := l.loadIndexed(ctx, tx, rows)
 		if err != nil {
 			return err

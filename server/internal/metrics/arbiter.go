@@ -6,13 +6,13 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 )
 
-func arbiterGauges() []gauge {
-	out := []gauge{
-		level("warifu_ready", "1 if this server is running and not draining.", func(s *snapshot) float64 { return flag(s.src.Ready()) }),
-		level("warifu_waiters", "Claims waiting for another attempt to finish.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
-		level("warifu_watched_keys", "Keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
-		counter("warifu_waiters_refused_total", "Claims that returned without waiting because too many were already waiting.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),
-		counter("warifu_polls_total", "Store polls for keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.Polls) }),
+func arbiterGauges() []scrapedMetric {
+	out := []scrapedMetric{
+		newGauge("warifu_ready", "1 if this server is running and not draining.", func(s *snapshot) float64 { return boolValue(s.src.Ready()) }),
+		newGauge("warifu_waiters", "Claims waiting for another attempt to finish.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
+		newGauge("warifu_watched_keys", "Keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
+		newCounter("warifu_waiters_refused_total", "Claims that returned without waiting because too many were already waiting.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),
+		newCounter("warifu_polls_total", "Store polls for keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.Polls) }),
 	}
 	out = append(out, lane("claim", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Claims })...)
 	out = append(out, lane("transition", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Transitions })...)
@@ -20,13 +20,13 @@ func arbiterGauges() []gauge {
 }
 
 // lane shows one lane of the arbiter under a constant label.
-func lane(name string, read func(*arbiter.Stats) *arbiter.LaneStats) []gauge {
+func lane(name string, read func(*arbiter.Stats) *arbiter.LaneStats) []scrapedMetric {
 	labels := prometheus.Labels{"lane": name}
-	one := func(metric, help string, kind prometheus.ValueType, of func(*arbiter.LaneStats) int64) gauge {
-		return gauge{prometheus.NewDesc("warifu_arbiter_"+metric, help, nil, labels), kind,
-			func(s *snapshot) float64 { return float64(of(read(&s.arbiter))) }}
+	one := func(metric, help string, kind prometheus.ValueType, item func(*arbiter.LaneStats) int64) scrapedMetric {
+		return scrapedMetric{prometheus.NewDesc("warifu_arbiter_"+metric, help, nil, labels), kind,
+			func(s *snapshot) float64 { return float64(item(read(&s.arbiter))) }}
 	}
-	return []gauge{
+	return []scrapedMetric{
 		one("batches_total", "Batches processed.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Batches }),
 		one("items_total", "Items processed in batches.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Items }),
 		one("folded_items_total", "Items handled together with another item for the same key.", prometheus.CounterValue, func(l *arbiter.LaneStats) int64 { return l.Folded }),

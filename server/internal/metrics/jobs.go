@@ -50,8 +50,8 @@ func RegisterSweeps(registry prometheus.Registerer, sw *sweep.Sweeper) error {
 		counter("warifu_sweep_failures_total", "Sweep steps that failed and were retried.", func(c *sweep.Counters) int64 { return c.Failures }),
 		gauge("warifu_sweep_lag_seconds", "Upper bound on how long a record in any shard has been due for deletion.", func(c *sweep.Counters) float64 { return c.Lag.Seconds() }),
 		gauge("warifu_sweep_backlog", "Estimated number of records due for deletion, across all shards.", func(c *sweep.Counters) float64 { return float64(c.Backlog) }),
-		gauge("warifu_sweep_paused", "1 if sweeps are paused.", func(c *sweep.Counters) float64 { return flag(c.Paused) }),
-		gauge("warifu_sweep_clock_suspect", "1 if sweeps are stopped because the store's clock jumped.", func(c *sweep.Counters) float64 { return flag(c.ClockSuspect) }),
+		gauge("warifu_sweep_paused", "1 if sweeps are paused.", func(c *sweep.Counters) float64 { return boolValue(c.Paused) }),
+		gauge("warifu_sweep_clock_suspect", "1 if sweeps are stopped because the store's clock jumped.", func(c *sweep.Counters) float64 { return boolValue(c.ClockSuspect) }),
 	)
 }
 

@@ -9,20 +9,20 @@ import (
 
 // overloadGauges show what the limiter does with calls: room is what they need
 // before their body is read, a slot what they need before the store is asked.
-func overloadGauges() []gauge {
-	out := []gauge{
-		level("warifu_rpc_in_flight", "Requests in flight, including those waiting for a concurrency slot.", func(s *snapshot) float64 { return float64(s.src.Limiter.InFlight()) }),
-		level("warifu_streams_open", "Upgraded connections on which Go clients send their batches.", func(s *snapshot) float64 { return float64(s.src.Streams()) }),
-		level("warifu_rpc_slots", "Concurrency limit for requests that call the store. It falls when the store is slow.", func(s *snapshot) float64 { return float64(s.src.Limiter.Limit()) }),
-		level("warifu_rpc_slots_used", "Concurrency slots in use.", func(s *snapshot) float64 { return float64(s.src.Limiter.Working()) }),
-		counter("warifu_rpc_slot_wait_seconds_total", "Total time that requests have waited for a concurrency slot.", func(s *snapshot) float64 { return s.src.Limiter.WaitSeconds() }),
-		counter("warifu_breaker_opened_total", "Times the circuit breaker opened because the store did not respond.", func(s *snapshot) float64 { return float64(s.src.Breaker.Opened()) }),
-		counter("warifu_breaker_refused_claims_total", "Claims handled by the failure policy, without a store call, because the circuit breaker was open.", func(s *snapshot) float64 { return float64(s.src.Breaker.Refused()) }),
-		counter("warifu_auth_throttled_total", "Requests rate limited because their address sent too many invalid API keys.", func(s *snapshot) float64 { return float64(s.src.Throttle.Refused()) }),
+func overloadGauges() []scrapedMetric {
+	out := []scrapedMetric{
+		newGauge("warifu_rpc_in_flight", "Requests in flight, including those waiting for a concurrency slot.", func(s *snapshot) float64 { return float64(s.src.Limiter.InFlight()) }),
+		newGauge("warifu_streams_open", "Upgraded connections on which Go clients send their batches.", func(s *snapshot) float64 { return float64(s.src.Streams()) }),
+		newGauge("warifu_rpc_slots", "Concurrency limit for requests that call the store. It falls when the store is slow.", func(s *snapshot) float64 { return float64(s.src.Limiter.Limit()) }),
+		newGauge("warifu_rpc_slots_used", "Concurrency slots in use.", func(s *snapshot) float64 { return float64(s.src.Limiter.Working()) }),
+		newCounter("warifu_rpc_slot_wait_seconds_total", "Total time that requests have waited for a concurrency slot.", func(s *snapshot) float64 { return s.src.Limiter.WaitSeconds() }),
+		newCounter("warifu_breaker_opened_total", "Times the circuit breaker opened because the store did not respond.", func(s *snapshot) float64 { return float64(s.src.Breaker.Opened()) }),
+		newCounter("warifu_breaker_refused_claims_total", "Claims handled by the failure policy, without a store call, because the circuit breaker was open.", func(s *snapshot) float64 { return float64(s.src.Breaker.Refused()) }),
+		newCounter("warifu_auth_throttled_total", "Requests rate limited because their address sent too many invalid API keys.", func(s *snapshot) float64 { return float64(s.src.Throttle.Refused()) }),
 	}
 	for state := range breaker.State(breaker.States) {
 		out = append(out, labelled("warifu_breaker_state", "1 for the current state of the store's circuit breaker. It is open while the store is unavailable and half open during a probe.",
-			prometheus.Labels{"state": state.String()}, prometheus.GaugeValue, func(s *snapshot) float64 { return flag(s.src.Breaker.State() == state) }))
+			prometheus.Labels{"state": state.String()}, prometheus.GaugeValue, func(s *snapshot) float64 { return boolValue(s.src.Breaker.State() == state) }))
 	}
 	for class := range overload.Class(overload.Classes) {
 		labels := prometheus.Labels{"class": class.String()}

@@ -12,20 +12,20 @@ import (
 
 // platformGauges show the journal of unprotected runs and how many tenants there
 // are. No tenant is a label.
-func platformGauges() []gauge {
-	refused := func(cause string, read func(*snapshot) float64) gauge {
+func platformGauges() []scrapedMetric {
+	refused := func(cause string, read func(*snapshot) float64) scrapedMetric {
 		return labelled("warifu_journal_refused_total", "Journal writes that were rejected. The affected claims failed closed.",
 			prometheus.Labels{"cause": cause}, prometheus.CounterValue, read)
 	}
-	out := []gauge{
-		counter("warifu_unprotected_runs_total", "Unprotected runs written to the journal. Each claim got, or may have got, an UNPROTECTED decision.", func(s *snapshot) float64 { return float64(s.journal.Appended) }),
-		level("warifu_journal_up", "1 if the journal is writable. Otherwise FAIL_OPEN consumers fail closed.", func(s *snapshot) float64 { return flag(!s.journal.Broken) }),
-		level("warifu_journal_entries", "Unprotected runs waiting for reconciliation.", func(s *snapshot) float64 { return float64(s.journal.Entries) }),
-		level("warifu_journal_bytes", "Size of the journal.", func(s *snapshot) float64 { return float64(s.journal.Bytes) }),
-		level("warifu_journal_limit_bytes", "Maximum size of the journal.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
-		level("warifu_journal_oldest_timestamp_seconds", "Time of the oldest journal entry; absent if the journal is empty.", oldestEntry),
-		counter("warifu_journal_removed_total", "Journal entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
-		level("warifu_restore_open", "1 if a restore is marked but not accepted. Claims without event_time are not granted for keys that are unknown or were unfinished in the backup.", func(s *snapshot) float64 { return flag(s.src.Directory.Table().Restored().Open) }),
+	out := []scrapedMetric{
+		newCounter("warifu_unprotected_runs_total", "Unprotected runs written to the journal. Each claim got, or may have got, an UNPROTECTED decision.", func(s *snapshot) float64 { return float64(s.journal.Appended) }),
+		newGauge("warifu_journal_up", "1 if the journal is writable. Otherwise FAIL_OPEN consumers fail closed.", func(s *snapshot) float64 { return boolValue(!s.journal.Broken) }),
+		newGauge("warifu_journal_entries", "Unprotected runs waiting for reconciliation.", func(s *snapshot) float64 { return float64(s.journal.Entries) }),
+		newGauge("warifu_journal_bytes", "Size of the journal.", func(s *snapshot) float64 { return float64(s.journal.Bytes) }),
+		newGauge("warifu_journal_limit_bytes", "Maximum size of the journal.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
+		newGauge("warifu_journal_oldest_timestamp_seconds", "Time of the oldest journal entry; absent if the journal is empty.", oldestEntry),
+		newCounter("warifu_journal_removed_total", "Journal entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
+		newGauge("warifu_restore_open", "1 if a restore is marked but not accepted. Claims without event_time are not granted for keys that are unknown or were unfinished in the backup.", func(s *snapshot) float64 { return boolValue(s.src.Directory.Table().Restored().Open) }),
 		refused("full", func(s *snapshot) float64 { return float64(s.journal.Full) }),
 		refused("broken", func(s *snapshot) float64 { return float64(s.journal.Failed) }),
 	}
@@ -44,15 +44,15 @@ func oldestEntry(s *snapshot) float64 {
 }
 
 // directoryGauges show how well the directory is kept up to date.
-func directoryGauges() []gauge {
-	return []gauge{
-		level("warifu_directory_age_seconds", "Age of this server's tenant and key cache. A revoked key may keep working for this long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),
-		level("warifu_directory_revision", "Registry revision in this server's tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.Revision) }),
-		level("warifu_directory_faulty_rows", "Invalid registry rows that this server skips.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
-		counter("warifu_directory_loads_total", "Reloads of the tenant and key cache, including failed ones.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),
-		counter("warifu_directory_load_failures_total", "Failed reloads of the tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.LoadFailures) }),
-		counter("warifu_registry_restored_total", "Times the registry reverted to an earlier state, as after a restore. Run 'warifu restore mark' after each.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
-		counter("warifu_directory_seen_failures_total", "Failed writes of API key last-used times.", func(s *snapshot) float64 { return float64(s.synced.SeenFailures) }),
+func directoryGauges() []scrapedMetric {
+	return []scrapedMetric{
+		newGauge("warifu_directory_age_seconds", "Age of this server's tenant and key cache. A revoked key may keep working for this long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),
+		newGauge("warifu_directory_revision", "Registry revision in this server's tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.Revision) }),
+		newGauge("warifu_directory_faulty_rows", "Invalid registry rows that this server skips.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
+		newCounter("warifu_directory_loads_total", "Reloads of the tenant and key cache, including failed ones.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),
+		newCounter("warifu_directory_load_failures_total", "Failed reloads of the tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.LoadFailures) }),
+		newCounter("warifu_registry_restored_total", "Times the registry reverted to an earlier state, as after a restore. Run 'warifu restore mark' after each.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
+		newCounter("warifu_directory_seen_failures_total", "Failed writes of API key last-used times.", func(s *snapshot) float64 { return float64(s.synced.SeenFailures) }),
 	}
 }
 
@@ -64,9 +64,9 @@ var tenantStates = [...]struct {
 type tenantCounts [len(tenantStates)]int
 
 func countTenants(t *tenant.Table) (n tenantCounts) {
-	for of := range t.Tenants() {
+	for item := range t.Tenants() {
 		for i := range tenantStates {
-			if of.State == tenantStates[i].state {
+			if item.State == tenantStates[i].state {
 				n[i]++
 			}
 		}

@@ -32,8 +32,8 @@ type Sources struct {
 	Ready func() bool
 }
 
-// gauge is one number read at every scrape.
-type gauge struct {
+// scrapedMetric is one number read at every scrape.
+type scrapedMetric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
 	read func(*snapshot) float64 // below 0: there is none now
@@ -60,8 +60,8 @@ func (s *Sources) snapshot() *snapshot {
 // statsCollector shows the counters of what the server is made of.
 type statsCollector struct {
 	src    *Sources
-	always []gauge // need no store
-	stored []gauge // left out when the store cannot say
+	always []scrapedMetric // need no store
+	stored []scrapedMetric // left out when the store cannot say
 	up     *prometheus.Desc
 }
 
@@ -77,16 +77,16 @@ func newStatsCollector(s *Sources) *statsCollector {
 	}
 }
 
-func counter(name, help string, read func(*snapshot) float64) gauge {
+func newCounter(name, help string, read func(*snapshot) float64) scrapedMetric {
 	return labelled(name, help, nil, prometheus.CounterValue, read)
 }
 
-func level(name, help string, read func(*snapshot) float64) gauge {
+func newGauge(name, help string, read func(*snapshot) float64) scrapedMetric {
 	return labelled(name, help, nil, prometheus.GaugeValue, read)
 }
 
-func labelled(name, help string, labels prometheus.Labels, kind prometheus.ValueType, read func(*snapshot) float64) gauge {
-	return gauge{prometheus.NewDesc(name, help, nil, labels), kind, read}
+func labelled(name, help string, labels prometheus.Labels, kind prometheus.ValueType, read func(*snapshot) float64) scrapedMetric {
+	return scrapedMetric{prometheus.NewDesc(name, help, nil, labels), kind, read}
 }
 
 // Describe implements prometheus.Collector.
@@ -107,14 +107,14 @@ func (c *statsCollector) Collect(out chan<- prometheus.Metric) {
 	snap := c.src.snapshot()
 	var err error
 	snap.store, err = c.src.Store.Stats(ctx)
-	out <- prometheus.MustNewConstMetric(c.up, prometheus.GaugeValue, flag(err == nil))
+	out <- prometheus.MustNewConstMetric(c.up, prometheus.GaugeValue, boolValue(err == nil))
 	emit(out, c.always, snap)
 	if err == nil {
 		emit(out, c.stored, snap)
 	}
 }
 
-func emit(out chan<- prometheus.Metric, gauges []gauge, snap *snapshot) {
+func emit(out chan<- prometheus.Metric, gauges []scrapedMetric, snap *snapshot) {
 	for i := range gauges {
 		if v := gauges[i].read(snap); v >= 0 { // -1: the engine cannot say
 			out <- prometheus.MustNewConstMetric(gauges[i].desc, gauges[i].kind, v)
@@ -122,7 +122,7 @@ func emit(out chan<- prometheus.Metric, gauges []gauge, snap *snapshot) {
 	}
 }
 
-func flag(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}

@@ -43,24 +43,24 @@ func New(cfg Config) *Service { return &Service{cfg} }
 func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewRequest) (*warifuv1.GetOverviewResponse, error) {
 	p := interceptor.CallFrom(ctx).Principal
 	if p.Tenant == nil && m.GetTenant() == "" && p.Scopes.Has(tenant.ScopeAdminPlatform) {
-		return s.ofServer(), nil
+		return s.serverOverview(), nil
 	}
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	series, counted := s.cfg.Overview.Tenant(of.Tenant.ID)
+	series, counted := s.cfg.Overview.Tenant(actor.Tenant.ID)
 	res := seriesOf(&series)
 	if p.Tenant == nil {
 		res.Server = s.cfg.Name
 	}
 	res.Uncounted = !counted
-	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.standing(func(each func(claim.TenantID)) { each(of.Tenant.ID) })
+	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.usage(func(each func(claim.TenantID)) { each(actor.Tenant.ID) })
 	return res, nil
 }
 
-// standing sums what is known of tenants' records, from memory; nil where nobody counts.
-func (s *Service) standing(tenants func(each func(claim.TenantID))) *warifuv1.Standing {
+// usage sums what is known of tenants' records, from memory; nil where nobody counts.
+func (s *Service) usage(tenants func(each func(claim.TenantID))) *warifuv1.Standing {
 	if s.cfg.Quotas == nil {
 		return nil
 	}
@@ -89,11 +89,11 @@ func (s *Service) everyTenant(each func(claim.TenantID)) {
 	}
 }
 
-func (s *Service) ofServer() *warifuv1.GetOverviewResponse {
+func (s *Service) serverOverview() *warifuv1.GetOverviewResponse {
 	series, p50, p99, figures := s.cfg.Overview.Server()
 	res := seriesOf(&series)
 	res.P50Seconds, res.P99Seconds, res.Server = p50[:], p99[:], s.cfg.Name
-	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.standing(s.everyTenant)
+	res.StartTime, res.Standing = timestamppb.New(s.cfg.Overview.Since()), s.usage(s.everyTenant)
 	for _, f := range figures {
 		res.Figures = append(res.Figures, &warifuv1.Figure{Name: f.Name, Value: f.Value})
 	}
@@ -103,12 +103,12 @@ func (s *Service) ofServer() *warifuv1.GetOverviewResponse {
 func seriesOf(s *overview.Series) *warifuv1.GetOverviewResponse {
 	res := &warifuv1.GetOverviewResponse{Until: timestamppb.New(s.Until), Step: durationpb.New(s.Step)}
 	for d := range claim.Decision(overview.Decisions) {
-		row, came := make([]int64, overview.Steps), false
+		row, occurred := make([]int64, overview.Steps), false
 		for i := range row {
 			row[i] = s.Claims[i][d]
-			came = came || row[i] > 0
+			occurred = occurred || row[i] > 0
 		}
-		if came {
+		if occurred {
 			res.Decisions = append(res.Decisions, &warifuv1.DecisionCounts{Decision: metrics.DecisionLabel(d), Counts: row})
 		}
 	}

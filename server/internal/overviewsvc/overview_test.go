@@ -30,12 +30,12 @@ func TestStanding(t *testing.T) {
 		"one": {func(each func(claim.TenantID)) { each(2) }, [3]int64{2, 20, 200}},
 		"all": {s.everyTenant, [3]int64{3, 30, 300}},
 	} {
-		st := s.standing(row.of)
+		st := s.usage(row.of)
 		if got := [3]int64{st.GetLiveLeases(), st.GetRetainedKeys(), st.GetInDoubt()}; got != row.want || st.GetCountedAt() != nil {
 			t.Errorf("%s: %v, not %v (counted at %v)", name, got, row.want, st.GetCountedAt())
 		}
 	}
-	if st := New(Config{}).standing(s.everyTenant); st != nil {
+	if st := New(Config{}).usage(s.everyTenant); st != nil {
 		t.Errorf("nobody counts: %v", st)
 	}
 }

@@ -22,7 +22,7 @@ const (
 
 // ListRepeats names the events that came again most.
 func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsRequest) (*warifuv1.ListRepeatsResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -33,28 +33,28 @@ func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsReques
 		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	case m.GetEventId() != "" && (m.GetConsumer() == "" || !wire.ValidEventID(m.GetEventId())):
 		return nil, fault.Invalid("event_id", wire.LimitPrefix)
-	case m.GetConsumer() != "" && !of.Call.Principal.Consumer(m.GetConsumer()):
-		return nil, wire.OtherConsumerFilter(of.Call.Principal)
+	case m.GetConsumer() != "" && !actor.Call.Principal.Consumer(m.GetConsumer()):
+		return nil, wire.OtherConsumerFilter(actor.Call.Principal)
 	}
 	res := &warifuv1.ListRepeatsResponse{Since: timestamppb.New(s.cfg.Repeats.Since().Std())}
-	for _, r := range s.repeated(of, m) {
+	for _, r := range s.findRepeats(actor, m) {
 		res.Repeats = append(res.Repeats, repeatMessage(&r))
 	}
 	return res, nil
 }
 
-// repeated finds what is asked for, among consumers that the key may see.
-func (s *Service) repeated(of *wire.Actor, m *warifuv1.ListRepeatsRequest) []repeats.Repeat {
+// findRepeats finds what is asked for, among consumers that the key may see.
+func (s *Service) findRepeats(actor *wire.Actor, m *warifuv1.ListRepeatsRequest) []repeats.Repeat {
 	now := claim.FromTime(s.cfg.Clock())
 	if m.GetEventId() != "" {
-		if r, ok := s.cfg.Repeats.Of(&claim.Key{Tenant: of.Tenant.ID, Consumer: m.GetConsumer(), EventID: m.GetEventId()}, now); ok {
+		if r, ok := s.cfg.Repeats.Of(&claim.Key{Tenant: actor.Tenant.ID, Consumer: m.GetConsumer(), EventID: m.GetEventId()}, now); ok {
 			return []repeats.Repeat{r}
 		}
 		return nil
 	}
 	limit := int(cmp.Or(m.GetLimit(), repeatsDefault))
 	return s.cfg.Repeats.Top(limit, now, func(k *claim.Key) bool {
-		return k.Tenant == of.Tenant.ID && (m.GetConsumer() == "" || k.Consumer == m.GetConsumer()) && of.Call.Principal.Consumer(k.Consumer)
+		return k.Tenant == actor.Tenant.ID && (m.GetConsumer() == "" || k.Consumer == m.GetConsumer()) && actor.Call.Principal.Consumer(k.Consumer)
 	})
 }
 

@@ -25,15 +25,15 @@ func (s *Service) ListServers(ctx context.Context, _ *warifuv1.ListServersReques
 	for i := range members {
 		m := &members[i]
 		res.Servers = append(res.Servers, &warifuv1.InstalledServer{
-			Id: m.ID, Name: m.Name, Version: m.Version, StartTime: started(m.Started), Heard: durationpb.New(m.Heard), Silent: m.Silent(),
+			Id: m.ID, Name: m.Name, Version: m.Version, StartTime: startTime(m.Started), Heard: durationpb.New(m.Heard), Silent: m.Silent(),
 			Draining: m.Draining, ClaimsPerSecond: m.ClaimsPerSecond, P99Seconds: m.P99Seconds, Answers: m.ID == s.cfg.Presence.ID,
 		})
 	}
 	return res, nil
 }
 
-// started is nil where a server of another version did not say it in our words.
-func started(at time.Time) *timestamppb.Timestamp {
+// startTime is nil where a server of another version did not say it in our words.
+func startTime(at time.Time) *timestamppb.Timestamp {
 	if at.IsZero() {
 		return nil
 	}

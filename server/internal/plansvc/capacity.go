@@ -27,16 +27,16 @@ func (*Service) PlanCapacity(_ context.Context, m *warifuv1.PlanCapacityRequest)
 	}
 	p, err := capacity.Of(capacityDemand(m), measured)
 	if err != nil {
-		refused := planError(err, "")
-		for i := range refused.Settings {
-			if name, other := capacityFields[refused.Settings[i].Field]; other {
-				refused.Settings[i].Field = name
+		invalid := planError(err, "")
+		for i := range invalid.Settings {
+			if name, other := capacityFields[invalid.Settings[i].Field]; other {
+				invalid.Settings[i].Field = name
 			}
 		}
-		if len(refused.Settings) == 0 {
+		if len(invalid.Settings) == 0 {
 			return nil, err
 		}
-		return nil, planFault(refused)
+		return nil, planFault(invalid)
 	}
 	return capacityMessage(p, !given), nil
 }

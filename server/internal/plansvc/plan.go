@@ -46,12 +46,12 @@ func (*Service) PlanSize(_ context.Context, m *warifuv1.PlanSizeRequest) (*warif
 
 // planFault names the first setting as the field, and says all that is wrong.
 func planFault(err error) error {
-	refused, ok := errors.AsType[*PlanError](err)
+	invalid, ok := errors.AsType[*PlanError](err)
 	if !ok {
 		return err
 	}
-	f := fault.InvalidBecause(refused.Settings[0].Field, refused.Settings[0].Why)
-	f.Message = refused.Error()
+	f := fault.InvalidBecause(invalid.Settings[0].Field, invalid.Settings[0].Why)
+	f.Message = invalid.Error()
 	return f
 }
 
@@ -74,7 +74,7 @@ func (e *PlanError) Error() string {
 
 // planError takes errors of retention apart; within is the message that their
 // settings are fields of.
-func planError(err error, within string) *PlanError {
+func planError(err error, fieldPrefix string) *PlanError {
 	all := []error{err}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		all = joined.Unwrap()
@@ -82,9 +82,9 @@ func planError(err error, within string) *PlanError {
 	out := &PlanError{}
 	for _, err := range all {
 		if e, ok := errors.AsType[*window.SettingError](err); ok {
-			out.Settings = append(out.Settings, PlanSetting{within + e.Setting, e.Why})
+			out.Settings = append(out.Settings, PlanSetting{fieldPrefix + e.Setting, e.Why})
 		} else if e, ok := errors.AsType[*size.SettingError](err); ok {
-			out.Settings = append(out.Settings, PlanSetting{within + e.Setting, e.Why})
+			out.Settings = append(out.Settings, PlanSetting{fieldPrefix + e.Setting, e.Why})
 		}
 	}
 	return out
@@ -142,7 +142,7 @@ func Size(m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
 
 // windowOf computes a request's window. prefix is the request's path in its parent message.
 func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, error) {
-	settings, within := upstream(m)
+	settings, fieldPrefix := upstream(m)
 	if settings == nil {
 		return window.Window{}, &PlanError{[]PlanSetting{{prefix + "upstream", "missing: what delivers the events?"}}}
 	}
@@ -150,9 +150,9 @@ func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, erro
 	if err == nil {
 		return w, nil
 	}
-	invalid := planError(err, prefix+within)
+	invalid := planError(err, prefix+fieldPrefix)
 	for i, s := range invalid.Settings {
-		if s.Field == prefix+within+"producer_resend" { // a field of the request, not of the upstream
+		if s.Field == prefix+fieldPrefix+"producer_resend" { // a field of the request, not of the upstream
 			invalid.Settings[i].Field = prefix + "producer_resend"
 		}
 	}
@@ -161,7 +161,7 @@ func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, erro
 
 // upstream turns the settings of a request into those of a window, and says which
 // message they are fields of; nil: there are none.
-func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, within string) {
+func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, fieldPrefix string) {
 	switch u := m.GetUpstream().(type) {
 	case *warifuv1.PlanWindowRequest_Sqs:
 		return sqs(u.Sqs), "sqs."
@@ -179,8 +179,8 @@ func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, within string) 
 	return nil, ""
 }
 
-// spans are durations as Go has them.
-func spans(ds []*durationpb.Duration) []time.Duration {
+// durations are durations as Go has them.
+func durations(ds []*durationpb.Duration) []time.Duration {
 	out := make([]time.Duration, len(ds))
 	for i, d := range ds {
 		out[i] = d.AsDuration()

@@ -21,7 +21,7 @@ import (
 
 // PlanRetention implements the service.
 func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRequest) (*warifuv1.PlanRetentionResponse, error) {
-	of, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
+	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -30,9 +30,9 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	if !interceptor.CallFrom(ctx).Principal.Consumer(name) {
-		return nil, wire.OtherConsumer(of.Call.Principal)
+		return nil, wire.OtherConsumer(actor.Call.Principal)
 	}
-	c, declared, err := of.Tenant.Consumer(name)
+	c, declared, err := actor.Tenant.Consumer(name)
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
@@ -40,11 +40,11 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 	if err != nil {
 		return nil, planFault(err)
 	}
-	seen, err := s.cfg.Redeliveries.Observed(ctx, of.Tenant.ID, stats.RedeliveryConsumer(of.Tenant, c, name))
+	observed, err := s.cfg.Redeliveries.Observed(ctx, actor.Tenant.ID, stats.RedeliveryConsumer(actor.Tenant, c, name))
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
-	res := retentionPlan(c, seen, upstream, claim.FromTime(s.cfg.Clock()))
+	res := retentionPlan(c, observed, upstream, claim.FromTime(s.cfg.Clock()))
 	res.Consumer, res.Declared = name, declared
 	return res, nil
 }
@@ -64,11 +64,11 @@ var retentionVerdicts = [...]warifuv1.RetentionVerdict{
 }
 
 // retentionPlan is what was seen, and what follows from it, for the policy in force.
-func retentionPlan(c *tenant.Consumer, seen redelivery.Observed, upstream time.Duration, now claim.Time) *warifuv1.PlanRetentionResponse {
+func retentionPlan(c *tenant.Consumer, observed redelivery.Observed, upstream time.Duration, now claim.Time) *warifuv1.PlanRetentionResponse {
 	o := advise.Observation{Window: c.Policy.Window, Retention: c.Policy.Retention, Upstream: upstream, EventTimes: c.EventTimeRequired}
-	here := seen.Since != 0 && seen.Window == o.Window && seen.Retention == o.Retention
-	if here {
-		o.Ages, o.Late, o.TooOld, o.Watched = seen.Ages, seen.Late, seen.TooOld, now.Sub(seen.Since)
+	samePolicy := observed.Since != 0 && observed.Window == o.Window && observed.Retention == o.Retention
+	if samePolicy {
+		o.Ages, o.Late, o.TooOld, o.Watched = observed.Ages, observed.Late, observed.TooOld, now.Sub(observed.Since)
 	}
 	a := advise.Of(&o)
 	res := &warifuv1.PlanRetentionResponse{
@@ -77,24 +77,24 @@ func retentionPlan(c *tenant.Consumer, seen redelivery.Observed, upstream time.D
 		RecommendedWindow: durationpb.New(a.Window), RecommendedRetention: durationpb.New(a.Retention),
 	}
 	switch {
-	case here:
-		res.Redeliveries = redeliveriesMessage(&seen, &a)
-	case seen.Since != 0:
+	case samePolicy:
+		res.Redeliveries = redeliveriesMessage(&observed, &a)
+	case observed.Since != 0:
 		res.Notes = append(res.Notes, "earlier measurements were taken under a different policy and are ignored")
 	}
 	return res
 }
 
-func redeliveriesMessage(seen *redelivery.Observed, a *advise.Advice) *warifuv1.Redeliveries {
+func redeliveriesMessage(observed *redelivery.Observed, a *advise.Advice) *warifuv1.Redeliveries {
 	m := &warifuv1.Redeliveries{
-		Since: timestamppb.New(seen.Since.Std()), Shared: seen.Shared, Total: seen.Ages.Total(),
-		P50: durationpb.New(a.P50), P99: durationpb.New(a.P99), P999: durationpb.New(a.P999), Oldest: durationpb.New(seen.Ages.Max),
-		AfterWindow: seen.Late, TooOld: seen.TooOld.Total(), TooOldForThePast: seen.Gaps,
+		Since: timestamppb.New(observed.Since.Std()), Shared: observed.Shared, Total: observed.Ages.Total(),
+		P50: durationpb.New(a.P50), P99: durationpb.New(a.P99), P999: durationpb.New(a.P999), Oldest: durationpb.New(observed.Ages.Max),
+		AfterWindow: observed.Late, TooOld: observed.TooOld.Total(), TooOldForThePast: observed.Gaps,
 	}
 	if m.TooOld > 0 {
-		m.TooOldBeyond = durationpb.New(seen.TooOld.Max)
+		m.TooOldBeyond = durationpb.New(observed.TooOld.Max)
 	}
-	for i, n := range seen.Ages.Counts {
+	for i, n := range observed.Ages.Counts {
 		if n == 0 {
 			continue
 		}

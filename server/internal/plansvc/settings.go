@@ -19,7 +19,7 @@ func rabbitMQ(m *warifuv1.RabbitmqUpstream) window.RabbitMQ {
 	return window.RabbitMQ{
 		Classic: m.GetClassic(), DeliveryLimit: int(m.GetDeliveryLimit()), NoDeliveryLimit: m.GetNoDeliveryLimit(),
 		ConsumerTimeout: m.GetConsumerTimeout().AsDuration(), MessageTTL: m.GetMessageTtl().AsDuration(), QueueTTL: m.GetQueueTtl().AsDuration(),
-		LongestWait: m.GetLongestWait().AsDuration(), DeadLetterTTLs: spans(m.GetDeadLetterTtls()), Cycles: int(m.GetCycles()),
+		LongestWait: m.GetLongestWait().AsDuration(), DeadLetterTTLs: durations(m.GetDeadLetterTtls()), Cycles: int(m.GetCycles()),
 	}
 }
 
@@ -39,7 +39,7 @@ func kafka(m *warifuv1.KafkaUpstream) window.Kafka {
 
 func nats(m *warifuv1.NatsUpstream) window.NATS {
 	return window.NATS{
-		AckWait: m.GetAckWait().AsDuration(), MaxDeliver: int(m.GetMaxDeliver()), BackOff: spans(m.GetBackoff()),
+		AckWait: m.GetAckWait().AsDuration(), MaxDeliver: int(m.GetMaxDeliver()), BackOff: durations(m.GetBackoff()),
 		NakDelayMax: m.GetNakDelayMax().AsDuration(), MaxAge: m.GetMaxAge().AsDuration(),
 		LongestWait: m.GetLongestWait().AsDuration(), Recreated: m.GetRecreated(),
 	}
@@ -47,7 +47,7 @@ func nats(m *warifuv1.NatsUpstream) window.NATS {
 
 func webhook(m *warifuv1.WebhookUpstream) window.Webhook {
 	return window.Webhook{
-		Delays: spans(m.GetDelays()), Initial: m.GetInitial().AsDuration(), Factor: m.GetFactor(),
+		Delays: durations(m.GetDelays()), Initial: m.GetInitial().AsDuration(), Factor: m.GetFactor(),
 		DelayMax: m.GetDelayMax().AsDuration(), Attempts: int(m.GetAttempts()),
 		AttemptTimeout: m.GetAttemptTimeout().AsDuration(), Resend: m.GetResend().AsDuration(),
 	}

@@ -34,7 +34,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, f
 	}
 	if m.GetOnUnavailable() == warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED && c.OnUnavailable == tenant.FailOpen {
-		v.close(r.Attempt)
+		v.markFailClosed(r.Attempt)
 	}
 	if f = v.digests(m.GetDigests(), r, digests); f != nil {
 		return 0, f
@@ -129,17 +129,17 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		}
 		return nil
 	}
-	made := claim.FromTime(ts.AsTime())
-	if ts.CheckValid() != nil || made <= 0 {
+	created := claim.FromTime(ts.AsTime())
+	if ts.CheckValid() != nil || created <= 0 {
 		return fault.Invalid("event_time", limitEventTime)
 	}
-	if v.inFuture(made, v.consumer.Skew) {
+	if v.inFuture(created, v.consumer.Skew) {
 		return v.futureFault("event_time", fmt.Sprintf("at most %v in the future", v.consumer.Skew))
 	}
-	r.EventTime = made
+	r.EventTime = created
 	if c := v.consumer; !c.GrantTooOld {
-		r.InsertBefore = c.History.InsertBefore(made, c.Skew)
-		if c.History.MayBeLost(made, c.Skew) {
+		r.InsertBefore = c.History.InsertBefore(created, c.Skew)
+		if c.History.MayBeLost(created, c.Skew) {
 			r.Restored = c.History.Restored
 		}
 	}

@@ -19,8 +19,8 @@ type grants struct {
 	found  map[claim.Key]storage.Found // nil until read
 }
 
-// of returns what is stored of key. Until SetGrants has run, it is absent.
-func (g *grants) of(key claim.Key) storage.Found {
+// lookup returns what is stored of key. Until SetGrants has run, it is absent.
+func (g *grants) lookup(key claim.Key) storage.Found {
 	if g.found == nil {
 		g.wanted = append(g.wanted, key)
 	}
@@ -50,7 +50,7 @@ func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
 	if size <= int(limit) || size > claim.ResultBytesMax {
 		return limit, nil
 	}
-	found := v.grants.of(key)
+	found := v.grants.lookup(key)
 	if found.Err != nil {
 		return 0, apierr.ForRead(found.Err)
 	}
@@ -76,7 +76,7 @@ func (v *Validator) Claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[
 	if _, f := lenient.checkClaim(m, r, digests); f != nil {
 		return 0, rejected
 	}
-	found := v.grants.of(r.Key)
+	found := v.grants.lookup(r.Key)
 	if !repeatsGrant(&found.Record, r, found.Now) {
 		return 0, rejected
 	}

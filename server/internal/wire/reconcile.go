@@ -51,11 +51,11 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	switch m.GetEvidence() {
 	case warifuv1.Evidence_EVIDENCE_RAN:
 		r.Evidence = claim.Ran
-		left, f := v.left(m.GetCompletion())
+		completion, f := v.runCompletion(m.GetCompletion())
 		if f != nil {
 			return f
 		}
-		c.Record = left.RanAlone(r.At)
+		c.Record = completion.RanAlone(r.At)
 		return nil
 	case warifuv1.Evidence_EVIDENCE_MAY_HAVE_RUN:
 		if m.GetCompletion() != nil {
@@ -68,8 +68,8 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	return fault.Invalid("evidence", limitEvidence)
 }
 
-// left is what a run left, as far as its client knows.
-func (v *Validator) left(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
+// runCompletion is what a run left, as far as its client knows.
+func (v *Validator) runCompletion(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
 	switch {
 	case m == nil:
 		return &claim.Completion{Outcome: claim.Succeeded, Omitted: claim.RanUnprotected}, nil

@@ -31,54 +31,54 @@ type ClaimReply struct {
 // Times builds the durations and timestamps of responses. Consecutive equal
 // values share a message, as claims granted together usually have the same ones.
 type Times struct {
-	span    *durationpb.Duration
-	lasts   time.Duration
-	expires *timestamppb.Timestamp
-	at      claim.Time
+	lastDuration  *durationpb.Duration
+	durationValue time.Duration
+	expires       *timestamppb.Timestamp
+	expiresValue  claim.Time
 
 	first struct { // room for those that most calls need
-		span    durationpb.Duration
-		expires timestamppb.Timestamp
+		lastDuration durationpb.Duration
+		expires      timestamppb.Timestamp
 	}
 }
 
 func (w *Times) duration(d time.Duration) *durationpb.Duration {
 	switch {
-	case w.span == nil:
-		w.span = &w.first.span
-	case w.lasts == d:
-		return w.span
+	case w.lastDuration == nil:
+		w.lastDuration = &w.first.lastDuration
+	case w.durationValue == d:
+		return w.lastDuration
 	default:
-		w.span = &durationpb.Duration{}
+		w.lastDuration = &durationpb.Duration{}
 	}
-	w.lasts = d
-	SetDuration(w.span, d)
-	return w.span
+	w.durationValue = d
+	SetDuration(w.lastDuration, d)
+	return w.lastDuration
 }
 
 func (w *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
 	switch {
 	case w.expires == nil:
 		w.expires = &w.first.expires
-	case w.at == t:
+	case w.expiresValue == t:
 		return w.expires
 	default:
 		w.expires = &timestamppb.Timestamp{}
 	}
-	w.at = t
+	w.expiresValue = t
 	setTimestamp(w.expires, t)
 	return w.expires
 }
 
 // accepted and refused are shared by all replies.
-var accepted, refused = true, false
+var accepted, notAccepted = true, false
 
 // Fill writes the response to m. It calls result only if there is a stored result.
 func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times, result func() *StoredReply) {
 	res := &out.Response
 	res.Decision = Enum(decisions[:], a.Decision)
 	res.Consumer, res.EventId = m.GetConsumer(), m.GetEventId()
-	res.Accepted, res.ProtocolVersion = &refused, ProtocolVersion
+	res.Accepted, res.ProtocolVersion = &notAccepted, ProtocolVersion
 	if a.ExpiresAt != 0 && a.ExpiresAt != claim.Never {
 		res.ExpiresAt = times.timestamp(a.ExpiresAt)
 	}
@@ -144,7 +144,7 @@ func (out *CompleteReply) Fill(m *warifuv1.CompleteRequest, r *claim.Reply) {
 	res.Status, res.State = Enum(statuses[:], r.Status), Enum(states[:], r.State)
 	res.Consumer, res.EventId = m.GetConsumer(), m.GetEventId()
 	// Done now, or done before by this attempt: the sender may stop retrying.
-	res.Accepted, res.ProtocolVersion = &refused, ProtocolVersion
+	res.Accepted, res.ProtocolVersion = &notAccepted, ProtocolVersion
 	if r.Status == claim.OK {
 		res.Accepted = &accepted
 	}

@@ -129,8 +129,8 @@ func (v *Validator) Policy(consumer string) *tenant.Consumer {
 	return v.consumer
 }
 
-// close notes that an attempt's client is stricter than its consumer.
-func (v *Validator) close(a claim.AttemptID) {
+// markFailClosed notes that an attempt's client is stricter than its consumer.
+func (v *Validator) markFailClosed(a claim.AttemptID) {
 	if v.closed == nil {
 		v.closed = map[claim.AttemptID]struct{}{}
 	}
