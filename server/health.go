@@ -15,22 +15,21 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// readyTimeout bounds what a readiness check may ask of the store.
+// readyTimeout bounds the store call of a readiness check.
 const readyTimeout = 2 * time.Second
 
-// directoryAgeMax is from when on calls should go to servers that know more: keys
-// that are revoked in the meantime still work here.
+// directoryAgeMax is the age of the tenant and key cache at which the server stops being ready. A
+// stale cache still accepts revoked keys, so other servers should get the traffic.
 const directoryAgeMax = time.Minute
 
-// readinessCheck is one condition of readiness. Its error is for the log; callers are
-// told only that it failed.
+// readinessCheck is the result of one check. Its error is logged but never sent to clients.
 type readinessCheck struct {
 	name string
 	err  error
 }
 
-// runChecks says what readiness depends on. Liveness depends on nothing: a
-// restart repairs neither a full disk nor a store that is away.
+// runChecks evaluates readiness. Liveness has no checks, because a restart fixes neither a full
+// disk nor an unavailable store.
 func (s *Server) runChecks(ctx context.Context) []readinessCheck {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -51,15 +50,15 @@ func (s *Server) runChecks(ctx context.Context) []readinessCheck {
 	return out
 }
 
-// ready reports whether all checks pass, and remembers that they once did. A
-// change is logged with its reasons; probers can ask as often as they like.
+// ready reports whether all checks pass, and records the first success for startupz. It logs only
+// changes, so frequent probes do not flood the log.
 func (s *Server) ready(ctx context.Context) (bool, []readinessCheck) {
 	checks := s.runChecks(ctx)
 	state, level, attrs := isReady, slog.LevelInfo, []slog.Attr(nil)
 	for i := range checks {
 		if checks[i].err != nil {
 			state = notReady
-			if s.started.Load() { // before, it is only not ready yet
+			if s.started.Load() { // failures during startup are expected
 				level = slog.LevelWarn
 			}
 			attrs = append(attrs, slog.String(checks[i].name, checks[i].err.Error()))
@@ -74,7 +73,7 @@ func (s *Server) ready(ctx context.Context) (bool, []readinessCheck) {
 	return state == isReady, checks
 }
 
-// Ready returns why claims should not be sent here, nil when they may be.
+// Ready returns nil if the server can accept claims, and otherwise the failed checks.
 func (s *Server) Ready(ctx context.Context) error {
 	_, checks := s.ready(ctx)
 	var errs []error
@@ -86,22 +85,21 @@ func (s *Server) Ready(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Verdicts of a readiness check; 0 is none yet.
+// Values of Server.readiness, which is 0 before the first check.
 const (
 	isReady int32 = iota + 1
 	notReady
 )
 
-// livez says that the process answers.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { writeHealth(w, true, "ok\n") }
 
-// readyz says whether claims should be sent here; ?verbose lists the checks.
+// readyz reports whether the server can accept claims. ?verbose lists the checks.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	ok, checks := s.ready(r.Context())
 	s.writeChecks(w, r, ok, checks)
 }
 
-// startupz says whether the server was ready once.
+// startupz reports whether the server has ever been ready.
 func (s *Server) startupz(w http.ResponseWriter, r *http.Request) {
 	ok, checks := s.started.Load(), []readinessCheck(nil)
 	if !ok {
@@ -150,16 +148,16 @@ func writeHealth(w http.ResponseWriter, ok bool, text string) {
 	if !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_, _ = w.Write([]byte(text)) // the prober is gone: nobody to tell
+	_, _ = w.Write([]byte(text)) // fails only if the client has disconnected
 }
 
-// healthServices are the names that gRPC health knows, beside "" for all.
+// healthServices lists the names that gRPC health checks accept. "" means the whole server.
 var healthServices = map[string]bool{
 	"": true, warifuv1connect.ClaimServiceName: true, warifuv1connect.ClaimAdminServiceName: true,
 	warifuv1connect.TenantAdminServiceName: true, warifuv1connect.PlatformAdminServiceName: true,
 }
 
-// grpcHealth answers gRPC health checks by readiness.
+// grpcHealth reports readiness through the gRPC health protocol.
 type grpcHealth struct{ server *Server }
 
 // Check implements grpchealth.Checker.

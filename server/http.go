@@ -24,31 +24,29 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Bounds of the listener.
 const (
-	// requestSlackBytes is what a message may have above a batch, so that a
-	// batch that is a little too large gets an error that names the limit.
+	// requestSlackBytes lets a slightly oversized batch reach the handler, whose error names the
+	// limit.
 	requestSlackBytes = 64 << 10
 	requestBytesMax   = claim.BatchBytesMax + requestSlackBytes
 	healthBytesMax    = 4 << 10
 
 	headerTimeout = 5 * time.Second
-	// readTimeout covers headers and body. net/http ends the context of a
-	// handler that still runs when it passes, so it is longer than a call.
+	// readTimeout must exceed the call timeout, because net/http cancels the context of a running
+	// handler when it expires.
 	readTimeout    = CallTimeoutDefault + 5*time.Second
 	writeTimeout   = CallTimeoutDefault + 20*time.Second
 	idleTimeout    = 2 * time.Minute
 	headerBytesMax = 16 << 10
 	// streamsMax bounds the concurrent calls on one HTTP/2 connection.
 	streamsMax = 250
-	// connectionsMax bounds connections, whatever they do: each costs memory and
-	// a file.
+	// connectionsMax includes idle connections, which also cost memory and a file descriptor.
 	connectionsMax = 8192
 )
 
 var publicPath = regexp.MustCompile(`^(/[a-zA-Z0-9._~-]+)*$`)
 
-// CheckPublicPath says what is wrong with a Config's PublicPath; nil: nothing.
+// CheckPublicPath validates a value for Config.PublicPath.
 func CheckPublicPath(p string) error {
 	if !publicPath.MatchString(p) || strings.Contains(p, "/.") {
 		return fmt.Errorf("invalid public path %q; use an empty value or a path such as /warifu, without a trailing slash", p)
@@ -68,8 +66,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, s.connect,
 		connecthttp.WithReadMaxBytes(requestBytesMax),
-		// No compression either way. A compressed request is refused before a
-		// byte of it is expanded, and answers are small.
+		// Disable compression. Responses are small, and a compressed request can hide its size.
 		connecthttp.WithCompressors(),
 		connecthttp.WithCodecs(codec.NewBinary(), codec.NewJSON()),
 	)
@@ -100,8 +97,8 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	return withSecurityHeaders(withPathPrefix(cfg.PublicPath, withConsole(page, cfg.PublicPath, api))), nil
 }
 
-// withDocs serves the documents beside the API. They ask for no key, and no quota
-// counts them: they are the same for everybody, and are in memory.
+// withDocs adds the documentation site. It is public and served from memory, so it needs no API key
+// or quota.
 func withDocs(site, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, docs.Path) || r.URL.Path+"/" == docs.Path {
@@ -112,8 +109,7 @@ func withDocs(site, api http.Handler) http.Handler {
 	})
 }
 
-// withConsole serves the console beside the API, and leads browsers that come to the
-// address alone there.
+// withConsole adds the console, and redirects browsers to it from the root path.
 func withConsole(page http.Handler, public string, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -127,7 +123,7 @@ func withConsole(page http.Handler, public string, api http.Handler) http.Handle
 	})
 }
 
-// withPathPrefix serves next below a path too.
+// withPathPrefix serves every path both with and without the public prefix.
 func withPathPrefix(public string, next http.Handler) http.Handler {
 	if public == "" {
 		return next
@@ -142,7 +138,7 @@ func withPathPrefix(public string, next http.Handler) http.Handler {
 	})
 }
 
-// withEarlyReject is next behind the gate, where there are quotas.
+// withEarlyReject adds interceptor.Gate if quotas are enabled.
 func (s *Server) withEarlyReject(next http.Handler) http.Handler {
 	if s.quotas == nil {
 		return next
@@ -153,8 +149,8 @@ func (s *Server) withEarlyReject(next http.Handler) http.Handler {
 	}, next)
 }
 
-// NewHTTPServer returns an http.Server for h with every bound set, speaking
-// HTTP/1.1 and HTTP/2, over TLS or not.
+// NewHTTPServer returns an http.Server for h with timeouts and limits. It supports HTTP/1.1 and
+// HTTP/2, with or without TLS.
 func NewHTTPServer(h http.Handler) *http.Server {
 	protocols := &http.Protocols{}
 	protocols.SetHTTP1(true)
@@ -169,19 +165,17 @@ func NewHTTPServer(h http.Handler) *http.Server {
 	}
 }
 
-// connLimiter closes those that are too many, the newest first: what works goes
-// on working, and who is closed comes again.
+// connLimiter closes new connections beyond connectionsMax. Existing ones keep working.
 type connLimiter struct {
 	mu   sync.Mutex
 	open map[net.Conn]struct{}
 }
 
-// onStateChange is http.Server's ConnState.
 func (c *connLimiter) onStateChange(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		if !c.add(conn) {
-			_ = conn.Close() // it has said nothing yet
+			_ = conn.Close() // no request has been read yet
 		}
 	case http.StateHijacked, http.StateClosed:
 		c.mu.Lock()
@@ -220,10 +214,9 @@ var (
 	noFrames   = []string{"default-src 'none'; frame-ancestors 'none'"}
 )
 
-// withSecurityHeaders sets the headers that keep answers out of caches and browsers from
-// guessing. Claims are never cacheable, also where they are asked for by GET.
-// Binary posts go without: no browser sends one by itself or shows its answer,
-// caches do not keep it, and the headers cost both sides a tenth of the call.
+// withSecurityHeaders disables caching, content sniffing, framing and referrers. It skips binary
+// POSTs, which browsers do not render and caches do not store, because the headers would add about
+// 10% to the cost of a call.
 func withSecurityHeaders(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && r.Header.Get("Content-Type") == "application/proto" {

@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// setUpAdmin prepares the administration of tenants.
+// setUpAdmin creates the admin API and the background jobs.
 func (s *Server) setUpAdmin(cfg *Config) (err error) {
 	p := cfg.Platform
 	if s.registry, s.backups = p.Registry, p.Backups; s.backups != nil {
@@ -40,7 +40,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 	return err
 }
 
-// newPresence is what tells the other servers of this one.
+// newPresence creates the heartbeat that lists this server in the registry.
 func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	p, start := cfg.Platform, cfg.Clock()
 	s.name = cmp.Or(p.Name, p.Owner)
@@ -55,7 +55,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	})
 }
 
-// latestClaimRate is the rate of claims of the last step.
+// latestClaimRate returns the claims per second in the latest step of s.
 func latestClaimRate(s *overview.Series) float64 {
 	sum := int64(0)
 	for _, n := range s.Claims[overview.Steps-1] {
@@ -64,8 +64,7 @@ func latestClaimRate(s *overview.Series) float64 {
 	return float64(sum) / s.Step.Seconds()
 }
 
-// newSweeper makes what deletes expired records beside traffic, for every server that
-// administers its store.
+// newSweeper creates the background job that deletes expired records.
 func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	p := cfg.Platform
 	sw, err := sweep.New(sweep.Config{
@@ -79,13 +78,13 @@ func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	return sw, metrics.RegisterSweeps(cfg.Registry, sw)
 }
 
-// claimRateWindow is over how long claims are counted at least: sweeps ask before
-// every step, and of a moment the rate says nothing.
+// claimRateWindow is the minimum averaging period. The sweeper reads the rate before every step,
+// which is too often for a meaningful sample.
 const claimRateWindow = 10 * time.Second
 
-// newClaimRate returns a function that says how many claims per second were asked
-// lately, duplicates included; below 0 until a span is over. What is claimed now
-// expires one retention later: a sweep that is as fast keeps up then, too.
+// newClaimRate returns a function that reports recent claims per second, including duplicates, or
+// -1 during the first window. Records expire at the rate they were claimed, so a sweep at this rate
+// keeps up.
 func newClaimRate(clock func() time.Time, claims func() int64) func() float64 {
 	var mu sync.Mutex
 	start, counted, rate := clock(), claims(), -1.0
@@ -103,12 +102,11 @@ func newClaimRate(clock func() time.Time, claims func() int64) func() float64 {
 	}
 }
 
-// busy reports whether traffic has no room to spare for what can wait.
+// busy reports whether background work should yield to requests.
 func (s *Server) busy() bool {
 	return s.limiter.Queued(overload.Claim) > 0 || s.limiter.Working()*4 >= s.limiter.Limit()*3
 }
 
-// backgroundJobs is what runs beside the answering of claims.
 func (s *Server) backgroundJobs() []func(context.Context) error {
 	all := []func(context.Context) error{s.admin.Run, s.sweeper.Run, s.stats.Redeliveries.Run, s.stats.Overview.Run, s.presence.Run}
 	if s.backups != nil {

@@ -22,7 +22,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// methods says what each procedure needs. What is not here is not served.
+// methods returns the scope and priority of each core procedure. A procedure without an entry is
+// not served.
 func methods() interceptor.Methods {
 	reflection := &interceptor.Method{Name: "ServerReflectionInfo"}
 	return interceptor.Methods{
@@ -32,7 +33,7 @@ func methods() interceptor.Methods {
 		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		warifuv1connect.ClaimServiceReleaseProcedure:       {Name: "Release", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		// What a journal holds can wait: it never keeps out who begins or ends work.
+		// Reconciliation can wait, so its priority is below claims and completions.
 		warifuv1connect.ClaimServiceReconcileProcedure:            {Name: "Reconcile", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
 		warifuv1connect.ClaimServiceGetPolicyProcedure:            {Name: "GetPolicy", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
 		warifuv1connect.ClaimServiceLookupProcedure:               {Name: "Lookup", Tenant: true, Scope: tenant.ScopeRead, Class: overload.Read},
@@ -51,7 +52,7 @@ func methods() interceptor.Methods {
 	}
 }
 
-// reportingMethods are those that need administration, which meters for them.
+// reportingMethods returns the statistics and history procedures, which require Config.Platform.
 func reportingMethods() interceptor.Methods {
 	return interceptor.Methods{
 		warifuv1connect.OverviewServiceGetOverviewProcedure: {Name: "GetOverview", Scope: tenant.ScopeRead, OrPlatform: true, Class: overload.Console},
@@ -99,7 +100,7 @@ func (s *Server) register(cfg *Config) error {
 	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
 	s.registerServices(cfg)
 	grpcreflect.Register(s.connect)
-	// Unknown methods go as far as RequestID, which serves what the table has.
+	// This handler sends unknown methods through the interceptors, where RequestID rejects them.
 	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
 	for spec := range s.connect.Specs() {
 		if table[spec.Procedure] == nil {
@@ -134,7 +135,7 @@ func (s *Server) registerServices(cfg *Config) {
 	}))
 }
 
-// outerInterceptors are the interceptors that every call passes, refused or not.
+// outerInterceptors returns the start of the chain, up to and including authentication.
 func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
 	if s.meter, err = interceptor.NewMeter(cfg.Registry, table, cfg.Clock, cfg.Tracer != nil); err != nil {
 		return nil, fmt.Errorf("register metrics: %w", err)

@@ -1,10 +1,9 @@
-// Package server assembles the API server: configuration, interceptors, routing
-// and health checks. The RPC services are in its internal packages. The caller
-// chooses the storage driver, the source of tenants and the listener.
+// Package server assembles the API server: configuration, interceptors, routing and health checks.
+// The RPC services are in its internal packages. The caller chooses the storage driver, the source
+// of tenants and the listener.
 //
-// To stop without losing anything: Drain; wait for load balancers to notice;
-// http.Server.Shutdown, which lets calls in flight finish; end Run's context;
-// close the store.
+// To shut down gracefully, call Drain, wait for load balancers to notice, call
+// http.Server.Shutdown, cancel Run's context, and then close the store.
 package server
 
 import (
@@ -47,13 +46,11 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// Bounds and their defaults.
 const (
-	// InFlightDefault bounds the calls that are decoded or worked on at once:
-	// at most a MiB of body each. Long polls that wait are not among them.
+	// InFlightDefault is the default limit on concurrent calls, each of which can hold a 1 MiB
+	// body. Waiting long polls do not count.
 	InFlightDefault = 1024
-	// CallTimeoutDefault is the longest a call may take: the longest wait, and
-	// time for the store before and after it.
+	// CallTimeoutDefault allows for the longest wait and the store calls around it.
 	CallTimeoutDefault = claim.WaitMax + 10*time.Second
 )
 
@@ -67,65 +64,59 @@ type Config struct {
 	StoreTime storetime.Keeper
 	// Directory holds tenants, credentials and policies.
 	Directory *tenant.Directory
-	// Clock tells the time: for event times in the future, key expiry,
-	// durations in logs and metrics, and how long a claim has waited, for which
-	// it has to carry the monotonic clock. Leases and expiries follow the
-	// store's.
+	// Clock is used to validate event times, expire API keys and measure durations. It must include
+	// a monotonic reading. Leases and records expire by the store's clock.
 	Clock func() time.Time
-	// Logger takes one line per failed call, and one per call at debug level.
-	// Nothing is logged when nil.
+	// Logger receives failed calls, and all calls at debug level. Nil disables logging.
 	Logger *slog.Logger
-	// EventHashKey is what logs hash event IDs with (interceptor.EventHash). At
-	// least 16 bytes; random when empty, and then nobody can compute the hashes.
+	// EventHashKey is the HMAC key for event IDs in logs (see interceptor.EventHash), at least 16
+	// bytes long. The default is random, so the hashes cannot be reproduced.
 	EventHashKey []byte
-	// Tracer begins spans; nil: there are none, and nothing is spent on them. The
-	// server does not shut it down.
+	// Tracer enables tracing if it is not nil. The server does not shut it down.
 	Tracer trace.TracerProvider
-	// Registry takes the metrics. The server has its own when nil.
+	// Registry receives the metrics. The default is a new registry.
 	Registry *prometheus.Registry
-	// Version is the program's, for warifu_build_info. "unknown" when empty.
+	// Version is reported in warifu_build_info. The default is "unknown".
 	Version string
-	// InFlightMax bounds calls in flight, and how many of them may ask the store
-	// at once, which is fewer when it is slow. A fifth of both is reserved for
-	// completions, extensions and releases. InFlightDefault when 0.
+	// InFlightMax limits concurrent calls, and caps the adaptive limit on calls that use the store.
+	// A fifth of both limits is reserved for completions, extensions and releases. The default is
+	// InFlightDefault.
 	InFlightMax int
-	// CallTimeout is the longest a call may take. CallTimeoutDefault when 0, and
-	// at most that: NewHTTPServer's timeouts are made for it.
+	// CallTimeout limits the duration of a call. CallTimeoutDefault is the default and the maximum,
+	// because NewHTTPServer's timeouts are derived from it.
 	CallTimeout time.Duration
-	// PageTokenKey seals page tokens. Replicas that share one accept each
-	// other's tokens. Random when empty, at least 16 bytes otherwise.
+	// PageTokenKey signs page tokens, and is at least 16 bytes long. Servers with the same key
+	// accept each other's tokens. The default is random.
 	PageTokenKey []byte
-	// Quotas keep tenants apart; nil: there are none. QuotaDefaults hold for
-	// tenants that say nothing.
+	// Quotas enforces per-tenant limits if it is not nil. QuotaDefaults supplies the limits that a
+	// tenant does not set.
 	Quotas        *quota.Quotas
 	QuotaDefaults quota.Limits
-	// Journal takes unprotected runs before they are answered. Without one,
-	// consumers that are FAIL_OPEN fail closed. The server does not close it.
+	// Journal records each UNPROTECTED decision before it is returned. Without it, FAIL_OPEN
+	// consumers fail closed. The server does not close it.
 	Journal *journal.Journal
-	// Synced keeps the directory up to date; nil: nobody does. A server is not
-	// ready before it has.
+	// Synced, if set, reloads Directory. The server is not ready before the first load.
 	Synced *tenant.Syncer
-	// Platform is what administration needs. Without it tenants are those of the
-	// directory, and nobody can decide about claims.
+	// Platform enables the admin API. Without it, operators can neither change tenants nor resolve
+	// claims.
 	Platform *Platform
-	// Console serves the admin console below PublicPath + "/console/".
+	// Console serves the admin console at PublicPath + "/console/".
 	Console bool
-	// Docs serves the documents below PublicPath + "/docs/", to everybody.
+	// Docs serves the documentation at PublicPath + "/docs/", without authentication.
 	Docs bool
 	// Streams lets the Go SDK upgrade connections and send its batches on them. Such
 	// calls pass the interceptors, but not HTTP middleware around Handler.
 	Streams bool
-	// PublicPath is what comes before all paths in the addresses that clients see,
-	// where something in front puts it there: "/warifu", say. Paths with and without
-	// it are served.
+	// PublicPath is the URL prefix under which a reverse proxy exposes the server, such as
+	// "/warifu". Requests are served with or without it.
 	PublicPath string
-	// SignOn lets people sign in to the console without a key; nil: nobody.
+	// SignOn enables single sign-on for the console if it is not nil.
 	SignOn *console.SignOn
-	// Arbiter tunes batching. Its Store is set from the one above.
+	// Arbiter tunes batching. New sets its Store field.
 	Arbiter arbiter.Config
 }
 
-// Platform is what a server needs to administer tenants.
+// Platform holds the dependencies of the admin API and the background jobs.
 type Platform struct {
 	// Registry keeps tenants, consumers, keys and the audit log.
 	Registry registry.Registry
@@ -135,24 +126,23 @@ type Platform struct {
 	// Consumers lets ExplainEvent find records of undeclared consumers. If nil, it
 	// searches only the declared ones.
 	Consumers storage.ConsumerIndex
-	// Refresh makes a change known to this server: tenant.Syncer's.
+	// Refresh reloads this server's tenant and key cache, normally through a tenant.Syncer.
 	Refresh func(context.Context) error
-	// DataKeys seals results; nil: nothing is sealed.
+	// DataKeys manages the keys that encrypt results. It is nil without encryption at rest.
 	DataKeys adminapi.DataKeys
-	// Owner names this process among all servers of the store.
+	// Owner uniquely identifies this process among the servers that share the store.
 	Owner string
-	// Name is what people call this server, such as its host's; Owner when empty.
+	// Name is a display name, such as the host name. The default is Owner.
 	Name string
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
-	// Reserved is the largest tenant ID of the configuration, and Configured says
-	// which names it has; nil: none.
+	// Reserved is the largest tenant ID in the configuration file. Configured, which may be nil,
+	// reports whether that file defines a tenant.
 	Reserved   claim.TenantID
 	Configured func(name string) bool
-	// Backups makes those of the store; nil: nobody does here.
+	// Backups enables online backups if it is not nil.
 	Backups *backup.Keeper
-	// SweepPeriod is how long a shard is left alone once it was swept to its end;
-	// sweep.PeriodDefault when 0.
+	// SweepPeriod is the delay between sweeps of a shard. The default is sweep.PeriodDefault.
 	SweepPeriod time.Duration
 }
 
@@ -194,12 +184,11 @@ type Server struct {
 
 	stopped   atomic.Bool // Run's context ended
 	draining  atomic.Bool
-	started   atomic.Bool  // was ready once
-	readiness atomic.Int32 // of the last readiness check, to log changes
+	started   atomic.Bool  // the server has been ready at least once
+	readiness atomic.Int32 // latest result, kept to log changes
 }
 
-// New checks the configuration, all of it, and builds the server. It starts
-// nothing: calls are answered "unavailable" until Run.
+// New validates cfg and builds the server. Claims fail as unavailable until Run is called.
 func New(cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
@@ -251,7 +240,7 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// validate fills in the defaults and reports all faults at once.
+// validate sets the defaults and returns all validation errors.
 func (c *Config) validate() error {
 	var errs []error
 	failIf := func(invalid bool, text string) {
@@ -281,14 +270,13 @@ func (c *Config) validate() error {
 	c.CallTimeout = cmp.Or(c.CallTimeout, CallTimeoutDefault)
 	if len(c.PageTokenKey) == 0 {
 		c.PageTokenKey = make([]byte, 32)
-		_, _ = rand.Read(c.PageTokenKey) // never fails: it ends the process instead
+		_, _ = rand.Read(c.PageTokenKey) // never returns an error
 	}
 	c.PageTokenKey = slices.Clone(c.PageTokenKey)
 	return errors.Join(errs...)
 }
 
-// Run serves claims until ctx ends, then answers what was accepted before and
-// returns. It can be called once.
+// Run serves claims until ctx is done, and then finishes the accepted ones. Call it once.
 func (s *Server) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { s.stopped.Store(true) })()
 	defer s.streams.Close()
@@ -326,8 +314,8 @@ func (s *Server) running() bool {
 	}
 }
 
-// Drain makes the server not ready, at once and for good. Calls are still
-// served, but clients that use streams go back to HTTP.
+// Drain permanently fails the readiness check. Calls are still served, but clients that use streams
+// go back to HTTP.
 func (s *Server) Drain() {
 	s.draining.Store(true)
 	s.streams.Drain()
@@ -340,6 +328,6 @@ func (s *Server) Connect() *connect.Server { return s.connect }
 // health and reflection.
 func (s *Server) Handler() http.Handler { return s.public }
 
-// MetricsHandler serves Prometheus metrics. They name no tenant and no event,
-// and still belong on a private listener.
+// MetricsHandler serves Prometheus metrics. They contain no tenant names or event IDs, but should
+// still be served on a private listener.
 func (s *Server) MetricsHandler() http.Handler { return s.scrape }

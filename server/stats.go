@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// newRedeliveryMeter makes what measures redeliveries: for all servers of a store that is
-// administered, and else for this one alone.
+// newRedeliveryMeter creates the meter of redelivery delays. With Config.Platform, all servers
+// share their measurements through the registry.
 func newRedeliveryMeter(cfg *Config) (*redelivery.Meter, error) {
 	c := redelivery.Config{Clock: cfg.Clock, Logger: cfg.Logger}
 	if cfg.Platform != nil {

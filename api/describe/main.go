@@ -1,5 +1,5 @@
-// Command describe is a plugin of protoc that describes the API from its proto files:
-// api/openapi.json for programs, and docs/reference/rpc for people. `make gen` runs it.
+// Command describe is a protoc plugin that generates api/openapi.json and the reference pages in
+// docs/reference/rpc. `make gen` runs it.
 package main
 
 import (
@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-// scopeText has what a key must have to call each method. A test of package server
-// holds it against what the server asks for: the proto files do not say.
+// scopeText lists the API key scope of each method, which the proto files do not specify. A test in
+// package server checks it against the server's method table.
 //
 //go:embed scopes.txt
 var scopeText string
@@ -44,15 +44,15 @@ func main() {
 	})
 }
 
-// api is all services, and the types that they use.
+// api holds the services and the types that they use.
 type api struct {
 	services []*protogen.Service
-	scopes   map[string]string // by procedure, without the slash before it
-	types    []*namedType      // in the order in which services reach them
+	scopes   map[string]string // keyed by procedure, without the leading slash
+	types    []*namedType      // in order of first use
 	byName   map[string]*namedType
 }
 
-// namedType is a message or an enum, and the service on whose page it is.
+// namedType is a message or an enum. home is the service whose page documents it.
 type namedType struct {
 	message *protogen.Message
 	enum    *protogen.Enum
@@ -73,7 +73,7 @@ func read(plugin *protogen.Plugin) (*api, error) {
 	if err := a.collectTypes(); err != nil {
 		return nil, err
 	}
-	for _, f := range plugin.Files { // details of errors, which no method names
+	for _, f := range plugin.Files { // no method refers to ErrorInfo, so add it explicitly
 		for _, m := range f.Messages {
 			if m.Desc.Name() == "ErrorInfo" {
 				a.collect(m, a.services[0])
@@ -83,7 +83,7 @@ func read(plugin *protogen.Plugin) (*api, error) {
 	return a, nil
 }
 
-// collectTypes takes what methods take and answer.
+// collectTypes collects every request and response type, and checks that each method has a scope.
 func (a *api) collectTypes() error {
 	methods := 0
 	for _, s := range a.services {
@@ -105,7 +105,7 @@ func (a *api) collectTypes() error {
 	return nil
 }
 
-// collect takes a message and all that it has.
+// collect adds m and, recursively, the types of its fields.
 func (a *api) collect(m *protogen.Message, home *protogen.Service) {
 	name := string(m.Desc.FullName())
 	if a.byName[name] != nil || wellKnown(m) != "" {
@@ -127,7 +127,7 @@ func (a *api) collect(m *protogen.Message, home *protogen.Service) {
 	}
 }
 
-// wellKnown is the word for a message of protobuf itself, whose JSON is no object.
+// wellKnown returns the display name of a well-known type that JSON encodes as a string, or "".
 func wellKnown(m *protogen.Message) string {
 	switch m.Desc.FullName() {
 	case "google.protobuf.Duration":
@@ -142,7 +142,7 @@ func procedureOf(m *protogen.Method) string {
 	return string(m.Parent.Desc.FullName()) + "/" + string(m.Desc.Name())
 }
 
-// commentText is a comment as text: its lines without their first space.
+// commentText returns the leading comment, or else the trailing one, as plain text.
 func commentText(c protogen.CommentSet) string {
 	text := string(c.Leading)
 	if strings.TrimSpace(text) == "" {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// object is one of JSON. Its names are sorted when it is written.
+// object is a JSON object. Its keys are sorted when it is encoded.
 type object = map[string]any
 
 const about = `Warifu is an event deduplication and idempotency-key service. Every call is a POST to
@@ -18,7 +18,7 @@ const about = `Warifu is an event deduplication and idempotency-key service. Eve
 response. An error means that the call failed, and its first detail is a warifu.v1.ErrorInfo.
 Responses omit unset fields. Each field's description states its limits, which the server enforces.`
 
-// openAPI is the API as OpenAPI 3.1, by the JSON that Connect speaks.
+// openAPI returns the OpenAPI 3.1 document for Connect's JSON protocol.
 func (a *api) openAPI() ([]byte, error) {
 	paths, tags := object{}, []any{}
 	for _, s := range a.services {
@@ -75,7 +75,7 @@ func (a *api) operation(s *protogen.Service, m *protogen.Method) object {
 	}
 }
 
-// idempotency is what the proto file says of repeating a call.
+// idempotency returns the x-idempotency value for the method's idempotency level.
 func idempotency(m *protogen.Method) string {
 	options, _ := m.Desc.Options().(*descriptorpb.MethodOptions)
 	switch options.GetIdempotencyLevel() {
@@ -92,7 +92,7 @@ func jsonOf(name string) object { return object{"application/json": object{"sche
 
 func ref(name string) object { return object{"$ref": "#/components/schemas/" + name} }
 
-// connectError is how Connect writes an error.
+// connectError returns the schema of a Connect error.
 func connectError() object {
 	codes := []any{}
 	for c := connect.CodeCanceled; c <= connect.CodeUnauthenticated; c++ {

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// generatedNotice is said in each page: a change there would be lost.
 const generatedNotice = "<!-- Generated from api/warifu/v1 by `make gen`. Do not edit. -->\n\n"
 
 const intro = "# HTTP and RPC\n\n" + generatedNotice + `Every call is ` + "`POST /SERVICE/METHOD`" + ` with a JSON request and response. The same methods are
@@ -27,7 +26,7 @@ one of the [error reasons](../errors.md).
 |---|---|
 `
 
-// pages are the reference by file: one for each service, and one that lists them.
+// pages returns a Markdown page for each service and an index, keyed by file name.
 func (a *api) pages() map[string]string {
 	var index strings.Builder
 	fmt.Fprintf(&index, intro, pageOf(a.services[0]))
@@ -40,7 +39,7 @@ func (a *api) pages() map[string]string {
 	return all
 }
 
-// pageOf is a service's file: "claim-admin-service.md".
+// pageOf returns a service's file name, such as "claim-admin-service.md".
 func pageOf(s *protogen.Service) string {
 	var name strings.Builder
 	for i, r := range string(s.Desc.Name()) {
@@ -120,7 +119,7 @@ func (a *api) writeMessage(b *strings.Builder, s *protogen.Service, m *protogen.
 	}
 }
 
-// oneofNote says which fields a field of a oneof is not there with.
+// oneofNote lists the other fields of f's oneof, if it has one.
 func oneofNote(f *protogen.Field) string {
 	if f.Oneof == nil || f.Oneof.Desc.IsSynthetic() {
 		return ""
@@ -134,7 +133,7 @@ func oneofNote(f *protogen.Field) string {
 	return "Mutually exclusive with " + strings.Join(names, ", ") + "."
 }
 
-// typeOf is a field's type in words.
+// typeOf describes a field's type in Markdown.
 func (a *api) typeOf(s *protogen.Service, f *protogen.Field) string {
 	switch {
 	case f.Desc.IsMap():
@@ -157,7 +156,7 @@ func (a *api) elementType(s *protogen.Service, f *protogen.Field) string {
 	return f.Desc.Kind().String()
 }
 
-// link leads to a type, from the page of a service.
+// link returns a Markdown link from a service's page to the named type.
 func (a *api) link(from *protogen.Service, name string) string {
 	short, page := name[strings.LastIndexByte(name, '.')+1:], ""
 	home := a.byName[name].home
@@ -166,20 +165,19 @@ func (a *api) link(from *protogen.Service, name string) string {
 	}
 	id := anchor(short)
 	if slices.ContainsFunc(home.Methods, func(m *protogen.Method) bool { return anchor(string(m.Desc.Name())) == id }) {
-		id += "-1" // the method of that name is first
+		id += "-1" // a method with the same name has the plain anchor
 	}
 	return fmt.Sprintf("[%s](%s#%s)", short, page, id)
 }
 
 func anchor(name string) string { return strings.ToLower(name) }
 
-// cell is text for a table.
+// cell escapes text for a Markdown table cell.
 func cell(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(escape(text), "\n", " "), "|", `\|`)
 }
 
-// escape keeps Markdown from reading marks that comments have as they are, but for
-// code between backticks.
+// escape escapes Markdown syntax outside code spans.
 func escape(text string) string {
 	parts := strings.Split(text, "`")
 	for i := range parts {

@@ -32,7 +32,7 @@ func messageSchema(m *protogen.Message) object {
 	return described(schema, commentText(m.Comments))
 }
 
-// oneofRules say of each two fields of a oneof that they are not there together.
+// oneofRules returns schema rules that forbid setting two fields of the same oneof.
 func oneofRules(m *protogen.Message) (rules []any) {
 	for _, o := range m.Oneofs {
 		if o.Desc.IsSynthetic() {
@@ -64,7 +64,7 @@ func fieldSchema(f *protogen.Field) object {
 	return valueSchema(f)
 }
 
-// valueSchema is one value by the JSON of protobuf.
+// valueSchema returns the schema of a single value under the protobuf JSON mapping.
 func valueSchema(f *protogen.Field) object {
 	switch f.Desc.Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:

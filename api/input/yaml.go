@@ -44,14 +44,14 @@ func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 
 var (
 	tabIndent = regexp.MustCompile(`^[ -]*\t[ \t]*[^#\s]`)
-	// In the indentation, or between a key and its value.
+	// structuralNoBreak matches a no-break space in the indentation or after a key.
 	structuralNoBreak = regexp.MustCompile(`^[ -]*(\w+ *:? *)?[` + noBreakSpaces + `]`)
 )
 
 const noBreakMessage = "a no-break space stands where YAML needs a normal space; retype the spaces on this line"
 
-// syntaxError adds the cause where it is invisible in an editor. The parser often
-// reports an earlier line, and never the character.
+// syntaxError points out tabs and no-break spaces, which are invisible in an editor. The YAML
+// parser never names the character, and often reports an earlier line.
 func syntaxError(text []byte, err error) error {
 	parser := errorf(ErrSyntax, "%s", strings.TrimPrefix(err.Error(), "yaml: "))
 	number := 0

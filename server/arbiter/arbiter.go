@@ -1,15 +1,12 @@
-// Package arbiter runs the one loop between requests and a store: gather what
-// arrives together, ask the store once, decide by the pure rules of
-// storage/claim, write what a decision needs, and decide again on what is
-// stored then.
+// Package arbiter batches requests to the store and applies the rules of storage/claim. For each
+// batch it calls the store, decides each item, performs any writes that the decisions need, and
+// decides again on the result.
 //
-// Concurrent callers share batches. Nobody lingers for company: a free sender
-// takes all that is queued, and while its batch waits for the disk the next
-// one gathers. A key that is named twice in a batch is asked once; the later
-// items are decided, in order, on what the store returned. Every queue is
-// bounded in items and says ErrOverloaded when it is full.
+// Concurrent callers share batches. A sender goroutine never waits to fill a batch. It takes
+// everything queued, and the next batch accumulates during its store call. A key that repeats in a
+// batch is sent once, and its items are decided in order. A full queue returns ErrOverloaded.
 //
-// It refuses to know transports, tenants and drivers.
+// The package does not depend on any transport, tenant configuration or driver.
 package arbiter
 
 import (
@@ -25,12 +22,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Bounds and their defaults.
+// Limits and defaults.
 const (
-	// SendersDefault lets one batch gather and be decided while another waits
-	// for the disk.
+	// SendersDefault lets one batch be prepared while another waits for the disk.
 	SendersDefault = 2
-	// SendersFullDefault lets full batches wait for the disk together.
+	// SendersFullDefault is the default for Config.SendersFull.
 	SendersFullDefault = 8
 	// SendersMax bounds how many store calls of one kind run at once.
 	SendersMax = 64
@@ -41,55 +37,46 @@ const (
 	// WaitersPerKeyDefault and WaitersDefault bound long polls.
 	WaitersPerKeyDefault = 64
 	WaitersDefault       = 10_000
-	// PollMax is the longest time between two looks at a key that somebody
-	// waits for; it finds endings on other replicas. Half of it is jitter.
+	// PollMax is the longest interval between polls of a key that has waiters. Polling detects
+	// attempts that finish on other servers. Jitter shortens it by up to half.
 	PollMax = 500 * time.Millisecond
-	// contextWatchDelay is how long a caller waits before it listens to its context. The
-	// channel of a context is made when it is first asked for, which costs more
-	// than the rest of the wait; few calls take as long.
+	// contextWatchDelay is how long a caller waits before it also selects on ctx.Done. Creating
+	// that channel costs more than the rest of the wait, and most calls finish sooner.
 	contextWatchDelay = 50 * time.Millisecond
-	// lostRacesMax bounds how often a call asks again because somebody else
-	// wrote between its read and its write.
+	// lostRacesMax limits a call's retries after a concurrent write to the same key.
 	lostRacesMax = 4
 )
 
 // Config of an Arbiter. Zero values are the documented defaults.
 type Config struct {
-	// Store is required. Its calls must end when their context ends: a sender
-	// waits for them.
+	// Store is required. Its methods must return when their context is done.
 	Store storage.Store
-	// Senders is how many store calls run at once, for claims, transitions and
-	// look-ups each. More would only make batches smaller, except where a whole
-	// batch is waiting: then up to SendersFull run. Defaults SendersDefault and
-	// SendersFullDefault; SendersFull is not less than Senders.
+	// Senders limits concurrent store calls, separately for claims, transitions and lookups. More
+	// senders would only shrink the batches, so the higher limit SendersFull applies only while a
+	// full batch is queued. The defaults are SendersDefault and SendersFullDefault.
 	Senders     int
 	SendersFull int
-	// QueueItemsMax bounds the items that wait for a sender, for claims,
-	// transitions and look-ups each. Default QueueItemsDefault; not less than
-	// claim.BatchItemsMax.
+	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The
+	// default is QueueItemsDefault, and the minimum is claim.BatchItemsMax.
 	QueueItemsMax int
-	// StoreTimeout bounds the store calls of one batch. They do not end with
-	// their callers: what was sent may be written. Default StoreTimeoutDefault.
+	// StoreTimeout bounds the store calls of one batch. They continue if a caller cancels, so its
+	// write may still be applied. The default is StoreTimeoutDefault.
 	StoreTimeout time.Duration
-	// WaitersPerKeyMax and WaitersMax bound ClaimWait; whoever comes above them
-	// is answered without waiting. Defaults WaitersPerKeyDefault and
-	// WaitersDefault.
+	// WaitersPerKeyMax and WaitersMax limit ClaimWait. Further calls return without waiting. The
+	// defaults are WaitersPerKeyDefault and WaitersDefault.
 	WaitersPerKeyMax int
 	WaitersMax       int
-	// Poll is the longest time between two looks at a key that somebody waits
-	// for. Default and maximum PollMax.
+	// Poll is the polling interval for keys with waiters. The default and maximum is PollMax.
 	Poll time.Duration
-	// Rand draws from [0, 1) for the jitter of polls; safe for concurrent use.
-	// Default rand.Float64.
+	// Rand returns poll jitter in [0, 1), and must be safe for concurrent use. The default is
+	// rand.Float64.
 	Rand func() float64
-	// Trace is told of each batch before the store is asked: what it asks, the
-	// contexts of the calls in it, and how many items they have together. It
-	// returns the context of the store calls, which is the given one or derived
-	// from it, and what to call when they are over. Nil: nothing is told.
+	// Trace, if set, is called before each batch with the contexts of the batch's calls. It returns
+	// a context for the store calls, derived from ctx, and a function to call after them.
 	Trace func(ctx context.Context, action string, calls iter.Seq[context.Context], items int) (context.Context, func())
 }
 
-// validate fills in the defaults and reports all faults at once.
+// validate sets the defaults and returns all validation errors.
 func (c *Config) validate() error {
 	var errs []error
 	if c.Store == nil {
@@ -117,7 +104,7 @@ func defaultAndCheck[T int | time.Duration](errs *[]error, field string, v *T, f
 	}
 }
 
-// Answered is the answer to one claim. Where Err is set nothing else is.
+// Answered is the result of one claim. If Err is set, the other fields are zero.
 type Answered struct {
 	claim.Answer
 	Err error
@@ -126,7 +113,7 @@ type Answered struct {
 // Failed reports whether Err is set.
 func (a Answered) Failed() bool { return a.Err != nil }
 
-// Replied is the answer to one transition. Where Err is set nothing else is.
+// Replied is the result of one transition. If Err is set, the other fields are zero.
 type Replied struct {
 	claim.Reply
 	Err error
@@ -135,17 +122,14 @@ type Replied struct {
 // Failed reports whether Err is set.
 func (r Replied) Failed() bool { return r.Err != nil }
 
-// Arbiter answers claims, transitions and look-ups from a store. It is safe
-// for concurrent use.
+// Arbiter executes claims, transitions and lookups on a store. It is safe for concurrent use.
 //
-// Errors of items are the sentinels of package storage, ErrOverloaded, or
-// ErrNotSent. All but storage.ErrUnknown and storage.ErrDamaged mean that
-// nothing was applied for that item.
+// An item's error wraps a storage sentinel, ErrOverloaded or ErrNotSent. Except for
+// storage.ErrUnknown and storage.ErrDamaged, it means that nothing was applied for that item.
 //
-// Slices passed in are read until the call returns, and also after that where
-// an item is answered with storage.ErrUnknown, or Lookup with an error: do not
-// use those again. What they point to (digests, completions) may be stored and
-// must never change.
+// Do not reuse an argument slice after storage.ErrUnknown or a failed Lookup, because the store may
+// still be reading it. Never modify the digests and completions in a request, because the store may
+// retain them.
 type Arbiter struct {
 	cfg         Config
 	claims      *lane[claim.Request, Answered]
@@ -156,8 +140,7 @@ type Arbiter struct {
 	once        sync.Once
 }
 
-// New returns an Arbiter that answers storage.ErrUnavailable until Run is
-// called.
+// New returns an Arbiter. Its calls fail with storage.ErrUnavailable until Run starts.
 func New(cfg Config) (*Arbiter, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("arbiter: %w", err)
@@ -172,9 +155,8 @@ func New(cfg Config) (*Arbiter, error) {
 	}, nil
 }
 
-// Run sends until ctx ends. It returns when everything accepted before has
-// been answered; calls that come later answer storage.ErrClosed. Run can be
-// called once.
+// Run processes batches until ctx is done, and then finishes the accepted calls. Later calls fail
+// with storage.ErrClosed. Call it once.
 func (a *Arbiter) Run(ctx context.Context) error {
 	first := false
 	a.once.Do(func() { first = true })
@@ -202,31 +184,28 @@ func (a *Arbiter) Run(ctx context.Context) error {
 	return nil
 }
 
-// Started is closed when Run has begun to take calls.
+// Started returns a channel that is closed once Run accepts calls.
 func (a *Arbiter) Started() <-chan struct{} { return a.started }
 
-// Claim answers each request, in order. Requests for one key are decided one
-// after the other, in the order of the batch. At most claim.BatchItemsMax
-// requests; more are refused with storage.ErrBatchTooLarge.
+// Claim returns one result per request. Requests for the same key are decided in order. More than
+// claim.BatchItemsMax requests fail with storage.ErrBatchTooLarge.
 func (a *Arbiter) Claim(ctx context.Context, reqs []claim.Request) []Answered {
 	return a.claims.do(ctx, reqs)
 }
 
-// ClaimOne answers one request without waiting for its key to end.
+// ClaimOne decides one request without waiting for a competing attempt.
 func (a *Arbiter) ClaimOne(ctx context.Context, req claim.Request) Answered {
 	return a.claims.doOne(ctx, req)
 }
 
-// Transition answers each transition, in order. Transitions of one key are
-// applied one after the other, in the order of the batch. At most
-// claim.BatchItemsMax transitions; more are refused with
-// storage.ErrBatchTooLarge.
+// Transition returns one result per transition. Transitions of the same key are applied in order.
+// More than claim.BatchItemsMax transitions fail with storage.ErrBatchTooLarge.
 func (a *Arbiter) Transition(ctx context.Context, ts []claim.Transition) []Replied {
 	return a.transitions.do(ctx, ts)
 }
 
-// Lookup reads what is stored of each key, in order; keys may repeat. A Found
-// may carry an error of its own. An error is that of the whole call.
+// Lookup returns the record of each key, and keys may repeat. Found.Err reports a failure of one
+// key, and the returned error a failure of the whole call.
 func (a *Arbiter) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	found := make([]storage.Found, len(keys))
 	if err := a.lookups.doInto(ctx, keys, found); err != nil {

@@ -9,31 +9,31 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// none ends a chain of items with one key.
+// none terminates a chain.
 const none int32 = -1
 
-// item is one request in a batch.
+// item is one request in a batch. Items with the same key form a linked list, called a chain, whose
+// first item is its head.
 type item[Q, A any] struct {
 	call  *call[Q, A]
-	index int32 // index in the call
+	index int32 // position in call.reqs
 	next  int32 // next item with the same key, or none
-	last  int32 // of a head: the last item of its chain
-	done  bool  // answered
-	seen  bool  // the store has responded about its key in an earlier pass
+	last  int32 // tail of the chain; set only on the head
+	done  bool  // the item has its result
+	seen  bool  // an earlier pass got a store response for the key
 }
 
-// batch is what one sender takes through the store together. It is reused and
-// belongs to its sender.
+// batch holds the items that go to the store together. Each sender owns and reuses one.
 type batch[Q, A any] struct {
 	lane  *lane[Q, A]
-	calls []*call[Q, A] // not all of whose items are answered
+	calls []*call[Q, A] // calls with unfinished items
 	items []item[Q, A]
 	heads []int32 // the first item of each key; these go to the store
-	reqs  []Q     // of heads, as sent
+	reqs  []Q     // buffer for storeRequests
 
 	seed   maphash.Seed
 	hashes []uint64
-	slots  []int32 // open addressing: item index + 1 by hash; 0 is free
+	slots  []int32 // open-addressed hash table of item index + 1; 0 is empty
 }
 
 func newBatch[Q, A any](l *lane[Q, A]) *batch[Q, A] {
@@ -41,13 +41,13 @@ func newBatch[Q, A any](l *lane[Q, A]) *batch[Q, A] {
 }
 
 func (b *batch[Q, A]) reset() {
-	clear(b.calls) // keep nothing of answered calls alive while idle
+	clear(b.calls) // drop references to finished calls
 	clear(b.items)
 	clear(b.reqs)
 	b.calls, b.items, b.heads, b.reqs = b.calls[:0], b.items[:0], b.heads[:0], b.reqs[:0]
 }
 
-// add takes the items of c that have no answer yet.
+// add appends the unfinished items of c.
 func (b *batch[Q, A]) add(c *call[Q, A]) {
 	b.calls = append(b.calls, c)
 	if len(c.pending) > 0 {
@@ -64,7 +64,7 @@ func (b *batch[Q, A]) add(c *call[Q, A]) {
 
 func (b *batch[Q, A]) req(i int32) *Q { return &b.items[i].call.reqs[b.items[i].index] }
 
-// groupByKey finds the first item of each key and chains the others to it in order.
+// groupByKey builds the chains and fills heads.
 func (b *batch[Q, A]) groupByKey() {
 	n := len(b.items)
 	b.lane.count.batches.Add(1)
@@ -110,15 +110,15 @@ func (b *batch[Q, A]) sameKey(i, j int32) bool {
 	return b.hashes[i] == b.hashes[j] && *b.lane.key(b.req(i)) == *b.lane.key(b.req(j))
 }
 
-// hash is keyed per sender, so that no one can craft event IDs that collide.
+// hash has a random seed per sender, so clients cannot craft colliding event IDs.
 func (b *batch[Q, A]) hash(k *claim.Key) uint64 {
 	h := maphash.String(b.seed, k.EventID)
 	h ^= bits.RotateLeft64(maphash.String(b.seed, k.Consumer), 17)
 	return h + uint64(k.Tenant)*0x9e3779b97f4a7c15
 }
 
-// storeRequests returns the requests of all heads: the caller's own slice when it is
-// just that, and copies else.
+// storeRequests returns the request of each head. It avoids the copy if they are exactly one call's
+// slice.
 func (b *batch[Q, A]) storeRequests() []Q {
 	if c := b.calls[0]; len(b.calls) == 1 && len(b.heads) == len(c.reqs) {
 		return c.reqs
@@ -129,7 +129,7 @@ func (b *batch[Q, A]) storeRequests() []Q {
 	return b.reqs
 }
 
-// answer returns where to write the answer of item i.
+// answer marks item i as done, and returns a pointer for writing its result.
 func (b *batch[Q, A]) answer(i int32) *A {
 	it := &b.items[i]
 	it.done = true
@@ -137,7 +137,7 @@ func (b *batch[Q, A]) answer(i int32) *A {
 	return &it.call.out[it.index]
 }
 
-// failChain answers item i and all behind it with err.
+// failChain fails item i and the rest of its chain.
 func (b *batch[Q, A]) failChain(i int32, err error) {
 	for ; i != none; i = b.items[i].next {
 		b.fail(i, err)
@@ -151,9 +151,8 @@ func (b *batch[Q, A]) fail(i int32, err error) {
 	b.lane.fail(b.answer(i), err)
 }
 
-// failChains is failChain for each of is, after a store call that failed as a
-// whole. The store may still be reading what it was sent, so that is not used
-// again.
+// failChains handles a failed store call. It discards the request buffer, which the store may still
+// be reading.
 func (b *batch[Q, A]) failChains(indexes []int32, err error) {
 	for _, i := range indexes {
 		b.failChain(i, err)
@@ -161,8 +160,7 @@ func (b *batch[Q, A]) failChains(indexes []int32, err error) {
 	b.reqs = nil
 }
 
-// deliver wakes the callers all of whose items are answered. Their calls are
-// theirs again and must not be touched any more.
+// deliver wakes the callers whose items are all done. The sender must not touch those calls again.
 func (b *batch[Q, A]) deliver() {
 	kept := b.calls[:0]
 	for _, c := range b.calls {
@@ -176,9 +174,8 @@ func (b *batch[Q, A]) deliver() {
 	b.calls = kept
 }
 
-// lostRace leaves item i, which lost a race, without an answer: it is asked again.
-// Once its call has lost too many, the item fails, and those chained behind it
-// go on without it.
+// lostRace leaves item i unfinished, so that it is retried. After lostRacesMax retries of its call,
+// the item fails and the rest of its chain continues.
 func (b *batch[Q, A]) lostRace(i int32) {
 	c := b.items[i].call
 	if c.lostThisPass = true; c.lostRaces < lostRacesMax {
@@ -187,7 +184,7 @@ func (b *batch[Q, A]) lostRace(i int32) {
 	b.fail(i, fmt.Errorf("%s: %w (too many concurrent writes to the key)", b.lane.action, storage.ErrBusy))
 }
 
-// markPending notes in each call which of its items have no answer yet.
+// markPending records each call's unfinished items for the next pass.
 func (b *batch[Q, A]) markPending() {
 	for i := range b.items {
 		if it := &b.items[i]; !it.done {

@@ -8,21 +8,19 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// Sentinels beside those of package storage. Both mean that nothing was
-// applied.
+// Both errors mean that nothing was applied.
 var (
-	// ErrOverloaded: the queue is full. Retry later.
+	// ErrOverloaded means that the queue is full. Retry later.
 	ErrOverloaded = errors.New("too many requests are queued; nothing was applied; retry later")
-	// ErrNotSent: the caller's context ended while its items were queued, or
-	// while it waited for a key. Always wrapped together with the context's
-	// error.
+	// ErrNotSent means that the caller's context ended while it was queued or waiting for a key.
+	// The returned error also wraps the context's error.
 	ErrNotSent = errors.New("the caller canceled before the request reached the store; nothing was applied")
 )
 
 func notSent(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrNotSent, ctx.Err()) }
 
-// checkResponse is the error of a store call: its own, in the words of package
-// storage, or that it did not answer every item.
+// checkResponse counts a store call and classifies its error. A wrong number of results is also an
+// error.
 func (l *lane[Q, A]) checkResponse(method string, sent, returned int, err error) error {
 	l.count.trips.Add(1)
 	switch {
@@ -34,8 +32,8 @@ func (l *lane[Q, A]) checkResponse(method string, sent, returned int, err error)
 	return nil
 }
 
-// classify passes the sentinels on; whatever else a store says means unknown. It
-// is told, not wrapped: a time-out in there is not the caller's.
+// classify passes storage sentinels through, and converts other errors to fallbackErr. It does not
+// wrap those, so that a store timeout is not mistaken for the caller's own.
 func (l *lane[Q, A]) classify(err error) error {
 	for _, sentinel := range []error{
 		storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect,
@@ -45,5 +43,5 @@ func (l *lane[Q, A]) classify(err error) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w (%v)", l.fallbackErr, err) //nolint:errorlint // told, as said above
+	return fmt.Errorf("%w (%v)", l.fallbackErr, err) //nolint:errorlint // deliberately not wrapped
 }

@@ -10,8 +10,8 @@ import (
 
 var inlineContext = storage.AllowInline(context.Background())
 
-// beginInline reports whether the caller may send c itself, and takes a sender's turn
-// for it. That saves two goroutine handoffs, but the call can outlast its context.
+// beginInline reports whether the caller may send c on its own goroutine, and if so counts it as an
+// active sender. That saves two goroutine handoffs, but the call can outlast its context.
 func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	if !storage.InlineAllowed(c.ctx) {
 		return false
@@ -25,11 +25,11 @@ func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	return true
 }
 
-// sendInline takes c through the store once. Items that need another pass go to the senders.
+// sendInline runs one pass for c, and queues any unfinished items for the senders.
 func (l *lane[Q, A]) sendInline(c *call[Q, A]) {
 	defer func() {
-		// The caller's interceptors would recover and leave the store half changed.
-		// A panic must end the process, as it does on a sender.
+		// A panic may leave the store inconsistent, so it must crash the process as it would on a
+		// sender. Raise it on a new goroutine, where interceptors cannot recover it.
 		if p := recover(); p != nil {
 			go panic(fmt.Sprintf("%v\n\n%s", p, debug.Stack()))
 			select {}

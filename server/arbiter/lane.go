@@ -12,23 +12,23 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lane is a bounded queue of calls of one kind and the senders that empty it
-// into store batches. Each kind has its own, so that completions never queue
+// lane is a bounded queue of calls with requests Q and results A, which sender goroutines drain in
+// batches. Claims, transitions and lookups have separate lanes, so that completions never queue
 // behind claims.
 type lane[Q, A any] struct {
-	action   string // of errors
+	action   string // names the lane in errors and traces
 	itemsMax int
-	senders  int // at once, while no full batch is waiting
+	senders  int // concurrency limit, unless a full batch is queued
 	timeout  time.Duration
 	trace    func(context.Context, string, iter.Seq[context.Context], int) (context.Context, func()) // may be nil
-	// fallbackErr is what an error of unknown meaning becomes: ErrUnknown where
-	// something may have been written, ErrUnavailable where only read.
+	// fallbackErr replaces unrecognized errors. It is ErrUnknown for a lane that writes, and
+	// ErrUnavailable for one that only reads.
 	fallbackErr error
 	key         func(*Q) *claim.Key
 	fail        func(*A, error)
 	count       laneCounters
-	calls       sync.Pool // of *call[Q, A], owned by no one
-	workReady   sync.Cond // on mu: calls were queued, or the lane is closed
+	calls       sync.Pool // holds *call[Q, A]
+	workReady   sync.Cond // signaled when a call is queued or the lane closes
 
 	// inlineBatch and inlineWork belong to the caller that set mu.inline.
 	inlineBatch *batch[Q, A]
@@ -37,11 +37,11 @@ type lane[Q, A any] struct {
 	mu struct {
 		sync.Mutex
 		state   laneState
-		inline  bool          // one of the senders is a caller
-		sending int           // senders that have a batch
-		items   int           // queued, not yet taken
+		inline  bool          // a caller is sending on its own goroutine
+		sending int           // number of active senders
+		items   int           // number of items in queue
 		queue   []*call[Q, A] // in order of arrival
-		retries []*call[Q, A] // taken before, not all answered: these go first
+		retries []*call[Q, A] // calls that need another pass; served before queue
 	}
 }
 
@@ -50,26 +50,26 @@ type laneState uint8
 const (
 	laneIdle laneState = iota // Run has not begun
 	laneOpen
-	laneClosed // what is queued is still answered
+	laneClosed // queued calls are still processed
 )
 
-// call is one caller's items on their way through a lane.
+// call holds one caller's requests and results.
 type call[Q, A any] struct {
-	ctx  context.Context //nolint:containedctx // only asked whether it ended; store calls are detached
+	ctx  context.Context //nolint:containedctx // used for cancellation checks and tracing, not for store calls
 	reqs []Q
 	out  []A
-	done chan struct{} // one token when all items are answered
-	// watchTimer ends when it is worth a channel to hear that ctx ended.
+	done chan struct{} // signaled when every item has a result
+	// watchTimer fires after contextWatchDelay.
 	watchTimer *time.Timer
-	sent       bool // guarded by the lane's mu: items were taken by a sender
+	sent       bool // a sender has taken the call; guarded by lane.mu
 
-	// The sender that holds the call owns what follows.
-	remaining    int     // items without an answer
-	pending      []int32 // their indices, when the call goes through the lane again
-	lostRaces    int     // passes in which an item of it lost a race
-	lostThisPass bool    // this is one
+	// Only the sender that holds the call may use these fields.
+	remaining    int     // number of unfinished items
+	pending      []int32 // their indexes, set between passes
+	lostRaces    int     // number of passes in which an item lost a race
+	lostThisPass bool
 
-	oneReq [1]Q // room for a call of one item
+	oneReq [1]Q // inline storage for doOne
 	oneOut [1]A
 }
 
@@ -85,11 +85,11 @@ func newLane[Q, A any](action string, cfg *Config, fallbackErr error, key func(*
 	return l
 }
 
-// do answers every item; what befalls the whole call is each item's error.
+// do returns one result per request. If the whole call fails, every result carries the error.
 func (l *lane[Q, A]) do(ctx context.Context, reqs []Q) []A {
 	out := make([]A, len(reqs))
 	if err := l.doInto(ctx, reqs, out); err != nil {
-		out = make([]A, len(reqs)) // a sender may still be writing to the other
+		out = make([]A, len(reqs)) // a sender may still be writing to the first slice
 		for i := range out {
 			l.fail(&out[i], err)
 		}
@@ -97,7 +97,7 @@ func (l *lane[Q, A]) do(ctx context.Context, reqs []Q) []A {
 	return out
 }
 
-// doOne is do for a single item, without allocations.
+// doOne is like do for a single item, and does not allocate.
 func (l *lane[Q, A]) doOne(ctx context.Context, req Q) (out A) {
 	c := l.calls.Get().(*call[Q, A])
 	c.oneReq[0] = req
@@ -110,7 +110,7 @@ func (l *lane[Q, A]) doOne(ctx context.Context, req Q) (out A) {
 	return out
 }
 
-// doInto fills out. After an error out belongs to the lane.
+// doInto writes the results to out. After an error, a sender may still be writing to out.
 func (l *lane[Q, A]) doInto(ctx context.Context, reqs []Q, out []A) error {
 	if len(reqs) == 0 {
 		return nil
@@ -123,8 +123,7 @@ func (l *lane[Q, A]) doInto(ctx context.Context, reqs []Q, out []A) error {
 	return nil
 }
 
-// wait queues the call and waits for its answers. After an error the call
-// belongs to the lane.
+// wait submits c and waits for its results. After an error, c must not be recycled.
 func (l *lane[Q, A]) wait(ctx context.Context, c *call[Q, A], reqs []Q, out []A) error {
 	c.ctx, c.reqs, c.out, c.remaining = ctx, reqs, out, len(reqs)
 	if err := l.submit(c); err != nil {
@@ -191,8 +190,8 @@ func (l *lane[Q, A]) enqueue(c *call[Q, A]) error {
 	return nil
 }
 
-// abandon ends the wait of a caller whose context ended. A call that was not
-// taken stays queued and is dropped when it is: its context has ended.
+// abandon handles a caller whose context is done. An unsent call stays queued until a sender drops
+// it.
 func (l *lane[Q, A]) abandon(c *call[Q, A]) error {
 	l.mu.Lock()
 	sent := c.sent
@@ -201,17 +200,16 @@ func (l *lane[Q, A]) abandon(c *call[Q, A]) error {
 		return fmt.Errorf("%s: %w", l.action, notSent(c.ctx))
 	}
 	select {
-	case <-c.done: // answered in the same moment
+	case <-c.done: // the results arrived concurrently
 		return nil
 	default:
 		l.count.left.Add(1)
-		// The cause is told, not wrapped: an error of the context means that
-		// nothing was applied.
-		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.fallbackErr, context.Cause(c.ctx)) //nolint:errorlint // told, as said above
+		// A wrapped context error would wrongly promise that nothing was applied.
+		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.fallbackErr, context.Cause(c.ctx)) //nolint:errorlint // deliberately not wrapped
 	}
 }
 
-// open starts to accept calls. work is for inline callers, and no sender uses it.
+// open starts accepting calls. work processes inline calls, and must not be shared with a sender.
 func (l *lane[Q, A]) open(work func(context.Context, *batch[Q, A])) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -226,8 +224,7 @@ func (l *lane[Q, A]) close() {
 	l.workReady.Broadcast()
 }
 
-// runSender answers what is queued, batch by batch, until the lane is closed and
-// empty. work takes each batch through the store once.
+// runSender processes batches until the lane is closed and empty.
 func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	b := newBatch(l)
 	for l.nextBatch(b) {
@@ -236,9 +233,8 @@ func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	}
 }
 
-// pass takes b through the store once. The calls that remain in b have items without
-// an answer: later ones of a repeated key that need a write of their own, or ones
-// that lost a race.
+// pass runs work on b once and delivers the finished calls. A call stays in b if an item lost a
+// race, or repeats a key and needs a separate write.
 func (l *lane[Q, A]) pass(ctx context.Context, b *batch[Q, A], work func(context.Context, *batch[Q, A])) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	ctx, endSpan := l.startTrace(ctx, b)
@@ -252,7 +248,6 @@ func (l *lane[Q, A]) pass(ctx context.Context, b *batch[Q, A], work func(context
 	}
 }
 
-// startTrace tells whoever traces of a batch that is about to go to the store.
 func (l *lane[Q, A]) startTrace(ctx context.Context, b *batch[Q, A]) (traced context.Context, endSpan func()) {
 	if l.trace == nil {
 		return ctx, func() {}
@@ -267,19 +262,18 @@ func (l *lane[Q, A]) startTrace(ctx context.Context, b *batch[Q, A]) (traced con
 	return l.trace(ctx, l.action, calls, len(b.items))
 }
 
-// nextBatch moves what is queued into b, at most claim.BatchItemsMax items, waiting
-// for the first. False: the lane is closed and empty.
+// nextBatch waits for queued calls and moves up to claim.BatchItemsMax items into b. It returns
+// false when the lane is closed and empty.
 func (l *lane[Q, A]) nextBatch(b *batch[Q, A]) bool {
 	b.reset()
 	for l.beginTurn() {
-		// Whoever can run and is about to ask comes first, the callers that
-		// this sender has just answered among them: fewer and fuller batches,
-		// and no delay when nobody does.
+		// Yield so that runnable callers, including those just woken, can enqueue first. This fills
+		// batches under load and adds no delay when idle.
 		runtime.Gosched()
 		l.mu.Lock()
 		l.mu.retries = l.takeFrom(b, l.mu.retries)
 		l.mu.queue = l.takeFrom(b, l.mu.queue)
-		if len(b.items) == 0 { // all their callers have gone
+		if len(b.items) == 0 { // every call was canceled
 			l.endTurn()
 		}
 		l.mu.Unlock()
@@ -291,7 +285,7 @@ func (l *lane[Q, A]) nextBatch(b *batch[Q, A]) bool {
 	return false
 }
 
-// beginTurn waits until this sender has something to take.
+// beginTurn waits until there is work and the concurrency limit allows another active sender.
 func (l *lane[Q, A]) beginTurn() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -307,8 +301,7 @@ func (l *lane[Q, A]) beginTurn() bool {
 	}
 }
 
-// takeFrom moves calls from the front of queue into b, and drops those whose
-// callers have gone.
+// takeFrom moves calls from the front of queue into b, and drops canceled ones.
 func (l *lane[Q, A]) takeFrom(b *batch[Q, A], queue []*call[Q, A]) []*call[Q, A] {
 	n := 0
 	for ; n < len(queue); n++ {
@@ -333,7 +326,7 @@ func (l *lane[Q, A]) takeFrom(b *batch[Q, A], queue []*call[Q, A]) []*call[Q, A]
 	return queue[:rest]
 }
 
-// finishBatch ends the turn of a sender and queues its unfinished calls again.
+// finishBatch requeues the unfinished calls and marks the sender as inactive.
 func (l *lane[Q, A]) finishBatch(b *batch[Q, A]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -341,8 +334,8 @@ func (l *lane[Q, A]) finishBatch(b *batch[Q, A]) {
 	l.endTurn()
 }
 
-// endTurn is called with mu held. The sender takes next: nobody needs to be woken,
-// unless the lane is closed and others wait to see it empty.
+// endTurn marks a sender as inactive, and requires mu. That sender takes the next batch itself, so
+// the others need waking only to exit after close.
 func (l *lane[Q, A]) endTurn() {
 	l.mu.sending--
 	if l.mu.state == laneClosed {

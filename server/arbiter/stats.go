@@ -2,26 +2,26 @@ package arbiter
 
 import "sync/atomic"
 
-// Stats are counters since New, for metrics.
+// Stats holds the arbiter's gauges and cumulative counters.
 type Stats struct {
 	Claims, Transitions, Lookups LaneStats
 
-	Waiters        int64 // waiting now
+	Waiters        int64 // claims currently waiting
 	WatchedKeys    int64 // keys they wait for
-	WaitersRefused int64 // answered without waiting: too many wait
-	Polls          int64 // looks at watched keys
+	WaitersRefused int64 // claims that could not wait because of a waiter limit
+	Polls          int64 // store reads of watched keys
 }
 
-// LaneStats count what passed through one kind of calls.
+// LaneStats holds the counters of one queue: claims, transitions or lookups.
 type LaneStats struct {
-	Batches    int64 // taken by senders
-	Items      int64 // in them; an item that goes again is counted again
-	Folded     int64 // of these, answered or deferred behind another of the same key
+	Batches    int64 // batches processed
+	Items      int64 // items processed, including retries
+	Folded     int64 // items that repeated a key within their batch
 	Trips      int64 // store calls
-	Again      int64 // calls that went through the queue again
-	Overloaded int64 // items refused by a full queue
-	Dropped    int64 // items whose caller left before they were sent
-	Left       int64 // calls whose caller left after they were sent
+	Again      int64 // calls that were requeued
+	Overloaded int64 // items rejected by a full queue
+	Dropped    int64 // items canceled before they were sent
+	Left       int64 // calls canceled after they were sent
 	Queued     int64 // items waiting for a sender now
 }
 

@@ -13,23 +13,19 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// pollMin keeps a lease that ends now, or a clock that lags, from becoming a
-// busy loop.
+// pollMin prevents a busy loop when a lease is about to expire or the store's clock lags.
 const pollMin = time.Millisecond
 
-// ClaimWait is ClaimOne, but while another attempt holds the key it waits, at
-// most wait and at most claim.WaitMax, for the key to end, and asks afresh: a
-// grant is always decided by the store at the moment it is made, and only for
-// a caller that is still there. Where too many wait already it answers
-// IN_PROGRESS at once.
+// ClaimWait is like ClaimOne, but waits while another attempt holds the key, for at most wait or
+// claim.WaitMax. If a waiter limit is reached, it returns IN_PROGRESS immediately.
 //
-// One goroutine per key looks at the store, when the key ends here, when the
-// lease does, and at least every Config.Poll. What it finds answers all
-// waiters that are not granted the key; of the others one at a time is let
-// through, and one of those whose answer is to be remembered for longer.
+// One goroutine per key polls the store after a local write, at lease expiry, and at least every
+// Config.Poll. A poll decides all waiters that need neither a grant nor a write. The others repeat
+// their claims one at a time, so every grant comes from a fresh store call by a caller that is
+// still connected.
 //
-// asking is called by this goroutine each time that it is about to ask the
-// store: a grant was decided after its last call.
+// onQuery runs on the caller's goroutine before each claim is sent. Any grant is decided after its
+// last run.
 func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Duration, onQuery func()) Answered {
 	query := func() Answered {
 		onQuery()
@@ -49,7 +45,7 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 	ans := query()
 	for ans.Err == nil && ans.Decision == claim.HeldByOther {
 		if !a.park(w, &ans.Answer) {
-			return ans // going down: the caller asks elsewhere
+			return ans // shutting down; the client retries on another server
 		}
 		select {
 		case v := <-w.result:
@@ -72,7 +68,7 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 // while the lease that it last saw is live. Otherwise the failure stays, marked
 // so that it does not fail open.
 func (ws *waitTable) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
-	// With ErrKeySeen, the failed claim read something newer than the lease.
+	// ErrKeySeen means that the failed claim read the record, so the cached lease is outdated.
 	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
 		return ans
 	}
@@ -89,11 +85,11 @@ func monotonic() time.Time {
 	return time.Now() //nolint:forbidigo // measures a wait, on the same clock as its timers
 }
 
-// waitTable keeps who waits for which key.
+// waitTable tracks the waiting claims by key.
 type waitTable struct {
 	perKeyMax, max int
 	closing        chan struct{}
-	watches        sync.WaitGroup // one for each running watch
+	watches        sync.WaitGroup // counts the polling goroutines
 	keys           atomic.Int64   // len(mu.byKey), read without the lock
 	refused, polls atomic.Int64
 
@@ -105,31 +101,30 @@ type waitTable struct {
 	}
 }
 
-// watch is a key somebody waits for. All but poke is guarded by waits.mu.
+// watch holds the waiters of one key. Its mutable fields are guarded by waitTable.mu.
 type watch struct {
 	key     claim.Key
-	wakeup  chan struct{} // one token: look now
+	wakeup  chan struct{} // triggers an immediate poll
 	waiters []*waiter     // in order of arrival
-	running bool          // its goroutine was started
+	running bool          // the polling goroutine has started
 }
 
-// waiter is one long poll. All but verdict is guarded by waits.mu.
+// waiter is one long poll. Its mutable fields are guarded by waitTable.mu.
 type waiter struct {
 	watch *watch
 	req   *claim.Request
-	// result takes one answer; Undecided means that it is the waiter's turn
-	// to ask the store.
+	// result receives the decision, or Undecided if the waiter must repeat its claim.
 	result     chan Answered
-	parked     bool // waits; else it is asking the store itself
-	hasTurn    bool // was let through, and the others stay until it leaves or waits again
-	missedPoll bool // the watch looked while it was asking
+	parked     bool // blocked on result, not querying the store
+	hasTurn    bool // chosen to repeat its claim; at most one waiter per key
+	missedPoll bool // a poll ran while the waiter was not parked
 
 	// The other attempt's lease and record expiry, as last read.
 	leaseEnd  time.Time
 	expiresAt claim.Time
 }
 
-// recordLease notes the latest decision. Only IN_PROGRESS has any lease left.
+// recordLease caches the lease in a. Decisions other than IN_PROGRESS leave no lease time.
 func (w *waiter) recordLease(a *claim.Answer) {
 	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
 }
@@ -140,8 +135,8 @@ func newWaitTable(perKeyMax, totalMax int) *waitTable {
 	return ws
 }
 
-// join registers a waiter before it asks for the first time, so that no ending
-// falls between the answer and the wait. Nil: too many wait.
+// join registers a waiter, or returns nil at a waiter limit. It must precede the first claim, so
+// that no completion is missed between that claim and the wait.
 func (ws *waitTable) join(req *claim.Request) *waiter {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -161,8 +156,8 @@ func (ws *waitTable) join(req *claim.Request) *waiter {
 	return w
 }
 
-// leave takes a waiter away. Its watch hears of it where it would otherwise
-// wait for nobody, or for a turn that is over.
+// leave removes a waiter. It wakes the polling goroutine if that must exit or choose another
+// waiter.
 func (ws *waitTable) leave(w *waiter) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -184,8 +179,7 @@ func (ws *waitTable) remove(k *watch) {
 	ws.keys.Add(-1)
 }
 
-// park marks a waiter as waiting and starts the watch of its key. False: the
-// arbiter is closing.
+// park marks w as waiting and starts polling its key. It returns false during shutdown.
 func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
 	ws, k, leaseLeft := a.waits, w.watch, held.RetryAfter
 	ws.mu.Lock()
@@ -205,7 +199,7 @@ func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
 	return true
 }
 
-// wake tells who waits for key that it was written here.
+// wake triggers a poll of key after a local write, if the key has waiters.
 func (ws *waitTable) wake(key *claim.Key) {
 	if ws.keys.Load() == 0 {
 		return
@@ -220,7 +214,7 @@ func (ws *waitTable) wake(key *claim.Key) {
 func (k *watch) wake() {
 	select {
 	case k.wakeup <- struct{}{}:
-	default: // it will look anyhow
+	default: // a wakeup is already pending
 	}
 }
 
@@ -231,7 +225,7 @@ func (ws *waitTable) close() {
 	close(ws.closing)
 }
 
-// watch looks at the key until nobody waits for it.
+// watch polls the key until it has no waiters.
 func (a *Arbiter) watch(k *watch, leaseLeft time.Duration) {
 	timer := time.NewTimer(a.pollDelay(leaseLeft))
 	defer timer.Stop()
@@ -251,14 +245,12 @@ func (a *Arbiter) watch(k *watch, leaseLeft time.Duration) {
 	}
 }
 
-// pollDelay is how long to wait until the next look: until the lease ends, but
-// no longer than the poll with its jitter.
+// pollDelay returns the shorter of the remaining lease and the jittered poll interval.
 func (a *Arbiter) pollDelay(leaseLeft time.Duration) time.Duration {
 	jittered := a.cfg.Poll/2 + time.Duration(a.cfg.Rand()*float64(a.cfg.Poll/2))
 	return max(pollMin, min(leaseLeft, jittered))
 }
 
-// removeIfUnused forgets a watch that nobody waits for.
 func (ws *waitTable) removeIfUnused(k *watch) bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -269,11 +261,9 @@ func (ws *waitTable) removeIfUnused(k *watch) bool {
 	return true
 }
 
-// dispatch answers all waiters that what was found decides, and lets one through
-// that needs a write or would be granted what it has, unless another is through
-// already: what was read a while ago must not grant anything. It returns what
-// is left of the holder's lease; when the store could not be asked, or nobody
-// holds it, the next look is a poll.
+// dispatch decides the parked waiters from a polled record. The record may already be stale, so it
+// never yields a grant. Instead, one waiter at a time is told to repeat its claim. dispatch returns
+// the remaining lease, at most PollMax, or PollMax if it knows of no lease.
 func (ws *waitTable) dispatch(k *watch, found *storage.Found) time.Duration {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -294,7 +284,7 @@ func (ws *waitTable) dispatch(k *watch, found *storage.Found) time.Duration {
 		case needsStore && !turnTaken:
 			turnTaken, w.hasTurn, w.parked = true, true, false
 			w.result <- Answered{}
-		case needsStore && step.Swap.Kind != claim.Slide: // its turn comes
+		case needsStore && step.Swap.Kind != claim.Slide: // waits for its turn
 		case step.Answer.Decision == claim.HeldByOther:
 			leaseLeft = min(leaseLeft, step.Answer.RetryAfter)
 		default:

@@ -22,21 +22,19 @@ type (
 	lookupBatch     = batch[claim.Key, storage.Found]
 )
 
-// claimSender takes batches of claims through the store; one per sender.
+// claimSender processes claim batches, and holds one sender's reusable buffers.
 type claimSender struct {
 	a         *Arbiter
 	swaps     []claim.Swap
 	swapItems []int32          // the item of each swap
-	read      []*storage.Found // what each swap was decided on
+	read      []*storage.Found // the record that each swap is based on
 }
 
-// do asks for all keys of the batch in one call, and makes the writes that the
-// decisions need in a second one. Items that need yet another write are left
-// without an answer: they go through the lane again.
+// do calls InsertOrGet for all keys, and then Replace for the decisions that need a write. Items
+// that need a further write stay unfinished and are requeued.
 //
-// An item that is still open has applied nothing so far, whatever calls it
-// took part in: a write of its own would have been its answer. So every error
-// is true of the item as the store said it.
+// An unfinished item has written nothing, because a successful write would have finished it. A
+// later store error that means "not applied" is therefore accurate for that item.
 func (w *claimSender) do(ctx context.Context, b *claimBatch) {
 	reqs := b.storeRequests()
 	found, err := w.a.cfg.Store.InsertOrGet(ctx, reqs)
@@ -49,7 +47,7 @@ func (w *claimSender) do(ctx context.Context, b *claimBatch) {
 		i, step := decide(b, head, &found[n])
 		if i != none && step.Swap.Kind != claim.NoSwap {
 			w.swaps, w.swapItems, w.read = append(w.swaps, step.Swap), append(w.swapItems, i), append(w.read, &found[n])
-		} else if i == head { // absent again: it was deleted in between
+		} else if i == head { // the record was deleted concurrently
 			b.lostRace(i)
 		}
 	}
@@ -59,9 +57,8 @@ func (w *claimSender) do(ctx context.Context, b *claimBatch) {
 	}
 }
 
-// replace makes the writes. What is only to be remembered for longer need not
-// be written: those claims are answered by what was read, as they would have
-// been without.
+// replace writes the swaps. Sliding a record's expiry is best effort, so if that write fails, the
+// claims are decided from the record already read.
 func (w *claimSender) replace(ctx context.Context, b *claimBatch) {
 	found, err := w.a.cfg.Store.Replace(ctx, w.swaps)
 	err = b.lane.checkResponse("replace", len(w.swaps), len(found), err)
@@ -89,16 +86,15 @@ func (w *claimSender) replace(ctx context.Context, b *claimBatch) {
 	clear(w.swaps)
 }
 
-// decideWithoutWrite answers the chain from item i on by what was read of its key: a
-// completed record, which every claim is answered from without a write.
+// decideWithoutWrite decides the chain from item i using a completed record.
 func decideWithoutWrite(b *claimBatch, i int32, read *storage.Found) {
 	for ; i != none; i = b.items[i].next {
 		b.answer(i).Answer = claim.Decide(&read.Record, b.req(i), read.Now).Answer
 	}
 }
 
-// decide answers the chain from item i on by what is stored of its key, up to
-// the first item that needs a write, which it returns with its step.
+// decide decides the chain from item i using found. It stops at the first item that needs a write,
+// and returns that item and its step.
 func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	if found.Err != nil {
 		b.failChain(i, fmt.Errorf("claim: %w", b.lane.classify(found.Err)))
@@ -114,7 +110,7 @@ func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	return none, claim.Step{}
 }
 
-// transitionBatch takes a batch of transitions through the store once.
+// transitionBatch runs one pass for a batch of transitions.
 func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 	ts := b.storeRequests()
 	found, err := a.cfg.Store.Transition(ctx, ts)
@@ -141,8 +137,8 @@ func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 	}
 }
 
-// explain answers the chain from item i on by what is stored of its key, up to
-// the first item that would change it, which it returns.
+// explain derives the replies for the chain from item i using the stored record. It stops at the
+// first item that needs a write, and returns that item.
 func explain(b *transitionBatch, i int32, f *storage.Found) int32 {
 	for ; i != none; i = b.items[i].next {
 		reply, again := b.req(i).Explain(&f.Record, f.Now)

@@ -1,8 +1,7 @@
-// Package fault is the one shape of every failure that a caller of this API
-// can meet: a reason from one registry, text that says what happened and what
-// to do, and whether anything may have been applied. Interceptors and handlers
-// make faults; the outermost interceptor turns them into wire errors. Causes
-// stay on this side.
+// Package fault defines the API's error type. A Fault has a reason code and a message for the
+// client, and reports whether the call may have been applied. Handlers and interceptors return
+// faults, and interceptor.RequestID converts them to Connect errors. Causes are never sent to
+// clients.
 package fault
 
 import (
@@ -22,26 +21,25 @@ import (
 // Fault is one failure of a call or of an item of a batch. It is immutable
 // once returned.
 //
-//nolint:errname // "fault" is the word of this code base: an error is what Go returns
+//nolint:errname // the name is exported API
 type Fault struct {
 	Reason       warifuv1.Reason
 	Message      string
-	Field        string // INVALID_FIELD: the field, as a path within the request
-	Limit        string // INVALID_FIELD: the limit or rule
+	Field        string // for INVALID_FIELD, the field's path in the request
+	Limit        string // for INVALID_FIELD, the violated rule
 	cause        error
-	retryAfter   time.Duration // 0: as the reason says
-	maybeApplied bool          // the call may have been applied, whatever the reason says
+	retryAfter   time.Duration // 0 means the reason's default
+	maybeApplied bool          // overrides reasonSpec.notApplied
 }
 
-// reasonSpec is what a reason means for the caller.
 type reasonSpec struct {
 	code       connect.Code
 	notApplied bool          // the call certainly changed nothing
-	retryAfter time.Duration // 0: asking again does not help
+	retryAfter time.Duration // 0 if a retry does not help
 }
 
-// reasonSpecs says for every reason how it goes over the wire. NotApplied is a
-// promise: where it is false, the same attempt ID must be resent to find out.
+// reasonSpecs defines how each reason is sent. If notApplied is false, the client must resend the
+// same attempt ID to learn the outcome.
 var reasonSpecs = [...]reasonSpec{
 	warifuv1.Reason_REASON_UNSPECIFIED:        {connect.CodeUnimplemented, true, 0},
 	warifuv1.Reason_REASON_INVALID_FIELD:      {connect.CodeInvalidArgument, true, 0},
@@ -90,7 +88,7 @@ func InvalidBecause(field, why string) *Fault {
 	}
 }
 
-// Within returns f with its field named inside an outer one: "items[3]".
+// Within returns f with its field path prefixed by outer, such as "items[3]".
 func (f *Fault) Within(outer string) *Fault {
 	if f.Field == "" {
 		return f
@@ -108,7 +106,7 @@ func (f *Fault) WithCause(err error) *Fault {
 	return &clone
 }
 
-// After returns f with another time after which asking again may help.
+// After returns a copy of f with the retry delay d.
 func (f *Fault) After(d time.Duration) *Fault {
 	clone := *f
 	clone.retryAfter = d
@@ -122,7 +120,7 @@ func (f *Fault) MaybeApplied() *Fault {
 	return &clone
 }
 
-// Error returns the text for the caller and the cause: it is for logs.
+// Error includes the cause, so use it only for logs.
 func (f *Fault) Error() string {
 	if f.cause == nil {
 		return f.Message
@@ -139,7 +137,7 @@ func (f *Fault) Code() connect.Code { return f.spec().code }
 // NotApplied reports whether the call certainly changed nothing.
 func (f *Fault) NotApplied() bool { return !f.maybeApplied && f.spec().notApplied }
 
-// RetryAfter is when asking again may help; 0 when it does not.
+// RetryAfter returns the suggested retry delay, or 0 if a retry does not help.
 func (f *Fault) RetryAfter() time.Duration {
 	if f.retryAfter > 0 {
 		return f.retryAfter
@@ -166,13 +164,12 @@ func (f *Fault) Info(requestID string) *warifuv1.ErrorInfo {
 	return info
 }
 
-// Item returns the fault as the answer to one item of a batch.
+// Item converts f to the error of one batch item.
 func (f *Fault) Item(requestID string) *warifuv1.ItemError {
 	return &warifuv1.ItemError{Code: f.Code().String(), Message: f.Message, Info: f.Info(requestID)}
 }
 
-// Wire returns the fault as the error of a whole call: with ErrorInfo, and with
-// google.rpc.RetryInfo where asking again may help.
+// Wire converts f to a Connect error with ErrorInfo and, if f is retryable, google.rpc.RetryInfo.
 func (f *Fault) Wire(requestID string) *connect.Error {
 	err := attach(connect.NewError(f.Code(), f.Message), f.Info(requestID))
 	if after := f.RetryAfter(); after > 0 {
@@ -181,8 +178,7 @@ func (f *Fault) Wire(requestID string) *connect.Error {
 	return err.WithCause(f)
 }
 
-// attach adds a detail. Marshalling our own messages cannot fail; if it did,
-// the error would go out without its detail rather than not at all.
+// attach adds a detail to err. If the detail cannot be marshaled, the error is sent without it.
 func attach(err *connect.Error, detail proto.Message) *connect.Error {
 	packed, packErr := connectproto.NewErrorDetail(detail)
 	if packErr != nil {
@@ -191,9 +187,8 @@ func attach(err *connect.Error, detail proto.Message) *connect.Error {
 	return err.WithDetail(packed)
 }
 
-// Of returns err as a fault. Errors that the transport made while it read the
-// request keep their text, which is written for callers; everything else that
-// nobody turned into a fault is a bug and says nothing.
+// Of converts err to a Fault. Transport errors from reading the request become client errors. Any
+// other error that is not already a Fault is a bug, and becomes Internal.
 func Of(err error) *Fault {
 	var f *Fault
 	if errors.As(err, &f) {
@@ -219,13 +214,13 @@ func Of(err error) *Fault {
 	}
 }
 
-// Internal is the fault of a bug on our side: it says nothing but where to look.
+// Internal returns the error for a server bug. Its message does not reveal the cause.
 func Internal(cause error) *Fault {
 	return New(warifuv1.Reason_REASON_INTERNAL,
 		"internal error; the change may or may not have been applied; retry with the same attempt ID and report the request ID").WithCause(cause)
 }
 
-// messageBytesMax bounds foreign text in an error.
+// messageBytesMax limits the text copied from a transport error.
 const messageBytesMax = 300
 
 func oneLine(s string) string {

@@ -15,7 +15,6 @@ import (
 
 const bearer = "bearer "
 
-// The refusals of Authenticate. They are made once.
 var (
 	errUnauthenticated = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
 		"no valid API key; send one as 'Authorization: Bearer wf_...'")
@@ -26,18 +25,15 @@ var (
 			"granted attempts can still be completed, extended or released")
 )
 
-// Authenticate finds the principal of the bearer key, or of the session's (WithSession),
-// and refuses callers without one. Missing, malformed, unknown, wrong, revoked and expired keys,
-// and those of deleted tenants, get the same answer. An address that sends many
-// of them gets another, which is the same for all of them too; valid keys from
-// there are served. It reads memory only.
+// Authenticate identifies the caller by bearer key or session (see WithSession), using only memory.
+// All invalid keys get the same error, whether they are missing, malformed, revoked, expired or
+// belong to a deleted tenant. An address that sends many invalid keys gets a throttling error
+// instead, but its valid keys still work.
 //
-// With a principal it refuses, in this order: methods that the key's scopes do
-// not hold, methods that act for a tenant where the key has none, and methods
-// that begin work where the tenant is suspended.
+// It then rejects the call if the key lacks the method's scope, if the method needs a tenant and
+// the key has none, or if a suspended tenant starts new work.
 //
-// failures, one at most, is the throttle to count in, for whoever wants to read
-// it; without one it is NewThrottle(0).
+// failures is an optional Throttle that counts invalid keys. The default is NewThrottle(0).
 func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerInterceptor {
 	throttle := NewThrottle(0)
 	if len(failures) > 0 {
@@ -64,8 +60,8 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 	}
 }
 
-// Still returns why a call that was let in would not be let in again now, and
-// nil where it would be: for calls that wait.
+// Still repeats authentication and authorization for a call that has been waiting. It returns nil
+// if the call is still allowed.
 func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 	principal, ok := dir.Current(call.Principal.KeyID, now)
 	if !ok {
@@ -74,7 +70,7 @@ func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 	return authorize(call.Method, principal)
 }
 
-// authorize is why a principal may not call a method; nil: it may.
+// authorize returns nil if p may call m.
 func authorize(m *Method, p *tenant.Principal) *fault.Fault {
 	switch {
 	case !p.Scopes.Has(m.Scope) && !m.admitsAsPlatform(p), p.Tenant == nil && m.Tenant:

@@ -1,10 +1,8 @@
-// Package interceptor holds what surrounds every RPC: request IDs, logs,
-// metrics, panics, credentials, concurrency and deadlines, one file each. Each
-// wraps the whole call and runs before the body is read, so that a caller
-// without a credential costs no decoding.
+// Package interceptor contains the middleware around every RPC. Interceptors run before the request
+// body is read, so an unauthenticated call costs no decoding.
 //
-// They are meant to be chained in this order, the first outermost: RequestID,
-// Log, Metrics, Recover, Authenticate, Limit, Deadline.
+// Chain them in this order, outermost first: RequestID, Log, Meter.Intercept, Recover,
+// Authenticate, Fresh, Quota, Limit, Deadline.
 package interceptor
 
 import (
@@ -16,33 +14,31 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Method is what the interceptors must know of a procedure. A procedure that
-// is not in the table is not served: nothing is open by forgetting.
+// Method holds the access rules and priority of a procedure.
 type Method struct {
-	// Name labels metrics and logs: "Claim".
+	// Name is the label in metrics and logs, such as "Claim".
 	Name string
-	// Scope is what a credential needs; 0: any valid credential.
+	// Scope is the scope that the API key needs. 0 admits any valid key.
 	Scope tenant.Scope
 	// OrPlatform also admits a platform admin key that lacks Scope.
 	OrPlatform bool
-	// Tenant: the call acts for the tenant of its credential. Keys of the
-	// platform, which have none, are refused.
+	// Tenant requires a tenant's API key, and rejects platform admin keys.
 	Tenant bool
-	// Waits: calls may park. How long those take is measured apart.
+	// Waits marks a long-polling method. Calls that Park have a separate latency histogram.
 	Waits bool
-	// Class says when the procedure is shed. 0: overload.Console, first. Those of
-	// overload.Claim begin new work, and are refused for suspended tenants.
+	// Class is the priority under overload. The zero value is shed first. Suspended tenants cannot
+	// call methods of class overload.Claim.
 	Class overload.Class
 }
 
-// Methods maps procedures ("/warifu.v1.ClaimService/Claim") to what must be
-// known of them. It is immutable once given away.
+// Methods is keyed by procedure, such as "/warifu.v1.ClaimService/Claim". Unlisted procedures are
+// rejected, so an omission cannot expose one. Do not modify it after use.
 type Methods map[string]*Method
 
-// Call is what is known of one RPC while it runs. It is the context that
-// handlers see, and it belongs to the goroutine that serves the call.
+// Call is the state of one RPC, and the context that handlers receive. Only the goroutine that
+// serves the RPC may modify it.
 type Call struct {
-	context.Context //nolint:containedctx // a Call is a context, and carries what belongs to one RPC
+	context.Context //nolint:containedctx // Call implements context.Context
 
 	Began     time.Time
 	RequestID string
@@ -51,15 +47,15 @@ type Call struct {
 
 	consumer, eventID string
 	items             int
-	parked            bool // the call may wait
+	parked            bool // Park was called
 	slot              slotStream
 	tenantSlot        quota.Slot
-	deadlineCtx       lazyDeadline // room for Deadline's context, whose parent is the Call
+	deadlineCtx       lazyDeadline // stored inline to save Deadline an allocation
 }
 
 type callKey struct{}
 
-// Value makes the Call findable in the contexts derived from it.
+// Value implements context.Context, and lets CallFrom find the Call.
 func (c *Call) Value(key any) any {
 	if key == (callKey{}) {
 		return c
@@ -73,28 +69,25 @@ func CallFrom(ctx context.Context) *Call {
 	return call
 }
 
-// About tells the log which event the call is about, and the limiter that the
-// store is asked from now on. The log shows a keyed hash of the event.
+// About records the call's event for the log, which shows only a keyed hash of the ID. It also
+// marks the call as using the store, so that the limiter samples its latency.
 func (c *Call) About(consumer, eventID string) {
 	c.consumer, c.eventID = consumer, eventID
 	c.slot.usedStore = true
 }
 
-// Items tells log and limiter how many items the call's batch has, and that the
-// store is asked from now on.
+// Items records the batch size, and marks the call as using the store.
 func (c *Call) Items(n int) {
 	c.items = n
 	c.slot.usedStore = true
 }
 
-// Unanswered tells the limiter that the store did not answer some part of the
-// call, though the call itself succeeds: an item of a batch, or a claim that
-// goes on unprotected. Such a call says nothing about how long answers take.
+// Unanswered records a store failure in a call that still succeeds, such as a batch with a failed
+// item. The limiter does not count its latency as a normal sample.
 func (c *Call) Unanswered() { c.slot.storeFailed = true }
 
-// Park gives the call's slot and its room back: from now on it only waits.
-// Long polls have bounds of their own and would otherwise keep claims out, and
-// their patience must not look like a slow store.
+// Park releases the call's share of all concurrency limits before a long poll. Long polls are
+// limited separately, and must neither block claims nor count as store latency.
 func (c *Call) Park() {
 	c.parked = true
 	c.slot.ticket.Park()

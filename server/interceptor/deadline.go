@@ -13,15 +13,15 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Deadline gives every call an end: the caller's, at most longest from now. A
-// call whose deadline has passed is refused before its body is read.
+// Deadline caps each call's timeout at timeoutMax. A call that has already expired is rejected
+// before its body is read.
 func Deadline(timeoutMax time.Duration) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			if err := ctx.Err(); err != nil {
 				return Ended(err)
 			}
-			latest := time.Now().Add(timeoutMax) //nolint:forbidigo // contexts end by the process clock, never by an injected one
+			latest := time.Now().Add(timeoutMax) //nolint:forbidigo // context deadlines use the real clock
 			if end, has := ctx.Deadline(); has && !end.After(latest) {
 				return next(ctx, spec, stream)
 			}
@@ -36,21 +36,18 @@ func Deadline(timeoutMax time.Duration) connect.ServerInterceptor {
 	}
 }
 
-// lazyDeadline is a context that ends with its parent, at a deadline, or when it is
-// stopped: context.WithDeadline, except that the timer, the channel and the
-// parent's entry for them are made when somebody first asks for the channel.
-// Most calls are answered before anybody does.
+// lazyDeadline behaves like context.WithDeadline, but creates its timer and channel only when they
+// are needed. Most RPCs finish without calling Done.
 type lazyDeadline struct {
-	context.Context //nolint:containedctx // it is a context
+	context.Context //nolint:containedctx // implements context.Context
 	deadline        time.Time
 	initMu          sync.Mutex
-	inner           atomic.Pointer[cancelableContext] // nil until the channel is asked for
+	inner           atomic.Pointer[cancelableContext] // nil until ensureTimer runs
 	stopped         atomic.Bool
 }
 
-// cancelableContext is a context with its cancel function.
 type cancelableContext struct {
-	context.Context //nolint:containedctx // it is a context
+	context.Context //nolint:containedctx // implements context.Context
 	cancel          context.CancelFunc
 }
 
@@ -62,10 +59,10 @@ func (b *lazyDeadline) Done() <-chan struct{} { return b.ensureTimer().Done() }
 
 // Err implements context.Context.
 func (b *lazyDeadline) Err() error {
-	if b.inner.Load() == nil && b.Context.Err() == nil && !b.stopped.Load() && time.Until(b.deadline) > 0 { //nolint:forbidigo // as above
+	if b.inner.Load() == nil && b.Context.Err() == nil && !b.stopped.Load() && time.Until(b.deadline) > 0 { //nolint:forbidigo // context deadlines use the real clock
 		return nil
 	}
-	return b.ensureTimer().Err() // the first error stays
+	return b.ensureTimer().Err() // keeps returning the first error
 }
 
 func (b *lazyDeadline) ensureTimer() *cancelableContext {
@@ -79,7 +76,7 @@ func (b *lazyDeadline) ensureTimer() *cancelableContext {
 		t = &cancelableContext{}
 		t.Context, t.cancel = context.WithDeadline(b.Context, b.deadline)
 		b.inner.Store(t)
-		if b.stopped.Load() { // stop may have looked before
+		if b.stopped.Load() { // a concurrent stop may have missed t
 			t.cancel()
 		}
 	}
@@ -93,8 +90,7 @@ func (b *lazyDeadline) stop() {
 	}
 }
 
-// Ended is the fault of a call whose context ended before anything was asked
-// of the store.
+// Ended returns the API error for a call that timed out or was canceled before it used the store.
 func Ended(cause error) *fault.Fault {
 	if errors.Is(cause, context.DeadlineExceeded) {
 		return fault.New(warifuv1.Reason_REASON_DEADLINE_EXCEEDED,

@@ -10,16 +10,14 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// staleRetryAfter is when a caller who was refused by Fresh may ask again: another
-// server may know more at once.
+// staleRetryAfter is short, because a retry may reach a server with a current cache.
 const staleRetryAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
 	"this server's tenant and key cache is older than directory_max_age and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(staleRetryAfter)
 
-// Fresh refuses callers whose keys are in the store, while stale says that too
-// little is known of them: their key may have been revoked meanwhile. It stands
-// behind Authenticate. Keys of the configuration are served on.
+// Fresh rejects API keys from the registry while the key cache is stale, because they may have been
+// revoked. Keys from the configuration file still work. It must follow Authenticate.
 func Fresh(stale func(now time.Time) bool) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {

@@ -15,19 +15,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Bounds of holding.
 const (
-	// HoldMax is how long a caller over a rate, who has come back at once, is
-	// held before it is refused again: one that asks in a loop asks ten times a
-	// second for each of its calls, and not ten thousand times.
-	// It is what callers are told to wait at least.
+	// HoldMax is how long Gate delays a rejection, and equals the minimum retry_after. It slows a
+	// tight retry loop to ten calls per second.
 	HoldMax = quotaRetryMin
-	// delayedMax bounds the calls that are held. Those beyond are refused at once.
-	// It is below half of the streams of an HTTP/2 connection, which tenants
-	// behind one proxy may share.
+	// delayedMax limits the delayed calls, and further ones are rejected immediately. It is under
+	// half the streams of an HTTP/2 connection, which tenants behind a proxy may share.
 	delayedMax = 100
-	// delayedPerTenantMax bounds those of one tenant: what another does over its rate
-	// is not to show in how fast one is refused oneself, nor to spare one the wait.
+	// delayedPerTenantMax keeps one tenant from taking every delay slot. Another tenant could
+	// otherwise observe that, and would escape its own delay.
 	delayedPerTenantMax = delayedMax / 2
 )
 
@@ -38,19 +34,17 @@ type GateConfig struct {
 	Defaults  quota.Limits
 	Meter     *Meter
 	Clock     func() time.Time
-	// Single are the procedures that are about exactly one item.
+	// Single lists the procedures that always carry exactly one item.
 	Single []string
 }
 
-// Gate refuses calls of tenants over a rate while they are only headers: nothing
-// is read, decoded, traced or logged, and the counters are at hand. It looks only
-// at tenants that a rate has refused within the last second, so nobody else pays,
-// and the log sees each of them about once a second. What it does not refuse goes
-// on to next and its interceptors, which decide; a refusal says what theirs says.
+// Gate rejects calls over a tenant's rate limit from their headers alone, without decoding, tracing
+// or logging them. It returns the same error as the Quota interceptor. It checks only tenants that
+// were rate limited in the last second, so other tenants are unaffected and each limited tenant is
+// still logged about once a second.
 //
-// A caller that is refused here has come back too early, and is held for HoldMax
-// first. It is refused even if there is room by then: all that wait for the same
-// token would go on together, and all but one cost a whole call.
+// The rejection is delayed by HoldMax, and is sent even if the limit has recovered by then.
+// Otherwise all delayed calls would be decoded only to compete for one token.
 func Gate(cfg GateConfig, next http.Handler) http.Handler {
 	return &earlyRejecter{
 		GateConfig: cfg, next: next, ids: newIDGenerator(),
@@ -84,9 +78,8 @@ func (g *earlyRejecter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.reject(w, r, exceeded, start)
 }
 
-// checkRateLimit is what quota a call is over, and whose, as far as its headers tell. The
-// zero Exceeded is for everybody else to judge: a key that is not valid, or may
-// not do this, hears of that and not of quotas.
+// checkRateLimit returns the call's tenant and the rate limit that it exceeds, if any. It lets
+// invalid and unauthorized keys pass, so that Authenticate reports the right error.
 func (g *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.TenantID, quota.Exceeded) {
 	method := g.Meter.table[r.URL.Path]
 	if method == nil || !method.Tenant || method.Class == overload.Finish || !g.errorWriter.IsSupported(r) {
@@ -100,8 +93,7 @@ func (g *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.Te
 	return p.Tenant.ID, g.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(g.Single, r.URL.Path))
 }
 
-// delay lets a call wait for HoldMax, if there is a place, or until its caller
-// leaves.
+// delay waits for HoldMax or until the client disconnects, unless no delay slot is free.
 func (g *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
 	if !g.delayed.acquire(tenantID) {
 		return
@@ -115,12 +107,12 @@ func (g *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
 	}
 }
 
-// delaySlots are those of calls that are held, by tenant.
+// delaySlots counts the calls that are being delayed.
 type delaySlots struct {
 	mu struct {
 		sync.Mutex
 		total    int
-		byTenant map[claim.TenantID]int // without those that have none
+		byTenant map[claim.TenantID]int // has no zero entries
 	}
 }
 
@@ -150,7 +142,7 @@ func (p *delaySlots) release(t claim.TenantID) {
 	}
 }
 
-// reject answers in the caller's protocol, and counts.
+// reject counts the rejection and writes it in the client's protocol.
 func (g *earlyRejecter) reject(w http.ResponseWriter, r *http.Request, exceeded quota.Exceeded, start time.Time) {
 	id := r.Header.Get(RequestIDHeader)
 	if !validRequestID(id) {
@@ -163,7 +155,7 @@ func (g *earlyRejecter) reject(w http.ResponseWriter, r *http.Request, exceeded 
 		writeConnectError(w, f, id)
 		return
 	}
-	_ = g.errorWriter.Write(w, r, f.Wire(id)) // fails only when the caller is gone
+	_ = g.errorWriter.Write(w, r, f.Wire(id)) // fails only if the client has disconnected
 }
 
 // canDelay reports whether the client's timeout, if it has one, is at least a second.

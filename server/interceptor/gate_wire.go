@@ -13,8 +13,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// isUnaryConnect reports whether the answer to a request is that of a unary call of
-// the Connect protocol, where an error is a JSON object with a status of HTTP.
+// isUnaryConnect reports whether r uses the unary Connect protocol, whose errors are JSON.
 func isUnaryConnect(r *http.Request) bool {
 	kind := r.Header.Get("Content-Type")
 	return r.Method == http.MethodGet || r.Method == http.MethodPost &&
@@ -22,15 +21,14 @@ func isUnaryConnect(r *http.Request) bool {
 		!strings.HasPrefix(kind, "application/grpc") && !strings.HasPrefix(kind, "application/connect+")
 }
 
-// writeConnectError writes a quota's fault as Connect does, but for the "debug" fields
-// of the details: making JSON of what is there already is most of what such an
-// error costs, here and where it is read, and clients must not rely on it.
+// writeConnectError writes a quota error in Connect's format. It omits the optional "debug" fields,
+// which account for most of the cost of encoding and decoding the error.
 func writeConnectError(w http.ResponseWriter, f *fault.Fault, requestID string) {
 	b := make([]byte, 0, 512)
 	b = append(b, `{"code":"`...)
 	b = append(b, f.Code().String()...)
 	b = append(b, `","message":`...)
-	b = strconv.AppendQuote(b, f.Message) // as JSON does: quotas speak plain ASCII
+	b = strconv.AppendQuote(b, f.Message) // valid JSON, because quota messages are plain ASCII
 	b = append(b, `,"details":[`...)
 	b = appendDetail(b, "warifu.v1.ErrorInfo", f.Info(requestID))
 	b = append(b, ',')
@@ -38,14 +36,14 @@ func writeConnectError(w http.ResponseWriter, f *fault.Fault, requestID string) 
 	b = append(b, `]}`...)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusTooManyRequests)
-	_, _ = w.Write(b) //nolint:gosec // G705: JSON of our own words and a checked request ID; fails only when the caller is gone
+	_, _ = w.Write(b) //nolint:gosec // G705: the only client input is a validated request ID
 }
 
 func appendDetail(b []byte, kind string, m proto.Message) []byte {
 	b = append(b, `{"type":"`...)
 	b = append(b, kind...)
 	b = append(b, `","value":"`...)
-	value, _ := proto.Marshal(m) // never fails: our own messages
+	value, _ := proto.Marshal(m) // cannot fail for these messages
 	b = base64.RawStdEncoding.AppendEncode(b, value)
 	return append(b, `"}`...)
 }

@@ -14,30 +14,27 @@ import (
 	"github.com/warifu/warifu/server/overload"
 )
 
-// Limiter bounds the RPCs that are decoded, and those that ask the store, at
-// the same time (package overload).
+// Limiter applies an overload.Limiter to RPCs. See that package for permits and slots.
 type Limiter struct {
 	*overload.Limiter
-	// overloadErrors are made once: by when to come back, in steps of retryStep.
+	// overloadErrors is preallocated, and indexed by retry delay in units of retryStep.
 	overloadErrors [overload.RetryAfterMax/retryStep + 1]*fault.Fault
 	tooLateError   *fault.Fault
 	streams        atomic.Int64
 }
 
-// streamsMax bounds streams, which only reflection has.
+// streamsMax limits streaming RPCs, which only gRPC reflection uses.
 const streamsMax = 16
 
-// retryStep is how exactly a refused caller is told when to come back.
 const retryStep = 50 * time.Millisecond
 
-// NewLimiter returns a limiter of at most maxInFlight calls that hold a body,
-// 1 to overload.CeilingMax. How many of them may ask the store at once follows
-// from how long it takes. A fifth of both is for calls that finish granted
-// work.
+// NewLimiter returns a limiter for maxInFlight concurrent calls, from 1 to overload.CeilingMax. The
+// limit on calls that use the store adapts to its latency. A fifth of both limits is reserved for
+// calls that finish granted work.
 func NewLimiter(maxInFlight int) (*Limiter, error) {
 	return newLimiter(overload.Config{
 		Ceiling: maxInFlight,
-		Clock:   time.Now, //nolint:forbidigo // contexts end by the process clock, never by an injected one
+		Clock:   time.Now, //nolint:forbidigo // context deadlines use the real clock
 	})
 }
 
@@ -57,7 +54,7 @@ func newLimiter(cfg overload.Config) (*Limiter, error) {
 	return l, nil
 }
 
-// Shed is how many calls were refused so far, of all classes.
+// Shed returns the total number of rejected calls.
 func (l *Limiter) Shed() int64 {
 	total := int64(0)
 	for c := range overload.Class(overload.Classes) {
@@ -66,18 +63,17 @@ func (l *Limiter) Shed() int64 {
 	return total
 }
 
-// ShedOf is how many calls of one class were refused so far.
+// ShedOf returns the number of rejected calls of one class.
 func (l *Limiter) ShedOf(c overload.Class) int64 { return l.Limiter.Shed(c) }
 
-// Limit refuses calls that find no room before their body is read, and those
-// that find no slot before their handler is called.
+// Limit acquires a permit before the body is read and a slot before the handler runs. It rejects
+// the call if either is unavailable.
 func Limit(l *Limiter) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := CallFrom(ctx)
 			if spec.StreamType != connect.StreamTypeUnary {
-				// A stream may be silent for as long as it likes, and reads no
-				// claims: a few are let in beside everything else.
+				// Streams can be idle and never use the store, so they have a separate limit.
 				if l.streams.Add(1) > streamsMax {
 					l.streams.Add(-1)
 					return l.overloadErrors[0]
@@ -98,7 +94,6 @@ func Limit(l *Limiter) connect.ServerInterceptor {
 	}
 }
 
-// apiError is what a caller is told who got no room or no slot.
 func (l *Limiter) apiError(err error) error {
 	switch {
 	case errors.Is(err, overload.ErrOverloaded):
@@ -109,20 +104,18 @@ func (l *Limiter) apiError(err error) error {
 	return Ended(err)
 }
 
-// slotStream is the part of a Call that the limiter sees: the stream of a unary call,
-// between whose request and answer the call is worked on. A body that drips in
-// and an answer that nobody reads hold no slot.
+// slotStream holds a slot from the end of Receive to the start of Send, so a slow client does not
+// occupy one.
 type slotStream struct {
 	connect.ServerStream
 	limiter     *Limiter
 	call        *Call
 	ticket      overload.Ticket
-	usedStore   bool // the handler found the request valid, and asks the store
-	storeFailed bool // a part of the call was not answered for want of a store
+	usedStore   bool // the request passed validation
+	storeFailed bool // the store failed for part of the call
 }
 
-// Receive implements connect.ServerStream: a request that has come in waits for
-// a slot.
+// Receive reads the request and then waits for a slot.
 func (s *slotStream) Receive(msg any) error {
 	if err := s.ServerStream.Receive(msg); err != nil {
 		return err
@@ -133,13 +126,13 @@ func (s *slotStream) Receive(msg any) error {
 	return nil
 }
 
-// Send implements connect.ServerStream: when there is an answer the work is done.
+// Send releases the slot and then writes the response.
 func (s *slotStream) Send(msg any) error {
 	s.ticket.Done(s.outcome(nil), s.call.items)
 	return s.ServerStream.Send(msg)
 }
 
-// outcome is what the call tells about the store.
+// outcome classifies the call for the adaptive limit.
 func (s *slotStream) outcome(err error) overload.Outcome {
 	switch {
 	case !s.usedStore:
@@ -152,8 +145,8 @@ func (s *slotStream) outcome(err error) overload.Outcome {
 	return overload.Answered
 }
 
-// outcomeOf says which failures come of too many calls. A store that is away
-// answers fast: that is no reason to ask it less often, unless it takes long.
+// outcomeOf classifies an error. An unavailable store usually fails fast, so it lowers the limit
+// only if the call was also slow.
 func outcomeOf(r warifuv1.Reason) overload.Outcome {
 	switch r {
 	case warifuv1.Reason_REASON_OVERLOADED, warifuv1.Reason_REASON_OUTCOME_UNKNOWN:

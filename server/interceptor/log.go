@@ -18,29 +18,25 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// linesPerSecondMax bounds the lines per second about calls that failed through
-// no fault of ours, so that a storm of refusals cannot fill a disk. Those left
-// out are counted in the next line.
+// linesPerSecondMax limits the log lines for failures below error level, so that a flood of
+// rejections cannot fill the disk. The next line reports how many were skipped.
 const linesPerSecondMax = 50
 
-// EventHashKeyBytesMin bounds the key of EventHash: with one that can be guessed,
-// whoever reads a log could try event IDs.
+// EventHashKeyBytesMin is the minimum key length for EventHash. A guessable key would let a reader
+// of the log test candidate event IDs.
 const EventHashKeyBytesMin = 16
 
-// eventHashBytes is how much of the hash logs show: enough to tell the events of
-// a log apart.
+// eventHashBytes is long enough to distinguish the events in a log.
 const eventHashBytes = 8
 
-// Log writes one line per failed call, and one per successful call at debug
-// level. Lines hold the method, code, reason, duration, tenant, key ID, request
-// ID, and the trace's where it is sampled. Event IDs appear only as
-// EventHash with hashKey, which is random when empty: then hashes are the same
-// within one process and lead nowhere. Results, digests and credentials never do.
+// Log logs failed calls, and successful ones at debug level. It never logs results, digests or
+// credentials. Event IDs appear only as their EventHash. If hashKey is empty, a random key is used,
+// and hashes match only within this process.
 func Log(logger *slog.Logger, clock func() time.Time, hashKey []byte) connect.ServerInterceptor {
 	l := &callLog{logger: logger, clock: clock, hashKey: bytes.Clone(hashKey)}
 	if len(l.hashKey) == 0 {
 		l.hashKey = make([]byte, sha256.Size)
-		_, _ = rand.Read(l.hashKey) // never fails: it ends the process instead
+		_, _ = rand.Read(l.hashKey) // never returns an error
 	}
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
@@ -84,7 +80,7 @@ func (l *callLog) failed(ctx context.Context, f *fault.Fault) {
 		attrs = append(attrs, slog.String("field", f.Field), slog.String("limit", f.Limit))
 	}
 	if cause := f.Unwrap(); cause != nil && level >= slog.LevelWarn {
-		// Causes of refusals quote the request; ours quote the store.
+		// The causes of client errors are omitted, because they may quote the request.
 		attrs = append(attrs, slog.String("cause", redactQuoted(cause.Error())))
 	}
 	if skipped > 0 {
@@ -93,8 +89,7 @@ func (l *callLog) failed(ctx context.Context, f *fault.Fault) {
 	l.logger.LogAttrs(ctx, level, "call failed", attrs...)
 }
 
-// levelOf: what callers do wrong is information, what the store cannot do is a
-// warning, a bug is an error.
+// levelOf logs client errors as info, store failures as warnings and bugs as errors.
 func levelOf(r warifuv1.Reason) slog.Level {
 	switch r {
 	case warifuv1.Reason_REASON_INTERNAL:
@@ -115,8 +110,7 @@ func levelOf(r warifuv1.Reason) slog.Level {
 	return slog.LevelInfo
 }
 
-// admit lets refusalLinesMax lines through per second of the clock, and says
-// how many were left out before this one.
+// admit applies linesPerSecondMax, and returns the number of lines skipped before this one.
 func (l *callLog) admit() (skipped int, ok bool) {
 	second := l.clock().Unix()
 	l.mu.Lock()
@@ -154,10 +148,8 @@ func (l *callLog) attrs(ctx context.Context, code string) []slog.Attr {
 	return attrs
 }
 
-// EventHash is what logs show in place of an event ID, so that lines about the
-// same event are found together without saying which event it is: the first 8
-// bytes of its HMAC-SHA256, in hexadecimal digits. Whoever has the key finds the
-// lines about an event that they know.
+// EventHash returns the first 8 bytes of the event ID's HMAC-SHA256, in hexadecimal. Logs show it
+// in place of the ID. An operator with the key can compute it to find an event's lines.
 func EventHash(key []byte, eventID string) string {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(eventID))

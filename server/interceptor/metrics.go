@@ -17,24 +17,21 @@ import (
 // codesMax is one more than the largest Connect code.
 const codesMax = int(connect.CodeUnauthenticated) + 1
 
-// durationBuckets reach from a memory read to the longest wait, in seconds.
+// durationBuckets is in seconds, and ranges from a memory read to the longest wait.
 var durationBuckets = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 45}
 
-// Meter counts calls by method and code and measures how long they take:
-// warifu_rpc_requests_total{method,code}, warifu_rpc_duration_seconds{method},
-// and what quotas refused, warifu_quota_refused_total{quota}. Labels are bounded
-// by the method table and the quotas there are; children are resolved
-// beforehand. It is safe for concurrent use.
+// Meter records RPC counts, RPC latency and quota rejections. It resolves all label values in
+// advance, and is safe for concurrent use.
 type Meter struct {
 	clock   func() time.Time
 	traced  bool
 	table   Methods
 	methods map[*Method]*methodMetrics
-	quotas  map[string]prometheus.Counter // refusals, by quota
+	quotas  map[string]prometheus.Counter // rejections by quota name
 }
 
-// NewMeter registers the metrics. traced says that there are spans: durations of
-// sampled calls then carry the ID of their trace as an exemplar.
+// NewMeter registers the metrics. If traced is true, the latencies of sampled calls carry their
+// trace ID as an exemplar.
 func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time.Time, traced bool) (*Meter, error) {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_rpc_requests_total", Help: "Finished RPCs by method and status code, whether or not they changed anything.",
@@ -62,7 +59,7 @@ func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time
 	return m, nil
 }
 
-// Intercept counts and measures the calls that pass it.
+// Intercept is the interceptor that records each call.
 func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		err := next(ctx, spec, stream)
@@ -85,7 +82,7 @@ func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 	}
 }
 
-// recordEarlyReject counts and measures a call that no interceptor has seen.
+// recordEarlyReject records a call that Gate rejected before it reached Intercept.
 func (m *Meter) recordEarlyReject(method *Method, f *fault.Fault, elapsed time.Duration) {
 	metrics := m.methods[method]
 	metrics.latency.Observe(elapsed.Seconds())
@@ -93,8 +90,8 @@ func (m *Meter) recordEarlyReject(method *Method, f *fault.Fault, elapsed time.D
 	m.Refused(f)
 }
 
-// Refused counts a fault if it is a quota's; that of a whole call is counted
-// when the call ends.
+// Refused counts f if it is a quota error. Handlers call it only for batch items, because Intercept
+// counts the error of a whole call.
 func (m *Meter) Refused(f *fault.Fault) {
 	if f.Reason != warifuv1.Reason_REASON_QUOTA_EXCEEDED {
 		return
@@ -104,7 +101,7 @@ func (m *Meter) Refused(f *fault.Fault) {
 	}
 }
 
-// sampledTraceID is the ID of the call's trace, if the trace is kept.
+// sampledTraceID returns "" if the call's trace is not sampled.
 func (m *Meter) sampledTraceID(ctx context.Context) string {
 	if !m.traced {
 		return ""
@@ -117,18 +114,17 @@ func (m *Meter) sampledTraceID(ctx context.Context) string {
 }
 
 type methodMetrics struct {
-	latency, waitLatency histogram                    // waited is of calls that parked
-	codes                [codesMax]prometheus.Counter // 0: ok
+	latency, waitLatency histogram                    // waitLatency is for long polls
+	codes                [codesMax]prometheus.Counter // indexed by Connect code; 0 is success
 }
 
-// histogram is a histogram.
 type histogram struct {
 	prometheus.Observer
-	exemplar prometheus.ExemplarObserver // the same
+	exemplar prometheus.ExemplarObserver
 }
 
 func newHistogram(o prometheus.Observer) histogram {
-	exemplar, _ := o.(prometheus.ExemplarObserver) // every histogram is one
+	exemplar, _ := o.(prometheus.ExemplarObserver) // every histogram implements it
 	return histogram{o, exemplar}
 }
 

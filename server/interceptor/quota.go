@@ -13,10 +13,9 @@ import (
 	"github.com/warifu/warifu/server/quota"
 )
 
-// Quota charges each call to its tenant, and keeps tenants from each other's
-// share of the slots. Calls that finish granted work are charged and never
-// refused; those of the platform are neither. It comes before Limit: what a
-// tenant has queued counts as its.
+// Quota enforces each tenant's request rate and its share of the concurrency limit. Calls that
+// finish granted work are charged but never rejected. Platform admin keys are exempt. Quota must
+// precede Limit, so that queued calls count against the tenant's share.
 func Quota(q *quota.Quotas, defaults quota.Limits, l *Limiter) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
@@ -41,13 +40,12 @@ func Quota(q *quota.Quotas, defaults quota.Limits, l *Limiter) connect.ServerInt
 	}
 }
 
-// QuotaFault is what a caller is told who is over a quota.
+// QuotaFault returns the API error for an exceeded quota.
 func QuotaFault(e quota.Exceeded) *fault.Fault {
 	f := fault.New(warifuv1.Reason_REASON_QUOTA_EXCEEDED, e.Error())
 	f.Field, f.Limit = e.What.String(), strconv.FormatInt(e.Limit, 10)
 	return f.After(max(e.RetryAfter, quotaRetryMin))
 }
 
-// quotaRetryMin keeps callers who are over a quota from asking again at once: a
-// refusal costs nearly as much as an answer.
+// quotaRetryMin prevents immediate retries, since a rejection costs nearly as much as a claim.
 const quotaRetryMin = 100 * time.Millisecond

@@ -11,9 +11,8 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Recover turns a panic into an internal error. The process lives, the stack
-// goes to the log, and the caller learns only the request ID: whether its
-// change was applied is unknown.
+// Recover logs a panic with its stack and returns an internal error. The client gets only the
+// request ID, and cannot assume that nothing was applied.
 func Recover(logger *slog.Logger) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) (err error) {

@@ -6,15 +6,11 @@ import (
 	"strings"
 )
 
-// Redacted returns a handler that takes out of errors of stores what they may
-// quote of requests. A database names the row that a statement failed on, and
-// the name of a row is an event ID: CockroachDB prints whole keys. What is left
-// says which statement failed, and its code. Every error is taken to be a store's:
-// one may wrap another's, and a bug in a store has no sentinel. Other values pass
-// as they are, unless they are a database's words.
+// Redacted returns a handler that removes quoted text from logged errors. Database errors quote the
+// key of the failing row, which contains an event ID. Every error value is redacted, because any of
+// them may wrap a store error. A string is redacted only if it looks like a database error.
 //
-// What a store says about events stands in quotes; a store that prints them
-// bare must not be given such a handler's logger.
+// Event IDs outside quotes are not removed, so stores must always quote them.
 func Redacted(h slog.Handler) slog.Handler {
 	if _, done := h.(redactingHandler); done {
 		return h
@@ -57,8 +53,7 @@ func (r redactingHandler) WithGroup(name string) slog.Handler {
 	return redactingHandler{r.Handler.WithGroup(name)}
 }
 
-// redactAttr returns the attribute as it may be shown, and whether it is as it
-// was.
+// redactAttr returns the redacted attribute, and whether it is unchanged.
 func redactAttr(a slog.Attr) (shown slog.Attr, same bool) {
 	switch a.Value.Kind() { //nolint:exhaustive // the others are numbers and times
 	case slog.KindString:
@@ -83,12 +78,10 @@ func redactAttr(a slog.Attr) (shown slog.Attr, same bool) {
 	return a, true
 }
 
-// isDatabaseError recognises the text of a database's error wherever it came to
-// be text.
 func isDatabaseError(text string) bool { return strings.Contains(text, "SQLSTATE") }
 
-// redactQuoted is text without what stands in double or single quotes. A quote that
-// does not end takes the rest with it. An apostrophe within a word is no quote.
+// redactQuoted replaces text in single or double quotes with an ellipsis. An unterminated quote
+// extends to the end. An apostrophe after a letter does not open a quote.
 func redactQuoted(text string) string {
 	if !strings.ContainsAny(text, `"'`) {
 		return text
@@ -109,8 +102,7 @@ func redactQuoted(text string) string {
 	return b.String()
 }
 
-// closingQuote is where the quote that begins at i ends; the text's length when it
-// does not.
+// closingQuote returns the index of the quote that matches text[i], or len(text).
 func closingQuote(text string, i int) int {
 	quote := text[i]
 	for i++; i < len(text) && text[i] != quote; i++ {

@@ -13,15 +13,14 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// RequestIDHeader carries the request ID both ways.
+// RequestIDHeader carries the request ID in requests and responses.
 const RequestIDHeader = "X-Request-Id"
 
-// requestIDCharsMax bounds the request IDs that are taken from callers.
 const requestIDCharsMax = 64
 
-// RequestID begins the Call: it takes the caller's request ID, or makes one
-// where there is none worth taking, echoes it, and turns whatever error comes
-// back into a wire error that carries it. It must be the outermost.
+// RequestID creates the Call, so it must precede the other interceptors. It echoes the client's
+// request ID, or generates one if that is missing or invalid. It converts every error to a Connect
+// error that carries the ID.
 func RequestID(methods Methods, clock func() time.Time) connect.ServerInterceptor {
 	ids := newIDGenerator()
 	return func(next connect.ServerFunc) connect.ServerFunc {
@@ -43,8 +42,8 @@ func RequestID(methods Methods, clock func() time.Time) connect.ServerIntercepto
 	}
 }
 
-// idGenerator makes request IDs that are unique across processes and cheap: a random
-// prefix and a counter, always 21 characters.
+// idGenerator builds 21-character request IDs from a random prefix and a counter, which is cheap
+// and unique across processes.
 type idGenerator struct {
 	prefix  [9]byte
 	counter atomic.Uint64
@@ -52,7 +51,7 @@ type idGenerator struct {
 
 func newIDGenerator() *idGenerator {
 	var seed [4]byte
-	_, _ = rand.Read(seed[:]) // never fails: it ends the process instead
+	_, _ = rand.Read(seed[:]) // never returns an error
 	s := &idGenerator{}
 	hex.Encode(s.prefix[:8], seed[:])
 	s.prefix[8] = '-'

@@ -7,13 +7,12 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Session is what a call that belongs to one is made with, in the place of a bearer key.
+// Session authenticates a console call in place of a bearer key.
 type Session struct {
-	// KeyID names a key that was authenticated before. What it may do, and whether it is
-	// let in at all, is looked up anew for each call.
+	// KeyID identifies the API key that was authenticated at sign-in. Its validity and permissions
+	// are checked again on every call.
 	KeyID string
-	// Person is who signed in with that key's rights, as the audit log has it; "": whoever
-	// has the key.
+	// Person is the signed-in user's name for the audit log, if known.
 	Person string
 }
 
@@ -24,7 +23,7 @@ func WithSession(ctx context.Context, s Session) context.Context {
 	return context.WithValue(ctx, sessionKey{}, s)
 }
 
-// resolvePrincipal is who makes a call with that Authorization header, or within a session.
+// resolvePrincipal uses the session in ctx if there is one, and otherwise the bearer key.
 func resolvePrincipal(ctx context.Context, dir *tenant.Directory, authorization string, now time.Time) (*tenant.Principal, bool) {
 	if s, ok := ctx.Value(sessionKey{}).(Session); ok {
 		return dir.Current(s.KeyID, now)
@@ -32,8 +31,7 @@ func resolvePrincipal(ctx context.Context, dir *tenant.Directory, authorization 
 	return dir.Authenticate(bearerToken(authorization), now)
 }
 
-// Actor is who makes the call, for the audit log: the key, and the person who signed in
-// with its rights, where that is known.
+// Actor identifies the caller in the audit log by key ID and, if known, user name.
 func (c *Call) Actor() string {
 	if s, ok := c.Context.Value(sessionKey{}).(Session); ok && s.Person != "" {
 		return c.Principal.KeyID + " (" + s.Person + ")"

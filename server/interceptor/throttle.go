@@ -8,30 +8,27 @@ import (
 )
 
 const (
-	// FailuresPerMinute is how many calls without a valid key one address may
-	// make in a minute of the clock before it is told to stop.
+	// FailuresPerMinute is the default limit on invalid API keys from one address.
 	FailuresPerMinute = 100
 	throttleWindow    = time.Minute
-	// throttleSlots bounds the memory of a Throttle: 64 KiB. Addresses that fall
-	// into one slot share its count, which costs only callers whose keys are
-	// wrong an answer that tells them less.
+	// throttleSlots fixes a Throttle's size at 64 KiB. Colliding addresses share a count, which
+	// only changes the error message for their invalid keys.
 	throttleSlots = 8192
-	// networkBits is what counts as one address of IPv6: whoever has one
-	// address there has a network of them.
+	// networkBits is the IPv6 prefix that counts as one address, since a client usually controls a
+	// whole /64.
 	networkBits = 64
 )
 
-// Throttle counts calls without a valid key by the address that they come from.
-// It is bounded whatever addresses come, and safe for concurrent use.
+// Throttle counts authentication failures by client address in a fixed-size table. It is safe for
+// concurrent use.
 type Throttle struct {
 	max     uint32
-	seed    maphash.Seed // nobody outside knows which addresses share a slot
+	seed    maphash.Seed // random, so clients cannot predict collisions
 	slots   [throttleSlots]atomic.Uint64
 	refused atomic.Int64
 }
 
-// NewThrottle returns a throttle of that many failures per minute for each
-// address; FailuresPerMinute when it is not positive.
+// NewThrottle allows perMinute failures per address. The default is FailuresPerMinute.
 func NewThrottle(perMinute int) *Throttle {
 	if perMinute <= 0 || perMinute > 1<<31 {
 		perMinute = FailuresPerMinute
@@ -39,16 +36,15 @@ func NewThrottle(perMinute int) *Throttle {
 	return &Throttle{max: uint32(perMinute), seed: maphash.MakeSeed()}
 }
 
-// Failed counts a failure of the peer at now, and reports whether it is still
-// within what one may make. The peer is an address with or without a port;
-// calls that have none count together.
+// Failed counts a failure and reports whether the peer is still within its limit. peer is an IP
+// address with an optional port. All other values share one count.
 func (t *Throttle) Failed(peer string, now time.Time) bool {
 	slot, minute := t.slot(peer), minuteOf(now)
 	for {
 		old := slot.Load()
 		count := uint32(1)
 		if uint32(old>>32) == minute {
-			count = uint32(old) + 1 //nolint:gosec // the lower half
+			count = uint32(old) + 1 //nolint:gosec // the low 32 bits hold the count
 		}
 		if count > t.max {
 			t.refused.Add(1)
@@ -60,10 +56,10 @@ func (t *Throttle) Failed(peer string, now time.Time) bool {
 	}
 }
 
-// Spent reports whether the peer has made as many failures as it may in this minute.
+// Spent reports whether the peer has reached its limit for the current minute.
 func (t *Throttle) Spent(peer string, now time.Time) bool {
 	count := t.slot(peer).Load()
-	return uint32(count>>32) == minuteOf(now) && uint32(count) >= t.max //nolint:gosec // the lower half
+	return uint32(count>>32) == minuteOf(now) && uint32(count) >= t.max //nolint:gosec // the low 32 bits hold the count
 }
 
 func (t *Throttle) slot(peer string) *atomic.Uint64 {
@@ -74,11 +70,11 @@ func minuteOf(now time.Time) uint32 {
 	return uint32(now.Unix() / int64(throttleWindow/time.Second)) //nolint:gosec // only compared for equality
 }
 
-// Refused is how many calls were told to stop so far.
+// Refused returns the number of throttled calls.
 func (t *Throttle) Refused() int64 { return t.refused.Load() }
 
-// peerAddress is who a peer is, without what it can change at will: the port, and
-// the lower half of an IPv6 address. What is no IP address is the zero address.
+// peerAddress drops the parts of an address that a client can vary: the port and the low half of an
+// IPv6 address. It returns the zero Addr if peer is not an IP address.
 func peerAddress(peer string) netip.Addr {
 	var addr netip.Addr
 	if addrPort, err := netip.ParseAddrPort(peer); err == nil {

@@ -14,22 +14,17 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Trace returns two interceptors: spans is the outermost of all, before
-// RequestID, and begins a span for each call of the table, under the caller's
-// where the call carries one (W3C Trace Context); about comes behind RequestID
-// and says in it what the call was about. Spans of calls that are not in the
-// table do not exist: their names would be the caller's.
+// Trace returns two interceptors. spans must precede RequestID. It starts a span for each call,
+// under the client's W3C trace context if there is one. annotate must follow RequestID, and sets
+// the span's attributes. Unknown methods get no span, so clients cannot choose span names.
 //
-// Spans name the tenant, the consumer, the key ID and the request ID, and no
-// event: neither IDs nor what came with them. Status texts are those that the
-// caller got. Addresses of callers are left out, which is the default there.
-//
-// Without tracing, leave both out: then it costs nothing.
+// Spans contain the tenant, consumer, key ID, request ID and the error sent to the client. They
+// never contain event IDs, event data or client addresses.
 func Trace(methods Methods, provider trace.TracerProvider) (spans, annotate connect.ServerInterceptor, err error) {
 	spans, err = otelconnect.NewServerInterceptor(
 		otelconnect.WithTracerProvider(provider),
 		otelconnect.WithPropagator(propagation.TraceContext{}),
-		// Callers are authenticated, and the SDK's span is where a trace begins.
+		// Continue the SDK's trace. Clients are authenticated, so their context is trusted.
 		otelconnect.WithTrustRemote(),
 		otelconnect.WithoutMetrics(),
 		otelconnect.WithFilter(func(_ context.Context, spec connect.Spec) bool { return methods[spec.Procedure] != nil }),
@@ -40,7 +35,6 @@ func Trace(methods Methods, provider trace.TracerProvider) (spans, annotate conn
 	return spans, annotateSpan, nil
 }
 
-// annotateSpan adds what is known of a call to its span once the call ended.
 func annotateSpan(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		err := next(ctx, spec, stream)
@@ -68,12 +62,10 @@ func annotateSpan(next connect.ServerFunc) connect.ServerFunc {
 	}
 }
 
-// batchLinksMax bounds the links of one batch's span.
 const batchLinksMax = 64
 
-// BatchTrace is an arbiter.Config.Trace: it begins a span for each batch that a
-// sampled call is in. The batch belongs to the first of them, and is linked to
-// the others: each of their traces leads to what was asked of the store for it.
+// BatchTrace returns a hook for arbiter.Config.Trace. It starts a span for each batch that contains
+// a sampled call. The span is a child of the first such call, and links to the others.
 func BatchTrace(provider trace.TracerProvider) func(context.Context, string, iter.Seq[context.Context], int) (context.Context, func()) {
 	tracer := provider.Tracer(tracerName)
 	return func(ctx context.Context, action string, calls iter.Seq[context.Context], items int) (context.Context, func()) {

@@ -1,17 +1,15 @@
 package overload
 
-// Class says what it costs to refuse a call. Higher classes get free slots
-// first. The zero value is the lowest: a procedure that names none is shed
-// before all others.
+// Class is a call's priority. Higher classes get slots first, and the zero value is shed first.
 type Class uint8
 
-// The classes, lowest first. Sweeps are outside: they pace themselves.
+// The classes, lowest first. Sweeps have none, because they throttle themselves.
 const (
-	Console Class = iota // lists and verbs of people: they can ask again
-	Read                 // look-ups and policies: nothing is begun by them
-	Claim                // begins work: refused, the work is done later
-	Finish               // ends or prolongs granted work: refused, it may be done twice
-	// Classes is how many there are.
+	Console Class = iota // operator requests, which are easy to retry
+	Read                 // lookups and policy reads
+	Claim                // starts work; a rejection only delays it
+	Finish               // completes, extends or releases work; a rejection may cause a duplicate
+	// Classes is the number of classes.
 	Classes = iota
 )
 
@@ -30,5 +28,5 @@ func (c Class) String() string {
 	return "unknown"
 }
 
-// unreserved is what is left of n for all classes but Finish, at least 1.
+// unreserved returns the part of limit n that is not reserved for Finish, at least 1.
 func unreserved(n int) int { return max(1, n-n/finishShare) }

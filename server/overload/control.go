@@ -5,59 +5,50 @@ import (
 	"time"
 )
 
-// Rules of the controller.
 const (
-	// limitStart is enough for group commits from the first call on, and few
-	// enough that a slow store is not buried before it is known to be slow.
+	// limitStart is high enough for group commits, and low enough not to swamp a slow store.
 	limitStart = 64
-	// limitMin keeps enough calls going to learn that the store is well again.
+	// limitMin admits enough calls to detect that the store has recovered.
 	limitMin = 8
-	// tolerance is how many times the usual duration a call may take before
-	// there are too many at once. A store that commits in groups takes up to
-	// three times as long under load as for one call alone (the rest of the
-	// group before, its own, and its place in it), and is at its best then.
+	// tolerance is the ratio of latency to baseline that indicates overload. With group commits, a
+	// store at peak throughput already takes up to three times its unloaded latency.
 	tolerance = 4.0
-	// baselineMin is a duration that is never called slow, or lower than
-	// usual. The differences between a duplicate, which reads, and a grant,
-	// which waits for a disk, are within it.
+	// baselineMin is a floor for baselines. It hides the difference between a duplicate, which only
+	// reads, and a grant, which waits for the disk.
 	baselineMin = 4 * time.Millisecond
-	// gradientMin is the most that one window takes away because of latency,
-	// and dropFactor because of drops.
+	// gradientMin is the smallest factor that high latency applies to the limit in one window.
+	// dropFactor is the factor for too many dropped calls.
 	gradientMin = 0.5
 	dropFactor  = 0.7
-	// dropShare is the part of a window's calls (one in dropShare) that may be
-	// dropped before slots are taken away.
+	// The limit shrinks if more than 1/dropShare of a window's calls are dropped.
 	dropShare = 10
-	// smoothing is how far one window moves the limit to where it should be.
+	// smoothing is the fraction of the distance to its target that the limit moves per window.
 	smoothing = 0.5
-	// baselineDrift is how long the usual duration takes to follow a lasting change that
-	// shows while there are slots to spare.
+	// baselineDrift is the time constant with which a baseline rises under light load.
 	baselineDrift = 3 * time.Minute
-	// overloadMax bounds what Overload says.
+	// overloadMax caps the result of Overload.
 	overloadMax = 32
 )
 
-// Controller finds how many calls may be worked on at once. It compares the
-// median duration of calls with what is usual for their kind: a slowly moving
-// minimum of such medians. While calls take no longer than tolerance times
-// that, the limit grows by its square root; when they do, it shrinks in
-// proportion; when calls are dropped, it shrinks at once.
+// Controller computes the adaptive concurrency limit. After each sampling window, it compares the
+// median latency with a baseline, which is a slowly rising minimum of past medians. Within the
+// tolerance, the limit grows in proportion to its square root. Beyond it, the limit shrinks in
+// proportion to the latency. Dropped calls shrink it without smoothing.
 //
-// It holds no clock, no lock and no randomness: the same calls make the same
-// limits. It is not safe for concurrent use.
+// It is deterministic, and not safe for concurrent use.
 type Controller struct {
 	ceiling     float64
 	limit       float64
 	overload    float64
-	baseline    [kinds]time.Duration   // 0: not known
-	median      [Classes]time.Duration // of the last window that had any; 0: not known
+	baseline    [kinds]time.Duration   // 0 if unknown
+	median      [Classes]time.Duration // latest known median; 0 if unknown
 	typical     time.Duration          // median of all calls of the last window
-	windowStart time.Duration          // of the window
-	peak        int                    // the most calls at once
+	windowStart time.Duration
+	peak        int // highest concurrency in the window
 	admitted    int
 	dropped     int
 	samples     window
-	dense       bool // the window before had enough
+	dense       bool // the previous window had at least windowDense samples
 	atMinimum   bool // the limit was at its minimum when the window began
 }
 
@@ -68,20 +59,17 @@ func NewController(ceiling int) *Controller {
 	return c
 }
 
-// Limit is how many calls may be worked on at once: 8 to the ceiling, or the
-// ceiling where that is lower.
+// Limit returns the concurrency limit. It is at least 8, unless the ceiling is lower.
 func (c *Controller) Limit() int { return int(c.limit) }
 
-// Median is how long a call of a class takes now, batches of the size that is
-// most frequent; 0 when that is not known.
+// Median returns the class's latency for its most common batch size, or 0 if unknown.
 func (c *Controller) Median(class Class) time.Duration { return c.median[class] }
 
-// Overload is how many calls came for each that was admitted: 1 when none is
-// refused, at most 32.
+// Overload returns the smoothed ratio of offered to admitted calls, from 1 to 32.
 func (c *Controller) Overload() float64 { return c.overload }
 
-// Queue is how many calls are served within wait: longer queues end in
-// refusals. At least half the limit, which a burst may bring.
+// Queue returns how many queued calls can be served within wait. To absorb bursts, it is at least
+// half the limit.
 func (c *Controller) Queue(wait time.Duration) int {
 	if c.typical == 0 {
 		return int(c.ceiling)
@@ -90,30 +78,28 @@ func (c *Controller) Queue(wait time.Duration) int {
 	return int(min(max(served, c.limit/2, 1), c.ceiling))
 }
 
-// Admitted tells that a call was given a slot, and how many have one now.
+// Admitted records that a call got a slot. working is the number of slots in use.
 func (c *Controller) Admitted(working int) {
 	c.admitted++
 	c.peak = max(c.peak, working)
 }
 
-// Answered tells of a call that the store has answered.
+// Answered records the latency of a call that got a response from the store.
 func (c *Controller) Answered(class Class, items int, latency time.Duration) {
 	c.samples.add(sample{kindOf(class, items), latency})
 }
 
-// Abandoned tells of a call that ended without the store's answer. If it took
-// no longer than a call may, it tells nothing.
+// Abandoned records a call without a store response. It counts as dropped only if it was slow.
 func (c *Controller) Abandoned(class Class, items int, latency time.Duration) {
 	if float64(latency) > tolerance*c.expected(kindOf(class, items)) {
 		c.dropped++
 	}
 }
 
-// Dropped tells of a call that was refused, or not answered in time, by what
-// is behind the limit.
+// Dropped records a call that was rejected or timed out downstream of the limiter.
 func (c *Controller) Dropped() { c.dropped++ }
 
-// Dense reports whether enough calls are timed to time only one in eight.
+// Dense reports whether traffic is high enough to sample only one call in eight.
 func (c *Controller) Dense() bool { return c.dense || c.samples.seen >= windowDense }
 
 // Due reports whether the window is over at now.
@@ -122,8 +108,7 @@ func (c *Controller) Due(now time.Duration) bool {
 	return elapsed >= windowMin && (c.samples.seen+c.dropped >= windowSamples || elapsed >= windowMax)
 }
 
-// Close ends the window at now, and sets the limit for the next one. shed is
-// how many calls were refused in it.
+// Close ends the window and updates the limit. shed is the number of calls rejected in the window.
 func (c *Controller) Close(now time.Duration, shed int) {
 	offered := float64(c.admitted+shed) / float64(max(1, c.admitted))
 	c.overload += smoothing * (min(max(1, offered), overloadMax) - c.overload)
@@ -146,12 +131,11 @@ func (c *Controller) Close(now time.Duration, shed int) {
 	c.samples.clear()
 }
 
-// halfUsed reports whether at least half of the slots were in use: a limit that
-// nobody comes near says nothing, and must not grow.
+// halfUsed reports whether at least half the slots were in use. An untested limit must not grow.
 func (c *Controller) halfUsed() bool { return float64(2*c.peak) >= c.limit }
 
-// updateBaselines takes the window's medians in. It returns how many times as long as
-// usual the median call took; 0 where too few calls were answered to tell.
+// updateBaselines processes the window's samples. It returns the median ratio of latency to
+// baseline, or 0 if there are too few samples.
 func (c *Controller) updateBaselines(elapsed time.Duration) float64 {
 	var largestCount [Classes]int
 	c.samples.eachKind(func(k kind, n int, m time.Duration) {
@@ -166,13 +150,10 @@ func (c *Controller) updateBaselines(elapsed time.Duration) float64 {
 	return c.samples.median(func(s sample) float64 { return float64(s.latency) / c.expected(s.kind) })
 }
 
-// nextBaseline is the usual duration after a window whose median was m. It follows a
-// lower one at once. A higher one counts where it cannot come from too many
-// calls: slowly while half of the slots are free, and by half as soon as the
-// limit is at its minimum, where little of it can be our doing. So whatever
-// was learnt wrongly is corrected in seconds, and a long overload does not
-// become the new normal. What is seen first may be the middle of one, or a
-// group commit at its best: half of it is a guess between the two.
+// nextBaseline returns the baseline after a window with median m. The baseline falls immediately,
+// but rises only when load cannot be the cause, so that a long overload does not become normal. It
+// rises slowly while half the slots are free. At the minimum limit it jumps to m/2, which corrects
+// a wrong baseline within seconds. A first median under load may be inflated, so it is halved.
 func (c *Controller) nextBaseline(baseline, m, elapsed time.Duration) time.Duration {
 	switch {
 	case baseline == 0 && c.halfUsed():
@@ -187,5 +168,5 @@ func (c *Controller) nextBaseline(baseline, m, elapsed time.Duration) time.Durat
 	return baseline + time.Duration(float64(m-baseline)*min(1, float64(elapsed)/float64(baselineDrift)))
 }
 
-// expected is the usual duration of a kind, in nanoseconds.
+// expected returns the baseline of k in nanoseconds, at least baselineMin.
 func (c *Controller) expected(k kind) float64 { return float64(max(c.baseline[k], baselineMin)) }

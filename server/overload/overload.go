@@ -1,30 +1,21 @@
-// Package overload decides which calls are worked on when there are more than
-// the store can answer. It keeps goodput flat beyond saturation: what would be
-// too late anyhow is refused early, cheaply, and before anything was applied.
+// Package overload sheds load when the store is saturated. It keeps goodput flat by rejecting
+// excess calls early, before they have changed anything.
 //
-// A call passes two bounds. It needs room before its body is read: that bounds
-// memory, and never changes. It needs a slot before it asks the store: how many
-// slots there are follows from how long calls take (Controller). The two are
-// apart because a body that drips in, or an answer that nobody reads, must
-// neither keep work out nor look like a slow store.
+// A call needs a permit before its body is read, and a slot before it uses the store. The number of
+// permits is fixed and bounds memory. The number of slots adapts to latency (see Controller). The
+// limits are separate so that a slow client neither holds a slot nor looks like a slow store.
 //
 //	var t overload.Ticket
 //	if err := limiter.Enter(&t, class); err != nil { … }   // then read the body
 //	defer t.Leave()                                        // also after a panic
-//	if err := t.Work(ctx); err != nil { … }                // may wait
-//	… ask the store …
-//	t.Done(overload.Answered, items)                       // then send the answer
+//	if err := t.Work(ctx); err != nil { … }                // may wait for a slot
+//	… call the store …
+//	t.Done(overload.Answered, items)                       // then send the response
 //
-// A call that only waits for something else says Park. It gives everything
-// back, and nothing of its duration is taken for the store's.
+// Calls queue for slots by class, and the highest class is served first. A fifth of the permits and
+// slots is reserved for Finish, so lower classes cannot starve it.
 //
-// Whoever finds no slot waits in the queue of its class, for at most
-// Config.QueueWait, or ten times that to finish granted work. Free slots go to the highest class first. A fifth of the
-// room and of the slots is for Finish alone, so a Finish call is refused only
-// while no call of a lower class is given a slot, or when Finish calls hold
-// all of their fifth of the room.
-//
-// The package knows no transport, no store and no metrics library.
+// The package does not depend on any transport, store or metrics library.
 package overload
 
 import (
@@ -37,61 +28,53 @@ import (
 	"time"
 )
 
-// Bounds and their defaults.
+// Limits and defaults.
 const (
-	// QueueWaitDefault is how long a call may wait for a slot. A call that is
-	// refused after it has lost little of its caller's time; longer queues only
-	// add to the latency of those who are served.
+	// QueueWaitDefault is short, so that rejections are fast. A longer queue would only add
+	// latency.
 	QueueWaitDefault = 50 * time.Millisecond
-	// QueueWaitMax is the longest that may be configured.
+	// QueueWaitMax is the largest Config.QueueWait.
 	QueueWaitMax = time.Second
-	// finishWaitFactor is how many times as long a Finish call may wait, QueueWaitMax
-	// at most: a slot comes with the end of whole batches of a slow store, and a
-	// completion that is refused meanwhile may be work that is done twice.
+	// finishWaitFactor multiplies the queue timeout for Finish. A slow store frees slots only as
+	// whole batches end, and a rejected completion may cause a duplicate.
 	finishWaitFactor = 10
 	// CeilingMax is the largest Config.Ceiling.
 	CeilingMax = 1 << 20
-	// finishShare is the part (one in reserve) of room and slots that is kept for
-	// Finish.
+	// 1/finishShare of the permits and slots is reserved for Finish.
 	finishShare = 5
-	// consoleShare is the part (one in consoleShare) of the slots that Console
-	// calls may hold together: a list reads far more than a claim does.
+	// Console calls may hold 1/consoleShare of the slots, because a list reads far more than a
+	// claim.
 	consoleShare = 4
-	// retryUnit is the mean retry_after for each time that the load exceeds
-	// what is admitted; retryMin and RetryAfterMax bound what comes of it.
+	// The mean retry delay is retryUnit times the ratio of offered to admitted calls. Each delay is
+	// clamped between retryMin and RetryAfterMax.
 	retryUnit     = 100 * time.Millisecond
 	retryMin      = 100 * time.Millisecond
 	RetryAfterMax = 3200 * time.Millisecond
 )
 
-// Reasons to be refused. In each case nothing was asked of the store. A call
-// whose own context ends while it waits gets the error of its context.
+// Both errors mean that the call did not reach the store.
 var (
-	// ErrOverloaded: no room, no place in the queue, or no slot in time. Ask
-	// again after RetryAfter.
+	// ErrOverloaded means that no permit or slot was available in time. Retry after RetryAfter.
 	ErrOverloaded = errors.New("too many calls are in flight")
-	// ErrTooLate: the caller would have left before the answer. Asking again
-	// with more time may help.
+	// ErrTooLate means that the call would probably miss its deadline. Retry with a longer one.
 	ErrTooLate = errors.New("the deadline is too short for a call at current latency")
 )
 
 // Config of a Limiter.
 type Config struct {
-	// Ceiling bounds the calls that have room, and is the most that the number
-	// of slots grows to: 1 to CeilingMax. Required.
+	// Ceiling is the number of permits and the maximum number of slots, from 1 to CeilingMax.
 	Ceiling int
-	// Clock tells the time by which contexts end: time.Now outside of
-	// simulations. Required.
+	// Clock is required. It must match context deadlines, so use time.Now outside simulations.
 	Clock func() time.Time
-	// Rand draws from [0, 1) for the jitter of RetryAfter; safe for concurrent
-	// use. Default rand.Float64.
+	// Rand returns jitter in [0, 1), and must be safe for concurrent use. The default is
+	// rand.Float64.
 	Rand func() float64
-	// QueueWait bounds the wait for a slot; Finish calls have ten times as long,
-	// QueueWaitMax at most. Default QueueWaitDefault, at most QueueWaitMax.
+	// QueueWait limits the wait for a slot. Finish calls may wait ten times as long. Neither wait
+	// can exceed QueueWaitMax. The default is QueueWaitDefault.
 	QueueWait time.Duration
 }
 
-// validate fills in the defaults and reports all faults at once.
+// validate sets the defaults and returns all validation errors.
 func (c *Config) validate() error {
 	var errs []error
 	if c.Ceiling < 1 || c.Ceiling > CeilingMax {
@@ -110,7 +93,6 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// queueTimeout is how long a call of class c may wait for a slot.
 func (c *Config) queueTimeout(class Class) time.Duration {
 	if class == Finish {
 		return min(finishWaitFactor*c.QueueWait, QueueWaitMax)
@@ -118,19 +100,18 @@ func (c *Config) queueTimeout(class Class) time.Duration {
 	return c.QueueWait
 }
 
-// Limiter gives out room and slots. It is safe for concurrent use, and starts
-// no goroutines.
+// Limiter hands out permits and slots. It is safe for concurrent use, and starts no goroutines.
 type Limiter struct {
 	cfg     Config
 	start   time.Time
-	waiters sync.Pool // of *waiter, queued nowhere
+	waiters sync.Pool // holds *waiter
 
-	inFlight atomic.Int64 // calls that have room
-	slots    atomic.Int64 // the controller's limit, for who has no lock
-	queueMax atomic.Int64 // waiters of one class, as of now
+	inFlight atomic.Int64 // permits in use
+	slots    atomic.Int64 // copy of the controller's limit, for lock-free reads
+	queueMax atomic.Int64 // current queue length limit per class
 	dense    atomic.Bool  // only one call in denseStep is timed
-	rejected atomic.Int64 // since the controller's window began
-	overload atomic.Int64 // thousandths: calls that came for each that was admitted
+	rejected atomic.Int64 // rejections in the current window
+	overload atomic.Int64 // Controller.Overload times 1000
 	classes  [Classes]counters
 
 	mu struct {
@@ -144,14 +125,12 @@ type Limiter struct {
 	}
 }
 
-// counters of one class. They change under mu, except shed, and are read
-// without it.
+// counters holds the statistics of one class. Writes need mu, except to shed. Reads do not.
 type counters struct {
 	queued, admitted, shed atomic.Int64
 }
 
-// New checks the configuration and returns a Limiter that has given out
-// nothing.
+// New validates cfg and returns a Limiter.
 func New(cfg Config) (*Limiter, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("overload: %w", err)
@@ -159,51 +138,47 @@ func New(cfg Config) (*Limiter, error) {
 	l := &Limiter{cfg: cfg, start: cfg.Clock()}
 	l.waiters.New = func() any { return newWaiter(cfg.QueueWait) }
 	l.mu.control = NewController(cfg.Ceiling)
-	l.queueMax.Store(int64(cfg.Ceiling)) // nothing is known of how long calls take
+	l.queueMax.Store(int64(cfg.Ceiling)) // there are no latency samples yet
 	l.overload.Store(1000)
 	l.slots.Store(int64(l.mu.control.Limit()))
 	return l, nil
 }
 
-// RetryAfter is when a refused caller should come back: on average in
-// proportion to how far the load exceeds what is admitted, and spread as
-// widely, so that those refused together do not come back together. From 100 ms
-// to RetryAfterMax.
+// RetryAfter returns a retry delay from 100 ms to RetryAfterMax. It grows with the overload, and
+// has 50% jitter so that rejected clients do not retry together.
 func (l *Limiter) RetryAfter() time.Duration {
 	mean := retryUnit * time.Duration(l.overload.Load()) / 1000
 	after := mean/2 + time.Duration(l.cfg.Rand()*float64(mean))
 	return min(max(after, retryMin), RetryAfterMax)
 }
 
-// InFlight is how many calls have room now; those that parked have none.
+// InFlight returns the number of permits in use. Parked calls hold none.
 func (l *Limiter) InFlight() int64 { return l.inFlight.Load() }
 
-// Queued is how many calls of class c wait for a slot now.
+// Queued returns the number of calls of class c that are waiting for a slot.
 func (l *Limiter) Queued(c Class) int64 { return l.classes[c].queued.Load() }
 
-// Admitted is how many calls of class c were given a slot so far.
+// Admitted returns the total number of calls of class c that got a slot.
 func (l *Limiter) Admitted(c Class) int64 { return l.classes[c].admitted.Load() }
 
-// Shed is how many calls of class c were refused so far. Those whose own
-// context ended while they waited are not among them.
+// Shed returns the total number of rejected calls of class c, excluding canceled ones.
 func (l *Limiter) Shed(c Class) int64 { return l.classes[c].shed.Load() }
 
-// Limit is how many slots there are now. It takes no lock: every call asks.
+// Limit returns the current number of slots. It is lock-free, because every call reads it.
 func (l *Limiter) Limit() int { return int(l.slots.Load()) }
 
-// Working is how many calls have a slot now.
+// Working returns the number of slots in use.
 func (l *Limiter) Working() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.working
 }
 
-// WaitSeconds is how long calls have waited for slots so far, in all.
+// WaitSeconds returns the total time that calls have waited for slots.
 func (l *Limiter) WaitSeconds() float64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.waited.Seconds()
 }
 
-// now is the time since the limiter was made.
 func (l *Limiter) now() time.Duration { return l.cfg.Clock().Sub(l.start) }

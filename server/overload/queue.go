@@ -6,24 +6,23 @@ import (
 	"time"
 )
 
-// waiter is one call that waits for a slot. All but ready and timer is guarded
-// by the limiter's mu.
+// waiter is a call queued for a slot. Limiter.mu guards all fields except ready and timer.
 type waiter struct {
-	ready chan struct{} // one token: verdict is there
+	ready chan struct{} // signaled when decided is set
 	timer *time.Timer
 
 	class    Class
-	err      error // nil: it has a slot
+	err      error // nil if the waiter got a slot
 	decided  bool
 	since    time.Duration
-	deadline time.Duration // 0: none
+	deadline time.Duration // 0 means no deadline
 
 	older, newer *waiter
 }
 
 func newWaiter(wait time.Duration) *waiter {
 	w := &waiter{ready: make(chan struct{}, 1), timer: time.NewTimer(wait)}
-	w.timer.Stop() // it runs while the waiter is queued
+	w.timer.Stop() // Limiter.wait starts it
 	return w
 }
 
@@ -56,9 +55,8 @@ func (q *queue) remove(w *waiter) {
 	w.older, w.newer = nil, nil
 }
 
-// admit gives class c a slot, or a waiter in its queue, or ErrOverloaded. mu is
-// held. Whoever could be given a slot has been given one before the lock was
-// released last, so a free slot has no waiter that goes before c.
+// admit acquires a slot and returns nil, or queues a waiter, or returns ErrOverloaded. It requires
+// mu. Free slots are dispatched before mu is released, so admit cannot jump the queue.
 func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
 	if now != untimed {
 		l.advance(now)
@@ -81,8 +79,7 @@ func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
 	return w, nil
 }
 
-// queueFull reports whether whoever of class c queued now would wait for longer
-// than it may.
+// queueFull reports whether a new waiter of class c would be expected to time out.
 func (l *Limiter) queueFull(c Class) bool {
 	limit := l.queueMax.Load()
 	if c == Finish {
@@ -91,7 +88,7 @@ func (l *Limiter) queueFull(c Class) bool {
 	return l.classes[c].queued.Load() >= limit
 }
 
-// slotAvailable reports whether a call of class c may have a slot now. mu is held.
+// slotAvailable requires mu.
 func (l *Limiter) slotAvailable(c Class) bool {
 	limit := l.mu.control.Limit()
 	switch c {
@@ -111,7 +108,7 @@ func (l *Limiter) acquire(c Class) {
 	l.mu.control.Admitted(l.mu.working)
 }
 
-// release takes a slot back and hands out what is free. mu is held.
+// release frees a slot and dispatches waiters. It requires mu.
 func (l *Limiter) release(c Class, now time.Duration) {
 	l.mu.working--
 	l.mu.byClass[c]--
@@ -126,8 +123,7 @@ func (l *Limiter) release(c Class, now time.Duration) {
 	}
 }
 
-// advance lets the controller look at its window if that is over, and reports
-// whether it did. mu is held.
+// advance closes the controller's window if it is due, and reports whether it did. It requires mu.
 func (l *Limiter) advance(now time.Duration) bool {
 	control := l.mu.control
 	if !control.Due(now) {
@@ -142,8 +138,8 @@ func (l *Limiter) advance(now time.Duration) bool {
 	return true
 }
 
-// dispatch gives free slots to waiters, the highest class first. Who would not
-// live to see the answer is refused instead: the work would be for nobody.
+// dispatch gives free slots to waiters, highest class first. It rejects a waiter that has less time
+// left than the median latency.
 func (l *Limiter) dispatch(now time.Duration) {
 	if l.mu.waiting == 0 {
 		return
@@ -164,11 +160,9 @@ func (l *Limiter) dispatch(now time.Duration) {
 	}
 }
 
-// next is the oldest waiter, or under pressure the newest. In order of arrival
-// a standing queue makes everybody wait for as long as is allowed, and serves
-// those who have the least time left; the other way round most are served at
-// once, and those who leave unserved would have been late. Without pressure
-// the order of arrival is fair and costs nothing.
+// next is FIFO normally, and LIFO once the oldest waiter has used half its timeout. Under sustained
+// overload, FIFO would delay every call by the full timeout. LIFO serves most calls promptly, and
+// drops those that would have been late anyway.
 func (l *Limiter) next(c Class, now time.Duration) *waiter {
 	q := &l.mu.queues[c]
 	if now-q.oldest.since > l.cfg.queueTimeout(c)/2 {
@@ -177,20 +171,20 @@ func (l *Limiter) next(c Class, now time.Duration) *waiter {
 	return q.oldest
 }
 
-// wake takes a waiter out of its queue and tells it. mu is held.
+// wake dequeues w and delivers err, which is nil if w got a slot. It requires mu.
 func (l *Limiter) wake(w *waiter, now time.Duration, err error) {
 	l.unqueue(w, now)
 	if err != nil {
 		l.countShed(w.class)
 	}
 	w.err, w.decided = err, true
-	w.ready <- struct{}{} // has room: one token for each time it is queued
+	w.ready <- struct{}{} // buffered and signaled once, so it never blocks
 }
 
-// wait returns when the waiter has a slot, and since when, or why it has none.
+// wait blocks until w gets a slot or fails, and returns the current time.
 func (l *Limiter) wait(ctx context.Context, w *waiter) (time.Duration, error) {
 	w.timer.Reset(l.cfg.queueTimeout(w.class))
-	var waitErr error // why it stopped waiting, if it was not told to
+	var waitErr error
 	select {
 	case <-w.ready:
 	case <-w.timer.C:
@@ -207,14 +201,14 @@ func (l *Limiter) wait(ctx context.Context, w *waiter) (time.Duration, error) {
 	return now, err
 }
 
-// endWait ends a wait. A slot that came at the same moment as the end of the wait
-// is used, unless the caller is gone. mu is held.
+// endWait returns the result of a wait. A slot that races with the queue timeout is kept, and one
+// that races with cancellation is released. It requires mu.
 func (l *Limiter) endWait(w *waiter, now time.Duration, waitErr error) error {
 	canceled := waitErr != nil && !errors.Is(waitErr, ErrOverloaded)
 	switch {
 	case waitErr == nil:
 		return w.err
-	case w.decided: // at the same moment
+	case w.decided:
 		<-w.ready
 		if canceled && w.err == nil {
 			l.release(w.class, now)

@@ -6,40 +6,34 @@ import (
 	"time"
 )
 
-// Outcome says what the duration of a call tells about the store.
+// Outcome determines how a finished call affects the adaptive limit.
 type Outcome uint8
 
-// The outcomes.
 const (
-	// Silent calls tell nothing: refused before the store was asked, or failed
-	// in a way that has nothing to do with load.
+	// Silent calls are ignored. They never reached the store, or failed for a reason other than
+	// load.
 	Silent Outcome = iota
-	// Answered calls took as long as the store does.
+	// Answered calls got a store response, and provide a latency sample.
 	Answered
-	// Abandoned calls ended without the store's answer for a reason of their
-	// own: the caller left, or the store was away. They tell that it is slow if
-	// they had waited longer than a call should take, and else nothing: a
-	// caller who gives 1 ms of time must not be able to slow all others down.
+	// Abandoned calls were canceled or found the store unavailable. They count only if they were
+	// slow, so that a client with a tiny deadline cannot lower the limit for others.
 	Abandoned
-	// Dropped calls were refused, or not answered in time, by what is behind
-	// the limiter.
+	// Dropped calls were rejected or timed out downstream of the limiter.
 	Dropped
 )
 
-// Ticket is one call's way through a Limiter. The zero value is ready for
-// Limiter.Enter; it belongs to one goroutine, and is used for one call. All its
-// methods may be called at any time, also twice, and then do nothing.
+// Ticket tracks one call's permit and slot. Pass a zero Ticket to Limiter.Enter. It is not safe for
+// concurrent use. Redundant method calls do nothing.
 type Ticket struct {
 	limiter   *Limiter
-	start     time.Duration // when it got its slot, or unread
+	start     time.Duration // when the slot was acquired, or untimed
 	class     Class
 	hasPermit bool
 	hasSlot   bool
 }
 
-// Enter gives the call room, or ErrOverloaded. It also refuses where the queue
-// of the class is full: the call would find no slot, and its body needs not be
-// read to know that. It never waits.
+// Enter acquires a permit without waiting, or returns ErrOverloaded. It also fails if the class's
+// queue is full, to avoid reading the body of a call that cannot get a slot.
 func (l *Limiter) Enter(t *Ticket, c Class) error {
 	limit := l.cfg.Ceiling
 	if c != Finish {
@@ -53,7 +47,6 @@ func (l *Limiter) Enter(t *Ticket, c Class) error {
 	return nil
 }
 
-// reject counts a call that is told to come back.
 func (l *Limiter) reject(c Class) error {
 	l.countShed(c)
 	return ErrOverloaded
@@ -64,8 +57,8 @@ func (l *Limiter) countShed(c Class) {
 	l.rejected.Add(1)
 }
 
-// Work gives the call a slot, and waits for one if it must. After an error
-// (ErrOverloaded, ErrTooLate, or that of ctx) it has none, and keeps its room.
+// Work acquires a slot, waiting if necessary. It can fail with ErrOverloaded, ErrTooLate or the
+// context's error. The ticket keeps its permit either way.
 func (t *Ticket) Work(ctx context.Context) error {
 	if !t.hasPermit || t.hasSlot {
 		return nil
@@ -76,7 +69,7 @@ func (t *Ticket) Work(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	w, err := l.admit(t.class, now)
-	if w != nil { // within the lock: a slot may come as soon as it is gone
+	if w != nil { // set under the lock, because dispatch reads it
 		w.deadline = l.deadline(ctx)
 	}
 	l.mu.Unlock()
@@ -89,15 +82,14 @@ func (t *Ticket) Work(ctx context.Context) error {
 	return err
 }
 
-// untimed is the time of calls for which the clock was not read.
+// untimed replaces the time for calls that are not sampled, which saves reading the clock.
 const untimed = time.Duration(math.MinInt64)
 
-// shouldSample reports whether the next call of class c is one that is timed.
 func (l *Limiter) shouldSample(c Class) bool {
 	return !l.dense.Load() || l.classes[c].admitted.Load()%denseStep == 0
 }
 
-// deadline is when ctx ends, on the limiter's clock; 0: never.
+// deadline returns the deadline of ctx relative to l.start, or 0 if there is none.
 func (l *Limiter) deadline(ctx context.Context) time.Duration {
 	end, has := ctx.Deadline()
 	if !has {
@@ -106,9 +98,8 @@ func (l *Limiter) deadline(ctx context.Context) time.Duration {
 	return max(1, end.Sub(l.start))
 }
 
-// Done gives the slot back and keeps the room: the call still has an answer to
-// send. items is the size of a batch, 1 or 0 for a single call; batches are
-// compared with batches of about their size.
+// Done releases the slot, and keeps the permit for sending the response. items is the batch size,
+// or 0 for a single call. Latencies are compared only among batches of similar size.
 func (t *Ticket) Done(o Outcome, items int) {
 	if !t.hasSlot {
 		return
@@ -126,7 +117,7 @@ func (t *Ticket) Done(o Outcome, items int) {
 	l.release(t.class, now)
 }
 
-// recordSample tells the controller of a call that was timed. mu is held.
+// recordSample requires mu.
 func (l *Limiter) recordSample(c Class, o Outcome, items int, latency time.Duration) {
 	switch o {
 	case Answered:
@@ -141,11 +132,10 @@ func (l *Limiter) recordSample(c Class, o Outcome, items int, latency time.Durat
 	l.dense.Store(l.mu.control.Dense())
 }
 
-// Park gives slot and room back: from now on the call waits for something that
-// is not the store, and nothing is learnt from how long.
+// Park releases the slot and the permit before a wait that is unrelated to store latency.
 func (t *Ticket) Park() { t.Leave() }
 
-// Leave gives back whatever the call still holds. Nothing is learnt from it.
+// Leave releases anything that the ticket still holds, without recording a sample.
 func (t *Ticket) Leave() {
 	t.Done(Silent, 0)
 	if t.hasPermit {

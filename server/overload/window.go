@@ -6,30 +6,27 @@ import (
 	"time"
 )
 
-// Bounds of a window: the time between two looks of the controller.
+// A window is the sampling period between two updates of the limit.
 const (
-	// windowMin is long against one call and short against an overload;
-	// windowMax ends a window in which too few calls ended.
+	// windowMin is much longer than a call and much shorter than an overload. A window with few
+	// samples lasts until windowMax.
 	windowMin = 100 * time.Millisecond
 	windowMax = time.Second
-	// windowSamples is how many calls must have ended for windowMin to do.
+	// windowSamples is the number of samples needed to close a window before windowMax.
 	windowSamples = 16
-	// windowDense is how many samples are enough to take only one call in
-	// denseStep from then on: a busy server need not read the clock twice for
-	// each call.
+	// After windowDense samples, only one call in denseStep is timed, which saves clock reads.
 	windowDense = 64
 	denseStep   = 8
-	// samplesMax is how many durations a window keeps: the latest ones.
+	// A window keeps its latest samplesMax samples.
 	samplesMax = 256
-	// medianMin is the fewest samples that a median is taken of.
+	// medianMin is the number of samples needed for a median.
 	medianMin = 5
 )
 
-// kind is a class of calls and a size of batch: calls that should take about
-// equally long.
+// kind combines a class and a batch size bucket. Calls of one kind should have similar latency.
 type kind uint8
 
-// sizes are the largest batches of each size but the last.
+// sizes holds the upper bounds of the batch size buckets. A final bucket is unbounded.
 var sizes = [...]int{1, 16, 128}
 
 const kinds = Classes * (len(sizes) + 1)
@@ -39,12 +36,11 @@ func kindOf(class Class, items int) kind {
 	for size < len(sizes) && items > sizes[size] {
 		size++
 	}
-	return kind(int(class)*(len(sizes)+1) + size) //nolint:gosec // below kinds
+	return kind(int(class)*(len(sizes)+1) + size) //nolint:gosec // less than kinds, which fits a uint8
 }
 
 func (k kind) class() Class { return Class(k / kind(len(sizes)+1)) }
 
-// sample is one call that the store answered.
 type sample struct {
 	kind    kind
 	latency time.Duration
@@ -66,8 +62,7 @@ func (w *window) clear() { w.seen = 0 }
 
 func (w *window) kept() []sample { return w.samples[:min(w.seen, samplesMax)] }
 
-// eachKind calls visit with the median of each kind that has medianMin samples,
-// and with how many it has. It sorts the samples.
+// eachKind visits each kind that has at least medianMin samples. It sorts the samples in place.
 func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 	kept := w.kept()
 	slices.SortFunc(kept, func(a, b sample) int {
@@ -85,7 +80,7 @@ func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 	}
 }
 
-// median of what of says of each sample; 0 if there are fewer than medianMin.
+// median returns the median of value over the samples, or 0 if there are fewer than medianMin.
 func (w *window) median(value func(sample) float64) float64 {
 	all := w.scratch[:0]
 	for _, s := range w.kept() {

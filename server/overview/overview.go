@@ -15,22 +15,22 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// StepDefault is how long a step is: all of them are an hour.
+// StepDefault is the default sampling interval, at which a Series covers one hour.
 const StepDefault = 30 * time.Second
 
 // Config of a Meter. All but Logger and Step are required.
 type Config struct {
-	// Gatherer has the server's metrics, which are read at the end of each step.
+	// Gatherer supplies the server's metrics, which are sampled after each step.
 	Gatherer prometheus.Gatherer
 	Clock    func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause  func(context.Context, time.Duration) error
 	Logger *slog.Logger
-	// Step is the length of a step; StepDefault when 0.
+	// Step is the sampling interval. The default is StepDefault.
 	Step time.Duration
 }
 
-// sampler is what the ends of steps are noted by.
+// sampler holds the server-wide samples that Run takes after each step.
 type sampler struct {
 	Config
 	since time.Time
@@ -43,21 +43,21 @@ type sampler struct {
 	}
 }
 
-// Figure is a number of the server as it was at the end of the last step.
+// Figure is the latest sample of one server metric.
 type Figure struct {
 	Name  string
 	Value float64
 }
 
-// Series is what happened in the last steps, oldest first.
+// Series holds the claim counts of recent steps, oldest first.
 type Series struct {
 	Until time.Time
 	Step  time.Duration
-	// Claims are by decision.
+	// Claims is indexed by step and claim.Decision.
 	Claims [Steps][Decisions]int64
 }
 
-// New checks the configuration and starts nothing.
+// New validates cfg. Sampling starts with Run.
 func New(cfg Config) (*Meter, error) {
 	if cfg.Gatherer == nil || cfg.Clock == nil || cfg.Pause == nil || cfg.Step < 0 {
 		return nil, errors.New("overview: Gatherer, Clock and Pause are required, and Step must not be negative")
@@ -71,10 +71,10 @@ func New(cfg Config) (*Meter, error) {
 	return m, nil
 }
 
-// Since is when it began to count.
+// Since returns the time at which counting started.
 func (m *Meter) Since() time.Time { return m.sampler.since }
 
-// Run ends a step after each Step, until ctx ends.
+// Run takes a sample every Config.Step until ctx is done.
 func (m *Meter) Run(ctx context.Context) error {
 	for m.sampler.Pause(ctx, m.sampler.Step) == nil {
 		m.step()
@@ -82,12 +82,12 @@ func (m *Meter) Run(ctx context.Context) error {
 	return nil
 }
 
-// step ends a step. A clock that is set back, or a process that slept, makes a step
-// that is short or long; what was counted is in it once.
+// step takes one sample. A clock change or process pause distorts the step's length, but each claim
+// is still counted once.
 func (m *Meter) step() {
 	k := &m.sampler
 	families, err := k.Gatherer.Gather()
-	if err != nil { // what could be gathered is there
+	if err != nil { // Gather still returns partial results
 		k.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
 	}
 	k.mu.Lock()
@@ -101,15 +101,14 @@ func (m *Meter) step() {
 		if t == nil {
 			continue
 		}
-		// Whoever claims nothing for an hour, or was deleted, makes room for others. A claim
-		// that is counted just now is not seen.
+		// Free the slot of a tenant that was idle for the whole ring. A concurrent Add may be lost.
 		if t.ring.push(t.snapshot()); t.ring.idle() {
 			m.tenants[i].CompareAndSwap(t, nil)
 		}
 	}
 }
 
-// Tenant returns what happened to a tenant's claims; false: they are not counted apart.
+// Tenant returns a tenant's claim counts, or false if the table has no slot for the tenant.
 func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 	t, counted := m.lookup(id, false)
 	if t == nil {
@@ -120,8 +119,8 @@ func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 	return m.sampler.series(t), counted
 }
 
-// Server returns what happened to all claims, and how long calls took: those that half
-// and 99 % of them did not exceed, in seconds.
+// Server returns the counts of all tenants, the latency percentiles in seconds, and the latest
+// metrics.
 func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, now []Figure) {
 	k := &m.sampler
 	k.mu.Lock()
@@ -131,7 +130,7 @@ func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, now []Figure) {
 	return s, p50, p99, k.mu.figures
 }
 
-// series is for those who hold mu: all that is answered is then of the same steps.
+// series requires mu, so that all parts of a response cover the same steps.
 func (k *sampler) series(t *counters) Series {
 	s := Series{Until: k.mu.until, Step: k.Step}
 	for i, c := range t.ring.series() {
@@ -142,7 +141,7 @@ func (k *sampler) series(t *counters) Series {
 
 const breakerFamily = "warifu_breaker_state"
 
-// figureNames are the metrics that are figures: those that an operator looks at first.
+// figureNames selects the metrics for the overview, and maps them to Figure names.
 var figureNames = map[string]string{
 	"warifu_ready": "ready", "warifu_store_up": "store_up", "warifu_store_records": "store_records", "warifu_store_disk_bytes": "store_disk_bytes",
 	"warifu_filter_fill_ratio": "filter_fill_ratio", "warifu_filter_keys": "filter_keys", "warifu_filter_bytes": "filter_bytes",
@@ -153,7 +152,7 @@ var figureNames = map[string]string{
 	"warifu_unprotected_runs_total": "unprotected_runs", breakerFamily: "breaker_state", "warifu_restore_open": "restore_open",
 }
 
-// figures sums what is shown over its labels.
+// figures sums each selected metric over its labels.
 func figures(families []*dto.MetricFamily) []Figure {
 	var all []Figure
 	for _, f := range families {
@@ -172,8 +171,8 @@ func figures(families []*dto.MetricFamily) []Figure {
 	return all
 }
 
-// isBreakerClosedGauge tells the gauge of the breaker's good state. Each state has a gauge and one of
-// them is 1, so that only the sum of the others says whether claims are kept away.
+// isBreakerClosedGauge identifies the one breaker gauge that figures skips. Exactly one state's
+// gauge is 1, so the others add up to 1 only if the breaker is open or half open.
 func isBreakerClosedGauge(f *dto.MetricFamily, m *dto.Metric) bool {
 	return f.GetName() == breakerFamily && slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool {
 		return l.GetName() == "state" && l.GetValue() == "closed"

@@ -1,27 +1,26 @@
 package overview
 
-// Steps is how many steps are kept.
+// Steps is the number of sampling intervals that are retained.
 const Steps = 120
 
-// ring keeps what was counted at the ends of the last steps.
+// ring is a circular buffer of the cumulative counts at the end of each step.
 type ring struct {
 	ends [Steps + 1]counts // ends[at] is the latest
 	at   int
 }
 
-// push notes the counts at the end of a step.
 func (r *ring) push(now counts) {
 	r.at = (r.at + 1) % len(r.ends)
 	r.ends[r.at] = now
 }
 
-// idle reports whether something was counted once, and nothing within the steps.
+// idle reports whether the counts are nonzero but did not change in any retained step.
 func (r *ring) idle() bool {
 	latest := &r.ends[r.at]
 	return *latest != counts{} && r.ends[(r.at+1)%len(r.ends)] == *latest
 }
 
-// series returns what was counted within each step, oldest first.
+// series returns the increase in each step, oldest first.
 func (r *ring) series() (all [Steps]counts) {
 	for i := range all {
 		before, after := &r.ends[(r.at+1+i)%len(r.ends)], &r.ends[(r.at+2+i)%len(r.ends)]

@@ -1,5 +1,5 @@
-// Package overview counts what happened in the last hour, for people who look at a
-// server now: claims by decision for each tenant, and for the server how long calls took.
+// Package overview keeps one server's last hour of statistics in memory: claims by tenant and
+// decision, and request latency.
 package overview
 
 import (
@@ -8,34 +8,34 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Decisions is how many decisions are told apart, claim.Undecided among them.
+// Decisions is the number of claim.Decision values, including claim.Undecided.
 const Decisions = int(claim.AttemptEnded) + 1
 
 const (
-	// tenantsMax bounds how many tenants have counts of their own: some 9 KiB each.
+	// tenantsMax is the size of the tenant hash table. Each tenant takes about 9 KiB.
 	tenantsMax = 1024
-	// probesMax bounds the search for a tenant's place.
+	// probesMax limits linear probing in that table.
 	probesMax = 8
 )
 
-// counts are of one step, or of all time, by decision.
+// counts is indexed by claim.Decision.
 type counts [Decisions]int64
 
-// counters counts the claims of one tenant.
+// counters holds the claim counts of one tenant.
 type counters struct {
 	tenant  claim.TenantID
-	current [Decisions]atomic.Int64 // since the server's start
-	ring    ring                    // guarded by keeper.mu
+	current [Decisions]atomic.Int64 // cumulative
+	ring    ring                    // guarded by sampler.mu
 }
 
-// Meter counts claims. Counting waits for nobody and allocates once for each tenant.
+// Meter counts claims. Add is lock-free and allocates once per tenant.
 type Meter struct {
 	total   counters
 	tenants [tenantsMax]atomic.Pointer[counters]
 	sampler sampler
 }
 
-// Add counts n claims of a tenant that were decided so.
+// Add counts n claims with decision d.
 func (m *Meter) Add(tenant claim.TenantID, d claim.Decision, n int) {
 	m.total.current[d].Add(int64(n))
 	if t, _ := m.lookup(tenant, true); t != nil {
@@ -43,11 +43,10 @@ func (m *Meter) Add(tenant claim.TenantID, d claim.Decision, n int) {
 	}
 }
 
-// lookup finds a tenant's counts, or makes them if it is to begin. Without room for
-// them there is none. Places become free, so that the first one that is does not end
-// the search.
+// lookup finds or optionally creates a tenant's counters. ok is false if the tenant has none and no
+// slot is free. Entries can be deleted, so probing continues past empty slots.
 func (m *Meter) lookup(tenant claim.TenantID, create bool) (t *counters, ok bool) {
-	first := uint64(tenant) * 0x9e3779b97f4a7c15 >> 32 //nolint:gosec // any bits will do: it is a hash
+	first := uint64(tenant) * 0x9e3779b97f4a7c15 >> 32 //nolint:gosec // overflow is harmless in a hash
 	free := -1
 	for i := range probesMax {
 		at := int((first + uint64(i)) % tenantsMax)
@@ -65,10 +64,9 @@ func (m *Meter) lookup(tenant claim.TenantID, create bool) (t *counters, ok bool
 	if m.tenants[free].CompareAndSwap(nil, created) {
 		return created, true
 	}
-	return m.lookup(tenant, create) // somebody else was faster: there is one free place less, or this tenant has one
+	return m.lookup(tenant, create) // another goroutine took the slot
 }
 
-// snapshot is what was counted so far.
 func (t *counters) snapshot() (c counts) {
 	for d := range c {
 		c[d] = t.current[d].Load()

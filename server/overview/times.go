@@ -4,19 +4,19 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// latencyMethods are the calls whose times are shown.
+// latencyMethods lists the RPCs that the latency percentiles cover.
 var latencyMethods = map[string]bool{"Claim": true, "BatchClaim": true}
 
 const durationFamily = "warifu_rpc_duration_seconds"
 
-// histogram is calls by how long they took at most, cumulative.
+// histogram is a snapshot of a Prometheus latency histogram.
 type histogram struct {
 	bounds     []float64
-	cumulative []uint64 // calls that took no longer than the bound
+	cumulative []uint64 // number of calls at or below each bound
 	count      uint64
 }
 
-// durations adds up the histograms of those calls.
+// durations sums the histograms of latencyMethods.
 func durations(families []*dto.MetricFamily) (h histogram) {
 	for _, f := range families {
 		if f.GetName() != durationFamily {
@@ -44,9 +44,8 @@ func (h *histogram) add(o *dto.Histogram) {
 	h.count += o.GetSampleCount()
 }
 
-// quantile is how long that share of the calls since before took at most, within a
-// bucket as if they lay evenly; 0 where there were none. What took longer than the
-// last bound took as long.
+// quantile estimates quantile q of the calls made after the snapshot before, or returns 0 if there
+// were none. It interpolates linearly within a bucket, and is capped at the last bound.
 func (h *histogram) quantile(before *histogram, q float64) float64 {
 	at := func(x *histogram, i int) uint64 {
 		if i < len(x.cumulative) {
@@ -69,7 +68,7 @@ func (h *histogram) quantile(before *histogram, q float64) float64 {
 	return low
 }
 
-// latencyRing keeps the histograms at the ends of the last steps.
+// latencyRing is a circular buffer of the histogram at the end of each step.
 type latencyRing struct {
 	ends [Steps + 1]histogram
 	at   int

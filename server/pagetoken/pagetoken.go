@@ -1,6 +1,6 @@
-// Package pagetoken seals the cursors of lists. A token is bound to whose list
-// it continues and to the filter it was made for: it can be neither made up nor
-// used elsewhere. Replicas that share a key take each other's tokens.
+// Package pagetoken signs list cursors. A token is bound to its tenant and filter, so clients can
+// neither forge it nor use it for another list. Servers with the same key accept each other's
+// tokens.
 package pagetoken
 
 import (
@@ -13,22 +13,21 @@ import (
 )
 
 const (
-	// CharsMax bounds what is decoded before its MAC is checked; a cursor holds
-	// a consumer, an event ID and little more.
+	// CharsMax limits the length of a token, which is decoded before its MAC is checked.
 	CharsMax = 4096
 	macBytes = 16
-	// SizeMax is the largest page that may be asked for.
+	// SizeMax is the largest page size.
 	SizeMax = 500
-	// SizeDefault is what 0 stands for.
+	// SizeDefault is the page size if the request sets none.
 	SizeDefault = 50
-	// KeyBytesMin is what a key must have at least.
+	// KeyBytesMin is the minimum length of the signing key.
 	KeyBytesMin = 16
 )
 
-// LimitSize is the rule of page sizes as callers read it.
+// LimitSize describes the valid page sizes, for error messages.
 var LimitSize = fmt.Sprintf("1-%d, or 0 for %d", SizeMax, SizeDefault)
 
-// Size is how many rows a page is to have; false where there may not be as many.
+// Size applies the default to a requested page size, and reports whether it is valid.
 func Size(requested uint32) (rows int, ok bool) {
 	if requested == 0 {
 		return SizeDefault, true
@@ -36,19 +35,18 @@ func Size(requested uint32) (rows int, ok bool) {
 	return int(requested), requested <= SizeMax
 }
 
-// Sealer makes and opens tokens. It is safe for concurrent use.
+// Sealer signs and verifies tokens. It is safe for concurrent use.
 type Sealer struct{ key []byte }
 
 // New returns a sealer; key has at least KeyBytesMin random bytes.
 func New(key []byte) *Sealer { return &Sealer{key: slices.Clone(key)} }
 
-// Seal returns the token of a cursor. bound are whose list it is and its
-// filter, in an order of the caller's.
+// Seal returns a signed token for cursor. scope identifies the list, such as by tenant and filter.
 func (s *Sealer) Seal(cursor []byte, scope ...[]byte) string {
 	return base64.RawURLEncoding.EncodeToString(append(s.mac(cursor, scope), cursor...))
 }
 
-// Open returns the cursor of a token that was made with the same bound.
+// Open verifies that token was signed with the same scope, and returns its cursor.
 func (s *Sealer) Open(token string, scope ...[]byte) (cursor []byte, ok bool) {
 	if len(token) > CharsMax {
 		return nil, false
@@ -61,8 +59,7 @@ func (s *Sealer) Open(token string, scope ...[]byte) (cursor []byte, ok bool) {
 	return cursor, hmac.Equal(raw[:macBytes], s.mac(cursor, scope))
 }
 
-// mac covers every part with its length before it, so that no two lists of
-// parts look alike.
+// mac prefixes each part with its length, so that different scopes cannot encode to the same bytes.
 func (s *Sealer) mac(cursor []byte, scope [][]byte) []byte {
 	h := hmac.New(sha256.New, s.key)
 	b := binary.AppendUvarint(nil, uint64(len(scope)))

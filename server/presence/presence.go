@@ -1,8 +1,6 @@
-// Package presence tells the servers of an installation of each other: each notes now
-// and then that it is up, in the store that they share, and whoever asks reads the notes.
-//
-// A server that ends takes its note with it. One that was killed, or cannot reach the
-// store, is silent first, and forgotten after a while.
+// Package presence lists the servers that share a store. Each server writes a periodic heartbeat to
+// an expiring registry entry, and deletes it at shutdown. A server that crashes or loses the store
+// is listed as silent until its entry expires.
 package presence
 
 import (
@@ -17,65 +15,64 @@ import (
 )
 
 const (
-	// Every is how often a server notes that it is up.
+	// Every is the heartbeat interval.
 	Every = 10 * time.Second
-	// SilentAfter is when a server that notes nothing is said to be silent.
+	// SilentAfter is the heartbeat age at which a server is reported as silent.
 	SilentAfter = 3 * Every
-	// ForgottenAfter is when it is not named any more.
-	ForgottenAfter = 15 * time.Minute
-	// deregisterTimeout bounds the last call of a server that ends.
+	// ForgottenAfter is the heartbeat age at which a server is no longer listed.
+	ForgottenAfter    = 15 * time.Minute
 	deregisterTimeout = 2 * time.Second
 
 	notePrefix = "server/"
 )
 
-// Notes keep what servers say. registry.Registry does.
+// Notes stores expiring entries. registry.Registry implements it.
 type Notes interface {
 	PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error
 	DropNote(ctx context.Context, name string) error
 	Notes(ctx context.Context, prefix string) (registry.Notes, error)
 }
 
-// Report is what a server says of itself.
+// Report is the content of a heartbeat.
 type Report struct {
-	// Name is what people call it: its host. Version is the program's.
+	// Name is a display name, usually the host name.
 	Name    string    `json:"name"`
 	Version string    `json:"version"`
 	Started time.Time `json:"started"`
-	// Draining: it takes no more calls and will end.
+	// Draining is true while the server shuts down.
 	Draining bool `json:"draining,omitempty"`
-	// ClaimsPerSecond and P99Seconds are those of the last step of its overview.
+	// ClaimsPerSecond and P99Seconds cover the latest sampling interval of package overview.
 	ClaimsPerSecond float64 `json:"claims_per_second"`
 	P99Seconds      float64 `json:"p99_seconds"`
 }
 
-// Member is a server as the others see it.
+// Member is a server with its latest heartbeat.
 type Member struct {
 	ID string
 	Report
-	// Heard is how long ago it said so, by the store's clock.
+	// Heard is the age of the heartbeat, by the store's clock.
 	Heard time.Duration
 }
 
-// Silent says that something is wrong with the server, or between it and the store.
+// Silent reports whether the server has missed several heartbeats.
 func (m *Member) Silent() bool { return m.Heard >= SilentAfter }
 
 // Config of a Presence. All but Logger are required.
 type Config struct {
 	Notes Notes
-	// ID names this process among all servers of the store.
+	// ID uniquely identifies this process among the servers that share the store.
 	ID string
-	// Report says what it is to say now.
+	// Report returns the content of the next heartbeat.
 	Report func() Report
 	// Pause waits, or returns the context's error.
 	Pause  func(context.Context, time.Duration) error
 	Logger *slog.Logger
 }
 
-// Presence says that a server is up. It is safe for concurrent use.
+// Presence writes and reads heartbeats. It is safe for concurrent use.
 type Presence struct{ Config }
 
-// New checks the configuration and starts nothing.
+// New validates cfg. Heartbeats start with Run.
 func New(cfg Config) (*Presence, error) {
 	if cfg.Notes == nil || cfg.Report == nil || cfg.Pause == nil {
 		return nil, errors.New("presence: Notes, Report and Pause are required")
@@ -92,7 +89,7 @@ func New(cfg Config) (*Presence, error) {
 	return &Presence{cfg}, nil
 }
 
-// Run notes that the server is up until ctx ends, and then that it is not.
+// Run writes heartbeats until ctx is done, and then deletes the server's entry.
 func (p *Presence) Run(ctx context.Context) error {
 	failing := false
 	for {
@@ -121,7 +118,7 @@ func (p *Presence) heartbeat(ctx context.Context) error {
 	return p.Notes.PutNote(ctx, notePrefix+p.ID, doc, ForgottenAfter)
 }
 
-// Members returns all servers that were heard of lately, by their IDs.
+// Members returns the servers with an unexpired heartbeat, ordered by ID.
 func (p *Presence) Members(ctx context.Context) ([]Member, error) {
 	all, err := p.Notes.Notes(ctx, notePrefix)
 	if err != nil {
@@ -131,7 +128,7 @@ func (p *Presence) Members(ctx context.Context) ([]Member, error) {
 	for i := range all.Notes {
 		n := &all.Notes[i]
 		m := Member{ID: n.Name[len(notePrefix):], Heard: max(0, ForgottenAfter-n.Until.Sub(all.Now))}
-		if err := json.Unmarshal(n.Doc, &m.Report); err != nil { // of another version: it is up all the same
+		if err := json.Unmarshal(n.Doc, &m.Report); err != nil { // still list a server whose version uses another format
 			m.Report = Report{}
 		}
 		members = append(members, m)

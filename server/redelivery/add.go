@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Run adds what was counted to the registry until ctx ends, and once more then.
-// It can be called once. Failures are logged and counted; none ends it.
+// Run flushes the counts to the registry periodically, and once more when ctx is done. It logs
+// failures and continues. Call it once.
 func (m *Meter) Run(ctx context.Context) error {
 	first := false
 	m.once.Do(func() { first = true })
@@ -34,7 +34,7 @@ func (m *Meter) Run(ctx context.Context) error {
 	return nil
 }
 
-// flush adds what is new, tenant by tenant. One that fails holds up no other.
+// flush stores each tenant's new counts. A failure for one tenant does not stop the others.
 func (m *Meter) flush(ctx context.Context) {
 	m.dropDeletedTenants()
 	for tenant, all := range *m.table.Load() {
@@ -55,7 +55,7 @@ func (m *Meter) flush(ctx context.Context) {
 	}
 }
 
-// flushTenant adds the deltas of one tenant, and raises what they show.
+// flushTenant stores the deltas, and raises a finding for each consumer with late redeliveries.
 func (m *Meter) flushTenant(ctx context.Context, tenant claim.TenantID, deltas []*delta) error {
 	var entries map[*delta]*entry
 	for try := 1; ; try++ {
@@ -75,7 +75,7 @@ func (m *Meter) flushTenant(ctx context.Context, tenant claim.TenantID, deltas [
 		}
 		unknown := errors.Is(err, storage.ErrUnknown)
 		if unknown {
-			markFlushed(deltas) // it may have been made: it is not made twice
+			markFlushed(deltas) // the write may have been applied, so do not count it twice
 		}
 		if unknown || !errors.Is(err, registry.ErrConflict) || try == triesMax {
 			return fmt.Errorf("save a tenant's statistics: %w", err)
@@ -92,15 +92,13 @@ func (m *Meter) flushTenant(ctx context.Context, tenant claim.TenantID, deltas [
 	return errors.Join(errs...)
 }
 
-// markFlushed notes that deltas need not be added any more.
 func markFlushed(deltas []*delta) {
 	for _, d := range deltas {
 		d.series.flushed.Store(&d.total)
 	}
 }
 
-// buildChange is the change that adds deltas to a tenant's sheets, with the entries that
-// it makes.
+// buildChange merges deltas into a tenant's rows. It returns the write and the updated entries.
 func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow, deltas []*delta) (c registry.Change, entries map[*delta]*entry, evicted int) {
 	c.ID, entries = registry.NewID(), map[*delta]*entry{}
 	now, changed := claim.FromTime(m.cfg.Clock()), map[registry.ID]shardRow{}
@@ -109,13 +107,13 @@ func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow
 		row := rows[id]
 		e, out, ok := row.add(d, now)
 		if evicted += out; ok {
-			copied := *e // the sheet may still grow, and move it
+			copied := *e // a later add may move the entry
 			entries[d] = &copied
 		}
 		rows[id], changed[id] = row, row
 	}
 	for id, row := range changed {
-		params, _ := json.Marshal(&row.shard) //nolint:errchkjson // numbers and names
+		params, _ := json.Marshal(&row.shard) //nolint:errchkjson // contains only numbers and strings
 		j := row.Job
 		j.ID, j.Tenant, j.Kind, j.State, j.Params = id, tenant, JobKind, registry.JobDone, params
 		c.Jobs = append(c.Jobs, registry.Put(j))
@@ -123,7 +121,6 @@ func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow
 	return c, entries, evicted
 }
 
-// readShards reads a tenant's rows.
 func (m *Meter) readShards(ctx context.Context, tenant claim.TenantID) (map[registry.ID]shardRow, error) {
 	rows := map[registry.ID]shardRow{}
 	q := registry.JobQuery{Scope: registry.Of(tenant), Limit: registry.PageMax}
@@ -144,8 +141,8 @@ func (m *Meter) readShards(ctx context.Context, tenant claim.TenantID) (map[regi
 	return nil, fmt.Errorf("read a tenant's statistics: there are more than %d pages of jobs", pagesMax)
 }
 
-// applyWithRetry makes a change, asking again where the answer is missing. After one that
-// may have been made, the error says so.
+// applyWithRetry applies c, and retries transient errors. If it fails and any try may have been
+// applied, the error wraps storage.ErrUnknown.
 func (m *Meter) applyWithRetry(ctx context.Context, c registry.Change) error {
 	unknown := false
 	for try := 1; ; try++ {

@@ -11,18 +11,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// FindingKind is the kind of the finding that a consumer's redeliveries come later
-// than its window allows for.
+// FindingKind identifies findings about events that arrive after the consumer's redelivery window.
 const FindingKind = "window_outgrown"
 
-// findingDetails are the details of the finding. Times are in words: they are for people.
+// findingDetails is the finding's JSON document. Durations are formatted for operators to read.
 type findingDetails struct {
 	Window    string `json:"window"`
 	Retention string `json:"retention"`
-	// Late came after the window, and were caught by what is left of the retention.
+	// Late counts duplicates that arrived after the window but within the retention period.
 	Late      uint64 `json:"late_redeliveries"`
 	OldestAge string `json:"oldest_redelivery,omitempty"`
-	// TooOld were refused: they may have been handled and forgotten.
+	// TooOld counts claims that were rejected because their record may have expired.
 	TooOld       uint64 `json:"too_old"`
 	TooOldBeyond string `json:"furthest_beyond_horizon,omitempty"`
 	Since        string `json:"since"`
@@ -45,15 +44,14 @@ func detailsOf(e *entry) findingDetails {
 	return d
 }
 
-// findingID is the ID of a consumer's finding. There is one for each: it is
-// updated, and not multiplied.
+// findingID is deterministic, so that each consumer has at most one finding.
 func findingID(key seriesKey) registry.ID { return deriveID("finding/"+key.consumer, key.tenant) }
 
-// raiseFinding has the finding of a consumer say what its entry does. Who resolves it has
-// peace as long as the policy stays: a policy that is outgrown again opens it anew.
+// raiseFinding creates or updates the consumer's finding. A resolved finding is reopened only if
+// the window or retention has changed since.
 func (m *Meter) raiseFinding(ctx context.Context, tenant claim.TenantID, e *entry) error {
 	details := detailsOf(e)
-	doc, _ := json.Marshal(details) //nolint:errchkjson // text and numbers
+	doc, _ := json.Marshal(details) //nolint:errchkjson // contains only numbers and strings
 	row := registry.Finding{
 		ID: findingID(seriesKey{tenant, e.Consumer}), Tenant: tenant, Kind: FindingKind, State: registry.FindingOpen, Consumer: e.Consumer, Details: doc,
 	}
@@ -70,7 +68,7 @@ func (m *Meter) raiseFinding(ctx context.Context, tenant claim.TenantID, e *entr
 		switch {
 		case err != nil:
 			return fmt.Errorf("raise a finding: %w", err)
-		case old == nil: // the tenant is not in the registry, or on its way out of it
+		case old == nil: // the tenant is not in the registry, or is being deleted
 			return nil
 		case old.State == registry.FindingResolved && details.samePolicy(old.Details):
 			return nil
@@ -82,13 +80,12 @@ func (m *Meter) raiseFinding(ctx context.Context, tenant claim.TenantID, e *entr
 	}
 }
 
-// samePolicy reports whether earlier details are about the same policy.
 func (d *findingDetails) samePolicy(earlier json.RawMessage) bool {
 	var old findingDetails
 	return json.Unmarshal(earlier, &old) == nil && old.Window == d.Window && old.Retention == d.Retention
 }
 
-// readFinding is a finding as it is stored; nil where there is none.
+// readFinding returns the stored finding with the same ID, or nil.
 func (m *Meter) readFinding(ctx context.Context, like *registry.Finding) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Of(like.Tenant), Limit: registry.PageMax}
 	for range pagesMax {

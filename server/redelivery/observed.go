@@ -8,27 +8,22 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Observed is what was measured of a consumer under one policy.
+// Observed holds a consumer's redelivery statistics under one policy.
 type Observed struct {
 	Window, Retention time.Duration
-	Since             claim.Time // 0: nothing was measured
+	Since             claim.Time // 0 if there are no measurements
 	Ages              advise.Ages
 	Late              uint64
 	TooOld            advise.Ages
-	// Gaps are claims that were TOO_OLD for a retention that was shorter before,
-	// or for a restore, and are not in TooOld.
+	// Gaps counts TOO_OLD claims caused by a restore or by a previously shorter retention. TooOld
+	// excludes them.
 	Gaps uint64
-	// Shared: it is of all servers, and outlives them. Otherwise it is of this
-	// process alone.
+	// Shared is true if the statistics are stored and cover all servers, not just this process.
 	Shared bool
 }
 
-// Observed returns what was measured of a consumer; an empty name is that of all
-// that are not declared. Where several policies were in force it is of the last
-// one that something was measured under.
-//
-// What other servers have counted and not yet added is missing. The error is the
-// registry's.
+// Observed returns a consumer's statistics for the latest policy that has any. The empty name
+// selects all undeclared consumers. Counts that other servers have not flushed are missing.
 func (m *Meter) Observed(ctx context.Context, tenant claim.TenantID, consumer string) (Observed, error) {
 	key := seriesKey{tenant, consumer}
 	var s shard

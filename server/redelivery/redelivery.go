@@ -1,31 +1,17 @@
-// Package redelivery measures how late events come again: at each DUPLICATE the
-// time since the first claim, at each TOO_OLD how far beyond the horizon it is. So
-// a window that somebody declared can be held against what really happens.
+// Package redelivery measures how late events are redelivered, so that operators can check a
+// consumer's declared redelivery window. For a DUPLICATE it records the time since the first claim.
+// For a TOO_OLD it records how far the event's age exceeds the retention.
 //
-// # What is counted
+// It does not count resends by the same attempt, which are client retries. Nor does it count
+// IN_PROGRESS, which one delivery can get many times, or MISMATCH, which is a different event.
 //
-// A duplicate of another attempt. One of the record's own attempt is a client that
-// sends again what it had no answer to, and says nothing of the upstream. Neither
-// is IN_PROGRESS counted, which one delivery may be told many times while it
-// waits, nor MISMATCH, which is another event. Grants cost nothing.
+// Each declared consumer has a histogram. A tenant's undeclared consumers share one, because
+// clients can invent any number of names. A histogram is reset when the window or retention
+// changes, since that changes which events are late.
 //
-// Declared consumers are measured each. Those that are not share their tenant's
-// default policy, and one histogram: their names are the callers', who may make as
-// many as they like.
-//
-// # One policy
-//
-// A histogram belongs to a window and a retention. With another policy it begins
-// anew: what was too late for the one may be in time for the other.
-//
-// # Over servers and restarts
-//
-// Each server counts in memory, and adds what is new to rows of the registry every
-// Interval and at its end: a Job for each sheet of SheetConsumersMax consumers. Who
-// finds that another server wrote meanwhile reads again and adds anew. What a
-// server has counted and not yet added is lost when it is killed, and what was
-// sent with an answer that never came is not sent again: a lost count is better
-// than one made twice, and neither changes what is remembered.
+// Each server counts in memory, and merges its counts into registry rows by compare-and-set. It
+// loses unflushed counts in a crash, and drops a flush with an unknown outcome rather than count it
+// twice. Neither loss affects deduplication.
 package redelivery
 
 import (
@@ -44,22 +30,19 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Bounds of a Meter and their defaults.
 const (
-	// SeriesMax is how many consumers a process measures. Those that come when
-	// there are as many are not measured, and that is counted.
+	// SeriesMax limits the consumers that a process measures. See Stats.Unmeasured.
 	SeriesMax = 4096
-	// IntervalDefault is between two additions to the registry; a fifth of it is
-	// jitter.
+	// IntervalDefault is the default flush interval. Jitter shortens it by up to a fifth.
 	IntervalDefault = 5 * time.Minute
 
 	callTimeout = 15 * time.Second
-	triesMax    = 4 // of one addition
+	triesMax    = 4 // per write
 	retryDelay  = 50 * time.Millisecond
-	pagesMax    = 200 // of one tenant's rows
+	pagesMax    = 200 // per listing of a tenant's rows
 )
 
-// Registry is what a Meter needs of registry.Registry.
+// Registry is the subset of registry.Registry that a Meter uses.
 type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
@@ -69,38 +52,34 @@ type Registry interface {
 // Config configures a Meter. Clock is required; other zero values are the
 // documented defaults.
 type Config struct {
-	// Clock dates what is measured. Ages are the store's.
+	// Clock timestamps the statistics. The ages of duplicates come from the store's clock.
 	Clock func() time.Time
-	// Registry shares what is measured with other servers, and keeps it over
-	// restarts. Without one it is this process's alone.
+	// Registry, if set, stores the statistics and shares them between servers.
 	Registry Registry
-	// Lives reports whether a tenant is there and not being deleted: nothing is
-	// stored of others. Required with a Registry.
+	// Lives reports whether a tenant exists and is not being deleted. Only such tenants are
+	// flushed. Required with a Registry.
 	Lives func(claim.TenantID) bool
-	// Interval is between two additions. IntervalDefault when 0.
+	// Interval is the time between flushes. The default is IntervalDefault.
 	Interval time.Duration
 	// Rand draws from [0, 1), for jitter. Required with a Registry.
 	Rand func() float64
-	// Logger is told of what fails; nil: nobody is.
+	// Logger receives flush failures. It may be nil.
 	Logger *slog.Logger
 }
 
-// Meter measures. It is safe for concurrent use.
+// Meter records redelivery delays. It is safe for concurrent use.
 type Meter struct {
 	cfg Config
-	// table is replaced as a whole, so that readers take no lock: what is measured
-	// changes when a consumer is met for the first time.
+	// table is copy-on-write, so readers need no lock.
 	table atomic.Pointer[table]
-	// byPolicy is the way to a series in one step, where two names would be compared.
-	// It may miss what the table has, and is emptied now and then.
+	// byPolicy caches table by policy pointer, to avoid a lookup by name. Every flush clears it.
 	byPolicy atomic.Pointer[map[*claim.Policy]*series]
 	writeMu  sync.Mutex
 	once     sync.Once
 	stats    struct{ late, tooOld, unmeasured, additions, failures, findings, evicted atomic.Int64 }
 }
 
-// table is what is measured. It is immutable. By tenant and then by name, because
-// the runtime is quickest with keys that are one number or one string.
+// table is an immutable index by tenant and consumer. Nested maps are faster than a struct key.
 type table map[claim.TenantID]map[string]*series
 
 func (t table) find(key seriesKey) *series { return t[key.tenant][key.consumer] }
@@ -112,7 +91,7 @@ func (t table) size() (n int) {
 	return n
 }
 
-// with is a copy that has s as well.
+// with returns a copy of t that includes s.
 func (t table) with(key seriesKey, s *series) *table {
 	next := maps.Clone(t)
 	if next[key.tenant] = maps.Clone(t[key.tenant]); next[key.tenant] == nil {
@@ -122,19 +101,19 @@ func (t table) with(key seriesKey, s *series) *table {
 	return &next
 }
 
-// Stats are counters for metrics, of this process.
+// Stats holds this process's counters, for metrics.
 type Stats struct {
-	Consumers  int   // that are measured now
+	Consumers  int   // consumers currently tracked
 	Late       int64 // duplicates that came after their window
 	TooOld     int64
-	Unmeasured int64 // duplicates and TOO_OLD of consumers beyond SeriesMax
-	Additions  int64 // to rows of tenants
-	Failures   int64 // additions, findings and readings that failed; counts were lost with some
-	Findings   int64 // that were raised, or raised again
-	Evicted    int64 // consumers that left a full sheet for others
+	Unmeasured int64 // claims skipped because of SeriesMax
+	Additions  int64 // successful tenant flushes
+	Failures   int64 // failed tenant flushes, which may have lost counts
+	Findings   int64 // findings created or updated
+	Evicted    int64 // consumers evicted from a full row
 }
 
-// New checks the configuration and starts nothing: a Meter measures without Run.
+// New validates cfg and returns a Meter, which counts in memory even without Run.
 func New(cfg Config) (*Meter, error) {
 	var errs []error
 	failIf := func(invalid bool, text string) {
@@ -168,23 +147,22 @@ func (m *Meter) Stats() Stats {
 	}
 }
 
-// Of is whose event came late.
+// Of identifies the consumer that a measurement belongs to.
 type Of struct {
 	Tenant claim.TenantID
-	// Consumer is empty for all that are not declared.
+	// Consumer is empty for undeclared consumers.
 	Consumer string
-	// Policy is the one in force. It must not change: whoever comes with the same
-	// pointer again has the same policy.
+	// Policy is the effective policy. It must be immutable, because the pointer is a cache key.
 	Policy *claim.Policy
 }
 
-// matches reports whether s is where events of this tenant and policy are counted.
+// matches reports whether s exists and has the same window and retention.
 func (source *Of) matches(s *series) bool {
 	return s != nil && s.window == source.Policy.Window && s.retention == source.Policy.Retention
 }
 
-// Duplicate counts a duplicate that came age after the first claim of its key's
-// life. It does not allocate for consumers that are known.
+// Duplicate records a duplicate that arrived age after the record's first claim. It does not
+// allocate for a known consumer.
 func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	s := m.series(source)
 	if s == nil {
@@ -197,9 +175,8 @@ func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	}
 }
 
-// TooOld counts a claim that was TOO_OLD, by how far its event is beyond the
-// horizon that the retention alone makes. A negative one is due to what the
-// retention was before, or to a restore, for which no window is to blame.
+// TooOld records a TOO_OLD claim. beyond is how far the event is past the current retention. It is
+// negative if a restore or a previously shorter retention caused the rejection.
 func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	m.stats.tooOld.Add(1)
 	s := m.series(source)
@@ -212,8 +189,8 @@ func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	}
 }
 
-// series is where to count; nil where there are too many. Tenants may share a
-// policy.
+// series returns the series for source, or nil at SeriesMax. It checks the tenant of a cache hit,
+// because tenants can share a policy.
 func (m *Meter) series(source *Of) *series {
 	if s := (*m.byPolicy.Load())[source.Policy]; s != nil && s.tenant == source.Tenant {
 		return s
@@ -221,9 +198,8 @@ func (m *Meter) series(source *Of) *series {
 	return m.findOrCreate(source)
 }
 
-// findOrCreate finds the series of a consumer by name, and makes one where it was not met
-// before, or has another policy now. What the old one has and was not added to the
-// registry is lost.
+// findOrCreate is the slow path of series. After a policy change it replaces the series, which
+// loses its unflushed counts.
 func (m *Meter) findOrCreate(source *Of) *series {
 	n := seriesKey{source.Tenant, source.Consumer}
 	if s := m.table.Load().find(n); source.matches(s) && !m.canCache(source) {
@@ -238,7 +214,7 @@ func (m *Meter) findOrCreate(source *Of) *series {
 		return nil
 	}
 	if !source.matches(s) {
-		n.consumer = strings.Clone(n.consumer) // what it is cut from is a message
+		n.consumer = strings.Clone(n.consumer) // do not retain the request body
 		s = &series{tenant: source.Tenant, window: source.Policy.Window, retention: source.Policy.Retention, since: claim.FromTime(m.cfg.Clock())}
 		m.table.Store(current.with(n, s))
 	}
@@ -250,14 +226,12 @@ func (m *Meter) findOrCreate(source *Of) *series {
 	return s
 }
 
-// canCache reports whether a policy may lead to a series at once: it is not
-// another tenant's as well, and there is room.
+// canCache reports whether byPolicy has capacity and no entry for the policy.
 func (m *Meter) canCache(source *Of) bool {
 	cache := *m.byPolicy.Load()
 	return cache[source.Policy] == nil && len(cache) < SeriesMax
 }
 
-// dropDeletedTenants takes the series of tenants that are gone out of the table.
 func (m *Meter) dropDeletedTenants() {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()

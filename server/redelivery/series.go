@@ -8,13 +8,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// seriesKey says whose a series is.
 type seriesKey struct {
 	tenant   claim.TenantID
-	consumer string // "": all that are not declared
+	consumer string // empty for undeclared consumers
 }
 
-// series is what this process has counted of one consumer under one policy.
+// series holds this process's counts for one consumer under one policy.
 type series struct {
 	tenant            claim.TenantID
 	window, retention time.Duration
@@ -23,10 +22,9 @@ type series struct {
 	ages, tooOld histogram
 	late, gaps   atomic.Uint64
 
-	flushed atomic.Pointer[counts] // to the registry; nil: nothing was
+	flushed atomic.Pointer[counts] // totals at the latest flush; nil before the first
 }
 
-// flushedCounts is what need not be added to the registry any more.
 func (s *series) flushedCounts() *counts {
 	if c := s.flushed.Load(); c != nil {
 		return c
@@ -34,7 +32,7 @@ func (s *series) flushedCounts() *counts {
 	return &counts{}
 }
 
-// histogram is advise.Ages that many count in.
+// histogram is a version of advise.Ages that is safe for concurrent use.
 type histogram struct {
 	buckets [advise.Buckets]atomic.Uint64
 	max     atomic.Int64
@@ -51,7 +49,8 @@ func (h *histogram) observe(age time.Duration) {
 }
 
 func (h *histogram) read() (a advise.Ages) {
-	// The largest first: a count that comes in between has its own in the next.
+	// Read max first, so that the buckets include its sample. A later maximum appears in the next
+	// read.
 	a.Max = time.Duration(h.max.Load())
 	for i := range h.buckets {
 		a.Counts[i] = h.buckets[i].Load()
@@ -59,18 +58,18 @@ func (h *histogram) read() (a advise.Ages) {
 	return a
 }
 
-// counts are what a series has, or what came since.
+// counts is a snapshot of a series, or the difference between two snapshots.
 type counts struct {
 	Ages, TooOld advise.Ages
 	Late, Gaps   uint64
 }
 
 func (s *series) read() counts {
-	late, gaps := s.late.Load(), s.gaps.Load() // before the ages that they are of
+	late, gaps := s.late.Load(), s.gaps.Load() // read first, so that the histogram includes every late sample
 	return counts{Ages: s.ages.read(), TooOld: s.tooOld.read(), Late: late, Gaps: gaps}
 }
 
-// since is what was counted after before. Its largest ages are those of all.
+// since subtracts an earlier snapshot. The maximum ages stay unchanged.
 func (c counts) since(before *counts) counts {
 	for i := range c.Ages.Counts {
 		c.Ages.Counts[i] -= before.Ages.Counts[i]
@@ -86,7 +85,7 @@ func (c *counts) add(d *counts) {
 	c.Late, c.Gaps = c.Late+d.Late, c.Gaps+d.Gaps
 }
 
-// empty reports whether nothing was counted, whatever the largest ages are.
+// empty reports whether all counts are zero. It ignores the maximum ages.
 func (c *counts) empty() bool {
 	return c.Ages.Total()+c.TooOld.Total()+c.Late+c.Gaps == 0
 }

@@ -14,40 +14,39 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// JobKind is the kind of the registry rows that hold what was measured. They are
-// no work, and belong in no list of jobs: they are JobDone, so that whoever looks
-// for work does not read them.
+// JobKind marks the registry job rows that store redelivery statistics. They are not real jobs, so
+// job listings should hide them. Their state is JobDone, so that job runners skip them.
 const JobKind = "redelivery"
 
 const (
-	// Sheets is over how many rows the consumers of a tenant are spread. One change
-	// has room for all of them.
+	// Sheets is the number of rows that a tenant's consumers are sharded over. All of them fit in
+	// one registry change.
 	Sheets = 32
-	// SheetConsumersMax is how many a row has: with the longest names and the largest
-	// counts they fit into registry.DocumentMax. Of more, those that were not met for
-	// the longest time are left out.
+	// SheetConsumersMax limits the consumers per row, so that a row fits registry.DocumentMax. A
+	// full row evicts its least recently updated consumer.
 	SheetConsumersMax = 16
 )
 
-// shard is one row's document.
+// shard is the JSON document of one row.
 type shard struct {
 	Consumers []entry `json:"consumers"`
 }
 
-// entry is what all servers have added of one consumer under one policy.
+// entry holds the totals of all servers for one consumer under one policy.
 type entry struct {
-	Consumer  string        `json:"consumer,omitempty"` // left out: those that are not declared
+	Consumer  string        `json:"consumer,omitempty"` // empty for undeclared consumers
 	Window    time.Duration `json:"window_ns"`
 	Retention time.Duration `json:"retention_ns"`
 	Since     claim.Time    `json:"since_us"`
-	Until     claim.Time    `json:"until_us"` // last added to
+	Until     claim.Time    `json:"until_us"` // time of the latest update
 	Ages      storedAges    `json:"ages"`
 	TooOld    storedAges    `json:"too_old"`
 	Late      uint64        `json:"late,omitempty"`
 	Gaps      uint64        `json:"gaps,omitempty"`
 }
 
-// storedAges are advise.Ages as they are stored: a later version may have more buckets.
+// storedAges is the stored form of advise.Ages. It uses a slice, so that later versions can add
+// buckets.
 type storedAges struct {
 	Counts []uint64      `json:"counts,omitempty"`
 	Max    time.Duration `json:"max_ns,omitempty"`
@@ -77,16 +76,16 @@ func (e *entry) set(c *counts) {
 	e.Ages, e.TooOld, e.Late, e.Gaps = encodeAges(&c.Ages), encodeAges(&c.TooOld), c.Late, c.Gaps
 }
 
-// delta is what one process has to add of one consumer.
+// delta holds this process's unflushed counts for one consumer.
 type delta struct {
 	key    seriesKey
 	series *series
-	total  counts // of the series, when it was read
-	counts        // since the last addition
+	total  counts // snapshot of the series
+	counts        // increase since the latest flush
 }
 
-// add puts a delta into the sheet and returns its entry; false where it is of a
-// policy that is not in force any more. It reports how many consumers had to leave.
+// add merges d into the shard, and returns the updated entry and the number of evicted consumers.
+// ok is false if d was measured under an outdated policy.
 func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 	at := slices.IndexFunc(s.Consumers, func(e entry) bool { return e.Consumer == d.key.consumer })
 	if at < 0 {
@@ -101,8 +100,7 @@ func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 		at = len(s.Consumers) - 1
 	}
 	if e = &s.Consumers[at]; e.Window != d.series.window || e.Retention != d.series.retention {
-		// Whoever began later knows the policy in force: a server that has not
-		// heard of it yet began before.
+		// The series that started later has the newer policy.
 		if d.series.since < e.Since {
 			return nil, evicted, false
 		}
@@ -115,19 +113,17 @@ func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 	return e, evicted, true
 }
 
-// newEntry is the entry of a consumer of which nothing is stored.
 func (d *delta) newEntry() entry {
 	return entry{Consumer: d.key.consumer, Window: d.series.window, Retention: d.series.retention, Since: d.series.since}
 }
 
-// shardOf is which sheet a consumer stands on.
 func shardOf(consumer string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(consumer)) // never fails
 	return int(h.Sum32() % Sheets)
 }
 
-// jobID is the ID of the row with a sheet.
+// jobID returns the row ID of a tenant's shard n.
 func jobID(tenant claim.TenantID, n int) registry.ID {
 	return deriveID(fmt.Sprintf("sheet/%d", n), tenant)
 }
@@ -137,8 +133,8 @@ func deriveID(cause string, tenant claim.TenantID) registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// shardRow is a sheet and its row. Where the row's document cannot be read it
-// begins anew: it is a measurement, and can be made again.
+// shardRow is a registry row with its decoded shard. An unreadable shard is treated as empty, since
+// it holds only statistics.
 type shardRow struct {
 	registry.Job
 	shard

@@ -1,9 +1,7 @@
-// Package repeats remembers which events came again lately, how often, and how each of
-// those claims was answered: what a record does not keep, since a write for each
-// duplicate would cost more than the duplicate.
+// Package repeats tracks one server's most frequently redelivered events. Claim records do not
+// count duplicates, because that would turn each duplicate from a read into a write.
 //
-// It is memory of one server, of a fixed size. Of many events the ones that come most
-// often stay, and each for an hour from the last time.
+// The counts are kept in a fixed-size, set-associative cache that evicts the least repeated event.
 package repeats
 
 import (
@@ -18,9 +16,9 @@ import (
 )
 
 const (
-	// Kept is how long an event is remembered that does not come again.
+	// Kept is how long an event is retained after its latest repeat.
 	Kept = time.Hour
-	// Events are so many at most.
+	// Events is the capacity of the cache.
 	Events = sets * ways
 
 	sets = 2048
@@ -30,16 +28,16 @@ const (
 // Decisions is the number of decisions.
 const Decisions = int(claim.AttemptEnded) + 1
 
-// Repeat is an event that came again.
+// Repeat holds the redelivery counts of one event.
 type Repeat struct {
 	Key claim.Key
-	// Counts are of claims by how they were answered.
+	// Counts is indexed by claim.Decision.
 	Counts [Decisions]int64
-	// First and Last are when it came again.
+	// First and Last are the times of the earliest and latest repeat.
 	First, Last claim.Time
 }
 
-// Total is how often it came again.
+// Total returns the number of repeats.
 func (r *Repeat) Total() (sum int64) {
 	for _, n := range r.Counts {
 		sum += n
@@ -47,18 +45,18 @@ func (r *Repeat) Total() (sum int64) {
 	return sum
 }
 
-// set is a few places. An event's hash says which set it is in.
+// set is one bucket of the cache, selected by the hash of the key.
 type set struct {
 	mu      sync.Mutex
 	entries [ways]entry
 }
 
 type entry struct {
-	hash uint64 // 0: nobody's
+	hash uint64 // 0 marks an empty entry
 	Repeat
 }
 
-// Meter counts. It is safe for concurrent use.
+// Meter counts repeats by event. It is safe for concurrent use.
 type Meter struct {
 	seed  maphash.Seed
 	since claim.Time
@@ -68,7 +66,7 @@ type Meter struct {
 // New returns a Meter that counts from now on.
 func New(now claim.Time) *Meter { return &Meter{seed: maphash.MakeSeed(), since: now} }
 
-// Since is when it began to count.
+// Since returns the time at which counting started.
 func (m *Meter) Since() claim.Time { return m.since }
 
 func (m *Meter) locate(k *claim.Key) (*set, uint64) {
@@ -76,7 +74,7 @@ func (m *Meter) locate(k *claim.Key) (*set, uint64) {
 	return &m.sets[h>>32%sets], h
 }
 
-// Note counts a claim that was answered so, because the event had come before.
+// Note counts a repeated claim that got decision d.
 func (m *Meter) Note(k *claim.Key, d claim.Decision, now claim.Time) {
 	s, h := m.locate(k)
 	s.mu.Lock()
@@ -86,7 +84,7 @@ func (m *Meter) Note(k *claim.Key, d claim.Decision, now claim.Time) {
 		if e == nil {
 			e = s.victim(now)
 		}
-		// The strings of a request are parts of its message, which is not to stay.
+		// Clone the strings, which would otherwise keep the whole request body in memory.
 		cloned := claim.Key{Tenant: k.Tenant, Consumer: strings.Clone(k.Consumer), EventID: strings.Clone(k.EventID)}
 		*e = entry{hash: h, Repeat: Repeat{Key: cloned, First: now, Last: now}}
 	}
@@ -103,8 +101,7 @@ func (s *set) find(h uint64, k *claim.Key) *entry {
 	return nil
 }
 
-// victim is the place that is missed least: a free one, one that is over, or that of the
-// event which came again least often.
+// victim returns the entry to replace: an empty or expired one, or else the least repeated.
 func (s *set) victim(now claim.Time) *entry {
 	best := &s.entries[0]
 	for i := range s.entries {
@@ -119,8 +116,7 @@ func (s *set) victim(now claim.Time) *entry {
 	return best
 }
 
-// Of returns what is known of an event; false: it did not come again lately, or others
-// came more often.
+// Of returns an event's counts, or false if it has no recent repeats or was evicted.
 func (m *Meter) Of(k *claim.Key, now claim.Time) (Repeat, bool) {
 	s, h := m.locate(k)
 	s.mu.Lock()
@@ -132,8 +128,7 @@ func (m *Meter) Of(k *claim.Key, now claim.Time) (Repeat, bool) {
 	return e.Repeat, true
 }
 
-// Top returns the events that came again most, most first, at most limit. wanted says
-// which are looked for; it must not call the Meter.
+// Top returns up to limit events, most repeated first. The filter include must not call the Meter.
 func (m *Meter) Top(limit int, now claim.Time, include func(*claim.Key) bool) (top []Repeat) {
 	for i := range m.sets {
 		top = m.sets[i].collect(top, now, include)

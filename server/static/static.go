@@ -1,5 +1,4 @@
-// Package static serves what does not change while a server runs: compressed for who
-// takes it so, and not again to who has it.
+// Package static serves in-memory files with gzip compression and ETag validation.
 package static
 
 import (
@@ -14,27 +13,25 @@ import (
 )
 
 const (
-	// Asked has a browser keep a file, and ask each time whether it is still so.
+	// Asked is the Cache-Control value for a file that browsers must revalidate on every use.
 	Asked = "no-cache"
-	// Kept has it keep a file whose name changes with its content.
+	// Kept is the Cache-Control value for a file whose name contains a hash of its content.
 	Kept = "public, max-age=31536000, immutable"
 
-	// gzipBytesMin is the size from which on a file is compressed, in bytes: below, the answer's
-	// headers are most of it.
+	// Below gzipBytesMin, headers dominate the response and compression gains little.
 	gzipBytesMin = 1 << 10
-	// tagBytes of a file's hash tell it from others.
+	// tagBytes is the length of the hash prefix in an ETag.
 	tagBytes = 12
 )
 
-// File is ready to be sent. It never changes, and is safe for concurrent use.
+// File is an immutable response body with its headers. It is safe for concurrent use.
 type File struct {
 	contentType, cacheControl, etag string
 	body                            []byte
-	zipped                          func() []byte // nil where it is no smaller
+	zipped                          func() []byte // returns nil if compression does not help
 }
 
-// New returns a file of that Content-Type; keep is its Cache-Control. It is compressed
-// when it is first asked for: most never are, and a server's start is an outage.
+// New returns a File. Compression waits for the first request, to keep server startup fast.
 func New(contentType, cacheControl string, body []byte) *File {
 	sum := sha256.Sum256(body)
 	return &File{
@@ -43,14 +40,14 @@ func New(contentType, cacheControl string, body []byte) *File {
 	}
 }
 
-// compress returns nil where nothing is gained.
+// compress returns nil if compression does not help.
 func compress(body []byte) []byte {
 	if len(body) < gzipBytesMin {
 		return nil
 	}
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
-	_, _ = z.Write(body) // into memory: neither fails
+	_, _ = z.Write(body) // writes to a bytes.Buffer cannot fail
 	_ = z.Close()
 	if zipped.Len() >= len(body) {
 		return nil
@@ -58,10 +55,10 @@ func compress(body []byte) []byte {
 	return zipped.Bytes()
 }
 
-// ServeHTTP serves the file to GET and HEAD.
+// ServeHTTP responds to a GET or HEAD request with the file.
 func (f *File) ServeHTTP(w http.ResponseWriter, r *http.Request) { f.Serve(w, r, http.StatusOK) }
 
-// Serve answers with another status; only what is OK is told from what somebody has.
+// Serve responds with the given status. ETag validation applies only to status 200.
 func (f *File) Serve(w http.ResponseWriter, r *http.Request, status int) {
 	h, body, tag := w.Header(), f.body, `"`+f.etag+`"`
 	h.Set("Cache-Control", f.cacheControl)
@@ -84,11 +81,11 @@ func (f *File) Serve(w http.ResponseWriter, r *http.Request, status int) {
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(body) // whoever asked may be gone
+		_, _ = w.Write(body) // fails only if the client has disconnected
 	}
 }
 
-// matchesETag reports whether a list of tags has one, weak or not (RFC 9110, section 13.1.2).
+// matchesETag evaluates If-None-Match with weak comparison (RFC 9110, section 13.1.2).
 func matchesETag(list, tag string) bool {
 	for candidate := range strings.SplitSeq(list, ",") {
 		if candidate = strings.TrimPrefix(strings.TrimSpace(candidate), "W/"); candidate == tag || candidate == "*" {
@@ -98,8 +95,8 @@ func matchesETag(list, tag string) bool {
 	return false
 }
 
-// acceptsGzip reports whether an answer may be compressed (RFC 9110, section 12.5.3). Who
-// gives it no weight at all does not want it, and its name holds before "*".
+// acceptsGzip evaluates Accept-Encoding (RFC 9110, section 12.5.3). q=0 disables a coding, and an
+// explicit "gzip" overrides "*".
 func acceptsGzip(accept string) (accepted bool) {
 	for part := range strings.SplitSeq(strings.ToLower(accept), ",") {
 		coding, weight, _ := strings.Cut(part, ";")

@@ -48,7 +48,7 @@ func (s *Service) GetInstallationStatus(ctx context.Context, _ *warifuv1.GetInst
 	}, nil
 }
 
-// estimate is nil for the negative value of an engine that cannot report one.
+// estimate returns nil for a negative n, which means that the store has no estimate.
 func estimate(n int64) *int64 {
 	if n < 0 {
 		return nil
@@ -56,7 +56,8 @@ func estimate(n int64) *int64 {
 	return &n
 }
 
-// storeStats returns no estimates after an error, but keeps what is known without the store.
+// storeStats returns the store's statistics. After an error, it returns only the last known engine
+// and clock state.
 func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 	stats, err := s.cfg.Store.Stats(ctx)
 	if err == nil {
@@ -71,7 +72,7 @@ func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 
 // failoverSearch is the result of a search for a history_lost finding.
 type failoverSearch struct {
-	finding *registry.Finding // nil: there is none
+	finding *registry.Finding // nil if none was found
 	at      time.Time
 	long    bool // it read more than one page
 }

@@ -20,7 +20,7 @@ import (
 
 const (
 	rangeDefault = time.Hour
-	// The bounds on the rows of a response. Each step can name different consumers or tenants.
+	// Row limits for a response. Stored steps are limited too, but each can hold different names.
 	declaredRowsMax   = 500
 	undeclaredRowsMax = 100
 	tenantRowsMax     = 500

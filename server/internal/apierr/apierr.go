@@ -19,13 +19,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// row is one line of the only error mapping there is. Code, retry_after and
-// not_applied follow from the reason (package fault).
+// row maps a sentinel error to a reason. Package fault derives the code and retry delay from the
+// reason.
 type row struct {
 	sentinel error
 	reason   warifuv1.Reason
-	// outage: the store is unavailable and nothing is known about the key. Only
-	// such errors may fail open.
+	// outage is the result of IsOutage.
 	outage  bool
 	message string
 }
@@ -72,7 +71,7 @@ var rows = []row{
 		"the client canceled the request; nothing was applied"},
 }
 
-// errorRow finds err's line; false for an error that nobody has classified.
+// errorRow returns the first row that matches err.
 func errorRow(err error) (row, bool) {
 	for i := range rows {
 		if errors.Is(err, rows[i].sentinel) {

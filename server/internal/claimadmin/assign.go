@@ -23,8 +23,6 @@ import (
 )
 
 const (
-	// assignmentTTL is how long it is remembered who looks after a claim: whoever has not
-	// decided within it looks after it no more.
 	assignmentTTL = 30 * 24 * time.Hour
 	// assigneeMax bounds a person's name, in bytes.
 	assigneeMax = 128
@@ -32,8 +30,8 @@ const (
 	limitAssignee = "at most 128 bytes of UTF-8 without control characters"
 )
 
-// assignment is what the note of a claim in doubt says. It is no part of the record: the
-// promise does not rest on it, and records are not written for it.
+// assignment names the operator who handles an in-doubt claim. It is stored as a note, which is an
+// expiring registry entry, so it cannot affect the claim's record.
 type assignment struct {
 	Consumer string      `json:"consumer"`
 	EventID  string      `json:"event_id"`
@@ -42,18 +40,15 @@ type assignment struct {
 	At       time.Time   `json:"at"`
 }
 
-// assignmentPrefix begins the names of the notes of a tenant.
 func assignmentPrefix(id claim.TenantID) string { return registry.TenantNotes(id) + "assigned/" }
 
-// assignmentName is the name of a claim's note. Event IDs have characters and lengths that
-// names have not.
+// assignmentName hashes the key, because note names restrict length and characters.
 func assignmentName(k *claim.Key) string {
 	sum := sha256.Sum256([]byte(k.Consumer + "\x00" + k.EventID))
 	return assignmentPrefix(k.Tenant) + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// AssignClaim says who looks after a claim in doubt. The entry in the audit log is written
-// first, as it is of decisions.
+// AssignClaim sets or clears the assignee of an in-doubt claim. It writes the audit entry first.
 func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimRequest) (*warifuv1.AssignClaimResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -85,7 +80,7 @@ func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimReques
 	return &warifuv1.AssignClaimResponse{}, s.assign(ctx, actor, &key, &found[0], m)
 }
 
-// checkAssignmentLimit refuses more than a list shows: nobody would see whose the others are.
+// checkAssignmentLimit rejects a new assignment if ListAssignments could not return them all.
 func (s *Service) checkAssignmentLimit(ctx context.Context, k *claim.Key) error {
 	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(k.Tenant))
 	if err != nil {
@@ -126,7 +121,7 @@ func (s *Service) assign(ctx context.Context, actor *wire.Actor, k *claim.Key, f
 	return nil
 }
 
-// ListAssignments says who looks after which claims, among consumers that the key may see.
+// ListAssignments returns the assignments for the consumers that the API key can access.
 func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmentsRequest) (*warifuv1.ListAssignmentsResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -154,8 +149,8 @@ func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmen
 	return res, nil
 }
 
-// unassign forgets who looked after claims that are decided. What it cannot forget is
-// told apart by its fence, and lapses.
+// unassign deletes the assignments of resolved claims. A failure is harmless, because an assignment
+// applies to one fencing token and expires.
 func (s *Service) unassign(ctx context.Context, actor *wire.Actor, decided []claim.Key) {
 	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(actor.Tenant.ID))
 	if err == nil {

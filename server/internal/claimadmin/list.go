@@ -56,11 +56,10 @@ func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest)
 	return res, nil
 }
 
-// storePagesMax is how many pages of the store one call looks at, where what it does not
-// filter is rare in them.
+// storePagesMax limits the store pages that one call reads when few records match the filter.
 const storePagesMax = 10
 
-// filter is what a list, or a bulk action, looks for.
+// filter holds the request fields that ListClaims and ResolveClaims share.
 type filter interface {
 	GetConsumer() string
 	GetEventIdPrefix() string
@@ -71,22 +70,21 @@ type filter interface {
 	GetPageToken() string
 }
 
-// listing is a list with what the store does not filter.
+// listing is a store query plus the filters that the server applies afterwards.
 type listing struct {
 	storage.List
 	ageMin      time.Duration
-	outcomes    []claim.Outcome // empty: all, and those without one
+	outcomes    []claim.Outcome // empty matches every record
 	attemptsMin uint32
-	purpose     string // of several lists with the same filter
+	purpose     string // keeps page tokens from being reused for another action
 }
 
-// matches reports whether a record of the store's page is in the list.
 func (l *listing) matches(rec *claim.Record, now claim.Time) bool {
 	return !rec.Expired(now) && (l.ageMin == 0 || now.Sub(rec.ClaimedAt) >= l.ageMin) && rec.Attempt >= l.attemptsMin &&
 		(len(l.outcomes) == 0 || rec.State == claim.Completed && slices.Contains(l.outcomes, rec.Completion.Outcome))
 }
 
-// tokenScope is what a page token is bound to: tenant and filter.
+// tokenScope encodes the tenant and filter that a page token is valid for.
 func (l *listing) tokenScope() [][]byte {
 	states, outcomes := make([]byte, 0, len(l.States)), make([]byte, 0, len(l.outcomes))
 	for _, s := range l.States {
@@ -95,7 +93,7 @@ func (l *listing) tokenScope() [][]byte {
 	for _, o := range l.outcomes {
 		outcomes = append(outcomes, byte(o))
 	}
-	number := func(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) } //nolint:gosec // its bits
+	number := func(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) } //nolint:gosec // only the bit pattern matters
 	return [][]byte{
 		[]byte(l.purpose), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.ageMin)), outcomes, number(int64(l.attemptsMin)),
 	}
@@ -109,7 +107,7 @@ func (s *Service) list(actor *wire.Actor, m *warifuv1.ListClaimsRequest) (listin
 	return s.parseFilter(actor, "claims", m, limit)
 }
 
-// parseFilter checks a filter and opens its page token.
+// parseFilter validates a filter and verifies its page token.
 func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit int) (listing, *fault.Fault) {
 	l := listing{purpose: purpose, List: storage.List{Tenant: actor.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
 	if l.Consumer != "" && !tenant.ValidConsumer(l.Consumer) {

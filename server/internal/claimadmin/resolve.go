@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bulkMax is how many claims one call of ResolveClaims looks at; each that it
-// changes has an audit entry of its own, in one change.
+// bulkMax limits the claims per ResolveClaims call. Their audit entries must fit one registry
+// change.
 const bulkMax = 100
 
 const (
@@ -36,7 +36,7 @@ var errReason = fault.Invalid("reason", limitReason)
 var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this action requires an audit log, and this server has none")
 
-// ResolveClaim completes one claim, or gives it back.
+// ResolveClaim completes a claim, or releases it for a retry.
 func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequ
 	return &warifuv1.ResolveClaimResponse{Record: rec}, err
 }
 
-// ForgetClaim drops what one claim remembers.
+// ForgetClaim marks a record as forgotten, so that the next delivery counts as a new event.
 func (s *Service) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimRequest) (*warifuv1.ForgetClaimResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -69,7 +69,7 @@ func (s *Service) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimReques
 	return &warifuv1.ForgetClaimResponse{Record: rec}, err
 }
 
-// claimRequest is a request about one claim as it was looked at.
+// claimRequest identifies one claim and the fencing token that the operator last saw.
 type claimRequest interface {
 	GetConsumer() string
 	GetEventId() string
@@ -77,13 +77,12 @@ type claimRequest interface {
 	GetReason() string
 }
 
-// changeRequest is one that changes the claim.
+// changeRequest is a claimRequest that modifies the record.
 type changeRequest interface {
 	claimRequest
 	GetExpectedState() warifuv1.State
 }
 
-// validateRequest checks what all requests about one claim have.
 func (s *Service) validateRequest(actor *wire.Actor, m claimRequest) (*wire.Validator, claim.Key, *fault.Fault) {
 	if n := len(m.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return nil, claim.Key{}, errReason
@@ -129,12 +128,10 @@ func (s *Service) applyVerb(
 	return rec, nil
 }
 
-// verbCounts counts what became of verbs.
 type verbCounts struct{ done, conflicts int }
 
-// applyVerbs carries verbs out, each with an entry in the audit log that is written
-// first: what was done is always there, and what did not happen after all has a
-// second entry that says so.
+// applyVerbs applies operator actions. It writes their audit entries first, so that no change goes
+// unlogged. An action that then fails gets a second entry. last is the final record examined.
 func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.Verb, action, reason string) (n verbCounts, last storage.Found, err error) {
 	if s.cfg.Registry == nil {
 		return n, last, errNoAudit
@@ -215,7 +212,8 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	return n, last, errors.Join(errs...)
 }
 
-// clearInDoubt forgets what was kept of claims while they were in doubt.
+// clearInDoubt updates the quota usage and removes the assignments of claims that are no longer in
+// doubt.
 func (s *Service) clearInDoubt(ctx context.Context, actor *wire.Actor, keys []claim.Key) {
 	if len(keys) == 0 {
 		return
@@ -226,12 +224,10 @@ func (s *Service) clearInDoubt(ctx context.Context, actor *wire.Actor, keys []cl
 	s.unassign(ctx, actor, keys)
 }
 
-// auditTimeout bounds the entry that says what did not happen, which is written
-// although the caller may be gone.
+// auditTimeout bounds the write of failure entries, which continues if the client disconnects.
 const auditTimeout = 5 * time.Second
 
-// failureSuffix is how the log marks what was announced and did not, or not surely,
-// happen.
+// failureSuffix marks an audited action that was not applied, or whose outcome is unknown.
 func failureSuffix(err error) string {
 	if errors.Is(err, storage.ErrUnknown) {
 		return ".unknown"
@@ -240,9 +236,9 @@ func failureSuffix(err error) string {
 }
 
 func (s *Service) auditEntry(actor *wire.Actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
-	// The log outlives results, and is not encrypted.
+	// Omit the result, because the audit log is permanent and not encrypted.
 	before, err := protojson.Marshal(wire.RecordWithoutResult(&f.Record, f.Now))
-	if err != nil { // our own message is valid
+	if err != nil { // not expected for a server-built message
 		before = nil
 	}
 	return registry.AuditEntry{
@@ -256,7 +252,7 @@ func (s *Service) audit(ctx context.Context, entries []registry.AuditEntry) erro
 	c.ID = registry.NewID()
 	_, err := s.cfg.Registry.Apply(ctx, c)
 	if errors.Is(err, storage.ErrUnknown) {
-		_, err = s.cfg.Registry.Apply(ctx, c) // its ID makes it one
+		_, err = s.cfg.Registry.Apply(ctx, c) // the change ID makes the retry idempotent
 	}
 	if err != nil {
 		return apierr.ForRead(err)
@@ -264,7 +260,7 @@ func (s *Service) audit(ctx context.Context, entries []registry.AuditEntry) erro
 	return nil
 }
 
-// ResolveClaims carries one verb out on a page of claims.
+// ResolveClaims applies one action to a page of matching claims.
 func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -302,7 +298,7 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	return res, err
 }
 
-// bulkVerb checks what is to be done with each claim.
+// bulkVerb validates the request, and returns its verb and the action name for the audit log.
 func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:

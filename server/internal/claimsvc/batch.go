@@ -20,34 +20,31 @@ var (
 	limitBatchBytes = fmt.Sprintf("at most %d bytes", claim.BatchBytesMax)
 )
 
-// batch is the work on one call with many items M: each is checked and becomes
-// a question Q, the valid ones are asked together, and every item gets its own
-// answer A or its own fault.
+// batch is the shared flow of the batch RPCs. It validates each message M into a request Q,
+// executes the valid requests together, and responds to each item from its result A.
 type batch[M, Q any, A interface{ Failed() bool }] struct {
-	scratchPool *sync.Pool // of *room[Q]
+	scratchPool *sync.Pool // holds *scratch[Q]
 	validate    func(m M, q *Q) *fault.Fault
-	execute     func(qs []Q) []A // not called for none
-	// respond writes the answer to item i, or returns what is wrong with it.
+	execute     func(qs []Q) []A // never called with an empty slice
+	// respond writes the response to item i, or returns its error.
 	respond func(i int, q *Q, a *A) *fault.Fault
 	fail    func(i int, f *fault.Fault)
-	// recheck, if set, reports whether the items must be checked a second time.
+	// needsRevalidation is optional. See Service.readGrants.
 	needsRevalidation func() bool
 }
 
-// scratch is what the valid items of a batch need until they are answered. It is
-// used again, since it is a third of what a claim would allocate here.
+// scratch holds a batch's valid requests. Pooling it saves a third of a claim's allocated memory.
 type scratch[Q any] struct {
 	requests []Q
-	index    []int // where they stand among all items
+	index    []int // position of each request in the batch
 }
 
 func (r *scratch[Q]) reset() {
-	clear(r.requests) // keep nothing of the messages alive
+	clear(r.requests) // drop references to the request body
 	r.requests, r.index = r.requests[:0], r.index[:0]
 }
 
-// run answers the items. Those that are not valid fail, and the others are
-// served.
+// run serves the valid items and fails the others.
 func (b *batch[M, Q, A]) run(items []M) {
 	r, _ := b.scratchPool.Get().(*scratch[Q])
 	if r == nil {
@@ -65,7 +62,7 @@ func (b *batch[M, Q, A]) run(items []M) {
 	if len(r.requests) > 0 {
 		answers := b.execute(r.requests)
 		for v, i := range r.index {
-			// Whoever did not answer may still be reading what was asked.
+			// After a failure, the arbiter may still be reading the requests.
 			reusable = reusable && !answers[v].Failed()
 			if f := b.respond(i, &r.requests[v], &answers[v]); f != nil {
 				b.fail(i, f)
@@ -103,7 +100,7 @@ func (b *batch[M, Q, A]) decode(items []M, r *scratch[Q]) (invalid map[int]*faul
 
 func itemPath(i int) string { return "items[" + strconv.Itoa(i) + "]" }
 
-// checkBatch holds the bounds of a batch: items, and bytes as they were sent.
+// checkBatch enforces the limits on a batch's item count and encoded size.
 func checkBatch(ctx context.Context, m proto.Message, items int) *fault.Fault {
 	if items == 0 || items > claim.BatchItemsMax {
 		return fault.Invalid("items", limitItems)
@@ -112,7 +109,7 @@ func checkBatch(ctx context.Context, m proto.Message, items int) *fault.Fault {
 	if info, ok := connect.CallInfoForServerContext(ctx); ok {
 		size = info.ReceiveStats.Size
 	}
-	if size == 0 { // in process: nothing was sent
+	if size == 0 { // an in-process call is not encoded
 		size = proto.Size(m)
 	}
 	if size > claim.BatchBytesMax {

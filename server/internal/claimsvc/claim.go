@@ -20,7 +20,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Claim answers one claim, waiting for another attempt to end if asked to.
+// Claim decides one claim. If wait is set, it waits for a competing attempt to finish.
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	cs := s.newCallState(call)
@@ -40,7 +40,7 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	if info, ok := connect.CallInfoForServerContext(ctx); ok && m.GetHistoryTraceId() == "" {
 		r.Caller.TraceID = wire.TraceParent(info.RequestHeader().Get("Traceparent"))
 	}
-	queriedAt := call.Began // the decision is not older
+	queriedAt := call.Began // lower bound on the time of the decision
 	var a arbiter.Answered
 	if wait > 0 {
 		a = s.decideWithWait(ctx, cs, call, r, wait, func() { queriedAt = s.cfg.Clock() })
@@ -62,7 +62,8 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	return &reply.Response, nil
 }
 
-// decideWithWait is ask for one claim that waits for another attempt to end.
+// decideWithWait is like decide for one claim that may wait. It calls onQuery before each store
+// query.
 func (s *Service) decideWithWait(
 	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, onQuery func(),
 ) arbiter.Answered {
@@ -78,7 +79,7 @@ func (s *Service) decideWithWait(
 	out[0] = s.arbiter.ClaimWait(waiting, rs[0], wait, func() {
 		onQuery()
 		if f := interceptor.Still(s.cfg.Directory, call, s.cfg.Clock()); f != nil {
-			stop(f) // who waits is let in no more
+			stop(f) // the caller lost access while it waited
 		}
 	})
 	var rejected *fault.Fault
@@ -92,7 +93,7 @@ func (s *Service) decideWithWait(
 	return out[0]
 }
 
-// claimError returns the fault of a claim that has no decision.
+// claimError returns the API error for a, or nil if a is a decision.
 func claimError(a *arbiter.Answered) *fault.Fault {
 	switch {
 	case a.Err == nil && a.Decision == claim.AttemptEnded:
@@ -115,16 +116,14 @@ func recordFailure(rec *stats.Recorder, cs *callState, consumer string, class me
 	rec.Failed(consumer, class, d)
 }
 
-// batchItem is one item of a claim batch: its answer and everything the answer
-// points to, so that a batch is one allocation.
+// batchItem holds an item's response and its nested messages, so that a batch needs one allocation.
 type batchItem struct {
 	result warifuv1.BatchClaimResult
 	claim  warifuv1.BatchClaimResult_Claim
 	reply  wire.ClaimReply
 }
 
-// BatchClaim answers the items one by one. An invalid item has its own error
-// and the others are served.
+// BatchClaim decides each item independently. An invalid item does not fail the others.
 func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()
@@ -143,21 +142,21 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 	return &warifuv1.BatchClaimResponse{Results: w.results}, nil
 }
 
-var claimScratch sync.Pool // of *room[claim.Request]
+var claimScratch sync.Pool // holds *scratch[claim.Request]
 
-// claimBatch is what one batch of claims is answered with.
+// claimBatch is the state of one BatchClaim call.
 type claimBatch struct {
 	state   *callState
 	service *Service
 	call    *interceptor.Call
 	items   []*warifuv1.ClaimRequest
-	digests []claim.Digest // slab of the digests of all items
+	digests []claim.Digest // backing array for the digests of all items
 	slab    []batchItem
 	results []*warifuv1.BatchClaimResult
 	stored  []wire.StoredReply
 	times   wire.Times
 	budget  bodyBudget
-	class   metrics.Class // of the item at hand; unknown until the items are valid
+	class   metrics.Class // labels for the next call of fail; ClassUnknown during validation
 	stats   stats.Recorder
 }
 
@@ -205,8 +204,7 @@ func (w *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *faul
 	return nil
 }
 
-// storedResult takes a result from a slab that is made when the first
-// duplicate is met.
+// storedResult returns the next element of an array that is allocated at the first duplicate.
 func (w *claimBatch) storedResult() *wire.StoredReply {
 	if w.stored == nil {
 		w.stored = make([]wire.StoredReply, len(w.items))
@@ -222,8 +220,8 @@ func (w *claimBatch) fail(i int, f *fault.Fault) {
 	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}
 }
 
-// bodyBudget bounds the result bodies of one batch reply. What does not fit is
-// left out: the event is done all the same, and its body can be had alone.
+// bodyBudget limits the total size of the results in a batch response. A result that does not fit
+// is omitted, and the client can fetch it separately.
 type bodyBudget struct{ left int }
 
 func newBodyBudget() bodyBudget { return bodyBudget{left: claim.ReplyBodyBytesMax} }

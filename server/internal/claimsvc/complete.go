@@ -37,8 +37,8 @@ func (s *Service) Complete(ctx context.Context, m *warifuv1.CompleteRequest) (*w
 	return &reply.Response, nil
 }
 
-// transition has the arbiter finish granted work, which is charged and never
-// refused.
+// transition applies completions, extensions or releases. They count against the rate limit, but it
+// never rejects them.
 func (s *Service) transition(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
 	if s.cfg.Quotas != nil {
 		limits := s.limits(cs.Tenant)
@@ -56,15 +56,14 @@ func (s *Service) transition(ctx context.Context, cs *callState, ts []claim.Tran
 	return rs
 }
 
-// completeItem is one item of a batch and everything its answer points to.
+// completeItem holds an item's response and its nested messages in one allocation.
 type completeItem struct {
 	result   warifuv1.BatchCompleteResult
 	complete warifuv1.BatchCompleteResult_Complete
 	reply    wire.CompleteReply
 }
 
-// BatchComplete completes the items one by one. An invalid item has its own
-// error and the others are completed.
+// BatchComplete completes each item independently. An invalid item does not fail the others.
 func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()
@@ -91,9 +90,9 @@ func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRe
 	return &warifuv1.BatchCompleteResponse{Results: results}, nil
 }
 
-var transitionScratch sync.Pool // of *room[claim.Transition]
+var transitionScratch sync.Pool // holds *scratch[claim.Transition]
 
-// runTransitionBatch makes one kind of transition for the items of a batch.
+// runTransitionBatch is the shared body of BatchComplete and Extend.
 func runTransitionBatch[M any](
 	ctx context.Context, s *Service, cs *callState, kind claim.TransitionKind, items []M,
 	check func(M, *claim.Transition) *fault.Fault, fail func(int, *fault.Fault), respond func(int, *claim.Reply),

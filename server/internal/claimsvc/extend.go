@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// extendItem is one item of a batch and everything its answer points to.
+// extendItem holds an item's response and its nested messages in one allocation.
 type extendItem struct {
 	result    warifuv1.ExtendResult
 	extend    warifuv1.ExtendResult_Extend
@@ -20,7 +20,7 @@ type extendItem struct {
 	remaining durationpb.Duration
 }
 
-// Extend lengthens the live leases of its items, one by one.
+// Extend renews the live lease of each item independently.
 func (s *Service) Extend(ctx context.Context, m *warifuv1.ExtendRequest) (*warifuv1.ExtendResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()

@@ -19,16 +19,15 @@ type failedClaim struct {
 	callerGone   bool
 }
 
-// failsOpen reports whether a failed claim becomes UNPROTECTED. That requires
-// an unavailable store and no knowledge of the key. The same row of the error
-// table picks the wire reason, so an SDK never sees an outage reason for a
-// failure that is no outage here.
+// failsOpen reports whether a failed claim becomes UNPROTECTED. The store must be unavailable and
+// must not have shown a record for the key. Package apierr derives IsOutage and the client's error
+// from one table, so the SDKs and the server agree on what an outage is.
 func failsOpen(c failedClaim) bool {
 	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
 
-// trackingReader looks keys up before they are claimed, and notes in the call state which of
-// them have a record.
+// trackingReader reads records ahead of a claim. It adds the keys that exist to callState.seen, so
+// that their claims cannot fail open.
 type trackingReader struct {
 	arbiter *arbiter.Arbiter
 	state   *callState

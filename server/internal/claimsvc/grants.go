@@ -4,7 +4,8 @@ import (
 	"context"
 )
 
-// readGrants reports whether it read records, so that validation must run again.
+// readGrants loads the records needed to validate requests against an earlier grant instead of the
+// current policy. If it returns true, the caller must validate again.
 func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	keys := cs.WantedGrants()
 	if len(keys) == 0 || !cs.PostGrant && !s.mayReadForClaims(cs, len(keys)) {
@@ -14,8 +15,8 @@ func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	return true
 }
 
-// mayReadForClaims applies the circuit breaker and the rate limit to reads for
-// rejected claims, most of which are not resends.
+// mayReadForClaims applies the circuit breaker and the rate limit before readGrants loads records
+// for invalid claims. Few of those claims are resends of a granted one.
 func (s *Service) mayReadForClaims(cs *callState, items int) bool {
 	if s.arbiter.breaker.Away() {
 		return false

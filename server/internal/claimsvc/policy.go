@@ -14,10 +14,10 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// policyRefresh is how long clients may use a policy before they ask again.
+// policyRefresh is how long clients may cache a policy.
 const policyRefresh = 30 * time.Second
 
-// GetPolicy returns the policy in force for a consumer, declared or not.
+// GetPolicy returns the effective policy of a consumer, whether or not it is declared.
 func (s *Service) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
 	name := m.GetConsumer()
 	if !tenant.ValidConsumer(name) {

@@ -18,8 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// decide has the arbiter answer claims of one call: those that the tenant's quotas
-// let through, under the failure policy of their consumers.
+// decide checks the tenant's quotas and decides the claims that they admit.
 func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	s.withholdGrants(rs)
 	rejected := s.checkQuotas(ctx, cs, rs)
@@ -43,7 +42,7 @@ func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.C
 	return out
 }
 
-// decideAdmitted asks about claims that nothing refuses.
+// decideAdmitted sends claims to the arbiter and applies the failure policy to the results.
 func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	var answers []arbiter.Answered
 	if len(rs) == 1 {
@@ -57,15 +56,11 @@ func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *inter
 	return answers
 }
 
-// applyFailurePolicy makes the claims that fail open (see failsOpen) UNPROTECTED, once the
-// journal has recorded them.
+// applyFailurePolicy journals the claims that fail open and changes them to UNPROTECTED. Pass only
+// claims that the quotas admitted, because a failed quota check must not fail open.
 //
-// It is for claims that the store was asked about, or was not because it is away:
-// a look at the quotas that failed opens nothing.
-//
-// The attempt of such a claim may be unknown from an earlier send, and hold the
-// key's lease without knowing. It may run all the same: the journal has its
-// attempt ID, and to reconcile the record's own attempt completes it.
+// An earlier send of the same attempt may have been granted without the client knowing. That is
+// safe, because the journal has the attempt ID and reconciliation completes that grant.
 func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request, answers []arbiter.Answered) {
 	var open []int
 	var entries []journal.Entry
@@ -93,7 +88,7 @@ func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *i
 	}
 	if err := s.cfg.Journal.Append(ctx, entries); err != nil {
 		for _, i := range open {
-			answers[i].Err = errors.Join(answers[i].Err, err) // the answer is that of the store; the log says why it is closed
+			answers[i].Err = errors.Join(answers[i].Err, err) // the client gets the store error, and the log shows both
 		}
 		return
 	}
@@ -102,14 +97,12 @@ func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *i
 	}
 }
 
-// breakerArbiter is an arbiter whose claims do not wait for a store that is away: they are
-// answered as those that it could not answer.
+// breakerArbiter fails claims immediately, as unavailable, while the circuit breaker is open.
 type breakerArbiter struct {
 	*arbiter.Arbiter
 	breaker *breaker.Breaker
 }
 
-// ClaimOne is Arbiter.ClaimOne.
 func (g breakerArbiter) ClaimOne(ctx context.Context, r claim.Request) arbiter.Answered {
 	if p := g.breaker.Admit(1); p.Refused {
 		return arbiter.Answered{Err: apierr.BreakerOpen(p.After)}
@@ -117,7 +110,6 @@ func (g breakerArbiter) ClaimOne(ctx context.Context, r claim.Request) arbiter.A
 	return g.Arbiter.ClaimOne(ctx, r)
 }
 
-// Claim is Arbiter.Claim.
 func (g breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter.Answered {
 	p := g.breaker.Admit(len(rs))
 	if !p.Refused {
@@ -130,8 +122,7 @@ func (g breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter
 	return answers
 }
 
-// ClaimWait is Arbiter.ClaimWait. A probe does not wait for its key: how long that
-// takes says nothing about the store.
+// ClaimWait skips the wait if the claim is the breaker's probe, which must measure only the store.
 func (g breakerArbiter) ClaimWait(ctx context.Context, r claim.Request, wait time.Duration, onQuery func()) arbiter.Answered {
 	switch p := g.breaker.Admit(1); {
 	case p.Refused:
@@ -162,8 +153,8 @@ func (s *Service) Limit() connect.ServerInterceptor {
 	}
 }
 
-// skipsStore reports whether a call asks the store for nothing while that is away. The
-// claims of a tenant at its quotas are looked up first, which may take long.
+// skipsStore reports whether a call avoids the store while the breaker is open. Claims do, unless
+// their tenant is so close to a quota that their keys must be read first.
 func (s *Service) skipsStore(call *interceptor.Call, spec connect.Spec) bool {
 	t := call.Principal.Tenant
 	if call.Method.Class != overload.Claim || s.cfg.Quotas == nil || t == nil {
@@ -178,8 +169,7 @@ func (s *Service) skipsStore(call *interceptor.Call, spec connect.Spec) bool {
 	return !status.Tight()
 }
 
-// slotlessStream is the stream of a call that has a slot's stream and takes no slot,
-// which it would when it receives.
+// slotlessStream bypasses the limiter's Receive, which would acquire a slot.
 type slotlessStream struct {
 	connect.ServerStream
 	raw connect.ServerStream

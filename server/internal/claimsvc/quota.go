@@ -10,9 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// checkQuotas charges the claims, and returns an error for each that the quotas do
-// not let through; nil where they let all of them through, which costs nothing
-// more.
+// checkQuotas charges the claims to the tenant. It returns a slice with an error at the index of
+// each rejected claim, or nil if no quota is close to its limit.
 func (s *Service) checkQuotas(ctx context.Context, cs *callState, rs []claim.Request) []error {
 	if s.cfg.Quotas == nil {
 		return nil
@@ -24,7 +23,7 @@ func (s *Service) checkQuotas(ctx context.Context, cs *callState, rs []claim.Req
 	}
 	errs := make([]error, len(rs))
 	if n < len(rs) {
-		var quotaErr error = interceptor.QuotaFault(quota.ItemsExceeded(&limits, after)) // one for all: a batch is refused as cheaply as a claim
+		var quotaErr error = interceptor.QuotaFault(quota.ItemsExceeded(&limits, after)) // shared, to keep rejections cheap
 		for i := n; i < len(rs); i++ {
 			errs[i] = quotaErr
 		}
@@ -35,10 +34,9 @@ func (s *Service) checkQuotas(ctx context.Context, cs *callState, rs []claim.Req
 	return errs
 }
 
-// limits are a tenant's quotas in force.
 func (s *Service) limits(t *tenant.Tenant) quota.Limits { return s.cfg.QuotaDefaults.Resolve(t.Limits) }
 
-// recordUsage tells the quotas what was granted.
+// recordUsage adds new grants to the tenant's usage.
 func (s *Service) recordUsage(cs *callState, rs []claim.Request, answers []arbiter.Answered) {
 	if s.cfg.Quotas == nil {
 		return

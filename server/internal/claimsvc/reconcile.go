@@ -22,23 +22,22 @@ var (
 	}
 )
 
-// reconcileResult is what became of one.
 type reconcileResult struct {
 	settlement claim.Settlement
-	record     claim.Record // as it was read; of no use where the run was written
+	record     claim.Record // the record before any write
 	now        claim.Time
 	finding    string
 	err        error
 }
 
-// Failed implements the answer of a batch.
+// Failed reports whether the item has an error.
 func (r *reconcileResult) Failed() bool { return r.err != nil }
 
-// Reconcile settles runs that nobody had granted, one by one. An invalid item has
-// its own error and the others are settled.
+// Reconcile records runs that happened without a grant during an outage. An invalid item does not
+// fail the others.
 //
-// Items are charged to the tenant's rate, and those over it are refused: a journal
-// keeps. Quotas of levels refuse nothing: what ran and is not recorded runs again.
+// The rate limit applies, because the client's journal keeps rejected items. Storage quotas do not,
+// because an unrecorded event would run again.
 func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (*warifuv1.ReconcileResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()
@@ -71,9 +70,8 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	return &warifuv1.ReconcileResponse{Results: results, ProtocolVersion: wire.ProtocolVersion}, nil
 }
 
-var reconcileScratch sync.Pool // of *room[wire.Run]
+var reconcileScratch sync.Pool // holds *scratch[wire.Run]
 
-// message is the answer to an item.
 func (r *reconcileResult) message(m *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 	state := r.record.Effective(r.now)
 	switch {
@@ -88,8 +86,7 @@ func (r *reconcileResult) message(m *warifuv1.ReconcileItem) *warifuv1.Reconcile
 	}
 }
 
-// reconcile charges the runs, settles those that the tenant's rate lets through,
-// and raises what came of them.
+// reconcile applies the rate limit, reconciles the admitted runs and raises their findings.
 func (s *Service) reconcile(ctx context.Context, cs *callState, rs []wire.Run) []*reconcileResult {
 	out := make([]*reconcileResult, len(rs))
 	for i := range out {

@@ -12,19 +12,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// openFindingsMax is how many open findings a tenant has when runs raise no more:
-// whoever looks at none of so many is not helped by another. Answers and metrics
-// still say what became of each run, and one that is sent again when there is room
-// is raised then.
+// openFindingsMax is the number of a tenant's open findings at which Reconcile stops adding more.
+// Responses and metrics still report every outcome, and a later resend can add the finding.
 const openFindingsMax = registry.PageMax
 
-// findingPagesMax bounds how far open findings are looked for among many that are
-// not.
+// findingPagesMax limits the scan for open findings.
 const findingPagesMax = 10
 
-// raiseFindings stores a finding for each run that a person has to look at. The same run
-// is raised once, whoever sends it how often, and named each time. What cannot be
-// stored makes the answer of its item unknown: it is sent again, and raised then.
+// raiseFindings stores a finding for each run that needs an operator's attention. A resent run gets
+// the same finding ID. If the write fails, the item fails so that the client resends it.
 func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Run, out []*reconcileResult) {
 	if s.cfg.Registry == nil {
 		return
@@ -54,7 +50,7 @@ func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Ru
 	}
 	for _, i := range indexes {
 		switch {
-		case open[out[i].finding]: // nothing was to be stored
+		case open[out[i].finding]: // already stored
 		case err != nil:
 			out[i].err = err
 		case full:
@@ -63,8 +59,8 @@ func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Ru
 	}
 }
 
-// findingIDs returns the IDs of a tenant's newest findings in these states, of all
-// where none is given: openFindingsMax at most.
+// findingIDs returns up to openFindingsMax of a tenant's newest findings, optionally filtered by
+// state.
 func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
 	ids := map[string]bool{}
 	q := registry.FindingQuery{Scope: registry.Of(tenantID), States: states, Limit: openFindingsMax}
@@ -84,11 +80,11 @@ func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, state
 	return ids, nil
 }
 
-// storeFindings stores the findings that are not there yet. homeless says that the tenant
-// has no row to belong to: it is one of the configuration, or being deleted.
+// storeFindings inserts the findings that do not exist yet. noTenantRow means that the tenant is
+// defined in the configuration file or is being deleted, so it cannot have findings.
 //
-// A change names one row that it conflicts with. So that a batch whose findings were
-// resolved costs no change for each of them, the first conflict has all be looked up.
+// A conflict identifies only one existing row. To avoid a retry per finding, the first conflict
+// triggers a listing of the existing ones.
 func (s *Service) storeFindings(ctx context.Context, found []registry.Finding) (noTenantRow bool, err error) {
 	listed := false
 	for len(found) > 0 {
@@ -100,7 +96,7 @@ func (s *Service) storeFindings(ctx context.Context, found []registry.Finding) (
 		}
 		_, err := s.cfg.Registry.Apply(ctx, c)
 		if errors.Is(err, storage.ErrUnknown) {
-			_, err = s.cfg.Registry.Apply(ctx, c) // its ID makes it one
+			_, err = s.cfg.Registry.Apply(ctx, c) // the change ID makes the retry idempotent
 		}
 		var conflict *registry.ConflictError
 		switch {

@@ -14,16 +14,14 @@ import (
 )
 
 const (
-	// reconcileTriesMax bounds how often one run is reckoned: its key is written to by
-	// others each time in between.
+	// reconcileTriesMax limits the writes for a run that keeps losing to concurrent writers.
 	reconcileTriesMax = 8
-	// reconcileTimeout bounds one write of a round.
+	// reconcileTimeout bounds the writes of one round.
 	reconcileTimeout = 5 * time.Second
 )
 
-// reconciler settles the runs of one call in rounds: each reads the keys of what
-// is open, has the rules say what to write, and writes it. A key's runs come one
-// after the other, as if they were sent so.
+// reconciler processes the runs of one call in rounds. Each round reads the records, applies
+// claim.Run.Reconcile and writes the results. Runs with the same key go in successive rounds.
 type reconciler struct {
 	service *Service
 	call    *interceptor.Call
@@ -31,7 +29,7 @@ type reconciler struct {
 	runs    []wire.Run
 	out     []*reconcileResult
 	tries   []int
-	pending []int // items, in order
+	pending []int // indexes into runs
 }
 
 func (w *reconciler) run(ctx context.Context) {
@@ -45,7 +43,7 @@ func (w *reconciler) run(ctx context.Context) {
 	}
 }
 
-// splitByKey parts the open items: the first of each key, and the others.
+// splitByKey separates the first pending item of each key from the rest.
 func (w *reconciler) splitByKey() (now, later []int) {
 	seen := make(map[claim.Key]bool, len(w.pending))
 	for _, i := range w.pending {
@@ -58,7 +56,7 @@ func (w *reconciler) splitByKey() (now, later []int) {
 	return now, later
 }
 
-// roundWrites are those of one round, by their kind, with the items that they are for.
+// roundWrites groups a round's writes by store method, with the item index of each write.
 type roundWrites struct {
 	inserts     []claim.Request
 	swaps       []claim.Swap
@@ -67,7 +65,7 @@ type roundWrites struct {
 	inserted, swapped, completed []int
 }
 
-// round looks at each item once and returns those that are still open.
+// round tries each item once, and returns the items that must be retried.
 func (w *reconciler) round(ctx context.Context, items []int) (pending []int) {
 	keys := make([]claim.Key, len(items))
 	for n, i := range items {
@@ -104,7 +102,7 @@ func (w *reconciler) round(ctx context.Context, items []int) (pending []int) {
 	return w.write(ctx, &next)
 }
 
-// write makes the writes of a round and returns the items whose write missed.
+// write sends a round's writes, and returns the items that lost a race.
 func (w *reconciler) write(ctx context.Context, next *roundWrites) (pending []int) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileTimeout)
 	defer cancel()
@@ -123,8 +121,8 @@ func (w *reconciler) write(ctx context.Context, next *roundWrites) (pending []in
 	return pending
 }
 
-// checkWrites looks at what the store has after inserts and swaps. What shows there as
-// the run's own record is settled, whoever of those that reconcile it wrote it.
+// checkWrites returns the items whose insert or swap must be retried. A run is done if the record
+// reflects it, even if a concurrent call wrote that record.
 func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) (pending []int) {
 	if err == nil && len(found) != len(items) {
 		err = fmt.Errorf("the store returned %d of %d items", len(found), len(items))
@@ -150,8 +148,8 @@ func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) 
 	return pending
 }
 
-// complete ends the attempts that the store had granted. Whoever waits for their
-// keys is told by the arbiter.
+// complete completes the attempts that turn out to hold a grant. It uses the arbiter, which wakes
+// the claims that wait for those keys.
 func (w *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
 	replied := w.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {
@@ -172,8 +170,8 @@ func (w *reconciler) complete(ctx context.Context, next *roundWrites) (pending [
 	return pending
 }
 
-// classifyWriteError passes on what a store says for sure; after anything else a write may have
-// been made.
+// classifyWriteError wraps context errors and unrecognized errors in storage.ErrUnknown, because
+// the write may have been applied.
 func classifyWriteError(err error) error {
 	if apierr.IsKnown(err) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
 		return err

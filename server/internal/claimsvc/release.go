@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Release gives a grant back without an outcome.
+// Release gives up a grant without completing it, so that another attempt can claim the event.
 func (s *Service) Release(ctx context.Context, m *warifuv1.ReleaseRequest) (*warifuv1.ReleaseResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	cs := s.newCallState(call)

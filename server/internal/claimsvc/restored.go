@@ -6,9 +6,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// rejectAfterRestore says what TOO_OLD means of a claim without event time: that its end may be
-// lost, and nobody has accepted a restore yet. It is a refusal, which no failure
-// policy opens: the store has answered.
+// rejectAfterRestore replaces TOO_OLD with a retryable error if the cause is a restore from backup
+// and not the event's age. Either the store's clock is behind, or the claim has no event time and
+// no operator has accepted the restore. The store did respond, so these errors never fail open.
 func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	for i := range answers {
 		switch {
@@ -21,8 +21,8 @@ func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	}
 }
 
-// withholdGrants keeps claims from getting a new fencing token while the restore
-// mark says that the store's clock is behind.
+// withholdGrants prevents new grants after a restore onto a clock that is behind, because their
+// fencing tokens could be too small.
 func (s *Service) withholdGrants(rs []claim.Request) {
 	if !s.cfg.Directory.Table().Restored().ClockBehind {
 		return

@@ -19,8 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A message of 1 MiB can hold half a million empty items, which decode to a
-// hundred times that. What is too many is refused while it is still bytes.
+// A 1 MiB request can hold half a million empty items, which take 100 times that memory once
+// decoded. These limits are therefore checked before decoding.
 const (
 	// messagesMax bounds the items, digests and metadata entries of a request:
 	// as many as the largest valid batch has.
@@ -33,9 +33,8 @@ const (
 var limitRequest = fmt.Sprintf("at most %d items with %d digests and %d metadata entries each",
 	claim.BatchItemsMax, claim.DigestsMax, claim.MetadataMax)
 
-// generated is a message with generated code (protoc-gen-go-vtproto), which
-// needs half of the time of reflection and checks less: not UTF-8, not all
-// that can be wrong with bytes. A shape checks the rest.
+// generated is a message with vtprotobuf methods. They are twice as fast as reflection, but accept
+// invalid UTF-8 and some malformed input, so schema.scan checks the bytes separately.
 type generated interface {
 	proto.Message
 	SizeVT() int
@@ -43,24 +42,22 @@ type generated interface {
 	UnmarshalVTUnsafe(data []byte) error
 }
 
-// binaryCodec refuses what would decode to far more than it says, and uses
-// generated code for what is exactly as the schema says. All else goes the way
-// of the plain codec, which also says what is wrong with it.
+// binaryCodec enforces messagesMax, and uses generated code for input that matches the schema
+// exactly. Other input falls back to reflection, which also reports the errors.
 type binaryCodec struct{ connect.StableCodec }
 
 // NewBinary returns the protobuf codec.
 func NewBinary() connect.Codec { return &binaryCodec{connectproto.NewBinaryCodec()} }
 
-// UnmarshalRead implements connect.Codec. The strings and bytes of a message
-// with generated code share one copy of the data, which lives as long as any of
-// them: who keeps one for longer than the call copies it.
+// UnmarshalRead implements connect.Codec. Decoded strings and bytes share one copy of the request,
+// so clone any that outlive the call.
 func (c *binaryCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) error {
 	into, ok := msg.(proto.Message)
 	buffered, inMemory := src.(*bytes.Buffer)
 	if !ok || !inMemory {
 		return c.StableCodec.UnmarshalRead(ctx, src, msg)
 	}
-	data := buffered.Bytes() // without the copy that the plain codec would make
+	data := buffered.Bytes() // avoids the standard codec's copy
 	fast, ok := msg.(generated)
 	s := schemas[reflect.TypeOf(msg)]
 	if !ok || s == nil {
@@ -83,17 +80,17 @@ func (c *binaryCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any)
 	return fast.UnmarshalVTUnsafe(bytes.Clone(data))
 }
 
-// claimSlot is a claim with the digest that most have.
+// claimSlot has storage for a claim with one digest, the common case.
 type claimSlot struct {
 	claim   warifuv1.ClaimRequest
 	digest  warifuv1.Digest
 	digests [1]*warifuv1.Digest
 }
 
-// preallocClaims returns no claims, and room behind them that generated code
-// takes before it allocates: two allocations a batch and not three a claim.
+// preallocClaims returns an empty slice with n messages in its spare capacity, which the generated
+// decoder reuses. That takes two allocations per batch instead of three per claim.
 func preallocClaims(n int) []*warifuv1.ClaimRequest {
-	n = min(n, claim.BatchItemsMax) // more are refused
+	n = min(n, claim.BatchItemsMax) // larger batches are rejected later
 	slab, items := make([]claimSlot, n), make([]*warifuv1.ClaimRequest, n)
 	for i := range slab {
 		slot := &slab[i]
@@ -104,7 +101,7 @@ func preallocClaims(n int) []*warifuv1.ClaimRequest {
 	return items[:0]
 }
 
-// preallocCompletions is roomForClaims for completions.
+// preallocCompletions is like preallocClaims.
 func preallocCompletions(n int) []*warifuv1.CompleteRequest {
 	n = min(n, claim.BatchItemsMax)
 	slab, items := make([]warifuv1.CompleteRequest, n), make([]*warifuv1.CompleteRequest, n)
@@ -132,8 +129,7 @@ func (c *binaryCodec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) 
 	return err
 }
 
-// jsonCodec refuses what would decode to far more than it says. It decodes from
-// the transport's buffer, without the copy that the plain codec would make.
+// jsonCodec enforces tokensMax, and decodes from the transport's buffer without copying it.
 type jsonCodec struct{ *connectproto.JSONCodec }
 
 // NewJSON returns the JSON codec. It ignores unknown fields; see ReportUnknownFields.
@@ -162,7 +158,7 @@ func (c *jsonCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) e
 	return err
 }
 
-// excessiveJSON counts objects and fields, strings left out.
+// excessiveJSON reports whether data has more than tokensMax objects and fields.
 func excessiveJSON(data []byte) bool {
 	if len(data) <= tokensMax {
 		return false

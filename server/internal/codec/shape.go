@@ -11,19 +11,17 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// schema is what the schema says of one message, in the form in which bytes are
-// held against it before they are decoded and after they are encoded. Fields
-// from shapeFields on are unknown; their tags have more than one byte.
+// schema is a compact message descriptor for checking encoded bytes. Its arrays are indexed by
+// field number. Fields from fieldNumberLimit up have multi-byte tags, and are treated as unknown.
 type schema struct {
 	kinds    [fieldNumberLimit]fieldKind
-	tags     [fieldNumberLimit]byte // as they stand before the values
-	repeated [fieldNumberLimit]bool // messages that come in numbers
+	tags     [fieldNumberLimit]byte // expected wire tags
+	repeated [fieldNumberLimit]bool // repeated messages, which count toward messagesMax
 	nested   [fieldNumberLimit]*schema
 }
 
 const fieldNumberLimit = 16
 
-// fieldKind is how the values of a field are read.
 type fieldKind uint8
 
 const (
@@ -34,8 +32,7 @@ const (
 	kindMessage
 )
 
-// schemas has the messages that have generated code: the batches, what they
-// carry, and their answers.
+// schemas covers the messages that have generated codecs.
 var schemas = schemasOf(
 	&warifuv1.ClaimRequest{}, &warifuv1.ClaimResponse{}, &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimResponse{},
 	&warifuv1.CompleteRequest{}, &warifuv1.CompleteResponse{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.BatchCompleteResponse{},
@@ -59,7 +56,7 @@ func newSchema(d protoreflect.MessageDescriptor) *schema {
 			continue
 		}
 		s.kinds[n] = kindOf(f)
-		s.tags[n] = byte(protowire.EncodeTag(n, wireOf(s.kinds[n]))) //nolint:gosec // below shapeFields they are one byte
+		s.tags[n] = byte(protowire.EncodeTag(n, wireOf(s.kinds[n]))) //nolint:gosec // these field numbers have one-byte tags
 		if s.kinds[n] == kindMessage {
 			s.repeated[n] = f.Cardinality() == protoreflect.Repeated
 			s.nested[n] = newSchema(f.Message())
@@ -68,8 +65,7 @@ func newSchema(d protoreflect.MessageDescriptor) *schema {
 	return s
 }
 
-// kindOf knows the kinds that the messages above are made of. What it does not
-// know is decoded by reflection.
+// kindOf returns kindUnknown for unsupported field types, which forces decoding by reflection.
 func kindOf(f protoreflect.FieldDescriptor) fieldKind {
 	switch f.Kind() {
 	case protoreflect.MessageKind:
@@ -79,7 +75,7 @@ func kindOf(f protoreflect.FieldDescriptor) fieldKind {
 	case protoreflect.BytesKind:
 		return kindBytes
 	case protoreflect.BoolKind, protoreflect.EnumKind, protoreflect.Int32Kind, protoreflect.Int64Kind, protoreflect.Uint32Kind:
-		if f.IsList() { // and may be packed
+		if f.IsList() { // may use packed encoding
 			return kindUnknown
 		}
 		return kindVarint
@@ -95,14 +91,13 @@ func wireOf(k fieldKind) protowire.Type {
 	return protowire.BytesType
 }
 
-// scanResult is what is found of a message while it is still bytes.
 type scanResult struct {
-	messages  int  // the counted ones, or somewhat more than messagesMax
-	irregular bool // not, field by field, what the schema says
+	messages  int  // repeated messages seen; counting stops above messagesMax
+	irregular bool // some field is unknown, malformed or unusually encoded
 }
 
-// scan holds data against the shape. Where that finds nothing strange, the
-// generated code, which checks less, makes of data what reflection would.
+// scan checks data against the schema. Unless the result is irregular, generated code and
+// reflection decode data identically.
 func (s *schema) scan(data []byte) (r scanResult) {
 	s.scanInto(&r, data)
 	return r
@@ -118,7 +113,7 @@ func (s *schema) scanInto(r *scanResult, data []byte) {
 		}
 		value, size := consumeValue(kind, data[1:])
 		if size < 0 {
-			r.irregular = true // decoding says what is wrong
+			r.irregular = true // the fallback decoder reports the error
 			return
 		}
 		data = data[1+size:]
@@ -139,7 +134,7 @@ func (s *schema) scanMessage(r *scanResult, number protowire.Number, value []byt
 	s.nested[number].scanInto(r, value)
 }
 
-// consumeValue reads a value of a known kind, the short ones in a short way.
+// consumeValue reads one value, with a fast path for one-byte lengths.
 func consumeValue(kind fieldKind, data []byte) (value []byte, size int) {
 	switch {
 	case kind == kindVarint:
@@ -152,8 +147,8 @@ func consumeValue(kind fieldKind, data []byte) (value []byte, size int) {
 	return protowire.ConsumeBytes(data)
 }
 
-// countFields counts the fields of a message of messages in which nothing is
-// strange.
+// countFields counts the top-level fields. data must have passed scan, and contain only message
+// fields.
 func countFields(data []byte) (n int) {
 	for len(data) > 0 {
 		_, size := consumeValue(kindMessage, data[1:])
@@ -163,9 +158,8 @@ func countFields(data []byte) (n int) {
 	return n
 }
 
-// scanIrregular goes over a field that the schema does not have or has with
-// another type, or whose tag is longer than it has to be, and counts what
-// reflection would decode. What cannot be read ends the reading.
+// scanIrregular skips a field with an unknown number, a wrong wire type or an overlong tag. It
+// still counts the messages that reflection would decode. It returns nil for malformed data.
 func (s *schema) scanIrregular(r *scanResult, data []byte) (rest []byte) {
 	r.irregular = true
 	number, wire, size := protowire.ConsumeTag(data)

@@ -27,7 +27,7 @@ const (
 type buffer struct {
 	mu      sync.Mutex
 	tenants map[claim.TenantID]*tenantBuffer
-	size    [classes]int // of all queues and batches
+	size    [classes]int // number of deltas in all queues and batches
 	turns   int64
 }
 
@@ -35,8 +35,8 @@ type tenantBuffer struct {
 	queues       [classes][]*delta   // oldest first
 	open         map[deltaKey]*delta // the queued deltas that later claims are added to
 	droppedUntil claim.Time
-	batch        *batch // left the queues and is not known to be stored
-	turn         int64  // the tenant with the smallest is flushed first
+	batch        *batch // dequeued, but not yet confirmed as stored
+	turn         int64  // round of the latest flush; the lowest goes first
 }
 
 type deltaKey struct {
@@ -47,8 +47,8 @@ type deltaKey struct {
 
 func (d *delta) bufferKey() deltaKey { return deltaKey{d.key(), d.Decision, d.fence} }
 
-// batch is what one write adds. Its deltas stay the same until it is stored, so
-// that a retry can find out whether they were.
+// batch holds the deltas of one write. They do not change between tries, so a retry can skip a
+// batch that was already stored.
 type batch struct {
 	tenant       claim.TenantID
 	deltas       []*delta
@@ -57,7 +57,7 @@ type batch struct {
 	revision int64
 }
 
-// expiry returns delta.expires for an answer.
+// expiry computes delta.expires for a decision.
 func expiry(r *claim.Request, a *claim.Answer, now claim.Time) claim.Time {
 	switch {
 	case a.Decision == claim.TooOld:
@@ -86,7 +86,7 @@ func (b *buffer) add(r *claim.Request, a *claim.Answer, now claim.Time) {
 	if d != nil && a.Decision == claim.Granted {
 		return // a resend of the takeover
 	}
-	// After d.expires, the claim may have met a new record, so it starts a new delta.
+	// After d.expires, the event may have a new record, so the claim starts a new delta.
 	if d == nil || (now >= d.expires && expires != d.expires) {
 		c := classOf(a.Decision)
 		if n := len(t.queues[c]); n >= bufferTenantMax || (n >= bufferReserved && b.size[c] >= bufferMax) {

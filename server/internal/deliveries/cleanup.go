@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// A tenant is visited when its next event is due, within these bounds. The lower one
-	// batches deletions, and the upper one finds what a stopped server wrote.
+	// A tenant is cleaned up when its next event is due, within these bounds. The minimum batches
+	// deletions. The maximum catches rows written by a server that has since stopped.
 	visitMin = time.Minute
 	visitMax = 30 * time.Minute
 	// visitsMax bounds the tenants of one round.

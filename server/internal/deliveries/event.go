@@ -13,8 +13,8 @@ const (
 	// The upper one catches a retention that was shortened.
 	recheckMin = time.Minute
 	recheckMax = 24 * time.Hour
-	// callMax exceeds the duration of a call. A claim's time is when its call started, so
-	// it can meet a record that is this much younger.
+	// callMax exceeds the duration of any call. A claim is timestamped when its call starts, so it
+	// can find a record created up to this much later.
 	callMax = time.Minute
 	// fencesMax bounds the takeovers that an event remembers to recognize a resend.
 	fencesMax = 8
@@ -27,8 +27,8 @@ type Entry struct {
 	Decision    claim.Decision
 	Count       int64
 	First, Last claim.Time
-	Caller      claim.Caller // of the latest claim
-	EventTime   claim.Time   // of the latest claim
+	Caller      claim.Caller // from the latest claim
+	EventTime   claim.Time   // from the latest claim
 }
 
 // class separates problems from routine redeliveries. Each class has its own
@@ -55,7 +55,7 @@ type eventKey struct{ eventID, consumer string }
 type delta struct {
 	Entry
 	eventID string
-	fence   claim.Fence // of a takeover
+	fence   claim.Fence // set only for a takeover
 	// expires is the record's expiry if the answer reports it, and otherwise callMax after
 	// the first claim. For TooOld, which has no record, it is when the entry expires.
 	expires claim.Time
@@ -74,15 +74,15 @@ func reportsExpiry(d claim.Decision) bool { return d == claim.Granted || classOf
 // event is the stored state of an eventKey. Its zero value has no entries.
 type event struct {
 	entries       []Entry       // at most one for each decision
-	fences        []claim.Fence // of the latest takeovers
-	recordExpires claim.Time    // the earliest that is possible; 0 if no entry belongs to a record
+	fences        []claim.Fence // fencing tokens of the latest takeovers
+	recordExpires claim.Time    // earliest possible expiry of the record; 0 if no entry has one
 	tooOldExpires claim.Time    // 0 without a TooOld entry
 	due           claim.Time    // when cleanup visits the event
 }
 
-// owns reports whether found is unexpired and is the record that a claim met at seen, by
-// this server's clock, and that was known to last until expires. A record that follows
-// a forget counts as the same, because it keeps the history.
+// owns reports whether found is still the unexpired record that a logged claim saw. seen is the
+// claim's time by this server's clock, and expires is the record's expiry as then known. A record
+// that was forgotten and claimed again counts as the same, because it keeps its history.
 func owns(found *storage.Found, seen, expires, now claim.Time) bool {
 	r := &found.Record
 	if r.State == claim.Absent || r.Expired(found.Now) {

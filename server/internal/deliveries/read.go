@@ -21,7 +21,7 @@ const (
 	loadMax = 1000
 )
 
-// Found is what the log holds of one event ID.
+// Found holds the logged entries of one event ID.
 type Found struct {
 	Entries []Entry // ordered by consumer
 	// DroppedUntil is the time of the latest entry, of any event, that a limit
@@ -41,7 +41,7 @@ func (l *Log) Find(ctx context.Context, tenant claim.TenantID, eventID, first, l
 	if err != nil {
 		return Found{}, err
 	}
-	h, _, err := l.readHead(ctx, tenant) // after the rows, so that it covers their eviction
+	h, _, err := l.readHead(ctx, tenant) // read last, so that droppedUntil covers any evicted rows
 	if err != nil {
 		return Found{}, err
 	}
@@ -165,8 +165,8 @@ func (l *Log) readValues(ctx context.Context, tenant claim.TenantID, keys []even
 	return l.cfg.Activity.Get(ctx, tenant, rows)
 }
 
-// prune removes expired entries from events. It returns the records that it read:
-// those that entries belong to, and those of extra.
+// prune removes expired entries from events. It reads and returns the record of each event that
+// refers to one or is listed in extra.
 func (l *Log) prune(
 	ctx context.Context, tenant claim.TenantID, events map[eventKey]*event, extra []eventKey, now claim.Time,
 ) (map[eventKey]*storage.Found, error) {

@@ -17,7 +17,7 @@ const (
 	// batchEventsMax bounds the events that one write updates, and those that it evicts.
 	// An update changes up to 5 rows and an eviction 3, which fits activity.RowsMax.
 	batchEventsMax = 240
-	// conflictTries is how often a flush tries a write that other servers get ahead of.
+	// conflictTries limits the tries of a write that conflicts with other servers.
 	conflictTries = 4
 )
 
@@ -139,12 +139,12 @@ type transaction struct {
 	was     []byte // the head as it was read
 	head    head
 	before  map[eventKey]snapshot
-	stored  int               // how many of before exist
+	stored  int               // number of events in before that exist in the store
 	changes map[string][]byte // nil deletes the row
 	due     claim.Time        // the earliest cleanup of the updated events
 }
 
-// snapshot is how an event is stored. It is zero for an absent event.
+// snapshot is an event's stored value and index keys. It is zero for an absent event.
 type snapshot struct {
 	value     []byte
 	indexKeys []string

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// event is what is known of an event for one consumer.
+// event holds one consumer's record and logged deliveries for an event ID.
 type event struct {
 	record     claim.Record // may be absent
 	now        claim.Time
@@ -59,8 +59,8 @@ func (e *event) message(table *tenant.Table, key claim.Key) *warifuv1.EventHisto
 	return h
 }
 
-// orderedTime returns when a delivery arrived. The log has the server's time at the
-// start of the call, which can precede the grant that the delivery then met.
+// orderedTime returns when a delivery arrived, but not before the first grant. The log has the
+// start time of the call, which can precede a concurrent grant.
 func orderedTime(d *deliveries.Entry, entries []claim.Entry) claim.Time {
 	if d.Decision != claim.TooOld && len(entries) > 0 {
 		return max(d.First, entries[0].At)

@@ -18,15 +18,15 @@ type schema struct {
 }
 
 type field struct {
-	index  int    // in schema.all
-	name   string // "dryRun"
-	path   string // "change.dryRun"
-	prefix string // of its children's paths
+	index  int    // position in schema.all
+	name   string // such as "dryRun"
+	path   string // such as "change.dryRun"
+	prefix string // path prefix for the children
 	list   bool
 	parent *field
 
 	folded   string
-	variants []string // other folded names that callers use for it
+	variants []string // alternative names, normalized by fold
 
 	children map[string]*field // by JSON and proto name; nil for scalars, maps and well-known types
 	enum     *enum
@@ -35,7 +35,7 @@ type field struct {
 
 type enum struct {
 	canonical map[string]bool
-	byName    map[string]string // full and short names, to the number in decimal
+	byName    map[string]string // maps full and short names to the decimal number
 	numbers   []float64
 	rule      string
 }

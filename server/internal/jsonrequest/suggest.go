@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// aliases lists, folded, what the SDKs, the CLI and other methods call a field.
+// aliases lists the names that the SDKs, the CLI and other methods use for a field, normalized by
+// fold.
 var aliases = map[protoreflect.Name][]string{
 	"age_min":           {"age"},
 	"completion":        {"record"},
@@ -95,7 +96,7 @@ func fold(name string) string {
 	}, name)
 }
 
-// misspells allows two edits only in long names: eventType is not eventTime.
+// misspells allows one edit, or two in long names, so that eventType does not match eventTime.
 func misspells(name, correct string) bool {
 	switch {
 	case len(correct) >= 10:

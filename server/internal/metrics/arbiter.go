@@ -19,7 +19,7 @@ func arbiterGauges() []scrapedMetric {
 	return append(out, lane("lookup", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Lookups })...)
 }
 
-// lane shows one lane of the arbiter under a constant label.
+// lane returns the metrics of one arbiter queue, labeled with its name.
 func lane(name string, read func(*arbiter.Stats) *arbiter.LaneStats) []scrapedMetric {
 	labels := prometheus.Labels{"lane": name}
 	one := func(metric, help string, kind prometheus.ValueType, item func(*arbiter.LaneStats) int64) scrapedMetric {

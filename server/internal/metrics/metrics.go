@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// decisionLabels and the others are the bounded label values of metrics.
+// Label values, indexed by the enums of package claim.
 var (
 	decisionLabels = [...]string{
 		claim.Undecided: "failed", claim.Granted: "granted", claim.Duplicate: "duplicate",
@@ -149,7 +149,7 @@ func Handler(registry *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{Registry: registry, EnableOpenMetrics: true})
 }
 
-// newReconciled counts runs by what became of them.
+// newReconciled registers the counters of reconciled runs, by evidence and outcome.
 func newReconciled(to prometheus.Registerer) (n [len(evidenceLabels)][claim.Settlements]prometheus.Counter, err error) {
 	all := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_reconciled_runs_total",

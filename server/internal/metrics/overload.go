@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/server/overload"
 )
 
-// overloadGauges show what the limiter does with calls: room is what they need
-// before their body is read, a slot what they need before the store is asked.
+// overloadGauges returns the metrics of the concurrency limiter, circuit breaker, streams and
+// throttle.
 func overloadGauges() []scrapedMetric {
 	out := []scrapedMetric{
 		newGauge("warifu_rpc_in_flight", "Requests in flight, including those waiting for a concurrency slot.", func(s *snapshot) float64 { return float64(s.src.Limiter.InFlight()) }),

@@ -10,8 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// platformGauges show the journal of unprotected runs and how many tenants there
-// are. No tenant is a label.
+// platformGauges returns the metrics of the fail-open journal, restores and tenant counts.
 func platformGauges() []scrapedMetric {
 	refused := func(cause string, read func(*snapshot) float64) scrapedMetric {
 		return labelled("warifu_journal_refused_total", "Journal writes that were rejected. The affected claims failed closed.",
@@ -43,7 +42,7 @@ func oldestEntry(s *snapshot) float64 {
 	return float64(s.journal.Oldest) / float64(time.Second/time.Microsecond)
 }
 
-// directoryGauges show how well the directory is kept up to date.
+// directoryGauges returns the metrics of the tenant and key cache.
 func directoryGauges() []scrapedMetric {
 	return []scrapedMetric{
 		newGauge("warifu_directory_age_seconds", "Age of this server's tenant and key cache. A revoked key may keep working for this long.", func(s *snapshot) float64 { return s.src.Syncer.Age().Seconds() }),

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// statsTimeout bounds what a scrape may ask of the store.
+// statsTimeout bounds the store call of a scrape.
 const statsTimeout = 2 * time.Second
 
 // Sources are the components whose state is read at every scrape.
@@ -32,14 +32,14 @@ type Sources struct {
 	Ready func() bool
 }
 
-// scrapedMetric is one number read at every scrape.
+// scrapedMetric is a gauge or counter that is read from a snapshot.
 type scrapedMetric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	read func(*snapshot) float64 // below 0: there is none now
+	read func(*snapshot) float64 // a negative value omits the metric
 }
 
-// snapshot is what one scrape reads, once.
+// snapshot holds the component statistics for one scrape.
 type snapshot struct {
 	src     *Sources
 	arbiter arbiter.Stats
@@ -57,11 +57,11 @@ func (s *Sources) snapshot() *snapshot {
 	return snap
 }
 
-// statsCollector shows the counters of what the server is made of.
+// statsCollector exports the state of Sources to Prometheus.
 type statsCollector struct {
 	src    *Sources
-	always []scrapedMetric // need no store
-	stored []scrapedMetric // left out when the store cannot say
+	always []scrapedMetric // available without the store
+	stored []scrapedMetric // omitted if Store.Stats fails
 	up     *prometheus.Desc
 }
 
@@ -116,7 +116,7 @@ func (c *statsCollector) Collect(out chan<- prometheus.Metric) {
 
 func emit(out chan<- prometheus.Metric, gauges []scrapedMetric, snap *snapshot) {
 	for i := range gauges {
-		if v := gauges[i].read(snap); v >= 0 { // -1: the engine cannot say
+		if v := gauges[i].read(snap); v >= 0 {
 			out <- prometheus.MustNewConstMetric(gauges[i].desc, gauges[i].kind, v)
 		}
 	}

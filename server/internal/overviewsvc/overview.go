@@ -24,7 +24,7 @@ import (
 
 // Config holds the dependencies of a Service. Each is required unless marked.
 type Config struct {
-	Name      string // of this server, for display
+	Name      string // this server's display name
 	Directory *tenant.Directory
 	Quotas    *quota.Quotas // optional
 	Overview  *overview.Meter
@@ -39,7 +39,8 @@ type Service struct{ cfg Config }
 // New returns a Service.
 func New(cfg Config) *Service { return &Service{cfg} }
 
-// GetOverview shows a tenant its claims, and the platform the whole server.
+// GetOverview returns a tenant's recent claims. For a platform admin key that names no tenant, it
+// covers the whole server.
 func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewRequest) (*warifuv1.GetOverviewResponse, error) {
 	p := interceptor.CallFrom(ctx).Principal
 	if p.Tenant == nil && m.GetTenant() == "" && p.Scopes.Has(tenant.ScopeAdminPlatform) {
@@ -59,7 +60,7 @@ func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewReques
 	return res, nil
 }
 
-// usage sums what is known of tenants' records, from memory; nil where nobody counts.
+// usage sums the cached usage of the tenants. It returns nil if quotas are disabled.
 func (s *Service) usage(tenants func(each func(claim.TenantID))) *warifuv1.Standing {
 	if s.cfg.Quotas == nil {
 		return nil
@@ -80,7 +81,6 @@ func (s *Service) usage(tenants func(each func(claim.TenantID))) *warifuv1.Stand
 	return sum
 }
 
-// everyTenant is for standing.
 func (s *Service) everyTenant(each func(claim.TenantID)) {
 	for t := range s.cfg.Directory.Table().Tenants() {
 		if t.State != registry.TenantDeleting && t.State != registry.TenantDeleted {

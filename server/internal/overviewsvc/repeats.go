@@ -20,7 +20,7 @@ const (
 	repeatsMax     = 100
 )
 
-// ListRepeats names the events that came again most.
+// ListRepeats returns the most frequently redelivered events.
 func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsRequest) (*warifuv1.ListRepeatsResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -43,7 +43,7 @@ func (s *Service) ListRepeats(ctx context.Context, m *warifuv1.ListRepeatsReques
 	return res, nil
 }
 
-// findRepeats finds what is asked for, among consumers that the key may see.
+// findRepeats returns the matching events of the consumers that the API key can access.
 func (s *Service) findRepeats(actor *wire.Actor, m *warifuv1.ListRepeatsRequest) []repeats.Repeat {
 	now := claim.FromTime(s.cfg.Clock())
 	if m.GetEventId() != "" {

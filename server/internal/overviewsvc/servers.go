@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/server/presence"
 )
 
-// ListServers names the servers that share the store.
+// ListServers returns the servers that share the store.
 func (s *Service) ListServers(ctx context.Context, _ *warifuv1.ListServersRequest) (*warifuv1.ListServersResponse, error) {
 	members, err := s.cfg.Presence.Members(ctx)
 	if err != nil {
@@ -32,7 +32,7 @@ func (s *Service) ListServers(ctx context.Context, _ *warifuv1.ListServersReques
 	return res, nil
 }
 
-// startTime is nil where a server of another version did not say it in our words.
+// startTime returns nil for the zero time, which an unreadable heartbeat produces.
 func startTime(at time.Time) *timestamppb.Timestamp {
 	if at.IsZero() {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// capacityFields are the settings of a plan whose fields are called otherwise.
+// capacityFields maps setting names of package capacity to request fields, where they differ.
 var capacityFields = map[string]string{"peak": "peak_per_second", "from": "measurement"}
 
 var planStores = map[warifuv1.PlanStore]string{
@@ -16,7 +16,7 @@ var planStores = map[warifuv1.PlanStore]string{
 	warifuv1.PlanStore_PLAN_STORE_COCKROACHDB: capacity.StoreCockroachDB,
 }
 
-// PlanCapacity implements the service.
+// PlanCapacity estimates the resources needed for a workload.
 func (*Service) PlanCapacity(_ context.Context, m *warifuv1.PlanCapacityRequest) (*warifuv1.PlanCapacityResponse, error) {
 	measured, given := capacity.Reference(), len(m.GetMeasurement()) > 0
 	if given {

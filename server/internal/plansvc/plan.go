@@ -32,19 +32,20 @@ type Service struct{ cfg Config }
 // New returns a Service.
 func New(cfg Config) *Service { return &Service{cfg} }
 
-// PlanWindow implements the service.
+// PlanWindow serves Window as an RPC.
 func (*Service) PlanWindow(_ context.Context, m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
 	res, err := Window(m)
 	return res, planFault(err)
 }
 
-// PlanSize implements the service.
+// PlanSize serves Size as an RPC.
 func (*Service) PlanSize(_ context.Context, m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
 	res, err := Size(m)
 	return res, planFault(err)
 }
 
-// planFault names the first setting as the field, and says all that is wrong.
+// planFault converts a PlanError to an API error. Its field is the first invalid setting, and its
+// message lists all of them.
 func planFault(err error) error {
 	invalid, ok := errors.AsType[*PlanError](err)
 	if !ok {
@@ -72,8 +73,7 @@ func (e *PlanError) Error() string {
 	return strings.Join(lines, "; ")
 }
 
-// planError takes errors of retention apart; within is the message that their
-// settings are fields of.
+// planError collects the setting errors in err, and prepends fieldPrefix to their names.
 func planError(err error, fieldPrefix string) *PlanError {
 	all := []error{err}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
@@ -159,8 +159,7 @@ func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, erro
 	return w, invalid
 }
 
-// upstream turns the settings of a request into those of a window, and says which
-// message they are fields of; nil: there are none.
+// upstream returns the request's upstream settings and their field path, or nil if there are none.
 func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, fieldPrefix string) {
 	switch u := m.GetUpstream().(type) {
 	case *warifuv1.PlanWindowRequest_Sqs:
@@ -179,7 +178,6 @@ func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, fieldPrefix str
 	return nil, ""
 }
 
-// durations are durations as Go has them.
 func durations(ds []*durationpb.Duration) []time.Duration {
 	out := make([]time.Duration, len(ds))
 	for i, d := range ds {

@@ -19,7 +19,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// PlanRetention implements the service.
+// PlanRetention recommends a window and retention from a consumer's measured redeliveries.
 func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRequest) (*warifuv1.PlanRetentionResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 	return res, nil
 }
 
-// upstreamWindow is the window of an upstream's settings; 0 where there are none.
+// upstreamWindow computes the redelivery window for m, or returns 0 if m is nil.
 func upstreamWindow(m *warifuv1.PlanWindowRequest) (time.Duration, error) {
 	if m == nil {
 		return 0, nil
@@ -63,7 +63,7 @@ var retentionVerdicts = [...]warifuv1.RetentionVerdict{
 	advise.Shorten: warifuv1.RetentionVerdict_RETENTION_VERDICT_SHORTEN, advise.Lengthen: warifuv1.RetentionVerdict_RETENTION_VERDICT_LENGTHEN,
 }
 
-// retentionPlan is what was seen, and what follows from it, for the policy in force.
+// retentionPlan builds the recommendation. It ignores measurements taken under another policy.
 func retentionPlan(c *tenant.Consumer, observed redelivery.Observed, upstream time.Duration, now claim.Time) *warifuv1.PlanRetentionResponse {
 	o := advise.Observation{Window: c.Policy.Window, Retention: c.Policy.Retention, Upstream: upstream, EventTimes: c.EventTimeRequired}
 	samePolicy := observed.Since != 0 && observed.Window == o.Window && observed.Retention == o.Retention

@@ -53,8 +53,8 @@ func webhook(m *warifuv1.WebhookUpstream) window.Webhook {
 	}
 }
 
-// load is what a size is asked of. A figure that is given goes before what was
-// measured for the store, whose number of copies still holds.
+// load converts a PlanSize request. record_bytes overrides the store's measured record size, but
+// not its default replication factor.
 func load(m *warifuv1.PlanSizeRequest) size.Load {
 	l := size.Load{
 		EventsPerSecond: m.GetEventsPerSecond(), Retention: m.GetRetention().AsDuration(), SweepGrace: m.GetSweepGrace().AsDuration(),

@@ -9,11 +9,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A growing backlog gives up detail in this order. It never drops a count.
+// A growing backlog loses detail at these sizes, measured in cells. It never drops a count.
 const (
-	backlogUndeclaredMax = 50_000  // cells; then new undeclared names go to Overflow
-	backlogMinutesMax    = 100_000 // cells; then counts go to the tenant's latest minute
-	backlogCellsMax      = 200_000 // cells; then all new names go to Overflow
+	backlogUndeclaredMax = 50_000  // new undeclared names go to Overflow
+	backlogMinutesMax    = 100_000 // counts go to the tenant's latest minute
+	backlogCellsMax      = 200_000 // all new names go to Overflow
 	// pendingMinutesMax keeps a flush within activity.RowsMax. A tenant that reaches it
 	// has its old minutes merged by hour.
 	pendingMinutesMax = 300
@@ -22,7 +22,7 @@ const (
 // backlog holds the counts that are not stored yet.
 type backlog struct {
 	tenants map[claim.TenantID]*pending
-	queue   []*pending // longest waiting first; without the installation
+	queue   []*pending // longest waiting first; excludes activity.Installation
 	flushes int64      // the ID of the latest flush
 }
 
@@ -30,8 +30,9 @@ type backlog struct {
 type pending struct {
 	tenant claim.TenantID
 	open   map[minute]Rollup
-	latest minute // the last one added to open
-	// sealed may be stored already, so it cannot change until its flush succeeds.
+	latest minute // the minute most recently added to open
+	// sealed holds the counts being flushed. A failed write may have stored them, so they must not
+	// change until a retry succeeds.
 	sealed map[minute]Rollup
 	flush  int64
 }
@@ -64,7 +65,7 @@ func (b *backlog) cells() (n int) {
 	return n
 }
 
-// openMinute returns the minute that takes the counts of m.
+// openMinute returns the minute under which to count m. That is p.latest if no more minutes fit.
 func (p *pending) openMinute(m minute, full bool) minute {
 	switch {
 	case p.open[m] != nil:
@@ -78,7 +79,7 @@ func (p *pending) openMinute(m minute, full bool) minute {
 	return m
 }
 
-// coarsen merges the minutes that no report shows separately into the start of their hour.
+// coarsen merges minutes by hour once they are too old for a per-minute report.
 func (p *pending) coarsen(l Limits) {
 	for _, m := range slices.Collect(maps.Keys(p.open)) {
 		hour := m - m%60
@@ -96,7 +97,7 @@ func (p *pending) coarsen(l Limits) {
 	}
 }
 
-// collect moves the counts of Add to the backlog.
+// collect moves the counts from the shards to the backlog.
 func (r *Recorder) collect() {
 	b := &r.backlog
 	for id, p := range b.tenants {

@@ -10,8 +10,8 @@ import (
 
 const (
 	guardKey = "t/guard"
-	// guardWritersMax is how many other processes must write a tenant's rows between
-	// a write with an unknown outcome and its retry before the retry can count twice.
+	// guardWritersMax limits the writers that a guard remembers. A retry can count twice only if
+	// this many other processes wrote since the first try.
 	guardWritersMax = 128
 )
 

@@ -54,8 +54,8 @@ func (r *Recorder) prune(ctx context.Context) error {
 	return nil
 }
 
-// cutoffs keeps the latest steps in which the installation had traffic. It counts
-// rows instead of subtracting from the time, so a clock that jumps ahead expires nothing.
+// cutoffs returns each tier's oldest key to keep. It counts the installation's rows instead of
+// subtracting from the time, so a clock that jumps ahead expires nothing.
 func (r *Recorder) cutoffs(ctx context.Context) (map[tier]string, error) {
 	cutoffs := map[tier]string{}
 	for _, t := range allTiers {

@@ -94,7 +94,7 @@ func (r *Recorder) AddReconciled(n int, now claim.Time) {
 	r.Add(activity.Installation, reconciledName, claim.Unprotected, n, now)
 }
 
-// reconciledName is the one name in the installation's rollups that is no tenant ID.
+// reconciledName is the only name in the installation's rollups that is not a tenant ID.
 const reconciledName = "reconciled"
 
 // insert returns the counts of a new cell, or those of Overflow if it does not fit.

@@ -10,11 +10,10 @@ import (
 
 const attemptChars = 36
 
-// attemptDigits says where the bytes of a UUID stand in 8-4-4-4-12.
+// attemptDigits holds the offset of each byte in a hyphenated UUID.
 var attemptDigits = [16]int{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// parseAttempt reads a UUID as 8-4-4-4-12 or as 32 hexadecimal digits. The nil
-// UUID is no attempt.
+// parseAttempt parses a UUID with or without hyphens. It rejects the nil UUID.
 func parseAttempt(s string) (id claim.AttemptID, ok bool) {
 	hyphens := len(s) == attemptChars
 	if hyphens && (s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-') || !hyphens && len(s) != 2*len(id) {
@@ -46,7 +45,7 @@ var nibble = func() (t [256]byte) {
 	return t
 }()
 
-// AttemptText writes an attempt ID as 8-4-4-4-12.
+// AttemptText formats an attempt ID as a lowercase, hyphenated UUID.
 func AttemptText(id claim.AttemptID) string {
 	var b [attemptChars]byte
 	hex.Encode(b[0:8], id[0:4])
@@ -60,7 +59,7 @@ func AttemptText(id claim.AttemptID) string {
 
 // newAttempt makes a random (version 4) UUID.
 func newAttempt() (id claim.AttemptID) {
-	_, _ = rand.Read(id[:]) // never fails: it ends the process instead
+	_, _ = rand.Read(id[:]) // never returns an error
 	id[6] = id[6]&0x0f | 0x40
 	id[8] = id[8]&0x3f | 0x80
 	return id

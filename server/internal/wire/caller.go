@@ -16,7 +16,7 @@ const limitTraceID = "32 hexadecimal digits"
 
 var limitWorker = fmt.Sprintf("at most %d bytes of UTF-8 without NUL", claim.WorkerBytesMax)
 
-// caller validates what a claim says about its sender.
+// caller validates a claim's worker name and trace ID, and writes them to c.
 func (v *Validator) caller(m *warifuv1.ClaimRequest, c *claim.Caller) *fault.Fault {
 	c.KeyID, c.Worker = v.Principal.KeyID, m.GetHistoryWorker()
 	if w := c.Worker; w != "" && (len(w) > claim.WorkerBytesMax || strings.IndexByte(w, 0) >= 0 || !utf8.ValidString(w)) {
@@ -49,7 +49,7 @@ func TraceParent(header string) claim.TraceID {
 	return id
 }
 
-// Caller returns the message for the sender of one of a tenant's claims.
+// Caller converts c to its API message, adding the name of the API key.
 func Caller(table *tenant.Table, id claim.TenantID, c claim.Caller) *warifuv1.Caller {
 	m := &warifuv1.Caller{KeyId: c.KeyID, KeyName: table.KeyName(id, c.KeyID), Worker: c.Worker}
 	if c.TraceID != (claim.TraceID{}) {

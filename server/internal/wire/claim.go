@@ -19,8 +19,8 @@ const (
 	limitTimeRequired   = "set, because this consumer requires an event time"
 )
 
-// checkClaim checks one claim and writes it to r. digests is a slab that the
-// digests of all items are appended to; it has room for them.
+// checkClaim validates one claim and writes it to r. digests is a preallocated buffer that the
+// whole batch shares.
 func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[]claim.Digest) (wait time.Duration, f *fault.Fault) {
 	if r.Key, f = v.Key(m.GetConsumer(), m.GetEventId()); f != nil {
 		return 0, f
@@ -62,8 +62,8 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 	return wait, nil
 }
 
-// claimAttempt reads the attempt ID, or makes one where the consumer's policy
-// can bear a lost reply.
+// claimAttempt parses the attempt ID, or generates a missing one. Under HOLD the client must supply
+// it, because a lost response would otherwise leave the event in doubt.
 func (v *Validator) claimAttempt(text string, r *claim.Request) *fault.Fault {
 	if text == "" {
 		if v.consumer.Policy.Hold {
@@ -116,16 +116,15 @@ func checkDigest(m *warifuv1.Digest, before []claim.Digest) *fault.Fault {
 	return nil
 }
 
-// eventTime checks when the event was made and finds the instant from which it
-// is too old: none where the consumer has such events granted. The epoch itself
-// is a forgotten field, not a time.
+// eventTime validates the event time and sets r.InsertBefore, after which the event is too old. It
+// rejects the Unix epoch, which usually means an uninitialized field.
 func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *fault.Fault {
 	if ts == nil {
 		if v.consumer.EventTimeRequired {
 			return fault.Invalid("event_time", limitTimeRequired)
 		}
 		if v.consumer.RestoreOpen {
-			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // nothing begins: see restored
+			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // no new grants until an operator accepts the restore
 		}
 		return nil
 	}

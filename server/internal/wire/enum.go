@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The wire's names for the words of package claim.
+// These tables map the enums of package claim to the API's.
 var (
 	decisions = [...]warifuv1.Decision{
 		claim.Granted: warifuv1.Decision_DECISION_GRANTED, claim.Duplicate: warifuv1.Decision_DECISION_DUPLICATE,

@@ -10,16 +10,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// grants lets a request that breaks the current policy be judged by the grant
-// that it belongs to, which may predate that policy. Validation runs once
-// without the store and collects the keys that it needs. If there are any,
-// the caller reads them in one call and validation runs again.
+// grants holds the records needed to validate a request against the policy of its original grant,
+// which may differ from the current one. A first validation collects the keys. If there are any,
+// the caller reads them in one store call and validates again.
 type grants struct {
 	wanted []claim.Key
 	found  map[claim.Key]storage.Found // nil until read
 }
 
-// lookup returns what is stored of key. Until SetGrants has run, it is absent.
+// lookup returns the record of key. Before SetGrants, it adds key to wanted and returns an absent
+// record.
 func (g *grants) lookup(key claim.Key) storage.Found {
 	if g.found == nil {
 		g.wanted = append(g.wanted, key)

@@ -47,7 +47,7 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	p := v.consumer
 	c.Caller.KeyID = v.Principal.KeyID
 	c.Policy, c.AcceptNoCommonScheme, c.Lease = p.Policy, p.AcceptNoCommonScheme, p.LeaseDefault
-	c.InsertBefore = p.History.InsertBefore(r.At, 0) // the run's own time, which nothing has skewed
+	c.InsertBefore = p.History.InsertBefore(r.At, 0) // the run time needs no allowance for producer clock skew
 	switch m.GetEvidence() {
 	case warifuv1.Evidence_EVIDENCE_RAN:
 		r.Evidence = claim.Ran
@@ -68,7 +68,8 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	return fault.Invalid("evidence", limitEvidence)
 }
 
-// runCompletion is what a run left, as far as its client knows.
+// runCompletion validates the reported outcome of a run. A missing one means success without a
+// result.
 func (v *Validator) runCompletion(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
 	switch {
 	case m == nil:
@@ -76,7 +77,7 @@ func (v *Validator) runCompletion(m *warifuv1.Completion) (*claim.Completion, *f
 	case m.GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED:
 		c, f := completionWithin(claim.ResultBytesMax, m, "completion")
 		if f == nil && len(c.Body) > int(v.consumer.Policy.ResultBytesMax) {
-			c = c.Without(claim.TooLarge) // a run that is not recorded runs again
+			c = c.Without(claim.TooLarge) // rejecting the item would let the event run again
 		}
 		return c, f
 	case len(m.GetResult()) != 0:

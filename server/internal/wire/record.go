@@ -28,7 +28,7 @@ func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	if state == claim.InProgress {
 		out.LeaseUntil = timestamp(rec.LeaseUntil)
 	}
-	if state != claim.InDoubt { // what is in doubt never expires
+	if state != claim.InDoubt { // in-doubt records never expire
 		out.ExpiresAt = timestamp(rec.ExpiresAt)
 	}
 	if rec.EventTime != 0 {

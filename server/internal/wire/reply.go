@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// retryAfterMax bounds what a caller is told to wait for another attempt:
-	// most end long before their lease does.
+	// retryAfterMax caps the retry delay for IN_PROGRESS, since most attempts finish long before
+	// their lease expires.
 	retryAfterMax = 5 * time.Second
-	// retryJitter spreads callers who were told the same (part of retry_after).
+	// retryJitter is the largest fraction added to that delay.
 	retryJitter = 0.2
 	// doubtRetryAfter is for events that wait for an operator.
 	doubtRetryAfter = time.Minute
@@ -36,7 +36,7 @@ type Times struct {
 	expires       *timestamppb.Timestamp
 	expiresValue  claim.Time
 
-	first struct { // room for those that most calls need
+	first struct { // inline storage for the first value of each type
 		lastDuration durationpb.Duration
 		expires      timestamppb.Timestamp
 	}
@@ -70,10 +70,10 @@ func (w *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
 	return w.expires
 }
 
-// accepted and refused are shared by all replies.
+// All responses point to these values, which saves an allocation.
 var accepted, notAccepted = true, false
 
-// Fill writes the response to m. It calls result only if there is a stored result.
+// Fill builds the response for request m. It calls result only if there is a stored result.
 func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times, result func() *StoredReply) {
 	res := &out.Response
 	res.Decision = Enum(decisions[:], a.Decision)
@@ -120,8 +120,7 @@ func (out *ClaimReply) SetWaited(d time.Duration) {
 	}
 }
 
-// jittered lengthens d by up to a fifth, so that those who were told the same
-// do not all come back at once, and nobody comes before there is anything new.
+// jittered spreads out retries. It never shortens d, so that clients do not retry too early.
 func jittered(d time.Duration) time.Duration {
 	later := time.Duration(rand.Float64() * retryJitter * float64(d))
 	return (d + later + time.Millisecond - 1).Truncate(time.Millisecond)
@@ -138,12 +137,12 @@ type CompleteReply struct {
 	expires  timestamppb.Timestamp
 }
 
-// Fill writes the response to m.
+// Fill builds the response for request m.
 func (out *CompleteReply) Fill(m *warifuv1.CompleteRequest, r *claim.Reply) {
 	res := &out.Response
 	res.Status, res.State = Enum(statuses[:], r.Status), Enum(states[:], r.State)
 	res.Consumer, res.EventId = m.GetConsumer(), m.GetEventId()
-	// Done now, or done before by this attempt: the sender may stop retrying.
+	// Accepted means that this attempt's completion is stored, so the client can stop retrying.
 	res.Accepted, res.ProtocolVersion = &notAccepted, ProtocolVersion
 	if r.Status == claim.OK {
 		res.Accepted = &accepted

@@ -54,8 +54,7 @@ func checkCompletion(m *warifuv1.Completion, c *claim.Completion, resultBytesMax
 	return checkMetadata(m.GetMetadata(), c)
 }
 
-// checkOmission sets why there is no body and the digest of the plain body,
-// which is the caller's word where the body is left out.
+// checkOmission sets c.Omitted and c.Sum. If the result is omitted, it trusts the client's SHA-256.
 func checkOmission(m *warifuv1.Completion, c *claim.Completion) *fault.Fault {
 	sum := m.GetResultSha256()
 	if m.GetResultOmitted() == warifuv1.ResultOmitted_RESULT_OMITTED_UNSPECIFIED {
@@ -127,7 +126,7 @@ func (s *StoredReply) Fill(c *claim.Completion, endedAt claim.Time) *warifuv1.St
 	return out
 }
 
-// timestamp returns t as a message, nil for never.
+// timestamp converts t, and returns nil for claim.Never.
 func timestamp(t claim.Time) *timestamppb.Timestamp {
 	if t == claim.Never {
 		return nil

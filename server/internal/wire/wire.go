@@ -28,7 +28,7 @@ var (
 	LimitFence    = "the grant's fencing token, a positive integer"
 )
 
-// The limits of the contract as callers read them.
+// Descriptions of the other field limits, for validation errors.
 var (
 	LimitEventID      = fmt.Sprintf("1-%d bytes of UTF-8 without NUL", claim.EventIDBytesMax)
 	limitDigests      = fmt.Sprintf("at most %d digests", claim.DigestsMax)
@@ -129,7 +129,6 @@ func (v *Validator) Policy(consumer string) *tenant.Consumer {
 	return v.consumer
 }
 
-// markFailClosed notes that an attempt's client is stricter than its consumer.
 func (v *Validator) markFailClosed(a claim.AttemptID) {
 	if v.closed == nil {
 		v.closed = map[claim.AttemptID]struct{}{}
@@ -150,7 +149,7 @@ func ValidEventID(s string) bool {
 	return s != "" && len(s) <= claim.EventIDBytesMax && strings.IndexByte(s, 0) < 0 && utf8.ValidString(s)
 }
 
-// lease checks a lease against the contract, and fills in the consumer's default.
+// lease validates a lease against the global limits, or returns the consumer's default.
 func (v *Validator) lease(d *durationpb.Duration) (time.Duration, *fault.Fault) {
 	if d == nil {
 		return v.consumer.LeaseDefault, nil
@@ -171,8 +170,8 @@ func ParseDuration(d *durationpb.Duration) (time.Duration, bool) {
 	return out, out/time.Second == time.Duration(d.GetSeconds())
 }
 
-// plainText reports whether s is UTF-8 of at most charsMax characters and free
-// of control characters, so that it can stand in a header or a log.
+// plainText reports whether s is UTF-8 of at most charsMax characters without control characters,
+// and so is safe in headers and logs.
 func plainText(s string, charsMax int) bool {
 	if len(s) > charsMax*utf8.UTFMax || !utf8.ValidString(s) || utf8.RuneCountInString(s) > charsMax {
 		return false
