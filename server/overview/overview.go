@@ -1,3 +1,5 @@
+// Package overview keeps one server's last hour of statistics in memory: claims by tenant and
+// decision, and request latency.
 package overview
 
 import (

@@ -2,10 +2,12 @@ package claimsvc
 
 import (
 	"context"
+	"errors"
 
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -49,4 +51,45 @@ func (p trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage
 		p.state.seen[keys[i]] = true
 	}
 	return found, err
+}
+
+// applyFailurePolicy journals the claims that fail open and changes them to UNPROTECTED. Pass only
+// claims that the quotas admitted, because a failed quota check must not fail open.
+//
+// An earlier send of the same attempt may have been granted without the client knowing. That is
+// safe, because the journal has the attempt ID and reconciliation completes that grant.
+func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request, answers []arbiter.Answered) {
+	var open []int
+	var entries []journal.Entry
+	for i := range answers {
+		if answers[i].Err == nil {
+			continue
+		}
+		if cs.seen[rs[i].Key] {
+			answers[i].Err = storage.KeySeen(answers[i].Err)
+		}
+		apierr.NoteFailure(call, answers[i].Err)
+		closed := cs.FailsClosed(rs[i].Attempt)
+		if !failsOpen(failedClaim{
+			err: answers[i].Err, policy: cs.Policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
+		}) {
+			continue
+		}
+		open = append(open, i)
+		entries = append(entries, journal.Entry{
+			Key: rs[i].Key, Attempt: rs[i].Attempt, Digests: rs[i].Digests, KeyID: call.Principal.KeyID, RequestID: call.RequestID,
+		})
+	}
+	if len(open) == 0 {
+		return
+	}
+	if err := s.cfg.Journal.Append(ctx, entries); err != nil {
+		for _, i := range open {
+			answers[i].Err = errors.Join(answers[i].Err, err) // the client gets the store error, and the log shows both
+		}
+		return
+	}
+	for _, i := range open {
+		answers[i] = arbiter.Answered{Answer: claim.Answer{Decision: claim.Unprotected}}
+	}
 }

@@ -2,7 +2,6 @@ package claimsvc
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -12,90 +11,9 @@ import (
 	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
-	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/overload"
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
-
-// decide checks the tenant's quotas and decides the claims that they admit.
-func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
-	s.withholdGrants(rs)
-	rejected := s.checkQuotas(ctx, cs, rs)
-	if rejected == nil {
-		return s.decideAdmitted(ctx, cs, call, rs)
-	}
-	out := make([]arbiter.Answered, len(rs))
-	var admitted []claim.Request
-	var indexes []int
-	for i := range rs {
-		if out[i].Err = rejected[i]; rejected[i] == nil {
-			admitted, indexes = append(admitted, rs[i]), append(indexes, i)
-		}
-	}
-	if len(admitted) == 0 {
-		return out
-	}
-	for n, a := range s.decideAdmitted(ctx, cs, call, admitted) {
-		out[indexes[n]] = a
-	}
-	return out
-}
-
-// decideAdmitted sends claims to the arbiter and applies the failure policy to the results.
-func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
-	var answers []arbiter.Answered
-	if len(rs) == 1 {
-		answers = []arbiter.Answered{s.arbiter.ClaimOne(ctx, rs[0])}
-	} else {
-		answers = s.arbiter.Claim(ctx, rs)
-	}
-	rejectAfterRestore(rs, answers)
-	s.recordUsage(cs, rs, answers)
-	s.applyFailurePolicy(ctx, cs, call, rs, answers)
-	return answers
-}
-
-// applyFailurePolicy journals the claims that fail open and changes them to UNPROTECTED. Pass only
-// claims that the quotas admitted, because a failed quota check must not fail open.
-//
-// An earlier send of the same attempt may have been granted without the client knowing. That is
-// safe, because the journal has the attempt ID and reconciliation completes that grant.
-func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request, answers []arbiter.Answered) {
-	var open []int
-	var entries []journal.Entry
-	for i := range answers {
-		if answers[i].Err == nil {
-			continue
-		}
-		if cs.seen[rs[i].Key] {
-			answers[i].Err = storage.KeySeen(answers[i].Err)
-		}
-		apierr.NoteFailure(call, answers[i].Err)
-		closed := cs.FailsClosed(rs[i].Attempt)
-		if !failsOpen(failedClaim{
-			err: answers[i].Err, policy: cs.Policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
-		}) {
-			continue
-		}
-		open = append(open, i)
-		entries = append(entries, journal.Entry{
-			Key: rs[i].Key, Attempt: rs[i].Attempt, Digests: rs[i].Digests, KeyID: call.Principal.KeyID, RequestID: call.RequestID,
-		})
-	}
-	if len(open) == 0 {
-		return
-	}
-	if err := s.cfg.Journal.Append(ctx, entries); err != nil {
-		for _, i := range open {
-			answers[i].Err = errors.Join(answers[i].Err, err) // the client gets the store error, and the log shows both
-		}
-		return
-	}
-	for _, i := range open {
-		answers[i] = arbiter.Answered{Answer: claim.Answer{Decision: claim.Unprotected}}
-	}
-}
 
 // breakerArbiter fails claims immediately, as unavailable, while the circuit breaker is open.
 type breakerArbiter struct {

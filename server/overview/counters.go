@@ -1,5 +1,3 @@
-// Package overview keeps one server's last hour of statistics in memory: claims by tenant and
-// decision, and request latency.
 package overview
 
 import (

@@ -1,0 +1,166 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+
+	adminapi "github.com/warifu/warifu/server/admin"
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/backup"
+	"github.com/warifu/warifu/server/console"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/journal"
+	"github.com/warifu/warifu/server/overload"
+	"github.com/warifu/warifu/server/pagetoken"
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/activity"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storetime"
+)
+
+const (
+	// InFlightDefault is the default limit on concurrent calls, each of which can hold a 1 MiB
+	// body. Waiting long polls do not count.
+	InFlightDefault = 1024
+	// CallTimeoutDefault allows for the longest wait and the store calls around it.
+	CallTimeoutDefault = claim.WaitMax + 10*time.Second
+)
+
+// Config of a Server. Store, Directory and Clock are required; other zero
+// values are the documented defaults.
+type Config struct {
+	// Store keeps the claims. The server does not close it.
+	Store storage.Store
+	// StoreTime is the driver behind Store. Without it, ClockService fails, and event
+	// times are compared with Clock alone.
+	StoreTime storetime.Keeper
+	// Directory holds tenants, credentials and policies.
+	Directory *tenant.Directory
+	// Clock is used to validate event times, expire API keys and measure durations. It must include
+	// a monotonic reading. Leases and records expire by the store's clock.
+	Clock func() time.Time
+	// Logger receives failed calls, and all calls at debug level. Nil disables logging.
+	Logger *slog.Logger
+	// EventHashKey is the HMAC key for event IDs in logs (see interceptor.EventHash), at least 16
+	// bytes long. The default is random, so the hashes cannot be reproduced.
+	EventHashKey []byte
+	// Tracer enables tracing if it is not nil. The server does not shut it down.
+	Tracer trace.TracerProvider
+	// Registry receives the metrics. The default is a new registry.
+	Registry *prometheus.Registry
+	// Version is reported in warifu_build_info. The default is "unknown".
+	Version string
+	// InFlightMax limits concurrent calls, and caps the adaptive limit on calls that use the store.
+	// A fifth of both limits is reserved for completions, extensions and releases. The default is
+	// InFlightDefault.
+	InFlightMax int
+	// CallTimeout limits the duration of a call. CallTimeoutDefault is the default and the maximum,
+	// because NewHTTPServer's timeouts are derived from it.
+	CallTimeout time.Duration
+	// PageTokenKey signs page tokens, and is at least 16 bytes long. Servers with the same key
+	// accept each other's tokens. The default is random.
+	PageTokenKey []byte
+	// Quotas enforces per-tenant limits if it is not nil. QuotaDefaults supplies the limits that a
+	// tenant does not set.
+	Quotas        *quota.Quotas
+	QuotaDefaults quota.Limits
+	// Journal records each UNPROTECTED decision before it is returned. Without it, FAIL_OPEN
+	// consumers fail closed. The server does not close it.
+	Journal *journal.Journal
+	// Synced, if set, reloads Directory. The server is not ready before the first load.
+	Synced *tenant.Syncer
+	// Platform enables the admin API. Without it, operators can neither change tenants nor resolve
+	// claims.
+	Platform *Platform
+	// Console serves the admin console at PublicPath + "/console/".
+	Console bool
+	// Docs serves the documentation at PublicPath + "/docs/", without authentication.
+	Docs bool
+	// Streams lets the Go SDK upgrade connections and send its batches on them. Such
+	// calls pass the interceptors, but not HTTP middleware around Handler.
+	Streams bool
+	// PublicPath is the URL prefix under which a reverse proxy exposes the server, such as
+	// "/warifu". Requests are served with or without it.
+	PublicPath string
+	// SignOn enables single sign-on for the console if it is not nil.
+	SignOn *console.SignOn
+	// Arbiter tunes batching. New sets its Store field.
+	Arbiter arbiter.Config
+}
+
+// Platform holds the dependencies of the admin API and the background jobs.
+type Platform struct {
+	// Registry keeps tenants, consumers, keys and the audit log.
+	Registry registry.Registry
+	// Activity stores traffic counts, duplicates and rejections. If nil, they stay in
+	// this server's memory.
+	Activity activity.Store
+	// Consumers lets ExplainEvent find records of undeclared consumers. If nil, it
+	// searches only the declared ones.
+	Consumers storage.ConsumerIndex
+	// Refresh reloads this server's tenant and key cache, normally through a tenant.Syncer.
+	Refresh func(context.Context) error
+	// DataKeys manages the keys that encrypt results. It is nil without encryption at rest.
+	DataKeys adminapi.DataKeys
+	// Owner uniquely identifies this process among the servers that share the store.
+	Owner string
+	// Name is a display name, such as the host name. The default is Owner.
+	Name string
+	// Pause waits, or returns the context's error.
+	Pause func(context.Context, time.Duration) error
+	// Reserved is the largest tenant ID in the configuration file. Configured, which may be nil,
+	// reports whether that file defines a tenant.
+	Reserved   claim.TenantID
+	Configured func(name string) bool
+	// Backups enables online backups if it is not nil.
+	Backups *backup.Keeper
+	// SweepPeriod is the delay between sweeps of a shard. The default is sweep.PeriodDefault.
+	SweepPeriod time.Duration
+}
+
+// validate sets the defaults and returns all validation errors.
+func (c *Config) validate() error {
+	var errs []error
+	failIf := func(invalid bool, text string) {
+		if invalid {
+			errs = append(errs, errors.New(text))
+		}
+	}
+	failIf(c.Store == nil, "Store is missing")
+	failIf(c.Directory == nil, "Directory is missing")
+	failIf(c.Clock == nil, "Clock is missing")
+	failIf(c.InFlightMax < 0 || c.InFlightMax > overload.CeilingMax, "InFlightMax must be within 0-1048576")
+	failIf(c.CallTimeout < 0 || c.CallTimeout > CallTimeoutDefault, "CallTimeout must be within 0-"+CallTimeoutDefault.String())
+	failIf(len(c.PageTokenKey) > 0 && len(c.PageTokenKey) < pagetoken.KeyBytesMin, "PageTokenKey is shorter than 16 bytes")
+	failIf(len(c.EventHashKey) > 0 && len(c.EventHashKey) < interceptor.EventHashKeyBytesMin, "EventHashKey is shorter than 16 bytes")
+	failIf(c.Console && c.Platform == nil, "Console requires Platform, which stores its sessions")
+	errs = append(errs, CheckPublicPath(c.PublicPath))
+	failIf(c.Arbiter.Store != nil && c.Arbiter.Store != c.Store, "Arbiter.Store must be the same as Store")
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	c.Logger = slog.New(interceptor.Redacted(c.Logger.Handler()))
+	if c.Registry == nil {
+		c.Registry = prometheus.NewRegistry()
+	}
+	c.Version = cmp.Or(c.Version, "unknown")
+	c.InFlightMax = cmp.Or(c.InFlightMax, InFlightDefault)
+	c.CallTimeout = cmp.Or(c.CallTimeout, CallTimeoutDefault)
+	if len(c.PageTokenKey) == 0 {
+		c.PageTokenKey = make([]byte, 32)
+		_, _ = rand.Read(c.PageTokenKey) // never returns an error
+	}
+	c.PageTokenKey = slices.Clone(c.PageTokenKey)
+	return errors.Join(errs...)
+}

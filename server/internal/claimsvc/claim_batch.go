@@ -1,0 +1,133 @@
+package claimsvc
+
+import (
+	"context"
+	"sync"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/stats"
+	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// batchItem holds an item's response and its nested messages, so that a batch needs one allocation.
+type batchItem struct {
+	result warifuv1.BatchClaimResult
+	claim  warifuv1.BatchClaimResult_Claim
+	reply  wire.ClaimReply
+}
+
+// BatchClaim decides each item independently. An invalid item does not fail the others.
+func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
+	call := interceptor.CallFrom(ctx)
+	items := m.GetItems()
+	if f := checkBatch(ctx, m, len(items)); f != nil {
+		return nil, f
+	}
+	call.Items(len(items))
+	w := newClaimBatch(s, call, items)
+	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
+		scratchPool: &claimScratch, validate: w.validate, respond: w.respond, fail: w.fail,
+		needsRevalidation: func() bool { return s.readGrants(ctx, w.state) },
+		execute:           func(rs []claim.Request) []arbiter.Answered { return s.decide(ctx, w.state, call, rs) },
+	}
+	b.run(items)
+	w.stats.Flush()
+	return &warifuv1.BatchClaimResponse{Results: w.results}, nil
+}
+
+var claimScratch sync.Pool // holds *scratch[claim.Request]
+
+// claimBatch is the state of one BatchClaim call.
+type claimBatch struct {
+	state   *callState
+	service *Service
+	call    *interceptor.Call
+	items   []*warifuv1.ClaimRequest
+	digests []claim.Digest // backing array for the digests of all items
+	slab    []batchItem
+	results []*warifuv1.BatchClaimResult
+	stored  []wire.StoredReply
+	times   wire.Times
+	budget  bodyBudget
+	class   metrics.Class // labels for the next call of fail; ClassUnknown during validation
+	stats   stats.Recorder
+}
+
+func newClaimBatch(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimBatch {
+	digests := 0
+	for _, m := range items {
+		digests += min(len(m.GetDigests()), claim.DigestsMax)
+	}
+	w := &claimBatch{
+		state: s.newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
+		digests: make([]claim.Digest, 0, digests),
+		slab:    make([]batchItem, len(items)),
+		results: make([]*warifuv1.BatchClaimResult, len(items)),
+	}
+	w.stats = s.cfg.Stats.Recorder(w.state.Tenant, w.state.Now)
+	for i := range w.slab {
+		w.results[i] = &w.slab[i].result
+	}
+	return w
+}
+
+func (w *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {
+	if m.GetWait() != nil {
+		return fault.Invalid("wait", limitWaitInBatch)
+	}
+	_, f := w.state.Claim(m, r, &w.digests)
+	return f
+}
+
+// respond writes the response to item i, or returns its error.
+func (w *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
+	consumer := w.state.Policy(r.Key.Consumer)
+	if f := claimError(a); f != nil {
+		w.class = stats.ClassOf(w.state.Tenant, consumer, r)
+		return f
+	}
+	w.stats.Decided(consumer, r, &a.Answer)
+	if a.Completion != nil {
+		a.Completion = w.budget.fit(a.Completion)
+	}
+	item := &w.slab[i]
+	item.reply.Fill(w.items[i], r, &a.Answer, &w.times, w.storedResult)
+	item.claim.Claim = &item.reply.Response
+	item.result.Result = &item.claim
+	return nil
+}
+
+// storedResult returns the next element of an array that is allocated at the first duplicate.
+func (w *claimBatch) storedResult() *wire.StoredReply {
+	if w.stored == nil {
+		w.stored = make([]wire.StoredReply, len(w.items))
+	}
+	r := &w.stored[0]
+	w.stored = w.stored[1:]
+	return r
+}
+
+func (w *claimBatch) fail(i int, f *fault.Fault) {
+	recordFailure(&w.stats, w.state, w.items[i].GetConsumer(), w.class, f)
+	w.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
+	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}
+}
+
+// bodyBudget limits the total size of the results in a batch response. A result that does not fit
+// is omitted, and the client can fetch it separately.
+type bodyBudget struct{ left int }
+
+func newBodyBudget() bodyBudget { return bodyBudget{left: claim.ReplyBodyBytesMax} }
+
+func (b *bodyBudget) fit(c *claim.Completion) *claim.Completion {
+	if len(c.Body) > b.left {
+		return c.Without(claim.BatchBudget)
+	}
+	b.left -= len(c.Body)
+	return c
+}
