@@ -81,7 +81,7 @@ func authorize(m *Method, p *tenant.Principal) *fault.Fault {
 	return nil
 }
 
-// permissionDenied names what p is missing. The wrong kind of key comes first,
+// permissionDenied explains why p may not call m. It reports the wrong kind of key first,
 // because no added scope would fix it.
 func permissionDenied(m *Method, p *tenant.Principal) *fault.Fault {
 	var message string

@@ -54,7 +54,7 @@ func New(cfg Config) *Service {
 	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}}
 }
 
-// callState is what the service keeps for the duration of one call.
+// callState holds the state of one RPC.
 type callState struct {
 	wire.Validator
 	// seen holds the keys for which an earlier read in this call found a record.

@@ -103,7 +103,7 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 	})
 }
 
-// downsample returns what the minutes add to each row.
+// downsample sums per-minute counts into the rows of every tier, by row key.
 func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	rows := map[string]Rollup{}
 	for m, rollup := range minutes {

@@ -84,7 +84,8 @@ func (v *Validator) Claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[
 	return 0, nil
 }
 
-// repeatsGrant reports whether r asks for nothing beyond what rec has granted.
+// repeatsGrant reports whether r is a resend of the live or completed attempt in rec,
+// with a result that fits the limit of that grant.
 func repeatsGrant(rec *claim.Record, r *claim.Request, now claim.Time) bool {
 	fits := r.Record == nil || len(r.Record.Body) <= int(rec.Policy.ResultBytesMax)
 	return fits && rec.AttemptID == r.Attempt && (rec.Live(now) || rec.State == claim.Completed)
