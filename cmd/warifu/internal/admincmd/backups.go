@@ -40,17 +40,8 @@ stopped, use 'warifu backup'.`,
 }
 
 type backupsCommand struct {
-	sys    *system.System
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
-	api    warifuv1connect.PlatformAdminServiceClient
-}
-
-func (c *backupsCommand) bind(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.out.Bind(cmd)
+	baseCommand
+	api warifuv1connect.PlatformAdminServiceClient
 }
 
 func (c *backupsCommand) connect() error {
@@ -79,7 +70,7 @@ write acknowledged before the command started, and may contain later ones. The e
 code is 1 if the backup fails.`,
 		Example: `  warifu backups make --reason "before the upgrade"`,
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the backup has started")
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -159,7 +150,7 @@ func newBackupsList(sys *system.System) *cobra.Command {
 		Use: "list", Short: "List the backups in the server's backup directory, newest first", Args: cobra.NoArgs,
 		Example: "  warifu backups list",
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.connect(); err != nil {
 			return err
@@ -188,7 +179,7 @@ func newBackupsDelete(sys *system.System) *cobra.Command {
 		Use: "delete NAME", Short: "Delete a backup from the server's backup directory", Args: cobra.ExactArgs(1),
 		Example: `  warifu backups delete backup-20270131T020000Z --reason "copied to the archive"`,
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.connect(); err != nil {

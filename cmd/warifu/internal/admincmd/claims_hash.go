@@ -1,9 +1,6 @@
 package admincmd
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/hex"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -11,17 +8,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/server/interceptor"
 )
 
-const (
-	// hashKeyVariable is the variable of the server's setting of the same name.
-	hashKeyVariable = "WARIFU_LOG_HASH_KEY_FILE"
-	// hashKeyBytesMin: a key that can be guessed lets anybody who reads a log try
-	// event IDs.
-	hashKeyBytesMin = 16
-	// hashBytes is how much of the hash logs show.
-	hashBytes = 8
-)
+// hashKeyVariable is shared with the server's log_hash_key_file setting.
+const hashKeyVariable = "WARIFU_LOG_HASH_KEY_FILE"
 
 // hashedEvent is what `warifu claims hash` prints.
 type hashedEvent struct {
@@ -57,18 +48,11 @@ so its hashes cannot be reproduced.`,
 		if err != nil {
 			return exit.With(exit.Usage, err)
 		}
-		if len(key) < hashKeyBytesMin {
-			return exit.Usagef("--key-file: the key in %s has %d bytes, but must have at least %d", keyFile, len(key), hashKeyBytesMin)
+		if len(key) < interceptor.EventHashKeyBytesMin {
+			return exit.Usagef("--key-file: the key in %s has %d bytes, but must have at least %d", keyFile, len(key), interceptor.EventHashKeyBytesMin)
 		}
-		shown := hashedEvent{EventID: args[0], Hash: eventHash([]byte(key), args[0])}
+		shown := hashedEvent{EventID: args[0], Hash: interceptor.EventHash([]byte(key), args[0])}
 		return out.Write(sys.Stdout, shown, func(w io.Writer) { output.Row(w, shown.Hash) })
 	}
 	return cmd
-}
-
-// eventHash is what logs show in place of an event ID.
-func eventHash(key []byte, eventID string) string {
-	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(eventID))
-	return hex.EncodeToString(mac.Sum(nil)[:hashBytes])
 }

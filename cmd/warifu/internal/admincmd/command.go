@@ -9,21 +9,31 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// tenantAdminCommand holds the flags and client of a command that calls TenantAdminService.
-type tenantAdminCommand struct {
+// baseCommand holds the flags that admin commands share.
+type baseCommand struct {
 	sys    *system.System
 	client client.Flags
 	change client.ChangeFlags
 	out    output.Flag
-	api    warifuv1connect.TenantAdminServiceClient
+}
+
+// bindBase adds the connection flags and --output.
+func (c *baseCommand) bindBase(sys *system.System, cmd *cobra.Command) {
+	c.sys = sys
+	c.client.Bind(sys, cmd)
+	c.out.Bind(cmd)
+}
+
+// tenantAdminCommand holds the flags and client of a command that calls TenantAdminService.
+type tenantAdminCommand struct {
+	baseCommand
+	api warifuv1connect.TenantAdminServiceClient
 }
 
 // bindRead adds the flags of a read-only command.
 func (c *tenantAdminCommand) bindRead(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.client.BindTenant(cmd)
-	c.out.Bind(cmd)
 }
 
 func (c *tenantAdminCommand) bind(sys *system.System, cmd *cobra.Command) {

@@ -39,17 +39,8 @@ that are completed, held or in doubt are not affected.
 }
 
 type restoreCommand struct {
-	sys    *system.System
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
-	api    warifuv1connect.PlatformAdminServiceClient
-}
-
-func (c *restoreCommand) bind(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.out.Bind(cmd)
+	baseCommand
+	api warifuv1connect.PlatformAdminServiceClient
 }
 
 // currentMark connects and returns the restore mark, or nil if there is none.
@@ -89,7 +80,7 @@ func (c *restoreCommand) print(r *warifuv1.Restore) error {
 func newRestoreStatus(sys *system.System) *cobra.Command {
 	var c restoreCommand
 	cmd := &cobra.Command{Use: "status", Short: "Show the current restore mark", Args: cobra.NoArgs, Example: "  warifu restore status"}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		r, err := c.currentMark(cmd.Context())
 		if err != nil {
@@ -112,7 +103,7 @@ See 'warifu restore --help' for the effect on claims.`,
 		Example: `  warifu restore mark --restored-to 2027-01-31T02:00:00Z --reason "restored the nightly backup"
   warifu restore mark --at 5m --reason "restored; producer clocks may be ahead"`,
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.Flags().StringVar(&at, "at", "", "`time` up to which events may have been lost: "+futureForms+
@@ -146,7 +137,7 @@ events with their producers, or if repeating them is harmless. Claims with an
 event_time up to the mark still return TOO_OLD.`,
 		Example: `  warifu restore accept --reason "checked the lost events with their producers"`,
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {

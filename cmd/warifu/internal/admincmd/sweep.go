@@ -33,17 +33,8 @@ require a platform admin key.`,
 }
 
 type sweepCommand struct {
-	sys    *system.System
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
-	api    warifuv1connect.RetentionAdminServiceClient
-}
-
-func (c *sweepCommand) bind(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.out.Bind(cmd)
+	baseCommand
+	api warifuv1connect.RetentionAdminServiceClient
 }
 
 func (c *sweepCommand) connect() error {
@@ -82,7 +73,7 @@ func newSweepStatus(sys *system.System) *cobra.Command {
 		Use: "status", Short: "Show the sweep's progress on each shard, across all servers", Args: cobra.NoArgs,
 		Example: "  warifu sweep status",
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.connect(); err != nil {
 			return err
@@ -119,7 +110,7 @@ requests as that takes, each limited by --timeout. If a sweep is already running
 command waits for it. Claims take priority over the sweep.`,
 		Example: "  warifu sweep run --timeout 30s",
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.connect(); err != nil {
 			return err
@@ -149,7 +140,7 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 		Use: "preview", Short: "Count the records that a sweep would delete now", Args: cobra.NoArgs,
 		Example: "  warifu sweep preview",
 	}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.connect(); err != nil {
 			return err
@@ -192,7 +183,7 @@ func newSweepChange(
 ) *cobra.Command {
 	var c sweepCommand
 	cmd := &cobra.Command{Use: name, Short: short, Example: example, Args: cobra.NoArgs}
-	c.bind(sys, cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := c.connect(); err != nil {

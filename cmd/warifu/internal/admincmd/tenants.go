@@ -34,18 +34,13 @@ commands require a platform admin key.`,
 
 // tenantCommand holds the flags and client of a `warifu tenants` subcommand.
 type tenantCommand struct {
-	sys      *system.System
-	client   client.Flags
-	change   client.ChangeFlags
-	out      output.Flag
+	baseCommand
 	api      warifuv1connect.PlatformAdminServiceClient
 	tenantID int64 // set by get
 }
 
 func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.out.Bind(cmd)
+	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 }
 
@@ -158,9 +153,7 @@ func newTenantsGet(sys *system.System) *cobra.Command {
 		Example:           "  warifu tenants get shop",
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteTenants),
 	}
-	c.sys = sys
-	c.client.Bind(sys, cmd)
-	c.out.Bind(cmd)
+	c.bindBase(sys, cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if err := c.out.Validate(); err != nil {
 			return err

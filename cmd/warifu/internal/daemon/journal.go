@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/cmd/warifu/internal/workers"
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/settle"
@@ -26,21 +24,6 @@ func (d *daemon) openReconciler(p *platform, store *stores.Store) (err error) {
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log, Grace: d.config.JournalGrace,
 	})
 	return err
-}
-
-// startReconciler waits for the tenants to load, because it needs their policies.
-func (p *platform) startReconciler(loop *workers.Group) {
-	if p.reconciler == nil {
-		return
-	}
-	loop.Start("journal", func(ctx context.Context) error {
-		for p.syncer.Ready() != nil {
-			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {
-				return err
-			}
-		}
-		return p.reconciler.Run(ctx)
-	})
 }
 
 // registerReconciler registers the reconciliation metrics. Package server exports the journal's

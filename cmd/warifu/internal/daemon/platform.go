@@ -132,7 +132,7 @@ func (p *platform) close() error {
 	return errors.Join(errs...)
 }
 
-// start launches the background loops. The usage scan waits for the tenants to load.
+// start launches the background loops.
 func (p *platform) start(loop *workers.Group) {
 	loop.Start("directory", p.syncer.Run)
 	loop.Start("lease monitor", p.leaseMonitor.Run)
@@ -142,15 +142,22 @@ func (p *platform) start(loop *workers.Group) {
 	if p.webhooks != nil {
 		loop.Start("webhook", p.webhooks.Run)
 	}
-	loop.Start("census", func(ctx context.Context) error {
+	loop.Start("census", p.afterTenantsLoad(p.usageScan.Run))
+	if p.reconciler != nil {
+		loop.Start("journal", p.afterTenantsLoad(p.reconciler.Run))
+	}
+}
+
+// afterTenantsLoad delays a loop that needs the tenants and their policies.
+func (p *platform) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
 		for p.syncer.Ready() != nil {
 			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {
 				return err
 			}
 		}
-		return p.usageScan.Run(ctx)
-	})
-	p.startReconciler(loop)
+		return run(ctx)
+	}
 }
 
 const tenantsPollInterval = 100 * time.Millisecond
