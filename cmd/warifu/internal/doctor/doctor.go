@@ -162,12 +162,6 @@ func (d *doctor) checkHealth(ctx context.Context) ([]finding, bool) {
 	return append(findings, checkServerStoreTime(ready.body)...), true
 }
 
-func (d *doctor) get(ctx context.Context, path string) (healthResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
-	defer cancel()
-	return get(ctx, strings.TrimSuffix(d.client.Server(), "/")+path)
-}
-
 func checkClockSkew(date time.Time, before, after time.Time) finding {
 	if date.IsZero() {
 		return finding{"clock", statusWarn, "the server's response has no Date header"}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -16,13 +17,20 @@ type healthResponse struct {
 
 const healthBytesMax = 16 << 10
 
-func get(ctx context.Context, url string) (healthResponse, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+// get requests a health endpoint with the command's TLS settings and no API key.
+func (d *doctor) get(ctx context.Context, path string) (healthResponse, error) {
+	transport, err := d.client.RoundTripper()
+	if err != nil {
+		return healthResponse{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.client.Timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(d.client.Server(), "/")+path, nil)
 	if err != nil {
 		return healthResponse{}, err
 	}
 	req.Close = true // leave no idle connection
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return healthResponse{}, err
 	}
