@@ -96,6 +96,11 @@ linters:
             - github.com/warifu/warifu/storage$
             - github.com/warifu/warifu/storage/claim
             - github.com/warifu/warifu/storage/registry
+        leasejob:
+          # The runner depends on none of its jobs.
+          files: ["**/retention/leasejob/*.go", "!$test"]
+          list-mode: strict
+          allow: [$gostd, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/storage/registry]
         arbiter:
           files: ["**/server/arbiter/*.go", "!$test"]
           list-mode: strict

@@ -34,7 +34,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -67,7 +67,7 @@ type Store interface {
 // Registry keeps leases, findings, and what the webhook is to be told.
 // registry.Registry has it.
 type Registry interface {
-	shift.Registry
+	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
 	Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error)
@@ -121,7 +121,7 @@ func (c *Config) validate() error {
 	refuse(c.Pause == nil, "Pause is missing")
 	refuse(c.Hash == nil, "Hash is missing")
 	refuse(c.TenantName == nil, "TenantName is missing")
-	if err := registry.CheckLease(leaseName(0), c.Owner, shift.LeaseTTL); err != nil {
+	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
 		refuse(true, "Owner: %w", err)
 	}
 	if c.Period == 0 {
@@ -174,13 +174,11 @@ func (m *Monitor) Run(ctx context.Context) error {
 		return errors.New("lease monitor: Run was already called")
 	}
 	defer m.end(ctx)
-	for fails := 0; ; {
-		err := m.look(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, storage.ErrClosed):
-			return err
+	fails := 0
+	return leasejob.Run(ctx, m.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
+		switch err := m.look(ctx); {
+		case ctx.Err() != nil, errors.Is(err, storage.ErrClosed):
+			return 0, err
 		case err == nil:
 			fails = 0
 		default:
@@ -188,11 +186,6 @@ func (m *Monitor) Run(ctx context.Context) error {
 				m.cfg.Logger.WarnContext(ctx, "lease monitor pass failed; will retry", "error", err)
 			}
 		}
-		delay := max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, fails))
-		if err := m.cfg.Pause(ctx, delay); ctx.Err() != nil {
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
+		return max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, fails)), nil
+	})
 }

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -171,7 +171,7 @@ func (l *ledger) put(ctx context.Context, c cause, e *entry, now time.Time) erro
 	var err error
 	for range findTriesMax {
 		row, next := e.row(c)
-		_, err = shift.Apply(ctx, l.registry, l.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
+		_, err = leasejob.Apply(ctx, l.registry, l.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
 			e.Version++

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 // takeEvery is how often a server looks for shards that nobody watches.
-const takeEvery = shift.SaveEvery
+const takeEvery = leasejob.ShardRenewInterval
 
 // fullWaitMax bounds the wait after full rounds that failed.
 const fullWaitMax = time.Hour
@@ -23,7 +23,7 @@ func leaseName(shard int) string { return fmt.Sprintf("doubt/%d", shard) }
 // watch is a shard while this server has its lease. It belongs to Run.
 type watch struct {
 	*Monitor
-	*shift.Shift
+	lease *leasejob.Lease
 	shard int
 	progress
 	saved  time.Time // by the process's clock
@@ -51,7 +51,7 @@ func (m *Monitor) look(ctx context.Context) error {
 			continue
 		}
 		err := w.rounds(ctx)
-		if err == nil && m.cfg.Clock().Sub(w.saved) >= shift.SaveEvery {
+		if err == nil && m.cfg.Clock().Sub(w.saved) >= leasejob.ShardRenewInterval {
 			err = w.keep(ctx)
 		}
 		if errors.Is(err, errLost) {
@@ -88,16 +88,16 @@ func (m *Monitor) takeShards(ctx context.Context) error {
 	if len(m.watches) != stats.Shards {
 		m.watches = make([]*watch, stats.Shards)
 	}
-	leases := shift.Sort(all.Leases, stats.Shards, leaseName)
+	leases := leasejob.ByShard(all.Leases, stats.Shards, leaseName)
 	var faults []error
 	for i := range leases {
-		shard := (i + shift.First(m.cfg.Owner, len(leases))) % len(leases)
+		shard := (i + leasejob.FirstShard(m.cfg.Owner, len(leases))) % len(leases)
 		l := &leases[shard]
 		if m.watches[shard] != nil {
 			continue
 		}
 		m.marked(shard, decode(l.Cursor, all.Now), all.Now)
-		if shift.Taken(l, m.cfg.Owner, all.Now) {
+		if leasejob.HeldByOther(l, m.cfg.Owner, all.Now) {
 			continue
 		}
 		if err := m.takeOver(ctx, shard, all.Now); err != nil {
@@ -109,13 +109,14 @@ func (m *Monitor) takeShards(ctx context.Context) error {
 
 // takeOver begins to watch a shard where the one before stopped.
 func (m *Monitor) takeOver(ctx context.Context, shard int, now claim.Time) error {
-	own, cursor, err := shift.Begin(ctx, m.cfg.Registry, leaseName(shard), m.cfg.Owner)
-	if err != nil || own == nil {
+	lease := leasejob.ShardLease(m.cfg.Registry, leaseName(shard), m.cfg.Owner)
+	state, err := lease.Acquire(ctx)
+	if err != nil || !state.Held {
 		return err
 	}
-	w := &watch{Monitor: m, Shift: own, shard: shard, progress: decode(cursor, now), saved: m.cfg.Clock()}
+	w := &watch{Monitor: m, lease: lease, shard: shard, progress: decode(state.Cursor, now), saved: m.cfg.Clock()}
 	if err := w.recover(ctx); err != nil {
-		return errors.Join(err, own.End(ctx, w.encode()))
+		return errors.Join(err, lease.SaveAndRelease(ctx, w.encode()))
 	}
 	m.watches[shard] = w
 	return nil
@@ -123,21 +124,21 @@ func (m *Monitor) takeOver(ctx context.Context, shard int, now claim.Time) error
 
 // keep prolongs the lease, with how far the shard is.
 func (w *watch) keep(ctx context.Context) error {
-	kept, err := w.Prolong(ctx)
+	state, err := w.lease.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	if !kept.Held {
+	if !state.Held {
 		return errLost
 	}
-	if kept.Moved { // somebody else has been at it: the outbox, too, is another
-		w.progress = decode(kept.Cursor, w.progress[near].Mark)
+	if state.New { // somebody else has been at it: the outbox, too, is another
+		w.progress = decode(state.Cursor, w.progress[near].Mark)
 		w.outbox.unsure = true // until it is read, with whichever look
 		if err := w.recover(ctx); err != nil {
 			return err
 		}
 	}
-	held, err := w.Save(ctx, w.encode())
+	held, err := w.lease.Save(ctx, w.encode())
 	if err == nil && !held {
 		err = errLost
 	}
@@ -163,7 +164,7 @@ func (w *watch) rounds(ctx context.Context) error {
 			if now = step; w.progress[k].Cursor == nil {
 				break
 			}
-			if w.cfg.Clock().Sub(w.saved) >= shift.SaveEvery {
+			if w.cfg.Clock().Sub(w.saved) >= leasejob.ShardRenewInterval {
 				if err := w.keep(ctx); err != nil {
 					return err
 				}
@@ -226,7 +227,7 @@ func (m *Monitor) end(ctx context.Context) {
 			faults = append(faults, err)
 			break
 		}
-		faults = append(faults, w.End(ctx, w.encode()))
+		faults = append(faults, w.lease.SaveAndRelease(ctx, w.encode()))
 		m.watches[i] = nil
 	}
 	faults = append(faults, m.ledger.flushAll(ctx, m.cfg.Clock()))

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -122,7 +122,7 @@ func (w *watch) empty(ctx context.Context, s *slot) error {
 
 func (w *watch) writeSlot(ctx context.Context, s *slot, state registry.JobState, params []byte) error {
 	row := registry.Job{Head: s.Head, ID: slotID(w.shard, s.n), Kind: jobKind, State: state, Params: params}
-	_, err := shift.Apply(ctx, w.cfg.Registry, w.cfg.Pause, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(row)}})
+	_, err := leasejob.Apply(ctx, w.cfg.Registry, w.cfg.Pause, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(row)}})
 	if errors.Is(err, registry.ErrConflict) {
 		return errors.Join(errLost, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -63,7 +63,7 @@ func (p *pass) run(ctx context.Context) (err error) {
 	}
 	var faults []error
 	for i := range leases {
-		shard := (i + shift.First(p.cfg.Owner, len(leases))) % len(leases)
+		shard := (i + leasejob.FirstShard(p.cfg.Owner, len(leases))) % len(leases)
 		if !p.byHand && !p.due(&leases[shard], p.now) {
 			continue
 		}
@@ -87,7 +87,7 @@ func (s *Sweeper) look(ctx context.Context) (stats storage.Stats, leases []regis
 	if err != nil {
 		return stats, nil, 0, fmt.Errorf("list shard leases: %w", err)
 	}
-	leases = shift.Sort(all.Leases, stats.Shards, leaseName)
+	leases = leasejob.ByShard(all.Leases, stats.Shards, leaseName)
 	s.looked(leases, all.Now, stats.SweepGrace)
 	return stats, leases, all.Now, nil
 }
@@ -105,7 +105,7 @@ func another(err error) bool {
 // due reports whether a shard is to be swept: nobody does, and it was not swept
 // to its end within the period. A clock that went back does not put it off.
 func (p *pass) due(l *registry.Lease, now claim.Time) bool {
-	if shift.Taken(l, p.cfg.Owner, now) {
+	if leasejob.HeldByOther(l, p.cfg.Owner, now) {
 		return false
 	}
 	d := decode(l.Cursor)
@@ -114,16 +114,17 @@ func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 
 // sweep sweeps one shard under its lease, and gives that back with how far it is.
 func (p *pass) sweep(ctx context.Context, shard int) error {
-	own, cursor, err := shift.Begin(ctx, p.cfg.Registry, leaseName(shard), p.cfg.Owner)
+	lease := leasejob.ShardLease(p.cfg.Registry, leaseName(shard), p.cfg.Owner)
+	state, err := lease.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	if own == nil {
+	if !state.Held {
 		p.done.Held++
 		return nil
 	}
 	p.done.Shards++
-	t := &tenure{pass: p, Shift: own, shard: shard, progress: decode(cursor)}
+	t := &tenure{pass: p, lease: lease, shard: shard, progress: decode(state.Cursor)}
 	t.began = p.cfg.Clock()
 	t.saved = t.began
 	err = t.steps(ctx)

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -42,7 +42,7 @@ func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, 
 	by.Action = pauseKind
 	job := registry.Job{ID: registry.NewID(), Kind: pauseKind, State: registry.JobRunning, Params: params}
 	change := registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(job)}, Audit: []registry.AuditEntry{by}}
-	applied, err := shift.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
+	applied, err := leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
 	if err != nil {
 		return nil, fmt.Errorf("pause sweeps: %w", err)
 	}
@@ -64,7 +64,7 @@ func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
 	if change.Jobs, err = held.ended(); err != nil {
 		return err
 	}
-	_, err = shift.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
+	_, err = leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
 	if errors.Is(err, registry.ErrConflict) { // somebody else resumed
 		if held, again := s.paused(ctx); again == nil && !held.any() {
 			err = nil

@@ -37,7 +37,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -65,7 +65,7 @@ type Store interface {
 
 // Registry keeps leases and what paused sweeps. registry.Registry has it.
 type Registry interface {
-	shift.Registry
+	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
@@ -109,7 +109,7 @@ func (c *Config) validate() error {
 	refuse(c.Registry == nil, "Registry is missing")
 	refuse(c.Clock == nil, "Clock is missing")
 	refuse(c.Pause == nil, "Pause is missing")
-	if err := registry.CheckLease(leaseName(0), c.Owner, shift.LeaseTTL); err != nil {
+	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
 		refuse(true, "Owner: %w", err)
 	}
 	if c.Period == 0 {
@@ -156,26 +156,18 @@ func New(cfg Config) (*Sweeper, error) {
 
 // Run sweeps until ctx ends, or until the store is closed, which is an error.
 func (s *Sweeper) Run(ctx context.Context) error {
-	for {
+	return leasejob.Run(ctx, s.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		done, err := s.pass(ctx, false)
 		switch {
-		case ctx.Err() != nil:
-			return nil //nolint:nilerr // that it was asked to end is no fault
-		case errors.Is(err, storage.ErrClosed):
-			return err
+		case ctx.Err() != nil, errors.Is(err, storage.ErrClosed):
+			return 0, err
+		case err == nil && !done.Complete: // a shard has more to delete
+			return 0, nil
 		case err != nil && !errors.Is(err, ErrPaused):
 			s.cfg.Logger.WarnContext(ctx, "sweep failed; will retry", "error", err)
 		}
-		wait := s.cfg.Period
-		if err == nil && !done.Complete { // shards have had their turn, and have more
-			wait = 0
-		}
-		if err := s.cfg.Pause(ctx, wait); ctx.Err() != nil {
-			return nil //nolint:nilerr // as above
-		} else if err != nil {
-			return err
-		}
-	}
+		return s.cfg.Period, nil
+	})
 }
 
 // Once is what one pass did.

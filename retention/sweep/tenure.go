@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/warifu/warifu/retention/shift"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -13,7 +13,7 @@ import (
 // tenure is a shard while this server has its lease.
 type tenure struct {
 	*pass
-	*shift.Shift
+	lease *leasejob.Lease
 	shard int
 	progress
 	began, saved time.Time // by the process's clock
@@ -61,7 +61,7 @@ func (t *tenure) steps(ctx context.Context) error {
 			t.done.Complete = false
 			return nil
 		}
-		if now.Sub(t.saved) >= shift.SaveEvery {
+		if now.Sub(t.saved) >= leasejob.ShardRenewInterval {
 			if held, err := t.prolong(ctx); err != nil || !held {
 				return err
 			}
@@ -129,22 +129,22 @@ func (t *tenure) prolong(ctx context.Context) (bool, error) {
 	if err := t.mayGoOn(ctx); err != nil {
 		return false, err
 	}
-	kept, err := t.Prolong(ctx)
+	state, err := t.lease.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}
-	if !kept.Held {
+	if !state.Held {
 		t.done.Complete = false
 		return false, nil
 	}
-	if kept.Moved {
-		t.progress = decode(kept.Cursor)
+	if state.New {
+		t.progress = decode(state.Cursor)
 	}
-	return t.Save(ctx, t.encode())
+	return t.lease.Save(ctx, t.encode())
 }
 
 // end gives the lease back, with why the turn is over.
 func (t *tenure) end(ctx context.Context, cause error) error {
 	t.Error = describe(cause)
-	return t.End(ctx, t.encode())
+	return t.lease.SaveAndRelease(ctx, t.encode())
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -23,7 +24,7 @@ const (
 type labour struct {
 	kind  string
 	every time.Duration
-	do    func(context.Context, *registry.Job) (more bool, err error)
+	do    func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
 }
 
 // Run works at jobs until ctx ends: it purges deleted tenants, and has records follow
@@ -31,7 +32,9 @@ type labour struct {
 // kind, and two would do no harm.
 func (a *Admin) Run(ctx context.Context) error {
 	all := []labour{
-		{purgeKind, purgeEvery, func(ctx context.Context, j *registry.Job) (bool, error) { return false, a.purge(ctx, j) }},
+		{purgeKind, purgeEvery, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
+			return false, a.purge(ctx, lease, j)
+		}},
 		{retainKind, retainEvery, a.retain},
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -52,21 +55,16 @@ func (a *Admin) Run(ctx context.Context) error {
 
 // work does one kind until ctx ends.
 func (a *Admin) work(ctx context.Context, l *labour) error {
-	for {
+	return leasejob.Run(ctx, a.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		more, err := a.workOnce(ctx, l)
 		if err != nil && ctx.Err() == nil {
 			a.cfg.Logger.WarnContext(ctx, "background job failed; will retry", "kind", l.kind, "error", err)
 		}
-		wait := l.every
 		if more && err == nil {
-			wait = 0
+			return 0, nil
 		}
-		if err := a.cfg.Pause(ctx, wait); ctx.Err() != nil {
-			return nil //nolint:nilerr // that it was asked to end is no fault
-		} else if err != nil {
-			return err
-		}
-	}
+		return l.every, nil
+	})
 }
 
 // workOnce gives each job that is there its time, if no other server does it.
@@ -88,15 +86,12 @@ func (a *Admin) workOnce(ctx context.Context, l *labour) (more bool, err error) 
 
 // workAlone works at one job under the lease; another server may have it.
 func (a *Admin) workAlone(ctx context.Context, l *labour, j *registry.Job) (more bool, err error) {
-	lease, held, err := a.cfg.Registry.Lease(ctx, l.kind, a.cfg.Owner, jobLease)
-	if err != nil || !held {
+	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: l.kind, Owner: a.cfg.Owner, TTL: jobLease}
+	if state, err := lease.Acquire(ctx); err != nil || !state.Held {
 		return false, err
 	}
-	more, err = l.do(ctx, j)
-	if endErr := a.cfg.Registry.Unlease(context.WithoutCancel(ctx), l.kind, lease.Fence); endErr != nil {
-		err = errors.Join(err, fmt.Errorf("release job lease: %w", endErr))
-	}
-	return more, err
+	more, err = l.do(ctx, lease, j)
+	return more, errors.Join(err, lease.Release(ctx))
 }
 
 // jobs returns the jobs of a kind in these states, newest first.

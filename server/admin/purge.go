@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/apply"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -40,7 +41,7 @@ type purgeParams struct {
 }
 
 // purge does one job, from where it stopped.
-func (a *Admin) purge(ctx context.Context, j *registry.Job) error {
+func (a *Admin) purge(ctx context.Context, lease *leasejob.Lease, j *registry.Job) error {
 	var p purgeParams
 	if err := json.Unmarshal(j.Params, &p); err != nil || p.Tenant == 0 {
 		j.State, j.Error = registry.JobFailed, "the job's parameters are invalid"
@@ -65,7 +66,7 @@ func (a *Admin) purge(ctx context.Context, j *registry.Job) error {
 			break
 		}
 		if n%purgeSaveSteps == 0 {
-			if _, held, err := a.cfg.Registry.Lease(ctx, purgeKind, a.cfg.Owner, jobLease); err != nil || !held {
+			if state, err := lease.Acquire(ctx); err != nil || !state.Held {
 				return err
 			}
 			if err := a.saveJob(ctx, j); err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/apply"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -53,14 +54,15 @@ func (p *retainParams) into(j *registry.Job) {
 // retaining is a job while this server works at it.
 type retaining struct {
 	*Admin
+	lease        *leasejob.Lease
 	job          *registry.Job
 	params       retainParams
 	began, saved time.Time
 }
 
 // retain works at one job for a turn, from where it stopped.
-func (a *Admin) retain(ctx context.Context, j *registry.Job) (more bool, err error) {
-	r := &retaining{Admin: a, job: j, began: a.cfg.Clock()}
+func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (more bool, err error) {
+	r := &retaining{Admin: a, lease: lease, job: j, began: a.cfg.Clock()}
 	if r.params, err = retainParamsOf(j); err != nil {
 		j.State, j.Error = registry.JobFailed, "the job's parameters are invalid"
 		return false, a.saveJob(ctx, j)
@@ -125,7 +127,7 @@ func (r *retaining) rest(ctx context.Context) (over bool, err error) {
 	over = now.Sub(r.began) >= retainTurn
 	if over || now.Sub(r.saved) >= retainSave {
 		r.saved = now
-		if _, held, err := r.cfg.Registry.Lease(ctx, retainKind, r.cfg.Owner, jobLease); err != nil || !held {
+		if state, err := r.lease.Acquire(ctx); err != nil || !state.Held {
 			return true, err
 		}
 		if err := r.save(ctx); err != nil || over {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -57,26 +58,28 @@ func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 // a ledger accepts each stretch of records once, whoever counted it.
 type auditor struct {
 	*Census
-	fence   claim.Fence   // 0: the lease is not held
-	renewed time.Duration // when the lease was last extended
+	lease   leasejob.Lease
+	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
 	round   claim.Time    // a round ends when all tenants were audited after this
 	retry   map[claim.TenantID]time.Duration
 }
 
-func (a *auditor) loop(ctx context.Context) {
-	a.retry = map[claim.TenantID]time.Duration{}
+// auditLoop audits tenants until ctx is done. It holds the lease only while audits are due.
+func (c *Census) auditLoop(ctx context.Context) {
+	a := &auditor{Census: c, retry: map[claim.TenantID]time.Duration{}}
+	a.lease = leasejob.Lease{Registry: c.cfg.Registry, Name: auditLease, Owner: c.cfg.Owner, TTL: leaseTTL, ReleaseTimeout: stopTimeout}
 	defer a.release(ctx)
-	for ctx.Err() == nil {
-		due, wait := a.due(), syncPeriod
-		if len(due) > 0 {
+	_ = leasejob.Run(ctx, backoff.Sleep, func(ctx context.Context) (time.Duration, error) { // never fails
+		wait := syncPeriod
+		if due := a.due(); len(due) > 0 {
 			if a.pass(ctx, due) {
-				continue
+				return 0, nil
 			}
 			wait = a.cfg.Look
 		}
 		a.release(ctx)
-		a.sleep(ctx, wait)
-	}
+		return a.jitter(wait), nil
+	})
 }
 
 func (a *auditor) priority(l *ledger) priority {
@@ -154,27 +157,23 @@ func (a *auditor) pass(ctx context.Context, due []claim.TenantID) bool {
 // hold takes the lease, or extends it when it is time to.
 func (a *auditor) hold(ctx context.Context) (bool, error) {
 	now := a.cfg.Quotas.monotonic()
-	if a.fence != 0 && now-a.renewed < leaseTTL/4 {
+	if a.renewAt != 0 && now < a.renewAt {
 		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	l, held, err := a.cfg.Registry.Lease(ctx, auditLease, a.cfg.Owner, leaseTTL)
-	if a.fence = 0; err != nil || !held {
-		return false, err
+	state, err := a.lease.Acquire(ctx)
+	if a.renewAt = 0; state.Held {
+		a.renewAt = now + leaseTTL/4
 	}
-	a.fence, a.renewed = l.Fence, now
-	return true, nil
+	return state.Held, err
 }
 
 func (a *auditor) release(ctx context.Context) {
-	if a.fence == 0 {
-		return
+	if a.renewAt != 0 {
+		a.failed(ctx, "release the audit lease", a.lease.Release(ctx))
+		a.renewAt = 0
 	}
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
-	defer cancel()
-	a.failed(ctx, "release the audit lease", a.cfg.Registry.Unlease(end, auditLease, a.fence))
-	a.fence = 0
 }
 
 // turn begins or continues a tenant's audit, and saves what it counted even after an

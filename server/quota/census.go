@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -57,9 +58,7 @@ type Tallier interface {
 type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
-	Lease(ctx context.Context, name, owner string, ttl time.Duration) (l registry.Lease, held bool, err error)
-	SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (saved bool, err error)
-	Unlease(ctx context.Context, name string, fence claim.Fence) error
+	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
 }
 
@@ -166,7 +165,7 @@ func (c *Census) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	loops.Go(func() { c.syncLoop(ctx) })
 	loops.Go(func() { c.unfinishedLoop(ctx) })
-	loops.Go(func() { (&auditor{Census: c}).loop(ctx) })
+	loops.Go(func() { c.auditLoop(ctx) })
 	loops.Wait()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
@@ -188,8 +187,12 @@ func (c *Census) failed(ctx context.Context, action string, err error) bool {
 
 // sleep waits for about d, at most Look, and reports whether ctx is still live.
 func (c *Census) sleep(ctx context.Context, d time.Duration) bool {
+	return backoff.Sleep(ctx, c.jitter(d)) == nil
+}
+
+func (c *Census) jitter(d time.Duration) time.Duration {
 	d = min(d, c.cfg.Look)
-	return backoff.Sleep(ctx, backoff.Jitter(d, d-d/5, c.cfg.Rand())) == nil
+	return backoff.Jitter(d, d-d/5, c.cfg.Rand())
 }
 
 // now estimates the store's clock.

@@ -44,6 +44,7 @@ var rules = []rule{
 		ours:     []string{"storage", "storage/claim", "internal/backoff"},
 		never:    []string{"testing"},
 	},
+	{packages: []string{"retention/leasejob"}, ours: []string{"storage", "storage/claim", "storage/registry"}, std: true},
 	// The capacity model is pure arithmetic.
 	{packages: []string{"retention/capacity", "retention/capacity/model"}, ours: []string{"retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, std: true},
 	{
