@@ -37,3 +37,10 @@ func Exponential(base, limit time.Duration, n int) time.Duration {
 func Jitter(from, to time.Duration, random float64) time.Duration {
 	return from + time.Duration(random*float64(to-from))
 }
+
+// EqualJitter returns a delay between half and all of Exponential(base, limit, n),
+// so that callers that failed together do not retry together. random is in [0,1).
+func EqualJitter(base, limit time.Duration, n int, random float64) time.Duration {
+	d := Exponential(base, limit, n)
+	return Jitter(d/2, d, random)
+}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
-	"regexp"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // Config configures a [Consumer]. Name, Broker, ID and Handler are required.
@@ -72,8 +72,6 @@ const (
 	parkDelayMax = 15 * time.Minute
 )
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9._/-]{1,128}$`)
-
 func (c *Config) setDefaults() {
 	c.Concurrency = cmp.Or(c.Concurrency, 16)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 5)
@@ -93,7 +91,7 @@ func (c *Config) validate() error {
 			errs = append(errs, ConfigError(format, args...))
 		}
 	}
-	require(validName.MatchString(c.Name), "Name %q must be 1-128 characters of [A-Za-z0-9._/-]", c.Name)
+	require(validate.IsName(c.Name), "Name %q must be 1-128 characters of [A-Za-z0-9._/-]", c.Name)
 	require(c.Broker != nil, "Broker is required")
 	require(c.ID != nil, "ID is required: use MessageID, Header or JSONField")
 	require(c.Handler != nil, "Handler is required: use Service or Inbox")

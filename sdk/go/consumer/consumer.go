@@ -135,5 +135,5 @@ func (l *loop) awaitRetry(ctx context.Context, operation string, err error, n in
 		return false
 	}
 	l.cfg.Logger.WarnContext(ctx, "warifu: retrying", "operation", operation, "error", err)
-	return backoff.Sleep(ctx, delay(pauseDelayMin, pauseDelayMax, n, rand.Float64())) == nil
+	return backoff.Sleep(ctx, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, n, rand.Float64())) == nil
 }

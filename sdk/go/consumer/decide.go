@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -92,12 +91,6 @@ const (
 	pauseDelayMax = 5 * time.Second
 	retryDelayMax = time.Minute
 )
-
-// delay returns the backoff before retry n, counted from 0. random is in [0,1).
-func delay(base, limit time.Duration, n int, random float64) time.Duration {
-	d := backoff.Exponential(base, max(base, limit), n)
-	return backoff.Jitter(d/2, d, random)
-}
 
 // retryAfter is the delay that the server asked for.
 func retryAfter(err error) time.Duration {

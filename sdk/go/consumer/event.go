@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/warifu/warifu/sdk/go/internal/identity"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // dueField ends a parked copy's HeaderIdentity, and repeats its HeaderRetryAt. Earlier SDK
@@ -76,7 +77,7 @@ func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err 
 	if i.ID == "" {
 		id, err := c.ID(m)
 		if err == nil {
-			err = identity.CheckID(id)
+			err = validate.EventID(id)
 		}
 		if err != nil {
 			return reason, err

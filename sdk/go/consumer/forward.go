@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 var errDeliveryLimit = errors.New("the message is close to the broker's delivery limit")
@@ -126,7 +128,7 @@ func (j *job) forward(ctx, work context.Context, to Destination, variants []map[
 			}
 		default:
 			j.window.yield(j)
-			if !j.wait(ctx, delay(pauseDelayMin, pauseDelayMax, failures, rand.Float64()), nil) {
+			if !j.wait(ctx, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, failures, rand.Float64()), nil) {
 				return err
 			}
 			failures++

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/warifu/warifu/sdk/go/digest"
-	"github.com/warifu/warifu/sdk/go/internal/identity"
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // CloudEvents reads CloudEvents in structured JSON mode or binary mode, also inside an SNS
@@ -41,7 +41,7 @@ func openCloudEvent(m *Message) (o opened, err error) {
 		}
 	}
 	id := digest.Key(attribute("source"), attribute("id"))
-	if identity.CheckID(id) != nil {
+	if validate.EventID(id) != nil {
 		id = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(id))) // an unhashed ID starts with a digit
 	}
 	return opened{id, attribute("time"), []string{attribute("source"), attribute("type"), attribute("subject")}, inner}, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 
+	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -121,7 +122,7 @@ func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *re
 	if counts {
 		n = r.counted // the probes of a pause do not lengthen the backoff
 	}
-	j.awaitProbe(ctx, delay(j.cfg.RetryDelay, retryDelayMax, n-1, rand.Float64()))
+	j.awaitProbe(ctx, backoff.EqualJitter(j.cfg.RetryDelay, max(j.cfg.RetryDelay, retryDelayMax), n-1, rand.Float64()))
 	return false
 }
 
@@ -130,7 +131,7 @@ func (j *job) poll(ctx context.Context, r *retries) {
 	if r.waits >= yieldAfterPolls {
 		j.window.yield(j)
 	}
-	j.wait(ctx, delay(pollDelayMin, pollDelayMax, r.waits, rand.Float64()), nil)
+	j.wait(ctx, backoff.EqualJitter(pollDelayMin, pollDelayMax, r.waits, rand.Float64()), nil)
 	r.waits++
 }
 
@@ -151,7 +152,7 @@ func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	case !errors.Is(a.Err, warifu.ErrUnavailable):
 		j.window.allowProbe()
 	}
-	j.wait(ctx, max(asked, delay(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
+	j.wait(ctx, max(asked, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
 	r.waits++
 }
 

@@ -4,21 +4,16 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // The limits of the service hold here too, so that an event can move from one to
 // the other.
 const (
-	eventIDMax  = 512
-	digestsMax  = 8
-	schemeMax   = 64
-	digestMax   = 64
 	contentMax  = 255
 	metadataMax = 16
 	metadataSum = 4 << 10
@@ -26,35 +21,14 @@ const (
 	skew = 5 * time.Minute
 )
 
-var word = regexp.MustCompile(`^[A-Za-z0-9._/-]{1,128}$`)
-
-// invalid is an error of the caller's, in the words of the service.
-func invalid(field, limit string) error {
-	return fmt.Errorf("%w: field %s must be %s", warifu.ErrInvalid, field, limit)
-}
-
 func checkEvent(e *warifu.Event) error {
 	switch {
-	case !word.MatchString(e.Consumer):
-		return invalid("consumer", "1-128 characters of [A-Za-z0-9._/-]")
-	case e.ID == "" || len(e.ID) > eventIDMax || !utf8.ValidString(e.ID) || strings.ContainsRune(e.ID, 0):
-		return invalid("event_id", "1-512 bytes of UTF-8 without NUL")
-	case len(e.Digests) > digestsMax:
-		return invalid("digests", "at most 8 digests")
+	case !validate.IsName(e.Consumer):
+		return validate.FieldError("consumer", validate.NameLimit)
+	case validate.EventID(e.ID) != nil:
+		return validate.FieldError("event_id", validate.EventIDLimit)
 	}
-	seen := map[string]bool{}
-	for _, d := range e.Digests {
-		switch {
-		case d.Scheme == "" || utf8.RuneCountInString(d.Scheme) > schemeMax || !utf8.ValidString(d.Scheme) || strings.ContainsRune(d.Scheme, 0):
-			return invalid("digests.scheme", "1-64 characters of UTF-8 without NUL")
-		case len(d.Value) == 0 || len(d.Value) > digestMax:
-			return invalid("digests.value", "1-64 bytes")
-		case seen[d.Scheme]:
-			return invalid("digests", "unique by scheme")
-		}
-		seen[d.Scheme] = true
-	}
-	return nil
+	return validate.Digests(e.Digests)
 }
 
 // checkTime says whether an event that nothing is known of may count as new:
@@ -64,7 +38,7 @@ func checkTime(made, now time.Time, kept time.Duration) error {
 	case made.IsZero():
 		return nil
 	case made.After(now.Add(skew)):
-		return invalid("event_time", "at most 5 minutes in the future")
+		return validate.FieldError("event_time", "at most 5 minutes in the future")
 	case !made.After(now.Add(-kept).Add(skew)):
 		return warifu.ErrTooOld
 	}
@@ -78,11 +52,11 @@ func checkCompletion(c *warifu.Completion) error {
 	}
 	switch {
 	case c.Outcome != warifu.NoOutcome && c.Outcome != warifu.Succeeded && c.Outcome != warifu.Rejected:
-		return invalid("outcome", "SUCCEEDED or REJECTED")
+		return validate.FieldError("outcome", "SUCCEEDED or REJECTED")
 	case utf8.RuneCountInString(c.ContentType) > contentMax:
-		return invalid("content_type", "at most 255 characters")
+		return validate.FieldError("content_type", "at most 255 characters")
 	case len(c.Metadata) > metadataMax || size > metadataSum:
-		return invalid("metadata", "at most 16 entries and 4 KiB in total")
+		return validate.FieldError("metadata", "at most 16 entries and 4 KiB in total")
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -35,7 +36,7 @@ var (
 	// or 2 (rejected).
 	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran; "+
 		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
-	errNoHandler = invalid("handler", "a function")
+	errNoHandler = validate.FieldError("handler", "a function")
 	// errMoved: the record went away whenever it was looked at.
 	errMoved = errors.New("the record was deleted concurrently; retry the transaction")
 )
@@ -73,8 +74,8 @@ func (in *Inbox) Tenant() string { return in.tenant }
 // events separately. The name must be 1-128 characters of [A-Za-z0-9._/-]. The inbox
 // that [New] returns uses the tenant "".
 func (in *Inbox) ForTenant(name string) (*Inbox, error) {
-	if !word.MatchString(name) {
-		return nil, fmt.Errorf("inbox: %w", invalid("tenant", "1-128 characters of [A-Za-z0-9._/-]"))
+	if !validate.IsName(name) {
+		return nil, fmt.Errorf("inbox: %w", validate.FieldError("tenant", validate.NameLimit))
 	}
 	other := *in
 	other.tenant = name

@@ -4,20 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/replication"
+	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
-)
-
-// The pause before transaction n is run again is a random part of backoff << n,
-// at most backoffMax. Nothing is locked meanwhile.
-const (
-	backoffMin = 4 * time.Millisecond
-	backoffMax = 500 * time.Millisecond
 )
 
 // Run starts a transaction, calls [Inbox.Apply] and commits. After a retryable error or
@@ -53,8 +44,7 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 		case attempt >= in.cfg.Attempts:
 			return warifu.Result{}, fmt.Errorf("inbox: %w after %d attempts: %w", errGaveUp, attempt, err)
 		}
-		bound := backoff.Exponential(backoffMin, backoffMax, attempt)
-		if backoff.Sleep(ctx, backoff.Jitter(0, bound, rand.Float64())) != nil {
+		if tables.AwaitRetry(ctx, attempt) != nil {
 			return warifu.Result{}, fmt.Errorf("inbox: %w; last transaction error: %w", context.Cause(ctx), err)
 		}
 	}

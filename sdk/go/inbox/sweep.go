@@ -8,6 +8,7 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -34,7 +35,7 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 		return 0, fmt.Errorf("inbox: sweep: %w", ErrNoDatabase)
 	}
 	if limit < 1 || limit > sweepBatchMax {
-		return 0, fmt.Errorf("inbox: sweep: %w", invalid("limit", "1-10000"))
+		return 0, fmt.Errorf("inbox: sweep: %w", validate.FieldError("limit", "1-10000"))
 	}
 	now, err := in.readClocks(ctx, db)
 	if err != nil {

@@ -7,18 +7,17 @@ import (
 	"fmt"
 	"hash/fnv"
 	"strconv"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // The bounds of an event.
 const (
-	nameBytesMax    = 512 // ID and Key; an ID is a key for Warifu too
+	keyBytesMax     = 512
 	topicBytesMax   = 255
 	bodyBytesMax    = 1 << 20
 	headersBytesMax = 8 << 10 // as JSON
@@ -96,9 +95,10 @@ func (e Event) prepared() (Event, error) {
 		name, value string
 		bytesMax    int
 	}{
-		{"ID", e.ID, nameBytesMax}, {"Key", e.Key, nameBytesMax}, {"Topic", e.Topic, topicBytesMax}, {"ContentType", e.ContentType, topicBytesMax},
+		{"ID", e.ID, validate.EventIDBytesMax}, {"Key", e.Key, keyBytesMax},
+		{"Topic", e.Topic, topicBytesMax}, {"ContentType", e.ContentType, topicBytesMax},
 	} {
-		if len(f.value) > f.bytesMax || !utf8.ValidString(f.value) || strings.ContainsRune(f.value, 0) {
+		if len(f.value) > f.bytesMax || !validate.IsText(f.value) {
 			faults = append(faults, fmt.Errorf("%w: %s must be at most %d bytes of UTF-8 without NUL", ErrInvalid, f.name, f.bytesMax))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -231,7 +232,7 @@ type rhythm struct {
 func (r *rhythm) next(d did, err error, poll time.Duration, random float64) time.Duration {
 	if err != nil {
 		r.failures++
-		return retryDelay(r.failures, poll, pauseMax, random)
+		return backoff.EqualJitter(poll, pauseMax, r.failures-1, random)
 	}
 	r.failures = 0
 	switch d {

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 const (
@@ -53,7 +55,7 @@ func (b *topicBreaker) record(wave []Message, errs []error, start, now time.Time
 		switch {
 		case accepted[topic], s.until.After(now):
 		case errors.Is(err, ErrUnavailable):
-			delay = max(delay, retryDelay(s.failures+1, b.delayMin, pauseMax, rand.Float64()))
+			delay = max(delay, backoff.EqualJitter(b.delayMin, pauseMax, s.failures, rand.Float64()))
 			b.suspend(topic, suspension{s.failures + 1, now.Add(delay)}, now)
 		case errors.Is(err, ErrForbidden), errors.Is(err, ErrNoTopic): // each event has its own backoff
 			b.suspend(topic, suspension{until: now.Add(delay)}, now)

@@ -42,21 +42,15 @@ func (p patience) verdict(m *Message, err error, sinceSent time.Duration, random
 		return mark{ID: m.ID, State: stateSent}
 	}
 	v := mark{ID: m.ID, State: stateWaiting, Error: clean(err.Error())}
+	previousDelay := backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-2, 0)
 	// Without a success since the previous attempt, the credentials may be at fault.
-	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > retryDelay(max(m.Attempt-1, 1), p.delayMin, p.delayMax, 0)
+	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > previousDelay
 	if m.Attempt >= p.attemptsMax && !allForbidden || errors.Is(err, ErrPoison) {
 		v.State = stateParked
 		return v
 	}
-	v.Delay = retryDelay(m.Attempt, p.delayMin, p.delayMax, random).Microseconds()
+	v.Delay = backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-1, random).Microseconds()
 	return v
-}
-
-// retryDelay doubles with each attempt, and is between half of that and all of it,
-// so that what failed together does not come back together.
-func retryDelay(attempt int, least, most time.Duration, random float64) time.Duration {
-	d := backoff.Exponential(least, most, attempt-1)
-	return backoff.Jitter(d/2, d, random)
 }
 
 // clean makes of a text what every database takes.

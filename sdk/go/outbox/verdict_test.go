@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
 )
 
 func TestVerdict(t *testing.T) {
@@ -45,7 +47,7 @@ func TestBackoff(t *testing.T) {
 		{1, 0, 500 * time.Millisecond}, {1, 0.5, 750 * time.Millisecond}, {3, 0, 2 * time.Second},
 		{7, 0, 30 * time.Second}, {1000, 0, 30 * time.Second},
 	} {
-		if got := retryDelay(c.attempt, time.Second, time.Minute, c.random); got != c.want {
+		if got := backoff.EqualJitter(time.Second, time.Minute, c.attempt-1, c.random); got != c.want {
 			t.Errorf("%d, %v: %v, want %v", c.attempt, c.random, got, c.want)
 		}
 	}

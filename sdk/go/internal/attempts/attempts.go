@@ -6,12 +6,9 @@ import (
 	"context"
 	"embed"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
-	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -32,8 +29,7 @@ func Add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, 
 		if err == nil {
 			return count, nil
 		}
-		pause := backoff.Jitter(0, backoff.Exponential(4*time.Millisecond, 500*time.Millisecond, try), rand.Float64())
-		if !retry || try >= in.Config().Attempts || backoff.Sleep(ctx, pause) != nil {
+		if !retry || try >= in.Config().Attempts || tables.AwaitRetry(ctx, try) != nil {
 			return 0, fmt.Errorf("inbox: update the attempt count: %w", err)
 		}
 	}

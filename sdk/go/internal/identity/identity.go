@@ -6,22 +6,12 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-)
-
-// The service's limits.
-const (
-	idBytesMax     = 512
-	digestsMax     = 8
-	schemeMax      = 64
-	digestBytesMax = 64
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // Identity is what the consumer loop has read from a message.
@@ -58,7 +48,7 @@ func Decode(header string) (Identity, error) {
 	}
 	i := Identity{ID: fields.Get("id"), Complete: fields.Has("time")}
 	if i.ID != "" || i.Complete {
-		if err := CheckID(i.ID); err != nil {
+		if err := validate.EventID(i.ID); err != nil {
 			return Identity{}, err
 		}
 	}
@@ -67,28 +57,16 @@ func Decode(header string) (Identity, error) {
 			return Identity{}, errors.New("invalid event time")
 		}
 	}
-	for n, field := range fields["digest"] {
+	for _, field := range fields["digest"] {
 		digits, scheme, _ := strings.Cut(field, ".")
 		value, err := hex.DecodeString(digits)
-		repeated := slices.ContainsFunc(i.Digests, func(d warifu.Digest) bool { return d.Scheme == scheme })
-		if err != nil || n == digestsMax || repeated || len(value) == 0 || len(value) > digestBytesMax ||
-			!isText(scheme) || utf8.RuneCountInString(scheme) > schemeMax {
+		i.Digests = append(i.Digests, warifu.Digest{Scheme: scheme, Value: value})
+		if err != nil || validate.Digests(i.Digests) != nil {
 			return Identity{}, errors.New("invalid digest")
 		}
-		i.Digests = append(i.Digests, warifu.Digest{Scheme: scheme, Value: value})
 	}
 	return i, nil
 }
-
-// CheckID rejects an event ID that the service would reject.
-func CheckID(id string) error {
-	if !isText(id) || len(id) > idBytesMax {
-		return fmt.Errorf("the event ID must be 1-%d bytes of UTF-8 without NUL", idBytesMax)
-	}
-	return nil
-}
-
-func isText(s string) bool { return s != "" && utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
 type contextKey struct{}
 
