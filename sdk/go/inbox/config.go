@@ -57,24 +57,13 @@ const (
 )
 
 func (c *Config) fill() {
-	if c.Table == "" {
-		c.Table = DefaultTable
-	}
-	fill(&c.Retention, 2*c.RedeliveryWindow)
-	fill(&c.MaxBody, maxBodyDefault)
-	fill(&c.Attempts, attemptsDefault)
-	fill(&c.SweepEvery, sweepEvery)
-	fill(&c.SweepBatch, sweepBatch)
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
-}
-
-func fill[T comparable](field *T, standard T) {
-	var zero T
-	if *field == zero {
-		*field = standard
-	}
+	c.Table = cmp.Or(c.Table, DefaultTable)
+	c.Retention = cmp.Or(c.Retention, 2*c.RedeliveryWindow)
+	c.MaxBody = cmp.Or(c.MaxBody, maxBodyDefault)
+	c.Attempts = cmp.Or(c.Attempts, attemptsDefault)
+	c.SweepEvery = cmp.Or(c.SweepEvery, sweepEvery)
+	c.SweepBatch = cmp.Or(c.SweepBatch, sweepBatch)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 }
 
 func (c *Config) validate() error {

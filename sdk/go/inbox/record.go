@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -76,7 +77,7 @@ func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 // complete stores the outcome in the record of this transaction.
 func (a *application) complete(ctx context.Context, done *warifu.Completion) (warifu.Stored, error) {
 	s := warifu.Stored{Outcome: done.Outcome, Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata}
-	fill(&s.Outcome, warifu.Succeeded)
+	s.Outcome = cmp.Or(s.Outcome, warifu.Succeeded)
 	if len(s.Body) > a.in.cfg.MaxBody {
 		s.Body, s.Omitted = nil, warifu.TooLarge
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"strings"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -120,12 +121,7 @@ func stateOf(err error) (string, bool) {
 }
 
 func matchesState(state string, prefixes []string) bool {
-	for _, s := range prefixes {
-		if strings.HasPrefix(state, s) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
 }
 
 // connectionLost: contexts that end look like time-outs of the network too, and

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -113,11 +114,7 @@ func (e Event) prepared() (Event, error) {
 
 // slot is where the event's key, or a keyless event, is worked on.
 func (e *Event) slot() int {
-	of := e.Key
-	if of == "" {
-		of = e.ID
-	}
 	h := fnv.New32a()
-	h.Write([]byte(of))
+	h.Write([]byte(cmp.Or(e.Key, e.ID)))
 	return int(h.Sum32() % slots)
 }

@@ -123,7 +123,7 @@ func (o *Outbox) insert(ctx context.Context, tx sqltx.Tx, e *Event) error {
 	}
 	var seq int64
 	err = tx.QueryRow(ctx, o.of(tx).insert, args...).Scan(&seq)
-	if noRows(err) {
+	if errors.Is(err, sql.ErrNoRows) { // also matches pgx.ErrNoRows
 		return ErrExists
 	}
 	return err //nolint:wrapcheck // Write wraps it
@@ -138,9 +138,6 @@ func (o *Outbox) keyNext(ctx context.Context, tx sqltx.Tx, key string) (*int64, 
 	err := tx.QueryRow(ctx, o.of(tx).keyNext, key).Scan(&next)
 	return &next, err //nolint:wrapcheck // Write wraps it
 }
-
-// noRows: pgx's error of that meaning is database/sql's too.
-func noRows(err error) bool { return errors.Is(err, sql.ErrNoRows) }
 
 // ParkedEvent is an event that could not be published. It waits for [Outbox.Requeue] or
 // [Outbox.Skip].

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,24 +80,17 @@ const (
 	statementLimit = 10 * time.Second // for one statement, also after ctx has ended
 )
 
-func defaulted[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
-	}
-}
-
 func (c *RelayConfig) setDefaults() {
-	defaulted(&c.Batch, 100)
-	defaulted(&c.PublishTimeout, 10*time.Second)
-	defaulted(&c.Lease, time.Minute)
-	defaulted(&c.Poll, time.Second)
-	defaulted(&c.AttemptsMax, 20)
-	defaulted(&c.DelayMin, time.Second)
-	defaulted(&c.DelayMax, 5*time.Minute)
-	defaulted(&c.Retention, 24*time.Hour)
-	defaulted(&c.SweepEvery, time.Minute)
-	defaulted(&c.Logger, slog.Default())
+	c.Batch = cmp.Or(c.Batch, 100)
+	c.PublishTimeout = cmp.Or(c.PublishTimeout, 10*time.Second)
+	c.Lease = cmp.Or(c.Lease, time.Minute)
+	c.Poll = cmp.Or(c.Poll, time.Second)
+	c.AttemptsMax = cmp.Or(c.AttemptsMax, 20)
+	c.DelayMin = cmp.Or(c.DelayMin, time.Second)
+	c.DelayMax = cmp.Or(c.DelayMax, 5*time.Minute)
+	c.Retention = cmp.Or(c.Retention, 24*time.Hour)
+	c.SweepEvery = cmp.Or(c.SweepEvery, time.Minute)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 }
 
 func (c *RelayConfig) validate() error {
