@@ -1,6 +1,7 @@
 package idemhttp
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"hash"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -285,10 +287,7 @@ func (c *capture) send() {
 		replaceHeader(c.w.Header(), c.mu.header) // trailers
 		return
 	}
-	status := c.mu.status
-	if status == 0 {
-		status = http.StatusOK
-	}
+	status := cmp.Or(c.mu.status, http.StatusOK)
 	replaceHeader(c.w.Header(), c.mu.header)
 	c.own(c.w.Header(), status)
 	if !bodyAllowed(status) || !hasTrailers(c.mu.header) {
@@ -336,15 +335,11 @@ func replaceHeader(to, from http.Header) {
 func changed(before, now http.Header) http.Header {
 	h := http.Header{}
 	for name, values := range now {
-		if !strings.HasPrefix(name, http.TrailerPrefix) && !equal(before[name], values) {
+		if !strings.HasPrefix(name, http.TrailerPrefix) && !slices.Equal(before[name], values) {
 			h[name] = values
 		}
 	}
 	return h
-}
-
-func equal(a, b []string) bool {
-	return len(a) == len(b) && strings.Join(a, "\x00") == strings.Join(b, "\x00")
 }
 
 func declaredLength(h http.Header) int64 {

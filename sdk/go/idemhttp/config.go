@@ -1,6 +1,7 @@
 package idemhttp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // Backend runs a handler once per event and stores its result. A *warifu.Client is a
@@ -35,7 +37,6 @@ const (
 	waitMax              = 30 * time.Second
 	leaseMin             = time.Second
 	leaseMax             = 24 * time.Hour
-	consumerBytesMax     = 128
 	schemeBytesMax       = 64
 
 	headerKey      = "Idempotency-Key"
@@ -159,23 +160,15 @@ func (c *Config) fill() {
 	if c.ServerErrors == DefaultServerErrors && c.Stripe {
 		c.ServerErrors = ReplayServerErrors
 	}
-	c.RequestBytesMax = or(c.RequestBytesMax, requestBytesDefault)
-	c.ResponseBytesMax = or(c.ResponseBytesMax, responseBytesDefault)
-	c.SlowClientTimeout = or(c.SlowClientTimeout, slowClientTimeoutDefault)
-	c.ReplayedHeader = or(c.ReplayedHeader, headerReplayed)
-	c.ProblemBase = or(c.ProblemBase, problemBase)
-	c.Logger = or(c.Logger, slog.New(slog.DiscardHandler))
+	c.RequestBytesMax = cmp.Or(c.RequestBytesMax, requestBytesDefault)
+	c.ResponseBytesMax = cmp.Or(c.ResponseBytesMax, responseBytesDefault)
+	c.SlowClientTimeout = cmp.Or(c.SlowClientTimeout, slowClientTimeoutDefault)
+	c.ReplayedHeader = cmp.Or(c.ReplayedHeader, headerReplayed)
+	c.ProblemBase = cmp.Or(c.ProblemBase, problemBase)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
-}
-
-func or[T comparable](value, otherwise T) T {
-	var zero T
-	if value == zero {
-		return otherwise
-	}
-	return value
 }
 
 // validate reports everything that is wrong at once.
@@ -187,7 +180,7 @@ func (c *Config) validate() error {
 		}
 	}
 	refuse(c.Backend == nil, "Backend is missing")
-	refuse(!validConsumer(c.Consumer), "Consumer must be 1-%d characters of [A-Za-z0-9._/-]", consumerBytesMax)
+	refuse(!validate.IsName(c.Consumer), "Consumer must be %s", validate.NameLimit)
 	refuse(c.Principal == nil && c.Webhook == nil, "Principal is missing: it is required to scope keys to each caller")
 	if c.Webhook != nil {
 		errs = append(errs, c.Webhook.check())
@@ -231,12 +224,6 @@ func (f *Fingerprint) check() error {
 		return fmt.Errorf("the Fingerprint needs Content and a Scheme of 1-%d characters", schemeBytesMax)
 	}
 	return nil
-}
-
-func validConsumer(name string) bool {
-	return name != "" && len(name) <= consumerBytesMax && !strings.ContainsFunc(name, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("._/-", r)
-	})
 }
 
 // requestPath is the path as the client wrote it, before any prefix was stripped.

@@ -2,6 +2,7 @@ package idemhttp
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"compress/zlib"
 	"io"
@@ -30,7 +31,7 @@ func restrictEncodings(r *http.Request) {
 			kept = append(kept, strings.TrimSpace(item))
 		}
 	}
-	if restricted := or(strings.Join(kept, ", "), "identity"); restricted != offered {
+	if restricted := cmp.Or(strings.Join(kept, ", "), "identity"); restricted != offered {
 		r.Header = maps.Clone(r.Header)
 		r.Header.Set("Accept-Encoding", restricted)
 	}

@@ -1,6 +1,7 @@
 package idemhttp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func New(c Config) (*Middleware, error) {
 	if c.Webhook != nil && !c.Key.unset() {
 		return nil, errors.New("idemhttp: Webhook cannot be combined with Key")
 	}
-	m := &Middleware{forms: c.Fingerprint.unset() && c.Webhook == nil, errorLog: or(c.Logger, slog.Default())}
+	m := &Middleware{forms: c.Fingerprint.unset() && c.Webhook == nil, errorLog: cmp.Or(c.Logger, slog.Default())}
 	c.fill()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)

@@ -1,8 +1,10 @@
 package idemhttp
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -112,16 +114,7 @@ func encodeHeader(h http.Header) (lines string, left []string) {
 		}
 		return size(name)
 	}
-	names := make([]string, 0, len(h))
-	for name := range h {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
-		if d := rank(a) - rank(b); d != 0 {
-			return d
-		}
-		return strings.Compare(a, b)
-	})
+	names := slices.SortedFunc(maps.Keys(h), func(a, b string) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a, b)) })
 	fit, room := url.Values{}, headerBytesMax
 	for _, name := range names {
 		if n := size(name); n <= room {

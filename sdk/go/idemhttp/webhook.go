@@ -1,6 +1,7 @@
 package idemhttp
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,7 +73,7 @@ type Receiver struct {
 
 // NewReceiver returns a Receiver, or an error that lists the invalid settings in c.
 func NewReceiver(c ReceiverConfig) (*Receiver, error) {
-	v := &Receiver{errorLog: or(c.Logger, slog.Default())}
+	v := &Receiver{errorLog: cmp.Or(c.Logger, slog.Default())}
 	if c.Webhook != nil {
 		if err := c.Webhook.check(); err != nil {
 			return nil, fmt.Errorf("idemhttp: receiver: %w", err)
