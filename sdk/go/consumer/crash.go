@@ -100,10 +100,10 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	}
 	j.compareWithDuplicates(true)
 	if j.suspicion == crashedOnce {
-		patience, cancel := context.WithTimeout(ctx, 2*briefIsolation)
+		waitCtx, cancel := context.WithTimeout(ctx, 2*briefIsolation)
 		defer cancel()
 		a.leave()
-		a.leave = j.gate.enterAlone(patience, briefIsolation)
+		a.leave = j.gate.enterAlone(waitCtx, briefIsolation)
 		a.declined = ctx.Err() != nil
 		return !a.declined
 	}

@@ -137,13 +137,13 @@ func (j *job) poll(ctx context.Context, r *retries) {
 
 // pause waits after a failed claim. It stops fetching, unless only this event's claims fail.
 func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
-	asked := retryAfter(a.Err)
+	serverDelay := retryAfter(a.Err)
 	switch {
 	case r.blamed:
 	case !j.paused:
 		r.accepted, r.waits = j.accepted.Load(), 0
 		j.setPaused(a)
-	case r.waits < yieldAfterPauses || asked > 0:
+	case r.waits < yieldAfterPauses || serverDelay > 0:
 	case j.accepted.Load() > r.accepted:
 		r.blamed = true
 		j.setPaused(nil)
@@ -152,7 +152,7 @@ func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	case !errors.Is(a.Err, warifu.ErrUnavailable):
 		j.window.allowProbe()
 	}
-	j.wait(ctx, max(asked, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
+	j.wait(ctx, max(serverDelay, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, r.waits, rand.Float64())), nil)
 	r.waits++
 }
 

@@ -14,8 +14,8 @@ import (
 // integerMax is the largest integer up to which doubles hold all: 2^53-1.
 const integerMax = 1<<53 - 1
 
-// plainMax is how many characters no integer beyond integerMax has.
-const plainMax = 15
+// safeIntegerCharsMax is how many characters no integer beyond integerMax has.
+const safeIntegerCharsMax = 15
 
 // canonical writes a document in the form of RFC 8785.
 func canonical(root *node, lossless bool) ([]byte, error) {
@@ -49,16 +49,16 @@ func (w *writer) node(n *node) error {
 		w.str(n.text)
 	case array:
 		w.text = append(w.text, '[')
-		for i := range n.inside.values {
-			if err := w.child(i > 0, step{index: i}, &n.inside.values[i]); err != nil {
+		for i := range n.children.values {
+			if err := w.child(i > 0, step{index: i}, &n.children.values[i]); err != nil {
 				return err
 			}
 		}
 		w.text = append(w.text, ']')
 	case object:
 		w.text = append(w.text, '{')
-		for at, i := range sorted(n.inside.names) {
-			if err := w.child(at > 0, step{name: n.inside.names[i], index: -1}, &n.inside.values[i]); err != nil {
+		for at, i := range sortedIndexes(n.children.names) {
+			if err := w.child(at > 0, step{name: n.children.names[i], index: -1}, &n.children.values[i]); err != nil {
 				return err
 			}
 		}
@@ -67,15 +67,15 @@ func (w *writer) node(n *node) error {
 	return nil
 }
 
-func (w *writer) child(further bool, where step, n *node) error {
-	if further {
+func (w *writer) child(needsComma bool, token step, n *node) error {
+	if needsComma {
 		w.text = append(w.text, ',')
 	}
-	if where.index < 0 {
-		w.str(where.name)
+	if token.index < 0 {
+		w.str(token.name)
 		w.text = append(w.text, ':')
 	}
-	w.path = append(w.path, where)
+	w.path = append(w.path, token)
 	if err := w.node(n); err != nil {
 		return err
 	}
@@ -83,8 +83,8 @@ func (w *writer) child(further bool, where step, n *node) error {
 	return nil
 }
 
-// sorted returns where the names stand, in the order in which they are written.
-func sorted(names []string) []int {
+// sortedIndexes returns where the names stand, in the order in which they are written.
+func sortedIndexes(names []string) []int {
 	order := make([]int, len(names))
 	for i := range order {
 		order[i] = i
@@ -120,15 +120,15 @@ func firstUnit(r rune) rune {
 
 // canonicalNumber writes a number as ECMAScript does, or says why it has none.
 func canonicalNumber(text string) (string, Kind) {
-	whole := !strings.ContainsAny(text, ".eE")
-	if whole && len(text) <= plainMax && text != "-0" {
+	isInteger := !strings.ContainsAny(text, ".eE")
+	if isInteger && len(text) <= safeIntegerCharsMax && text != "-0" {
 		return text, "" // most numbers: they are written as they are
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	switch {
-	case whole && math.Abs(f) > integerMax: // infinite, when it overflows
+	case isInteger && math.Abs(f) > integerMax: // infinite, when it overflows
 		return "", Integer
-	case err != nil, f == 0 && vanished(text):
+	case err != nil, f == 0 && hasNonzeroDigit(text):
 		return "", Range
 	}
 	formatted, err := jcs.NumberToJSON(f)
@@ -143,23 +143,23 @@ func canonicalNumber(text string) (string, Kind) {
 	return formatted, ""
 }
 
-// vanished reports whether the number has a digit other than zero.
-func vanished(text string) bool {
+// hasNonzeroDigit reports whether the number has a digit other than zero.
+func hasNonzeroDigit(text string) bool {
 	mantissa, _, _ := strings.Cut(strings.ToLower(text), "e")
 	return strings.ContainsAny(mantissa, "123456789")
 }
 
 const hexDigits = "0123456789abcdef"
 
-// short are the escapes of two characters.
-var short = [256]byte{'\b': 'b', '\t': 't', '\n': 'n', '\f': 'f', '\r': 'r', '"': '"', '\\': '\\'}
+// shortEscapes are the escapes of two characters.
+var shortEscapes = [256]byte{'\b': 'b', '\t': 't', '\n': 'n', '\f': 'f', '\r': 'r', '"': '"', '\\': '\\'}
 
 func (w *writer) str(s string) {
 	w.text = append(w.text, '"')
 	for i := range len(s) {
 		switch c := s[i]; {
-		case short[c] != 0:
-			w.text = append(w.text, '\\', short[c])
+		case shortEscapes[c] != 0:
+			w.text = append(w.text, '\\', shortEscapes[c])
 		case c < ' ':
 			w.text = append(w.text, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&15])
 		default:

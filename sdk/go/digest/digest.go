@@ -82,19 +82,19 @@ type Config struct {
 
 // Scheme computes digests. It is immutable and safe for concurrent use.
 type Scheme struct {
-	name   string
-	choice selection
+	name     string
+	selector selector
 }
 
 // New returns a Scheme. The error lists every problem in c, such as an invalid name
 // or pointers that are malformed, redundant, contradictory or without effect.
 func New(c Config) (*Scheme, error) {
 	name, err := schemeName(c.Schema, c.Version)
-	choice, faults := newSelection(&c)
-	if err = errors.Join(err, faults); err != nil {
+	selected, errs := newSelector(&c)
+	if err = errors.Join(err, errs); err != nil {
 		return nil, fmt.Errorf("digest: new scheme: %w", err)
 	}
-	return &Scheme{name, choice}, nil
+	return &Scheme{name, selected}, nil
 }
 
 func schemeName(schema string, version int) (string, error) {
@@ -159,11 +159,11 @@ func (s *Scheme) CanonicalLossless(document []byte) ([]byte, error) {
 }
 
 func (s *Scheme) canonical(root *node, lossless bool) ([]byte, error) {
-	chosen, err := s.choice.of(root)
+	selected, err := s.selector.apply(root)
 	if err != nil {
 		return nil, err
 	}
-	return canonical(chosen, lossless)
+	return canonical(selected, lossless)
 }
 
 func (s *Scheme) sum(root *node) (warifu.Digest, error) {

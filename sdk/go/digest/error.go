@@ -62,7 +62,7 @@ func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("digest: " + kindTexts[e.Kind])
 	if e.Pointer != "" {
-		fmt.Fprintf(&b, " at %q", cut(e.Pointer))
+		fmt.Fprintf(&b, " at %q", truncatePointer(e.Pointer))
 	}
 	if e.Offset >= 0 {
 		b.WriteString(", byte " + strconv.Itoa(e.Offset))
@@ -76,7 +76,7 @@ func (e *Error) Error() string {
 // Unwrap returns the underlying encoding error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
-func cut(s string) string {
+func truncatePointer(s string) string {
 	if len(s) <= pointerBytesMax {
 		return s
 	}

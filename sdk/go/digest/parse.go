@@ -21,13 +21,13 @@ const (
 // node is one value of a document. It is kept small: a document of digits has half
 // as many nodes as bytes.
 type node struct {
-	kind   kind
-	text   string
-	inside *inside // of arrays and objects
+	kind     kind
+	text     string
+	children *children // of arrays and objects
 }
 
-// inside are elements, or members in the order they came in.
-type inside struct {
+// children are elements, or members in the order they came in.
+type children struct {
 	names  []string // of objects, one for each value
 	values []node
 }
@@ -36,20 +36,20 @@ type inside struct {
 // last of duplicate keys and replaces what is not UTF-8.
 type parser struct {
 	text string
-	at   int
+	pos  int
 	path path
 	// replaced: encoding/json wrote the text. It writes \ufffd for what was not
 	// UTF-8, and U+FFFD itself as it is.
-	replaced bool
+	fromMarshal bool
 }
 
-func parse(document []byte, replaced bool) (node, error) {
-	p := parser{text: string(document), replaced: replaced}
+func parse(document []byte, fromMarshal bool) (node, error) {
+	p := parser{text: string(document), fromMarshal: fromMarshal}
 	root, err := p.value()
 	if err != nil {
 		return node{}, err
 	}
-	if p.space(); p.at < len(p.text) {
+	if p.skipSpace(); p.pos < len(p.text) {
 		return node{}, p.fail(Syntax)
 	}
 	return root, nil
@@ -67,35 +67,35 @@ func parseValue(v any) (node, error) {
 }
 
 func (p *parser) fail(k Kind) error {
-	return &Error{Kind: k, Pointer: p.path.pointer(), Offset: p.at}
+	return &Error{Kind: k, Pointer: p.path.pointer(), Offset: p.pos}
 }
 
 // peek returns the next byte, or 0, which no token begins with.
 func (p *parser) peek() byte {
-	if p.at < len(p.text) {
-		return p.text[p.at]
+	if p.pos < len(p.text) {
+		return p.text[p.pos]
 	}
 	return 0
 }
 
-func (p *parser) space() {
+func (p *parser) skipSpace() {
 	for p.peek() == ' ' || p.peek() == '\t' || p.peek() == '\n' || p.peek() == '\r' {
-		p.at++
+		p.pos++
 	}
 }
 
-// take reports whether c came next, behind white space, and steps over it.
-func (p *parser) take(c byte) bool {
-	p.space()
+// consume reports whether c came next, behind white space, and steps over it.
+func (p *parser) consume(c byte) bool {
+	p.skipSpace()
 	if p.peek() != c {
 		return false
 	}
-	p.at++
+	p.pos++
 	return true
 }
 
 func (p *parser) value() (node, error) {
-	p.space()
+	p.skipSpace()
 	switch c := p.peek(); {
 	case c == '{':
 		return p.container(object, '}')
@@ -108,8 +108,8 @@ func (p *parser) value() (node, error) {
 		return p.number()
 	}
 	for _, word := range []string{"true", "false", "null"} {
-		if strings.HasPrefix(p.text[p.at:], word) {
-			p.at += len(word)
+		if strings.HasPrefix(p.text[p.pos:], word) {
+			p.pos += len(word)
 			return node{kind: literal, text: word}, nil
 		}
 	}
@@ -120,9 +120,9 @@ func (p *parser) container(k kind, end byte) (node, error) {
 	if len(p.path) >= DepthMax {
 		return node{}, p.fail(Depth)
 	}
-	p.at++
-	n := node{kind: k, inside: &inside{}}
-	if p.take(end) {
+	p.pos++
+	n := node{kind: k, children: &children{}}
+	if p.consume(end) {
 		return n, nil
 	}
 	var seen map[string]bool
@@ -130,25 +130,25 @@ func (p *parser) container(k kind, end byte) (node, error) {
 		seen = map[string]bool{}
 	}
 	for {
-		where := step{index: len(n.inside.values)}
+		token := step{index: len(n.children.values)}
 		if k == object {
 			var err error
-			if where, err = p.key(seen); err != nil {
+			if token, err = p.key(seen); err != nil {
 				return node{}, err
 			}
-			n.inside.names = append(n.inside.names, where.name)
+			n.children.names = append(n.children.names, token.name)
 		}
-		p.path = append(p.path, where)
+		p.path = append(p.path, token)
 		value, err := p.value()
 		if err != nil {
 			return node{}, err
 		}
 		p.path = p.path[:len(p.path)-1]
-		n.inside.values = append(n.inside.values, value)
-		if p.take(end) {
+		n.children.values = append(n.children.values, value)
+		if p.consume(end) {
 			return n, nil
 		}
-		if !p.take(',') {
+		if !p.consume(',') {
 			return node{}, p.fail(Syntax)
 		}
 	}
@@ -156,59 +156,59 @@ func (p *parser) container(k kind, end byte) (node, error) {
 
 // key reads the name of a member, and the colon.
 func (p *parser) key(seen map[string]bool) (step, error) {
-	if p.space(); p.peek() != '"' {
+	if p.skipSpace(); p.peek() != '"' {
 		return step{}, p.fail(Syntax)
 	}
 	name, err := p.str()
 	if err != nil {
 		return step{}, err
 	}
-	where := step{name: name, index: -1}
+	token := step{name: name, index: -1}
 	if seen[name] {
-		p.path = append(p.path, where)
+		p.path = append(p.path, token)
 		return step{}, p.fail(DuplicateKey)
 	}
 	seen[name] = true
-	if !p.take(':') {
+	if !p.consume(':') {
 		return step{}, p.fail(Syntax)
 	}
-	return where, nil
+	return token, nil
 }
 
 // number steps over int [frac] [exp] of RFC 8259.
 func (p *parser) number() (node, error) {
-	begin := p.at
+	start := p.pos
 	if p.peek() == '-' {
-		p.at++
+		p.pos++
 	}
 	ok := true
 	if p.peek() == '0' {
-		p.at++
+		p.pos++
 	} else {
 		ok = p.digits()
 	}
 	if ok && p.peek() == '.' {
-		p.at++
+		p.pos++
 		ok = p.digits()
 	}
 	if ok && (p.peek() == 'e' || p.peek() == 'E') {
-		p.at++
+		p.pos++
 		if p.peek() == '+' || p.peek() == '-' {
-			p.at++
+			p.pos++
 		}
 		ok = p.digits()
 	}
 	if !ok {
 		return node{}, p.fail(Syntax)
 	}
-	return node{kind: number, text: p.text[begin:p.at]}, nil
+	return node{kind: number, text: p.text[start:p.pos]}, nil
 }
 
 // digits steps over digits, and reports whether there was one.
 func (p *parser) digits() bool {
-	begin := p.at
+	start := p.pos
 	for p.peek() >= '0' && p.peek() <= '9' {
-		p.at++
+		p.pos++
 	}
-	return p.at > begin
+	return p.pos > start
 }

@@ -8,12 +8,12 @@ import (
 	"unicode/utf8"
 )
 
-// selection says which parts of a document count.
-type selection struct {
+// selector says which parts of a document count.
+type selector struct {
 	include  []pointer // nothing: everything
 	exclude  []pointer
-	included *branch // nil: everything
-	excluded *branch // nil: nothing
+	included *trie // nil: everything
+	excluded *trie // nil: nothing
 }
 
 // pointer is a JSON pointer of a scheme.
@@ -23,32 +23,32 @@ type pointer struct {
 	optional bool
 }
 
-// branch is where pointers lead: an end of one, or on.
-type branch struct {
+// trie is where pointers lead: an end of one, or on.
+type trie struct {
 	end  bool
-	next map[string]*branch
+	next map[string]*trie
 }
 
-func newSelection(c *Config) (selection, error) {
-	var s selection
+func newSelector(c *Config) (selector, error) {
+	var s selector
 	if n := len(c.Include) + len(c.Optional) + len(c.Exclude); n > pointersMax {
 		return s, fmt.Errorf("a scheme must have at most %d pointers in total", pointersMax)
 	}
-	var faults []error
+	var errs []error
 	read := func(texts []string, optional bool) (pointers []pointer) {
 		for _, text := range texts {
 			names, err := splitPointer(text)
-			faults = append(faults, err)
+			errs = append(errs, err)
 			pointers = append(pointers, pointer{text, names, optional})
 		}
 		return pointers
 	}
 	s.include = append(read(c.Include, false), read(c.Optional, true)...)
 	s.exclude = read(c.Exclude, false)
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return s, err
 	}
-	s.included, s.excluded = branches(s.include), branches(s.exclude)
+	s.included, s.excluded = buildTrie(s.include), buildTrie(s.exclude)
 	return s, errors.Join(overlaps(s.include), overlaps(s.exclude), contradictions(s.include, s.exclude))
 }
 
@@ -74,45 +74,45 @@ func (p *pointer) covers(q *pointer) bool {
 }
 
 func overlaps(pointers []pointer) error {
-	var faults []error
+	var errs []error
 	for i := range pointers {
 		for j := range pointers {
 			if i != j && pointers[i].covers(&pointers[j]) && (i < j || !pointers[j].covers(&pointers[i])) {
-				faults = append(faults, fmt.Errorf("pointer %q: already covered by %q", pointers[j].text, pointers[i].text))
+				errs = append(errs, fmt.Errorf("pointer %q: already covered by %q", pointers[j].text, pointers[i].text))
 			}
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 func contradictions(include, exclude []pointer) error {
-	var faults []error
+	var errs []error
 	for i := range exclude {
 		e := &exclude[i]
 		within := len(include) == 0
 		for j := range include {
 			within = within || include[j].covers(e)
 			if e.covers(&include[j]) {
-				faults = append(faults, fmt.Errorf("pointer %q: included, but excluded by %q", include[j].text, e.text))
+				errs = append(errs, fmt.Errorf("pointer %q: included, but excluded by %q", include[j].text, e.text))
 			}
 		}
 		if !within {
-			faults = append(faults, fmt.Errorf("pointer %q: excluded, but not inside an included value", e.text))
+			errs = append(errs, fmt.Errorf("pointer %q: excluded, but not inside an included value", e.text))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-func branches(pointers []pointer) *branch {
+func buildTrie(pointers []pointer) *trie {
 	if len(pointers) == 0 {
 		return nil
 	}
-	root := &branch{next: map[string]*branch{}}
+	root := &trie{next: map[string]*trie{}}
 	for i := range pointers {
 		at := root
 		for _, name := range pointers[i].names {
 			if at.next[name] == nil {
-				at.next[name] = &branch{next: map[string]*branch{}}
+				at.next[name] = &trie{next: map[string]*trie{}}
 			}
 			at = at.next[name]
 		}
@@ -121,9 +121,9 @@ func branches(pointers []pointer) *branch {
 	return root
 }
 
-// of returns the part of the document that counts.
-func (s *selection) of(root *node) (*node, error) {
-	some := len(s.include) == 0
+// apply returns the part of the document that counts.
+func (s *selector) apply(root *node) (*node, error) {
+	anyFound := len(s.include) == 0
 	for i := range s.include {
 		p := &s.include[i]
 		found, err := p.lookup(root)
@@ -133,21 +133,21 @@ func (s *selection) of(root *node) (*node, error) {
 		if err != nil {
 			return nil, err
 		}
-		some = some || found
+		anyFound = anyFound || found
 	}
 	for i := range s.exclude {
 		if _, err := s.exclude[i].lookup(root); err != nil {
 			return nil, err
 		}
 	}
-	if !some { // all documents without anything would have one digest
+	if !anyFound { // all documents without anything would have one digest
 		return nil, &Error{Kind: Missing, Offset: -1}
 	}
 	if s.included == nil && s.excluded == nil {
 		return root, nil
 	}
-	chosen, _ := prune(root, s.included, s.excluded)
-	return &chosen, nil
+	selected, _ := prune(root, s.included, s.excluded)
+	return &selected, nil
 }
 
 // lookup reports whether there is anything where the pointer leads.
@@ -159,18 +159,18 @@ func (p *pointer) lookup(at *node) (bool, error) {
 		if at.kind != object {
 			return false, nil
 		}
-		i := slices.Index(at.inside.names, name)
+		i := slices.Index(at.children.names, name)
 		if i < 0 {
 			return false, nil
 		}
-		at = &at.inside.values[i]
+		at = &at.children.values[i]
 	}
 	return true, nil
 }
 
 // prune returns what of n is included and not excluded; false when that is
 // nothing. An object that is only on the way stays for what is within it.
-func prune(n *node, included, excluded *branch) (node, bool) {
+func prune(n *node, included, excluded *trie) (node, bool) {
 	all := included == nil || included.end
 	if all && excluded == nil {
 		return *n, true
@@ -178,9 +178,9 @@ func prune(n *node, included, excluded *branch) (node, bool) {
 	if n.kind != object {
 		return *n, all
 	}
-	left := inside{}
-	for i, name := range n.inside.names {
-		in, out := (*branch)(nil), (*branch)(nil)
+	pruned := children{}
+	for i, name := range n.children.names {
+		in, out := (*trie)(nil), (*trie)(nil)
 		if excluded != nil {
 			out = excluded.next[name]
 		}
@@ -190,9 +190,9 @@ func prune(n *node, included, excluded *branch) (node, bool) {
 		if out != nil && out.end || !all && in == nil {
 			continue
 		}
-		if kept, ok := prune(&n.inside.values[i], in, out); ok {
-			left.names, left.values = append(left.names, name), append(left.values, kept)
+		if kept, ok := prune(&n.children.values[i], in, out); ok {
+			pruned.names, pruned.values = append(pruned.names, name), append(pruned.values, kept)
 		}
 	}
-	return node{kind: object, inside: &left}, all || len(left.names) > 0
+	return node{kind: object, children: &pruned}, all || len(pruned.names) > 0
 }

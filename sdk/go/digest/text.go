@@ -8,20 +8,20 @@ import (
 
 // str reads a string and returns its characters.
 func (p *parser) str() (string, error) {
-	p.at++
-	begin := p.at
+	p.pos++
+	start := p.pos
 	for c := p.peek(); c >= ' ' && c < utf8.RuneSelf && c != '"' && c != '\\'; c = p.peek() {
-		p.at++
+		p.pos++
 	}
 	if p.peek() == '"' { // most strings are what is written
-		p.at++
-		return p.text[begin : p.at-1], nil
+		p.pos++
+		return p.text[start : p.pos-1], nil
 	}
-	out := []byte(p.text[begin:p.at])
+	out := []byte(p.text[start:p.pos])
 	for {
 		switch c := p.peek(); {
 		case c == '"':
-			p.at++
+			p.pos++
 			return string(out), nil
 		case c == '\\':
 			r, err := p.escape()
@@ -32,12 +32,12 @@ func (p *parser) str() (string, error) {
 		case c < ' ': // the end of the text too
 			return "", p.fail(Syntax)
 		default:
-			r, size := utf8.DecodeRuneInString(p.text[p.at:])
+			r, size := utf8.DecodeRuneInString(p.text[p.pos:])
 			if r == utf8.RuneError && size == 1 {
 				return "", p.fail(UTF8)
 			}
-			out = append(out, p.text[p.at:p.at+size]...)
-			p.at += size
+			out = append(out, p.text[p.pos:p.pos+size]...)
+			p.pos += size
 		}
 	}
 }
@@ -46,44 +46,44 @@ var escapes = map[byte]rune{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f'
 
 // escape reads an escape, two of them where they are a surrogate pair.
 func (p *parser) escape() (rune, error) {
-	begin := p.at
-	p.at++
+	start := p.pos
+	p.pos++
 	if r, ok := escapes[p.peek()]; ok {
-		p.at++
+		p.pos++
 		return r, nil
 	}
-	p.at = begin
-	r, ok := p.unit()
+	p.pos = start
+	r, ok := p.codeUnit()
 	if !ok {
 		return 0, p.fail(Syntax)
 	}
-	if p.replaced && r == utf8.RuneError {
+	if p.fromMarshal && r == utf8.RuneError {
 		return 0, p.fail(UTF8)
 	}
 	if !utf16.IsSurrogate(r) {
 		return r, nil
 	}
 	if p.peek() == '\\' {
-		if low, ok := p.unit(); ok {
+		if low, ok := p.codeUnit(); ok {
 			if pair := utf16.DecodeRune(r, low); pair != utf8.RuneError {
 				return pair, nil
 			}
 		}
 	}
-	p.at = begin
+	p.pos = start
 	return 0, p.fail(Surrogate)
 }
 
-// unit reads \uXXXX; when that is not what comes, it stays where it is.
-func (p *parser) unit() (rune, bool) {
+// codeUnit reads \uXXXX; when that is not what comes, it stays where it is.
+func (p *parser) codeUnit() (rune, bool) {
 	const size = len(`\uXXXX`)
-	if len(p.text)-p.at < size || p.text[p.at+1] != 'u' {
+	if len(p.text)-p.pos < size || p.text[p.pos+1] != 'u' {
 		return 0, false
 	}
-	r, err := strconv.ParseUint(p.text[p.at+2:p.at+size], 16, 16)
+	r, err := strconv.ParseUint(p.text[p.pos+2:p.pos+size], 16, 16)
 	if err != nil {
 		return 0, false
 	}
-	p.at += size
+	p.pos += size
 	return rune(r), true
 }

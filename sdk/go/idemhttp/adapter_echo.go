@@ -53,15 +53,15 @@ func behindEcho(w http.ResponseWriter) bool {
 // the key to the consumer's policy. If Echo writes nothing, the client gets an empty 200,
 // which is stored afterwards. No hook runs at that point, so a timer has to do it.
 func (x *exchange) deferToEcho() {
-	backend, ok := x.m.c.Backend.(completer)
-	if !ok && !x.scope.released.Load() {
+	backend, ok := x.m.cfg.Backend.(completer)
+	if !ok && !x.state.released.Load() {
 		x.m.errorLog.ErrorContext(x.r.Context(), "idemhttp: the outcome is unknown", "error", errEchoNoResponse)
-		x.refuse(&outcomeUnknown, nil, 0)
+		x.writeProblem(&outcomeUnknown, nil, 0)
 		return
 	}
 	x.capture.passThrough()
-	x.address(x.w.Header())
-	if x.scope.released.Load() || x.scope.failed.Load() != nil || x.scope.grant.Unprotected {
+	x.addCommonHeaders(x.w.Header())
+	if x.state.released.Load() || x.state.failed.Load() != nil || x.state.grant.Unprotected {
 		return
 	}
 	ctx := x.r.Context()
@@ -77,8 +77,8 @@ func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
 	ctx, cancel := context.WithTimeout(ctx, lateCompleteTimeout)
 	defer cancel()
 	done, _ := x.m.completion(&x.response, x.expires)
-	if err := backend.Complete(ctx, x.scope.grant, done); err != nil {
-		x.log(&outcomeUnknown, err)
+	if err := backend.Complete(ctx, x.state.grant, done); err != nil {
+		x.logFailure(&outcomeUnknown, err)
 	}
 }
 

@@ -25,18 +25,18 @@ func (c *capture) setGinStatus(status int) {
 	}
 	c.mu.status = status
 	replaceHeader(c.w.Header(), c.mu.header)
-	c.own(c.w.Header(), status)
+	c.addHeaders(c.w.Header(), status)
 	c.w.WriteHeader(status)
 }
 
-// followGin switches to streaming once the handler has committed Gin's writer.
-func (c *capture) followGin() {
+// streamIfGinCommitted switches to streaming once the handler has committed Gin's writer.
+func (c *capture) streamIfGinCommitted() {
 	if c.gin == nil || c.mu.streaming || !c.gin.Written() {
 		return
 	}
 	c.mu.status, c.mu.streaming = c.gin.Status(), true
 	if len(c.mu.body) > 0 {
-		c.pass(c.mu.body)
+		c.forward(c.mu.body)
 	}
 }
 
@@ -46,14 +46,14 @@ func (c *capture) closeGin() {
 		return
 	}
 	if c.mu.status == 0 {
-		maps.Copy(c.mu.header, changed(c.before, c.w.Header()))
+		maps.Copy(c.mu.header, changedHeaders(c.outerHeader, c.w.Header()))
 		if c.gin.Status() != http.StatusOK {
 			c.mu.status = c.gin.Status()
 		}
 	}
-	c.followGin()
+	c.streamIfGinCommitted()
 	if !c.mu.streaming {
-		replaceHeader(c.w.Header(), c.before)
+		replaceHeader(c.w.Header(), c.outerHeader)
 	} else if int64(c.gin.Size()) > c.mu.size {
 		c.mu.tooLarge, c.mu.body = true, nil // a replay without a body is better than one with gaps
 	}

@@ -26,13 +26,13 @@ import (
 // As any ResponseWriter it is used by one goroutine at a time; the lock is for
 // handlers behind http.TimeoutHandler and their like, which write on.
 type capture struct {
-	w      http.ResponseWriter
-	out    *sender                         // for every call of w that can block the handler
-	before http.Header                     // of w, when the handler began
-	own    func(h http.Header, status int) // adds the middleware's headers
-	max    int
-	gin    ginWriter // w, if it is Gin's
-	watch  *watchdog
+	w            http.ResponseWriter
+	out          *sender                         // for every call of w that can block the handler
+	outerHeader  http.Header                     // of w, when the handler began
+	addHeaders   func(h http.Header, status int) // adds the middleware's headers
+	bodyBytesMax int
+	gin          ginWriter // w, if it is Gin's
+	watch        *watchdog
 
 	mu struct {
 		sync.Mutex
@@ -44,15 +44,15 @@ type capture struct {
 		sum       hash.Hash // of all of the body
 		streaming bool
 		declared  int64 // Content-Length that was sent, or -1
-		last      []byte
+		lastByte  []byte
 		closed    bool
 		direct    bool // after close: writes go straight to w; see passThrough
 		late      bool // such a write has happened
 	}
 }
 
-func newCapture(out *sender, watch *watchdog, before http.Header, limit int, own func(http.Header, int)) *capture {
-	c := &capture{w: out.w, out: out, watch: watch, before: before, max: limit, own: own}
+func newCapture(out *sender, watch *watchdog, before http.Header, limit int, addHeaders func(http.Header, int)) *capture {
+	c := &capture{w: out.w, out: out, watch: watch, outerHeader: before, bodyBytesMax: limit, addHeaders: addHeaders}
 	c.gin, _ = out.w.(ginWriter)
 	c.mu.header, c.mu.sum, c.mu.declared = before.Clone(), sha256.New(), -1
 	return c
@@ -81,7 +81,7 @@ func (c *capture) WriteHeader(status int) {
 		c.out.do(func() {
 			replaceHeader(c.w.Header(), header)
 			c.w.WriteHeader(status)
-			replaceHeader(c.w.Header(), c.before)
+			replaceHeader(c.w.Header(), c.outerHeader)
 		})
 	default:
 		c.mu.status = status
@@ -103,7 +103,7 @@ func (c *capture) Write(p []byte) (int, error) {
 	if c.watch.fired.Load() {
 		return 0, errInterrupted
 	}
-	c.followGin()
+	c.streamIfGinCommitted()
 	if c.mu.status == 0 {
 		c.mu.status = http.StatusOK
 	}
@@ -117,25 +117,25 @@ func (c *capture) Write(p []byte) (int, error) {
 	c.mu.sum.Write(p)
 	switch {
 	case c.mu.tooLarge:
-	case c.mu.size <= int64(c.max):
+	case c.mu.size <= int64(c.bodyBytesMax):
 		c.mu.body = append(c.mu.body, p...)
 	case c.mu.streaming:
 		c.mu.tooLarge, c.mu.body = true, nil
 	default:
 		c.mu.body = append(c.mu.body, p...)
-		c.stream()
+		c.startStreaming()
 		c.mu.tooLarge, c.mu.body = true, nil
 		return len(p), nil
 	}
 	if c.mu.streaming {
-		c.pass(p)
+		c.forward(p)
 	}
 	return len(p), nil
 }
 
-// stream sends the header and what was held back of the body.
-func (c *capture) stream() {
-	c.sniff()
+// startStreaming sends the header and what was held back of the body.
+func (c *capture) startStreaming() {
+	c.sniffContentType()
 	c.mu.declared = declaredLength(c.mu.header)
 	if c.mu.declared < c.mu.size { // a lie already; net/http counts by itself
 		c.mu.declared = -1
@@ -147,25 +147,25 @@ func (c *capture) stream() {
 		return
 	}
 	replaceHeader(c.w.Header(), c.mu.header)
-	c.own(c.w.Header(), c.mu.status)
+	c.addHeaders(c.w.Header(), c.mu.status)
 	c.w.WriteHeader(c.mu.status)
-	c.pass(c.mu.body)
+	c.forward(c.mu.body)
 }
 
-// pass sends a part of the body, but keeps the last byte of a declared length:
+// forward sends a part of the body, but keeps the last byte of a declared length:
 // with it the client would have the whole response before it is stored. Without a
 // declared length the end is the server's to send, when the handler returns.
-func (c *capture) pass(p []byte) {
+func (c *capture) forward(p []byte) {
 	if c.mu.declared >= 0 && c.mu.size == c.mu.declared && len(p) > 0 {
-		c.mu.last = []byte{p[len(p)-1]}
+		c.mu.lastByte = []byte{p[len(p)-1]}
 		p = p[:len(p)-1]
 	}
 	c.out.write(p)
 }
 
-// sniff settles the content type before the body is cut up in any way, so that
+// sniffContentType settles the content type before the body is cut up in any way, so that
 // the replay has the same.
-func (c *capture) sniff() {
+func (c *capture) sniffContentType() {
 	h := c.mu.header
 	if _, set := h["Content-Type"]; !set && len(c.mu.body) > 0 && h.Get("Content-Encoding") == "" {
 		h.Set("Content-Type", http.DetectContentType(c.mu.body))
@@ -183,7 +183,7 @@ func (c *capture) FlushError() error {
 		c.mu.status = http.StatusOK
 	}
 	if !c.mu.streaming {
-		c.stream()
+		c.startStreaming()
 	}
 	if c.watch.fired.Load() {
 		return errInterrupted
@@ -213,8 +213,8 @@ func (c *capture) EnableFullDuplex() error {
 	return http.NewResponseController(c.w).EnableFullDuplex() //nolint:wrapcheck // as above
 }
 
-// response is what the handler made, whole.
-type response struct {
+// capturedResponse is what the handler made, whole.
+type capturedResponse struct {
 	status    int // 200 when the handler wrote nothing
 	written   bool
 	header    http.Header // what the handler changed
@@ -227,14 +227,14 @@ type response struct {
 
 // close ends the capture: what a goroutine left behind writes later is refused, and
 // what it does to the header is not seen, so that what is sent is what is stored.
-func (c *capture) close() response {
+func (c *capture) close() capturedResponse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.closed = true
 	c.mu.header = c.mu.header.Clone()
 	c.closeGin()
-	c.sniff()
-	r := response{
+	c.sniffContentType()
+	r := capturedResponse{
 		status: c.mu.status, written: c.mu.status != 0, body: c.mu.body, tooLarge: c.mu.tooLarge,
 		size: c.mu.size, sum: c.mu.sum.Sum(nil), streaming: c.mu.streaming || c.out.dropped,
 	}
@@ -244,7 +244,7 @@ func (c *capture) close() response {
 	if !r.written {
 		r.status = http.StatusOK
 	}
-	r.header = changed(c.before, c.mu.header)
+	r.header = changedHeaders(c.outerHeader, c.mu.header)
 	return r
 }
 
@@ -256,8 +256,8 @@ func (c *capture) awaitWrites() (dropped bool) {
 	return c.out.dropped
 }
 
-// complete reports whether the response so far is evidently all of it.
-func (c *capture) complete() bool {
+// isComplete reports whether the response so far is evidently all of it.
+func (c *capture) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch declared := declaredLength(c.mu.header); {
@@ -281,21 +281,21 @@ func (c *capture) send() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.streaming {
-		if len(c.mu.last) > 0 {
-			_, _ = c.w.Write(c.mu.last)
+		if len(c.mu.lastByte) > 0 {
+			_, _ = c.w.Write(c.mu.lastByte)
 		}
 		replaceHeader(c.w.Header(), c.mu.header) // trailers
 		return
 	}
 	status := cmp.Or(c.mu.status, http.StatusOK)
 	replaceHeader(c.w.Header(), c.mu.header)
-	c.own(c.w.Header(), status)
+	c.addHeaders(c.w.Header(), status)
 	if !bodyAllowed(status) || !hasTrailers(c.mu.header) {
-		writeWhole(c.w, status, c.mu.body)
+		writeResponse(c.w, status, c.mu.body)
 		return
 	}
 	// Trailers come behind a body without a declared length.
-	for _, name := range append(named(c.mu.header, "Trailer"), "Content-Length") {
+	for _, name := range append(headerNamesIn(c.mu.header, "Trailer"), "Content-Length") {
 		c.w.Header().Del(name)
 	}
 	c.w.WriteHeader(status)
@@ -312,8 +312,8 @@ func hasTrailers(h http.Header) bool {
 	return false
 }
 
-// writeWhole writes a response that is all there.
-func writeWhole(w http.ResponseWriter, status int, body []byte) {
+// writeResponse writes a response that is all there.
+func writeResponse(w http.ResponseWriter, status int, body []byte) {
 	if !bodyAllowed(status) {
 		w.Header().Del("Content-Length")
 		w.WriteHeader(status)
@@ -330,9 +330,9 @@ func replaceHeader(to, from http.Header) {
 	maps.Copy(to, from.Clone())
 }
 
-// changed returns what is in now and was not so before. Headers that others set
+// changedHeaders returns what is in now and was not so before. Headers that others set
 // around the handler are not its own, and are made anew for every response.
-func changed(before, now http.Header) http.Header {
+func changedHeaders(before, now http.Header) http.Header {
 	h := http.Header{}
 	for name, values := range now {
 		if !strings.HasPrefix(name, http.TrailerPrefix) && !slices.Equal(before[name], values) {

@@ -24,8 +24,8 @@ type Backend interface {
 	Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error)
 }
 
-// retainer is a backend that knows for how long events are remembered.
-type retainer interface {
+// policySource is a backend that knows for how long events are remembered.
+type policySource interface {
 	Policy(ctx context.Context, consumer string) (warifu.Policy, error)
 }
 
@@ -134,8 +134,8 @@ type Config struct {
 	Clock func() time.Time
 }
 
-// fill sets the defaults.
-func (c *Config) fill() {
+// setDefaults sets the defaults.
+func (c *Config) setDefaults() {
 	if c.Webhook != nil {
 		c.Key = c.Webhook.id
 		if c.Fingerprint.unset() {
@@ -174,45 +174,45 @@ func (c *Config) fill() {
 // validate reports everything that is wrong at once.
 func (c *Config) validate() error {
 	var errs []error
-	refuse := func(wrong bool, format string, args ...any) {
-		if wrong {
+	failIf := func(invalid bool, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Backend == nil, "Backend is missing")
-	refuse(!validate.IsName(c.Consumer), "Consumer must be %s", validate.NameLimit)
-	refuse(c.Principal == nil && c.Webhook == nil, "Principal is missing: it is required to scope keys to each caller")
+	failIf(c.Backend == nil, "Backend is missing")
+	failIf(!validate.IsName(c.Consumer), "Consumer must be %s", validate.NameLimit)
+	failIf(c.Principal == nil && c.Webhook == nil, "Principal is missing: it is required to scope keys to each caller")
 	if c.Webhook != nil {
 		errs = append(errs, c.Webhook.check())
-		refuse(c.Principal != nil || c.Optional, "Webhook cannot be combined with Principal or Optional")
+		failIf(c.Principal != nil || c.Optional, "Webhook cannot be combined with Principal or Optional")
 	}
 	if err := c.Key.check(); err != nil {
 		errs = append(errs, fmt.Errorf("invalid Key: %w", err))
 	}
 	for _, m := range c.Methods {
-		refuse(!isToken(m) || m != strings.ToUpper(m), "Methods: %q is not an upper-case HTTP method", m)
+		failIf(!isToken(m) || m != strings.ToUpper(m), "Methods: %q is not an upper-case HTTP method", m)
 	}
 	errs = append(errs, c.Fingerprint.check())
-	refuse(c.Wait < 0 || c.Wait > waitMax, "Wait must be 0-%s", waitMax)
-	refuse(c.Lease != 0 && (c.Lease < leaseMin || c.Lease > leaseMax), "Lease must be %s-%s", leaseMin, leaseMax)
-	refuse(c.RequestBytesMax < 0, "RequestBytesMax must not be negative")
-	refuse(c.ResponseBytesMax < 0 || c.ResponseBytesMax > responseBytesMax, "ResponseBytesMax must be 0-%d", responseBytesMax)
-	refuse(c.SlowClientTimeout < 0, "SlowClientTimeout must not be negative")
-	refuse(c.ServerErrors > ReplayServerErrors, "ServerErrors must be LeaveServerErrors, ReleaseServerErrors or ReplayServerErrors")
+	failIf(c.Wait < 0 || c.Wait > waitMax, "Wait must be 0-%s", waitMax)
+	failIf(c.Lease != 0 && (c.Lease < leaseMin || c.Lease > leaseMax), "Lease must be %s-%s", leaseMin, leaseMax)
+	failIf(c.RequestBytesMax < 0, "RequestBytesMax must not be negative")
+	failIf(c.ResponseBytesMax < 0 || c.ResponseBytesMax > responseBytesMax, "ResponseBytesMax must be 0-%d", responseBytesMax)
+	failIf(c.SlowClientTimeout < 0, "SlowClientTimeout must not be negative")
+	failIf(c.ServerErrors > ReplayServerErrors, "ServerErrors must be LeaveServerErrors, ReleaseServerErrors or ReplayServerErrors")
 	for _, status := range slices.Concat(c.FinalStatuses, c.RetryStatuses) {
-		refuse(status < 300 || status > 599, "FinalStatuses and RetryStatuses: %d is not within 300-599", status)
+		failIf(status < 300 || status > 599, "FinalStatuses and RetryStatuses: %d is not within 300-599", status)
 	}
 	for _, status := range c.FinalStatuses {
-		refuse(slices.Contains(c.RetryStatuses, status), "%d is in both FinalStatuses and RetryStatuses", status)
+		failIf(slices.Contains(c.RetryStatuses, status), "%d is in both FinalStatuses and RetryStatuses", status)
 	}
 	for _, name := range slices.Concat(c.AllowHeaders, c.DenyHeaders, []string{c.ReplayedHeader}) {
-		refuse(!isToken(name), "invalid header name %q", name)
+		failIf(!isToken(name), "invalid header name %q", name)
 	}
 	for _, name := range c.AllowHeaders {
-		refuse(slices.Contains(never, http.CanonicalHeaderKey(name)), "AllowHeaders: %s is never stored", name)
+		failIf(slices.Contains(neverStoredHeaders, http.CanonicalHeaderKey(name)), "AllowHeaders: %s is never stored", name)
 	}
 	_, err := url.Parse(c.ProblemBase)
-	refuse(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase must be a URI")
+	failIf(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase must be a URI")
 	return errors.Join(errs...)
 }
 

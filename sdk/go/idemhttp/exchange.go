@@ -29,13 +29,13 @@ type exchange struct {
 	event warifu.Event
 	begin func() bool // false: the client is gone, and nothing has begun
 
-	scope   *scope
+	state   *runState
 	expires time.Time
 	capture *capture
 	ran     bool
 	// Of the last run:
-	response response
-	verdict  verdict
+	response capturedResponse
+	action   keyAction
 	panicked any // after a complete response; raised again once that is sent
 	// awaitsEcho: nothing was written, and Echo's error handler may still respond.
 	awaitsEcho bool
@@ -43,32 +43,32 @@ type exchange struct {
 
 // serve asks the backend and sends what comes of it.
 func (x *exchange) serve() {
-	ctx, begin, end := detached(x.r)
+	ctx, begin, end := detachContext(x.r)
 	defer end()
 	x.begin = begin
 	defer x.awaitWrites() // after a panic too
 	result, err := doRelaxed(ctx, x.m.backend, x.event, new(bool), x.handle, x.claimOptions())
 	switch {
 	case x.awaitWrites():
-		x.m.c.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",
-			"consumer", x.m.c.Consumer, "stored", result.Accepted, "error", err)
+		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",
+			"consumer", x.m.cfg.Consumer, "stored", result.Accepted, "error", err)
 		x.abort()
 	case x.capture != nil && x.capture.watch.fired.Load():
-		x.m.c.Logger.WarnContext(ctx, "idemhttp: stopped a stream whose client had gone",
-			"consumer", x.m.c.Consumer, "stored", result.Accepted, "error", err)
+		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: stopped a stream whose client had gone",
+			"consumer", x.m.cfg.Consumer, "stored", result.Accepted, "error", err)
 		x.abort()
 	case result.Replayed:
 		x.replay(&result.Stored)
 	case x.awaitsEcho:
 		x.deferToEcho()
 	case x.ran:
-		x.answer(result.Accepted, err)
+		x.respond(result.Accepted, err)
 	default:
-		p, after := refusal(err)
+		p, retryAfter := problemForError(err)
 		if x.r.Context().Err() == nil { // else it is the client that ended it
-			x.log(p, err)
+			x.logFailure(p, err)
 		}
-		x.refuse(p, nil, after)
+		x.writeProblem(p, nil, retryAfter)
 	}
 	if x.panicked != nil {
 		panic(x.panicked)
@@ -88,31 +88,31 @@ func (x *exchange) claimOptions() []warifu.ClaimOption {
 	return append(slices.Clip(x.m.opts), warifu.WithTraceID(trace.SpanContextFromContext(remote).TraceID()))
 }
 
-// detached is the context of a request under a key. The client's leaving ends it
+// detachContext is the context of a request under a key. The client's leaving ends it
 // only until begin is called, which says whether it was in time; from then on only
 // the server's own deadline does, and the loss of the lease, which the backend adds.
-func detached(r *http.Request) (ctx context.Context, begin func() bool, end func()) {
+func detachContext(r *http.Request) (ctx context.Context, begin func() bool, end func()) {
 	ctx = context.WithoutCancel(r.Context())
-	late := func() {}
+	cancelDeadline := func() {}
 	if at, ok := r.Context().Deadline(); ok {
-		ctx, late = context.WithDeadline(ctx, at)
+		ctx, cancelDeadline = context.WithDeadline(ctx, at)
 	}
-	ctx, leave := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	if r.Context().Err() != nil { // AfterFunc would say so only after a while, and the claim be under way
-		leave()
+		cancel()
 	}
-	begin = context.AfterFunc(r.Context(), leave)
+	begin = context.AfterFunc(r.Context(), cancel)
 	return ctx, begin, func() {
 		_ = begin() // nobody asks any more
-		leave()
-		late()
+		cancel()
+		cancelDeadline()
 	}
 }
 
-// errLeft and errReleased are the handler's status, as an error for the backend.
+// errOutcomeUnknown and errReleased are the handler's status, as an error for the backend.
 var (
-	errLeft     = errors.New("idemhttp: the handler's outcome is unknown")
-	errReleased = errors.New("idemhttp: the key was released")
+	errOutcomeUnknown = errors.New("idemhttp: the handler's outcome is unknown")
+	errReleased       = errors.New("idemhttp: the key was released")
 )
 
 // handle runs the handler, and judges. A backend whose transaction has to be
@@ -121,12 +121,12 @@ var (
 func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	switch {
 	case x.ran && x.response.streaming:
-		return warifu.Completion{}, errLeft
+		return warifu.Completion{}, errOutcomeUnknown
 	case !x.ran && !x.begin():
 		return warifu.Completion{}, warifu.Retryable(context.Cause(x.r.Context()))
 	}
-	x.ran, x.verdict, x.response = true, left, response{}
-	x.scope = &scope{grant: g, outer: scopeOf(ctx)}
+	x.ran, x.action, x.response = true, actionLeave, capturedResponse{}
+	x.state = &runState{grant: g, outer: runStateOf(ctx)}
 	x.expires = time.Time{}
 	if !g.Unprotected { // nothing is remembered yet
 		x.expires = x.m.expiry(ctx)
@@ -134,38 +134,38 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := &watchdog{
-		limit: 2 * min(x.m.c.SlowClientTimeout, math.MaxInt64/2), cancel: cancel,
+		limit: 2 * min(x.m.cfg.SlowClientTimeout, math.MaxInt64/2), cancel: cancel,
 		disconnected: x.r.Context().Done(), stopped: make(chan struct{}),
 	}
 	defer watch.stop()
-	x.capture = newCapture(newSender(ctx, x.w, x.m.c.SlowClientTimeout), watch, x.w.Header().Clone(), x.m.c.ResponseBytesMax, x.own)
-	ctx = context.WithValue(ctx, scopeKey{}, x.scope)
-	x.run(ctx)
+	x.capture = newCapture(newSender(ctx, x.w, x.m.cfg.SlowClientTimeout), watch, x.w.Header().Clone(), x.m.cfg.ResponseBytesMax, x.addHandlerHeaders)
+	ctx = context.WithValue(ctx, runStateKey{}, x.state)
+	x.callHandler(ctx)
 	x.response = x.capture.close()
 	x.awaitsEcho = !x.response.written && ctx.Err() == nil && behindEcho(x.w)
-	x.verdict = x.judge(ctx)
-	switch x.verdict {
-	case released:
+	x.action = x.keyAction(ctx)
+	switch x.action {
+	case actionRelease:
 		return warifu.Completion{}, warifu.Retryable(errReleased)
-	case left:
-		if why := x.scope.failed.Load(); why != nil {
-			return warifu.Completion{}, fmt.Errorf("%w: %w", errLeft, *why)
+	case actionLeave:
+		if cause := x.state.failed.Load(); cause != nil {
+			return warifu.Completion{}, fmt.Errorf("%w: %w", errOutcomeUnknown, *cause)
 		}
-		return warifu.Completion{}, errLeft
-	case stored, rejected:
+		return warifu.Completion{}, errOutcomeUnknown
+	case actionStore, actionReject:
 	}
-	c, lost := x.m.completion(&x.response, x.expires)
-	if len(lost) > 0 {
-		x.m.c.Logger.WarnContext(ctx, "idemhttp: response headers are too long to store", "names", lost)
+	c, dropped := x.m.completion(&x.response, x.expires)
+	if len(dropped) > 0 {
+		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: response headers are too long to store", "names", dropped)
 	}
-	if x.verdict == rejected {
+	if x.action == actionReject {
 		return warifu.Completion{}, warifu.Reject(c)
 	}
 	return c, nil
 }
 
-// run calls the handler. A panic leaves the key, unless it follows a complete response.
-func (x *exchange) run(ctx context.Context) {
+// callHandler calls the handler. A panic leaves the key, unless it follows a complete response.
+func (x *exchange) callHandler(ctx context.Context) {
 	returned := false
 	defer func() {
 		if returned {
@@ -179,7 +179,7 @@ func (x *exchange) run(ctx context.Context) {
 			return
 		}
 		// A transaction may be incomplete even if the response is not.
-		if x.capture.complete() && ctx.Value(txKey{}) == nil {
+		if x.capture.isComplete() && ctx.Value(txKey{}) == nil {
 			if x.panicked = recover(); x.panicked == http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way
 				panic(http.ErrAbortHandler)
 			}
@@ -205,35 +205,35 @@ func (x *exchange) abort() {
 
 // judge: a handler that was told to stop and said nothing has not succeeded, though
 // net/http would send 200 for it.
-func (x *exchange) judge(ctx context.Context) verdict {
+func (x *exchange) keyAction(ctx context.Context) keyAction {
 	switch {
-	case x.scope.released.Load():
-		return released
-	case x.scope.failed.Load() != nil, !x.response.written && ctx.Err() != nil, x.awaitsEcho:
-		return left
+	case x.state.released.Load():
+		return actionRelease
+	case x.state.failed.Load() != nil, !x.response.written && ctx.Err() != nil, x.awaitsEcho:
+		return actionLeave
 	case x.capture.watch.fired.Load() && ctx.Value(txKey{}) != nil: // half of the work must not commit
-		return left
+		return actionLeave
 	}
-	return x.m.c.judge(x.response.status)
+	return x.m.cfg.keyAction(x.response.status)
 }
 
-// answer sends the handler's response, if it is stored or not to be stored. A
+// respond sends the handler's response, if it is stored or not to be stored. A
 // refusal is stored when it is accepted: a backend that rolled back may return the
 // handler's error all the same.
-func (x *exchange) answer(accepted bool, err error) {
-	var refused *warifu.RejectedError
-	settled := x.verdict == stored && err == nil || x.verdict == rejected && accepted && errors.As(err, &refused)
-	unsaid := x.verdict == left && (!x.response.written || x.response.status < http.StatusBadRequest)
+func (x *exchange) respond(accepted bool, err error) {
+	var rejection *warifu.RejectedError
+	isStored := x.action == actionStore && err == nil || x.action == actionReject && accepted && errors.As(err, &rejection)
+	falseSuccess := x.action == actionLeave && (!x.response.written || x.response.status < http.StatusBadRequest)
 	switch {
-	case settled, !unsaid && (x.verdict == released || x.verdict == left):
+	case isStored, !falseSuccess && (x.action == actionRelease || x.action == actionLeave):
 		x.capture.send()
 	case x.response.streaming:
-		x.log(&outcomeUnknown, err)
+		x.logFailure(&outcomeUnknown, err)
 		x.abort()
 	default:
-		x.log(&outcomeUnknown, err)
-		_, after := refusal(err)
-		x.refuse(&outcomeUnknown, nil, after)
+		x.logFailure(&outcomeUnknown, err)
+		_, retryAfter := problemForError(err)
+		x.writeProblem(&outcomeUnknown, nil, retryAfter)
 	}
 }
 
@@ -244,13 +244,13 @@ func (x *exchange) replay(s *warifu.Stored) {
 	}
 	p, err := x.m.readStored(s)
 	if err != nil {
-		x.log(&internal, err)
+		x.logFailure(&internal, err)
 	}
 	if p.status == 0 || err != nil { // done, without a word of how it was answered
 		// A webhook sender may disable an endpoint that answers 410.
-		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.c.Webhook == nil {
-			x.w.Header().Set(x.m.c.ReplayedHeader, "true")
-			x.refuse(&responseGone, nil, 0)
+		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.cfg.Webhook == nil {
+			x.w.Header().Set(x.m.cfg.ReplayedHeader, "true")
+			x.writeProblem(&responseGone, nil, 0)
 			return
 		}
 		p.status, p.header = http.StatusOK, http.Header{}
@@ -259,42 +259,42 @@ func (x *exchange) replay(s *warifu.Stored) {
 		}
 	}
 	h := x.w.Header()
-	h.Set(x.m.c.ReplayedHeader, "true")
-	if x.m.c.Stripe && p.status >= http.StatusInternalServerError {
+	h.Set(x.m.cfg.ReplayedHeader, "true")
+	if x.m.cfg.Stripe && p.status >= http.StatusInternalServerError {
 		h.Set("Stripe-Should-Retry", "false") // it would be the same again
 	}
 	x.expires = p.expires
 	p.decodeFor(x.r)
-	p.write(x.w, func() { x.address(h); setExpires(h, x.expires) })
+	p.write(x.w, func() { x.addCommonHeaders(h); setExpires(h, x.expires) })
 }
 
-// refuse answers with a problem; why is told to the client.
-func (x *exchange) refuse(p *problem, why error, after time.Duration) {
+// writeProblem answers with a problem; why is told to the client.
+func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duration) {
 	detail := ""
-	if why != nil && p != &internal {
-		detail = why.Error()
+	if cause != nil && p != &internal {
+		detail = cause.Error()
 	}
-	d := p.in(x.m.c.ProblemBase, x.m.c.Stripe, detail)
-	x.address(x.w.Header())
-	p.write(x.w, &d, after)
+	d := p.document(x.m.cfg.ProblemBase, x.m.cfg.Stripe, detail)
+	x.addCommonHeaders(x.w.Header())
+	p.write(x.w, &d, retryAfter)
 }
 
-// own adds the middleware's headers to a handler's response.
-func (x *exchange) own(h http.Header, status int) {
-	h.Del(x.m.c.ReplayedHeader) // on replays only, whoever set it
-	x.address(h)
-	if v := x.m.c.judge(status); (v == stored || v == rejected) && !x.scope.released.Load() && x.scope.failed.Load() == nil {
+// addHandlerHeaders adds the middleware's headers to a handler's response.
+func (x *exchange) addHandlerHeaders(h http.Header, status int) {
+	h.Del(x.m.cfg.ReplayedHeader) // on replays only, whoever set it
+	x.addCommonHeaders(h)
+	if v := x.m.cfg.keyAction(status); (v == actionStore || v == actionReject) && !x.state.released.Load() && x.state.failed.Load() == nil {
 		setExpires(h, x.expires)
 	}
 }
 
-// address adds what every response has: which key it is for, and that scripts of
+// addCommonHeaders adds what every response has: which key it is for, and that scripts of
 // other origins may read the headers.
-func (x *exchange) address(h http.Header) {
-	if name := x.m.c.Key.header; name != "" && len(x.r.Header.Values(name)) == 1 {
+func (x *exchange) addCommonHeaders(h http.Header) {
+	if name := x.m.cfg.Key.header; name != "" && len(x.r.Header.Values(name)) == 1 {
 		h.Set(name, x.r.Header.Get(name))
 	}
-	expose(h, x.m.expose)
+	exposeHeaders(h, x.m.expose)
 }
 
 // request is the request with its body from memory, if it is there.
@@ -307,13 +307,13 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 	return r
 }
 
-// log reports what is not the client's doing.
-func (x *exchange) log(p *problem, err error) {
-	logger := x.m.c.Logger
+// logFailure reports what is not the client's doing.
+func (x *exchange) logFailure(p *problem, err error) {
+	logger := x.m.cfg.Logger
 	if p == &internal {
 		logger = x.m.errorLog
 	} else if p != &unavailable && p != &outcomeUnknown {
 		return
 	}
-	logger.ErrorContext(x.r.Context(), "idemhttp: request failed", "problem", p.slug, "consumer", x.m.c.Consumer, "error", err)
+	logger.ErrorContext(x.r.Context(), "idemhttp: request failed", "problem", p.slug, "consumer", x.m.cfg.Consumer, "error", err)
 }

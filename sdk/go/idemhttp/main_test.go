@@ -119,9 +119,9 @@ func wantStatus(t *testing.T, w *httptest.ResponseRecorder, status int) {
 }
 
 // wantProblem also checks what every problem has.
-func wantProblem(t *testing.T, w *httptest.ResponseRecorder, p *problem) document {
+func wantProblem(t *testing.T, w *httptest.ResponseRecorder, p *problem) problemDocument {
 	t.Helper()
-	var d document
+	var d problemDocument
 	if err := json.Unmarshal(w.Body.Bytes(), &d); err != nil {
 		t.Fatalf("status %d is no problem: %v: %s", w.Code, err, w.Body)
 	}
@@ -131,7 +131,7 @@ func wantProblem(t *testing.T, w *httptest.ResponseRecorder, p *problem) documen
 	if w.Header().Get("Content-Type") != "application/problem+json" || w.Header().Get("Link") != "<"+d.Type+`>; rel="describedby"` {
 		t.Errorf("header %v", w.Header())
 	}
-	if got, err := strconv.Atoi(w.Header().Get("Retry-After")); (err == nil) != (p.again > 0) || time.Duration(got)*time.Second < p.again {
+	if got, err := strconv.Atoi(w.Header().Get("Retry-After")); (err == nil) != (p.retryAfterMin > 0) || time.Duration(got)*time.Second < p.retryAfterMin {
 		t.Errorf("Retry-After %q", w.Header().Get("Retry-After"))
 	}
 	return d

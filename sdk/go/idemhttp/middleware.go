@@ -18,13 +18,13 @@ import (
 // Middleware makes handlers idempotent. It can wrap any number of handlers, and is safe
 // for concurrent use.
 type Middleware struct {
-	c           Config
-	backend     *inFlightGuard
-	allow, deny []string
-	expose      []string
-	opts        []warifu.ClaimOption
-	forms       bool         // the default fingerprint is in use
-	errorLog    *slog.Logger // for what only the developer can fix
+	cfg                Config
+	backend            *inFlightGuard
+	allow, deny        []string
+	expose             []string
+	opts               []warifu.ClaimOption
+	defaultFingerprint bool         // the default fingerprint is in use
+	errorLog           *slog.Logger // for what only the developer can fix
 }
 
 // New returns a Middleware, or an error that lists every invalid setting in c.
@@ -32,13 +32,13 @@ func New(c Config) (*Middleware, error) {
 	if c.Webhook != nil && !c.Key.unset() {
 		return nil, errors.New("idemhttp: Webhook cannot be combined with Key")
 	}
-	m := &Middleware{forms: c.Fingerprint.unset() && c.Webhook == nil, errorLog: cmp.Or(c.Logger, slog.Default())}
-	c.fill()
+	m := &Middleware{defaultFingerprint: c.Fingerprint.unset() && c.Webhook == nil, errorLog: cmp.Or(c.Logger, slog.Default())}
+	c.setDefaults()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
 	m.backend = newInFlightGuard(c.Backend, c.Wait)
-	m.c, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}
+	m.cfg, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link"}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))
 	}
@@ -58,16 +58,16 @@ func New(c Config) (*Middleware, error) {
 // response to retries.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !slices.Contains(m.c.Methods, r.Method) {
+		if !slices.Contains(m.cfg.Methods, r.Method) {
 			next.ServeHTTP(w, r)
 			return
 		}
 		x := &exchange{m: m, w: w, r: r, next: next}
-		if p, err := x.read(); p != nil {
-			x.refuse(p, err, 0)
+		if p, err := x.identify(); p != nil {
+			x.writeProblem(p, err, 0)
 			return
 		}
-		if x.event.ID == "" || x.holds(x.event.ID) { // no key, and none needed; or wrapped twice
+		if x.event.ID == "" || x.alreadyClaimed(x.event.ID) { // no key, and none needed; or wrapped twice
 			next.ServeHTTP(w, x.request(r.Context()))
 			return
 		}
@@ -75,34 +75,34 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// holds reports whether the request runs under its key already: then this is a
+// alreadyClaimed reports whether the request runs under its key already: then this is a
 // second Wrap around the same handler, which would wait for the first.
-func (x *exchange) holds(eventID string) bool {
-	for s := scopeOf(x.r.Context()); s != nil; s = s.outer {
-		if s.grant.Consumer == x.m.c.Consumer && s.grant.EventID == eventID {
+func (x *exchange) alreadyClaimed(eventID string) bool {
+	for s := runStateOf(x.r.Context()); s != nil; s = s.outer {
+		if s.grant.Consumer == x.m.cfg.Consumer && s.grant.EventID == eventID {
 			return true
 		}
 	}
 	return false
 }
 
-// expiryWait bounds how long a handler is held up by a policy that is not known yet.
-const expiryWait = time.Second
+// policyTimeout bounds how long a handler is held up by a policy that is not known yet.
+const policyTimeout = time.Second
 
 // expiry is until when a request that is granted now is remembered at least; zero
 // when the backend does not know.
 func (m *Middleware) expiry(ctx context.Context) time.Time {
-	backend, ok := m.c.Backend.(retainer)
+	backend, ok := m.cfg.Backend.(policySource)
 	if !ok {
 		return time.Time{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, expiryWait)
+	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
-	p, err := backend.Policy(ctx, m.c.Consumer)
+	p, err := backend.Policy(ctx, m.cfg.Consumer)
 	if err != nil || p.Retention <= 0 {
 		return time.Time{}
 	}
-	return m.c.Clock().Add(p.Retention)
+	return m.cfg.Clock().Add(p.Retention)
 }
 
 func setExpires(h http.Header, at time.Time) {
@@ -111,8 +111,8 @@ func setExpires(h http.Header, at time.Time) {
 	}
 }
 
-// expose lets scripts of other origins read headers, beside those it is set for.
-func expose(h http.Header, names []string) {
+// exposeHeaders lets scripts of other origins read headers, beside those it is set for.
+func exposeHeaders(h http.Header, names []string) {
 	const name = "Access-Control-Expose-Headers"
 	if len(h[name]) == 0 {
 		h[name] = []string{strings.Join(names, ", ")}

@@ -371,7 +371,7 @@ func TestDeadlineIsKept(t *testing.T) {
 		defer cancel()
 		w := post(m.Wrap(h), "/orders", "x", func(r *http.Request) { *r = *r.WithContext(ctx) })
 		wantProblem(t, w, &outcomeUnknown)
-		if !errors.Is(handled, errLeft) {
+		if !errors.Is(handled, errOutcomeUnknown) {
 			t.Errorf("%v, want the key left", handled)
 		}
 	})

@@ -16,8 +16,8 @@ const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/
 
 // What is told to those that are to come again when nobody said when.
 const (
-	soon  = time.Second
-	later = time.Minute // when somebody has found out what happened
+	retryAfterDefault = time.Second
+	retryAfterInDoubt = time.Minute // when somebody has found out what happened
 )
 
 // problem is one way in which a request is answered without its handler's
@@ -28,7 +28,7 @@ type problem struct {
 	title  string
 	// again, unless zero: the same request may succeed later, and Retry-After is at
 	// least this.
-	again time.Duration
+	retryAfterMin time.Duration
 	// Stripe's words for it.
 	stripeType, stripeCode string
 }
@@ -48,24 +48,24 @@ var (
 	keyReused = problem{slug: "key-reused", status: http.StatusUnprocessableEntity, title: "The idempotency key was used for another request.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_key_reused"}
 	inFlight = problem{slug: "in-flight", status: http.StatusConflict, title: "A request with this key is in progress.",
-		again: soon, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_use"}
+		retryAfterMin: retryAfterDefault, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_use"}
 	inDoubt = problem{slug: "in-doubt", status: http.StatusConflict, title: "The outcome of an earlier request with this key is unknown.",
-		again: later, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_doubt"}
+		retryAfterMin: retryAfterInDoubt, stripeType: "idempotency_error", stripeCode: "idempotency_key_in_doubt"}
 	tooOld = problem{slug: "too-old", status: http.StatusGone, title: "The request is too old to deduplicate.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_key_too_old"}
 	responseGone = problem{slug: "response-gone", status: http.StatusGone, title: "The request was processed, but its response is not stored.",
 		stripeType: "idempotency_error", stripeCode: "idempotency_response_gone"}
 	outcomeUnknown = problem{slug: "outcome-unknown", status: http.StatusServiceUnavailable, title: "The request ran, but its outcome could not be stored.",
-		again: soon, stripeType: "api_error", stripeCode: "idempotency_outcome_unknown"}
+		retryAfterMin: retryAfterDefault, stripeType: "api_error", stripeCode: "idempotency_outcome_unknown"}
 	unavailable = problem{slug: "unavailable", status: http.StatusServiceUnavailable, title: "The request did not run because its key could not be checked.",
-		again: soon, stripeType: "api_error", stripeCode: "idempotency_unavailable"}
+		retryAfterMin: retryAfterDefault, stripeType: "api_error", stripeCode: "idempotency_unavailable"}
 	internal = problem{slug: "internal", status: http.StatusInternalServerError, title: "The request did not run because its key could not be checked.",
 		stripeType: "api_error", stripeCode: "idempotency_internal"}
 )
 
-// refusals are what the backend says of requests whose handler did not run, in the
+// errorProblems are what the backend says of requests whose handler did not run, in the
 // order in which they are looked for.
-var refusals = []struct {
+var errorProblems = []struct {
 	err error
 	is  *problem
 }{
@@ -82,27 +82,27 @@ var refusals = []struct {
 	{warifu.ErrInternal, &internal},
 }
 
-// refusal finds the problem that an error of the backend is, and when to come
+// problemForError finds the problem that an error of the backend is, and when to come
 // again. What is none of the above is unavailable: the service cannot be asked, has
 // too much to do, is over its own quota or going down; a database says no in its
 // own words.
-func refusal(err error) (*problem, time.Duration) {
-	var told *warifu.Error
-	after := time.Duration(0)
-	if errors.As(err, &told) {
-		after = told.RetryAfter
+func problemForError(err error) (*problem, time.Duration) {
+	var callErr *warifu.Error
+	retryAfter := time.Duration(0)
+	if errors.As(err, &callErr) {
+		retryAfter = callErr.RetryAfter
 	}
-	for _, r := range refusals {
+	for _, r := range errorProblems {
 		if errors.Is(err, r.err) {
-			return r.is, after
+			return r.is, retryAfter
 		}
 	}
-	return &unavailable, after
+	return &unavailable, retryAfter
 }
 
-// document is what is sent: RFC 9457, and beside it Stripe's own shape or the
+// problemDocument is what is sent: RFC 9457, and beside it Stripe's own shape or the
 // answer of a [Receiver].
-type document struct {
+type problemDocument struct {
 	Type     string       `json:"type"`
 	Title    string       `json:"title"`
 	Status   int          `json:"status"`
@@ -118,9 +118,9 @@ type stripeError struct {
 	Message string `json:"message"`
 }
 
-// in is how the problem is told here.
-func (p *problem) in(base string, stripe bool, detail string) document {
-	d := document{Type: base + p.slug, Title: p.title, Status: p.status, Detail: detail}
+// document is how the problem is told here.
+func (p *problem) document(base string, stripe bool, detail string) problemDocument {
+	d := problemDocument{Type: base + p.slug, Title: p.title, Status: p.status, Detail: detail}
 	if stripe {
 		if p == &keyReused {
 			d.Status = http.StatusBadRequest
@@ -131,13 +131,13 @@ func (p *problem) in(base string, stripe bool, detail string) document {
 }
 
 // write sends the problem; after is when to come again, where that helps.
-func (p *problem) write(w http.ResponseWriter, d *document, after time.Duration) {
+func (p *problem) write(w http.ResponseWriter, d *problemDocument, retryAfter time.Duration) {
 	h := w.Header()
-	if p.again > 0 {
-		h.Set("Retry-After", seconds(max(after, p.again)))
+	if p.retryAfterMin > 0 {
+		h.Set("Retry-After", ceilSeconds(max(retryAfter, p.retryAfterMin)))
 	}
 	if d.Error != nil {
-		h.Set("Stripe-Should-Retry", strconv.FormatBool(p.again > 0))
+		h.Set("Stripe-Should-Retry", strconv.FormatBool(p.retryAfterMin > 0))
 	}
 	h.Add("Link", "<"+d.Type+`>; rel="describedby"`)
 	h.Set("Content-Type", "application/problem+json")
@@ -146,10 +146,10 @@ func (p *problem) write(w http.ResponseWriter, d *document, after time.Duration)
 	if err != nil { // it has nothing that cannot be written
 		panic(err)
 	}
-	writeWhole(w, d.Status, body)
+	writeResponse(w, d.Status, body)
 }
 
-// seconds rounds up: who comes too early comes twice.
-func seconds(d time.Duration) string {
+// ceilSeconds rounds up: who comes too early comes twice.
+func ceilSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }

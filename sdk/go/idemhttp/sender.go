@@ -11,9 +11,9 @@ import (
 const (
 	slowClientTimeoutDefault = 150 * time.Second
 	// One chunk may take a tenth of the timeout, and at least stallMin.
-	stallShare = 10
-	stallMin   = 15 * time.Second
-	chunkBytes = 32 << 10
+	stallDivisor = 10
+	stallMin     = 15 * time.Second
+	chunkBytes   = 32 << 10
 )
 
 // sender writes to the client while the handler runs. It drops a client that holds the
@@ -21,8 +21,8 @@ const (
 // The capture's lock guards it.
 type sender struct {
 	w        http.ResponseWriter
-	stall    time.Duration // limit of one wait
-	left     time.Duration // limit of all remaining waits
+	stallMax time.Duration // limit of one wait
+	budget   time.Duration // limit of all remaining waits
 	deadline time.Time     // of the handler, if it has one
 	chunk    []byte        // an abandoned write must not use the handler's memory
 	dropped  bool
@@ -32,7 +32,7 @@ type sender struct {
 
 func newSender(ctx context.Context, w http.ResponseWriter, timeout time.Duration) *sender {
 	deadline, _ := ctx.Deadline()
-	return &sender{w: w, left: timeout, stall: max(stallMin, timeout/stallShare), deadline: deadline, onDrop: make(chan struct{})}
+	return &sender{w: w, budget: timeout, stallMax: max(stallMin, timeout/stallDivisor), deadline: deadline, onDrop: make(chan struct{})}
 }
 
 // write ignores errors, because the response is also for the client's retry.
@@ -53,7 +53,7 @@ func (s *sender) do(send func()) bool {
 		return false
 	}
 	if left := time.Until(s.deadline); left > 0 { // leave the handler time to finish
-		s.left, s.deadline = min(s.left, left/2), time.Time{}
+		s.budget, s.deadline = min(s.budget, left/2), time.Time{}
 	}
 	start, done := time.Now(), make(chan any, 1)
 	s.writing.Go(func() {
@@ -65,8 +65,8 @@ func (s *sender) do(send func()) bool {
 		if panicked != nil {
 			panic(panicked)
 		}
-		s.left -= time.Since(start)
-	case <-time.After(min(s.stall, s.left)):
+		s.budget -= time.Since(start)
+	case <-time.After(min(s.stallMax, s.budget)):
 		s.dropped = true
 		close(s.onDrop)
 		failWrites(s.w)

@@ -160,7 +160,7 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("tells the client %s", w.Body)
 		}
 	}
-	if p, after := refusal(&warifu.Error{RetryAfter: 1500 * time.Millisecond}); p != &unavailable || seconds(after) != "2" {
+	if p, after := problemForError(&warifu.Error{RetryAfter: 1500 * time.Millisecond}); p != &unavailable || ceilSeconds(after) != "2" {
 		t.Errorf("%v after %s", p, after)
 	}
 }

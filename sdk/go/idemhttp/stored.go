@@ -36,16 +36,16 @@ const (
 	contentTypeMax = 255
 )
 
-// oversized is longer than any result may be: given as a body it makes the client
+// oversizedBody is longer than any result may be: given as a body it makes the client
 // complete with TOO_LARGE. What is sent in its place is its digest; the digest of
 // the true body is in the metadata, so that another result is still told apart.
 // It is never written to, and so takes no memory.
-var oversized [512<<10 + 1]byte
+var oversizedBody [512<<10 + 1]byte
 
-// never are the headers that are of one connection, one credential or one moment.
+// neverStoredHeaders are the headers that are of one connection, one credential or one moment.
 // Those that Connection and Trailer name, and the middleware's own, are treated
 // likewise.
-var never = []string{
+var neverStoredHeaders = []string{
 	"Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
 	"Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
 	"Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
@@ -54,37 +54,37 @@ var never = []string{
 
 // completion is the stored form of a response; left tells which headers found no
 // room.
-func (m *Middleware) completion(r *response, expires time.Time) (c warifu.Completion, left []string) {
-	lines, left := encodeHeader(m.kept(r.header))
+func (m *Middleware) completion(r *capturedResponse, expires time.Time) (c warifu.Completion, dropped []string) {
+	lines, dropped := encodeHeader(m.storableHeaders(r.header))
 	c = warifu.Completion{
 		Body:     r.body,
 		Metadata: map[string]string{metaStatus: strconv.Itoa(r.status), metaHeader: lines},
 	}
-	if t := r.header.Get("Content-Type"); storable(t) {
+	if t := r.header.Get("Content-Type"); isStorableContentType(t) {
 		c.ContentType = t
 	}
 	if !expires.IsZero() {
 		c.Metadata[metaExpires] = expires.UTC().Format(time.RFC3339)
 	}
 	if r.tooLarge {
-		c.Body = oversized[:]
+		c.Body = oversizedBody[:]
 		c.Metadata[metaLength], c.Metadata[metaSum] = strconv.FormatInt(r.size, 10), hex.EncodeToString(r.sum)
 	}
-	return c, left
+	return c, dropped
 }
 
-// storable reports whether the contract takes a content type: one that it does not
+// isStorableContentType reports whether the contract takes a content type: one that it does not
 // take would cost the completion. It stays in the header lines.
-func storable(contentType string) bool {
+func isStorableContentType(contentType string) bool {
 	return len(contentType) <= contentTypeMax && utf8.ValidString(contentType) &&
 		!strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r == 0x7f })
 }
 
-// kept are the headers that may be stored, and replayed.
-func (m *Middleware) kept(h http.Header) http.Header {
+// storableHeaders are the headers that may be stored, and replayed.
+func (m *Middleware) storableHeaders(h http.Header) http.Header {
 	kept := http.Header{}
-	deny := slices.Concat(never, m.deny)
-	deny = append(append(deny, named(h, "Connection")...), named(h, "Trailer")...)
+	deny := slices.Concat(neverStoredHeaders, m.deny)
+	deny = append(append(deny, headerNamesIn(h, "Connection")...), headerNamesIn(h, "Trailer")...)
 	for name, values := range h {
 		name = http.CanonicalHeaderKey(name)
 		if !slices.Contains(deny, name) && (len(m.allow) == 0 || slices.Contains(m.allow, name)) {
@@ -94,8 +94,8 @@ func (m *Middleware) kept(h http.Header) http.Header {
 	return kept
 }
 
-// named are the headers that the value of another one names.
-func named(h http.Header, by string) (names []string) {
+// headerNamesIn are the headers that the value of another one names.
+func headerNamesIn(h http.Header, by string) (names []string) {
 	for _, line := range h.Values(by) {
 		for name := range strings.SplitSeq(line, ",") {
 			names = append(names, http.CanonicalHeaderKey(strings.TrimSpace(name)))
@@ -106,7 +106,7 @@ func named(h http.Header, by string) (names []string) {
 
 // encodeHeader writes header lines, as many as have room: those that say what the
 // body is before the others, and short ones first.
-func encodeHeader(h http.Header) (lines string, left []string) {
+func encodeHeader(h http.Header) (lines string, dropped []string) {
 	size := func(name string) int { return len(url.Values{name: h[name]}.Encode()) + 1 }
 	rank := func(name string) int {
 		if strings.HasPrefix(name, "Content-") || name == "Location" || name == "Etag" {
@@ -115,16 +115,16 @@ func encodeHeader(h http.Header) (lines string, left []string) {
 		return size(name)
 	}
 	names := slices.SortedFunc(maps.Keys(h), func(a, b string) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a, b)) })
-	fit, room := url.Values{}, headerBytesMax
+	fit, bytesLeft := url.Values{}, headerBytesMax
 	for _, name := range names {
-		if n := size(name); n <= room {
-			room -= n
+		if n := size(name); n <= bytesLeft {
+			bytesLeft -= n
 			fit[name] = h[name]
 		} else {
-			left = append(left, name)
+			dropped = append(dropped, name)
 		}
 	}
-	return fit.Encode(), left
+	return fit.Encode(), dropped
 }
 
 // replay is a stored response.
@@ -157,7 +157,7 @@ func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	if p.status, err = strconv.Atoi(status); err != nil || p.status < 200 || p.status > 999 {
 		return p, fmt.Errorf("read stored status %q: out of range", status)
 	}
-	p.header = m.kept(http.Header(lines)) // also what was stored before a name was denied
+	p.header = m.storableHeaders(http.Header(lines)) // also what was stored before a name was denied
 	if at, ok := s.Metadata[metaExpires]; ok {
 		if p.expires, err = time.Parse(time.RFC3339, at); err != nil {
 			return p, fmt.Errorf("read stored expiry: %w", err)
@@ -175,7 +175,7 @@ var bodyHeaders = []string{
 // write sends the replay. Without its body it has the status that the client is to
 // know, so that it does not try again under another key, and a header that says
 // what is missing.
-func (p *replay) write(w http.ResponseWriter, own func()) {
+func (p *replay) write(w http.ResponseWriter, addHeaders func()) {
 	h := w.Header()
 	for name, values := range p.header {
 		h[name] = slices.Clone(values)
@@ -187,6 +187,6 @@ func (p *replay) write(w http.ResponseWriter, own func()) {
 		h.Set(headerOmitted, p.omitted.String())
 		h["Content-Type"] = nil // no guess about nothing
 	}
-	own()
-	writeWhole(w, p.status, p.body)
+	addHeaders()
+	writeResponse(w, p.status, p.body)
 }

@@ -18,7 +18,7 @@ func TestHeadersThatAreNotReplayed(t *testing.T) {
 	t.Parallel()
 	m, srv := setup(t, func(c *Config) { c.DenyHeaders = []string{"x-request-id"} })
 	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
-		for _, name := range slices.Concat(never, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
+		for _, name := range slices.Concat(neverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
 			w.Header().Set(name, "secret")
 		}
 		w.Header().Del("Content-Length")

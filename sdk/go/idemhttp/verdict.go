@@ -38,14 +38,14 @@ func (s ServerErrors) String() string {
 	return "UNKNOWN"
 }
 
-// verdict is what a response means for its key.
-type verdict uint8
+// keyAction is what a response means for its key.
+type keyAction uint8
 
 const (
-	left     verdict = iota // nobody knows what happened
-	released                // nothing happened
-	stored                  // it happened; replay it
-	rejected                // refused for good; replay it
+	actionLeave   keyAction = iota // nobody knows what happened
+	actionRelease                  // nothing happened
+	actionStore                    // it happened; replay it
+	actionReject                   // refused for good; replay it
 )
 
 // transientStatuses depend on the caller or the moment, not on the request.
@@ -54,41 +54,41 @@ var transientStatuses = []int{
 	http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests,
 }
 
-// judge decides by the status alone. It is pure.
-func (c *Config) judge(status int) verdict {
+// keyAction decides by the status alone. It is pure.
+func (c *Config) keyAction(status int) keyAction {
 	final := slices.Contains(c.FinalStatuses, status)
 	retry := slices.Contains(c.RetryStatuses, status) || slices.Contains(transientStatuses, status) ||
 		c.Webhook != nil && status >= http.StatusMultipleChoices && status < http.StatusInternalServerError
 	switch {
 	case retry && !final:
-		return released
+		return actionRelease
 	case status < http.StatusBadRequest:
-		return stored
+		return actionStore
 	case status < http.StatusInternalServerError, final:
-		return rejected
+		return actionReject
 	}
 	switch c.ServerErrors {
 	case ReplayServerErrors:
-		return rejected
+		return actionReject
 	case ReleaseServerErrors:
-		return released
+		return actionRelease
 	case DefaultServerErrors, LeaveServerErrors:
 	}
-	return left
+	return actionLeave
 }
 
-// scope is what the context of a request under a key carries.
-type scope struct {
+// runState is what the context of a request under a key carries.
+type runState struct {
 	grant    warifu.Grant
-	outer    *scope // of another middleware around this one, or nil
+	outer    *runState // of another middleware around this one, or nil
 	released atomic.Bool
 	failed   atomic.Pointer[error]
 }
 
-type scopeKey struct{}
+type runStateKey struct{}
 
-func scopeOf(ctx context.Context) *scope {
-	s, _ := ctx.Value(scopeKey{}).(*scope)
+func runStateOf(ctx context.Context) *runState {
+	s, _ := ctx.Value(runStateKey{}).(*runState)
 	return s
 }
 
@@ -97,7 +97,7 @@ func scopeOf(ctx context.Context) *scope {
 // that should not be replayed, or for a 5xx that is known to be safe to retry. It returns
 // false if ctx does not belong to a request with an idempotency key.
 func Release(ctx context.Context) bool {
-	s, ok := ctx.Value(scopeKey{}).(*scope)
+	s, ok := ctx.Value(runStateKey{}).(*runState)
 	if ok {
 		s.released.Store(true)
 	}
@@ -109,7 +109,7 @@ func Release(ctx context.Context) bool {
 // can retry the transaction after a serialization failure unless the response was flushed.
 // Fail returns false if ctx does not belong to a request with an idempotency key.
 func Fail(ctx context.Context, err error) bool {
-	s, ok := ctx.Value(scopeKey{}).(*scope)
+	s, ok := ctx.Value(runStateKey{}).(*runState)
 	if ok && err != nil {
 		s.failed.Store(&err)
 	}
@@ -119,7 +119,7 @@ func Fail(ctx context.Context, err error) bool {
 // Grant returns the request's grant, which includes the fencing token. It returns false
 // if ctx does not belong to a request with an idempotency key.
 func Grant(ctx context.Context) (warifu.Grant, bool) {
-	s, ok := ctx.Value(scopeKey{}).(*scope)
+	s, ok := ctx.Value(runStateKey{}).(*runState)
 	if !ok {
 		return warifu.Grant{}, false
 	}

@@ -66,9 +66,9 @@ type ReceiverConfig struct {
 // it sends a problem response with the ID and "accepted":false. Senders can check the
 // response with [Accepted].
 type Receiver struct {
-	c        ReceiverConfig
-	relaxed  bool         // the default fingerprint is in use
-	errorLog *slog.Logger // for what only the developer can fix
+	cfg                ReceiverConfig
+	defaultFingerprint bool         // the default fingerprint is in use
+	errorLog           *slog.Logger // for what only the developer can fix
 }
 
 // NewReceiver returns a Receiver, or an error that lists the invalid settings in c.
@@ -86,13 +86,13 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 			c.Fingerprint = IDOnly()
 		}
 	}
-	v.relaxed = c.Fingerprint.unset()
+	v.defaultFingerprint = c.Fingerprint.unset()
 	filled := Config{
 		Backend: c.Backend, Consumer: c.Consumer, Key: c.ID, Fingerprint: c.Fingerprint, Lease: c.Lease,
 		RequestBytesMax: c.RequestBytesMax, ProblemBase: c.ProblemBase, Logger: c.Logger,
 		Principal: func(*http.Request) (string, error) { return "", nil }, // Sender has its place
 	}
-	filled.fill()
+	filled.setDefaults()
 	err := filled.validate()
 	if err == nil {
 		c.Fingerprint, c.RequestBytesMax, c.ProblemBase, c.Logger = filled.Fingerprint, filled.RequestBytesMax, filled.ProblemBase, filled.Logger
@@ -110,7 +110,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 		return nil, fmt.Errorf("idemhttp: receiver: %w", err)
 	}
 	c.Backend = newInFlightGuard(c.Backend, 0)
-	v.c = c
+	v.cfg = c
 	return v, nil
 }
 
@@ -121,22 +121,22 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusMethodNotAllowed)
 		return
 	}
-	d, event, p, err := v.read(w, r)
+	d, event, p, err := v.identify(w, r)
 	if p != nil {
 		if p == &internal {
 			v.logFailure(r.Context(), p, err)
 		}
-		v.refuse(w, p, d.ID, err, 0)
+		v.writeProblem(w, p, d.ID, err, 0)
 		return
 	}
-	ctx, begin, end := detached(r)
+	ctx, begin, end := detachContext(r)
 	defer end()
 	ran, differs := false, false
 	var opts []warifu.ClaimOption
-	if v.c.Lease > 0 {
-		opts = append(opts, warifu.WithLease(v.c.Lease))
+	if v.cfg.Lease > 0 {
+		opts = append(opts, warifu.WithLease(v.cfg.Lease))
 	}
-	result, err := doRelaxed(ctx, v.c.Backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	result, err := doRelaxed(ctx, v.cfg.Backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if !ran && !begin() {
 			return warifu.Completion{}, warifu.Retryable(context.Cause(r.Context()))
 		}
@@ -146,7 +146,7 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if differs {
 			done.Metadata = map[string]string{metaBodyVaries: "true"}
 		}
-		return done, v.c.Handle(ctx, d)
+		return done, v.cfg.Handle(ctx, d)
 	}, opts)
 	if differs && result.Replayed && result.Metadata[metaBodyVaries] == "" {
 		result, err = warifu.Result{}, warifu.ErrMismatch
@@ -155,60 +155,60 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeAccepted(w, d.ID)
 		return
 	}
-	p, after := refusal(err)
+	p, retryAfter := problemForError(err)
 	if ran { // whatever the handler's error says of other events
 		if p = &outcomeUnknown; warifu.IsRetryable(err) {
 			p = &unavailable
 		}
 	}
 	v.logFailure(ctx, p, err)
-	v.refuse(w, p, d.ID, nil, after)
+	v.writeProblem(w, p, d.ID, nil, retryAfter)
 }
 
 func (v *Receiver) logFailure(ctx context.Context, p *problem, err error) {
-	logger := v.c.Logger
+	logger := v.cfg.Logger
 	if p == &internal {
 		logger = v.errorLog
 	}
-	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", v.c.Consumer, "problem", p.slug, "error", err)
+	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", v.cfg.Consumer, "problem", p.slug, "error", err)
 }
 
-// read finds out which delivery it is.
-func (v *Receiver) read(w http.ResponseWriter, r *http.Request) (Delivery, warifu.Event, *problem, error) {
+// identify finds out which delivery it is.
+func (v *Receiver) identify(w http.ResponseWriter, r *http.Request) (Delivery, warifu.Event, *problem, error) {
 	d := Delivery{Header: r.Header}
 	none := warifu.Event{}
-	body, p, err := readBody(w, r, v.c.RequestBytesMax)
+	body, p, err := readBody(w, r, v.cfg.RequestBytesMax)
 	if p != nil {
 		return d, none, p, err
 	}
 	d.Body = body
-	if d.Sender, err = v.c.Sender(r, body); err != nil || d.Sender == "" {
-		v.c.Logger.WarnContext(r.Context(), "idemhttp: webhook sender could not be identified", "error", err)
+	if d.Sender, err = v.cfg.Sender(r, body); err != nil || d.Sender == "" {
+		v.cfg.Logger.WarnContext(r.Context(), "idemhttp: webhook sender could not be identified", "error", err)
 		return d, none, &callerUnknown, nil
 	}
-	if d.ID, err = v.c.ID.extract(r, body); err != nil {
+	if d.ID, err = v.cfg.ID.extract(r, body); err != nil {
 		return d, none, keyProblem(err), err
 	}
-	content, err := v.c.Fingerprint.Content(r, body)
+	content, err := v.cfg.Fingerprint.Content(r, body)
 	if err != nil {
 		return d, none, &bodyInvalid, err
 	}
-	digests := []warifu.Digest{requestDigest(v.c.Fingerprint.Scheme, "", "", content)}
-	if v.relaxed {
+	digests := []warifu.Digest{requestDigest(v.cfg.Fingerprint.Scheme, "", "", content)}
+	if v.defaultFingerprint {
 		digests = append(digests, requestDigest(schemeIDOnly, "", "", nil))
 	}
-	return d, warifu.Event{Consumer: v.c.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}, nil, nil
+	return d, warifu.Event{Consumer: v.cfg.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}, nil, nil
 }
 
-func (v *Receiver) refuse(w http.ResponseWriter, p *problem, id string, why error, after time.Duration) {
+func (v *Receiver) writeProblem(w http.ResponseWriter, p *problem, id string, cause error, retryAfter time.Duration) {
 	detail := ""
-	if why != nil && p != &internal {
-		detail = why.Error()
+	if cause != nil && p != &internal {
+		detail = cause.Error()
 	}
-	d := p.in(v.c.ProblemBase, false, detail)
+	d := p.document(v.cfg.ProblemBase, false, detail)
 	no := false
 	d.ID, d.Accepted = id, &no
-	p.write(w, &d, after)
+	p.write(w, &d, retryAfter)
 }
 
 // writeAccepted says the same to the first delivery and to each later one.
@@ -222,15 +222,15 @@ func writeAccepted(w http.ResponseWriter, id string) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	writeWhole(w, http.StatusOK, body)
+	writeResponse(w, http.StatusOK, body)
 }
 
 // ErrNoProof means that a response does not show whether the delivery was accepted. Send
 // the delivery again.
 var ErrNoProof = errors.New("the response does not confirm the delivery")
 
-// answerBytesMax bounds what Accepted reads.
-const answerBytesMax = 64 << 10
+// confirmationBytesMax bounds what Accepted reads.
+const confirmationBytesMax = 64 << 10
 
 // The members of an answer.
 var (
@@ -246,24 +246,24 @@ var (
 // delivery. For any other response, the error matches [ErrNoProof]. In both cases, send the
 // delivery again. Accepted reads the body but does not close it.
 func Accepted(resp *http.Response, id string) (bool, error) {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax+1))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, confirmationBytesMax+1))
 	switch {
 	case err != nil:
 		return false, fmt.Errorf("%w: read the body: %w", ErrNoProof, err)
-	case len(body) > answerBytesMax:
-		return false, fmt.Errorf("%w: the body exceeds %d bytes", ErrNoProof, answerBytesMax)
+	case len(body) > confirmationBytesMax:
+		return false, fmt.Errorf("%w: the body exceeds %d bytes", ErrNoProof, confirmationBytesMax)
 	case id == "":
 		return false, fmt.Errorf("%w: the delivery has no ID", ErrNoProof)
 	}
-	about, _, err := jsonptr.Lookup(body, pathID)
+	idValue, _, err := jsonptr.Lookup(body, pathID)
 	if err != nil {
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)
 	}
-	if text, ok := about.(string); !ok || text != id {
+	if text, ok := idValue.(string); !ok || text != id {
 		return false, fmt.Errorf("%w: status %d: id is missing or does not match the delivery", ErrNoProof, resp.StatusCode)
 	}
-	said, _, err := jsonptr.Lookup(body, pathAccepted)
-	accepted, ok := said.(bool)
+	acceptedValue, _, err := jsonptr.Lookup(body, pathAccepted)
+	accepted, ok := acceptedValue.(bool)
 	switch {
 	case err != nil:
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)

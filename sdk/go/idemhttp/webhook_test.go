@@ -182,7 +182,7 @@ func TestAccepted(t *testing.T) {
 		{"cut off", 200, `{"id":"o-1","accepted":true`, false, false},
 		{"a server error", 500, `{"id":"o-1","accepted":true}`, false, false},
 		{"a redirect", 302, `{"id":"o-1","accepted":true}`, false, false},
-		{"endless", 200, `{"id":"o-1","accepted":true` + strings.Repeat(" ", answerBytesMax) + `}`, false, false},
+		{"endless", 200, `{"id":"o-1","accepted":true` + strings.Repeat(" ", confirmationBytesMax) + `}`, false, false},
 	} {
 		resp := &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.body))}
 		ok, err := Accepted(resp, "o-1")

@@ -17,7 +17,7 @@ const clockTolerance = time.Minute
 type clocks struct{ database, local time.Time }
 
 func (in *Inbox) readClocks(ctx context.Context, db sqltx.Tx) (clocks, error) {
-	var now instant
+	var now dbTime
 	if err := db.QueryRow(ctx, in.statements[db.Dialect()].clock).Scan(&now); err != nil {
 		return clocks{}, fmt.Errorf("inbox: read the database's clock: %w", err)
 	}
@@ -29,8 +29,8 @@ func (c clocks) ahead() time.Duration { return c.database.Sub(c.local) }
 
 // checkTime postpones an event that only one clock refuses, because a refusal dead-letters it.
 // An event that is in the future only by the local clock cannot have lost its record, so it runs.
-func (c clocks) checkTime(made time.Time, kept time.Duration) error {
-	database, local := checkTime(made, c.database, kept), checkTime(made, c.local, kept)
+func (c clocks) checkTime(eventTime time.Time, retention time.Duration) error {
+	database, local := checkTime(eventTime, c.database, retention), checkTime(eventTime, c.local, retention)
 	disputed := database != nil && local == nil || database == nil && errors.Is(local, warifu.ErrTooOld)
 	if disputed && c.ahead().Abs() > clockTolerance {
 		return fmt.Errorf("cannot check the event time: the database's clock shows %s and this process's shows %s; correct the wrong clock: %w",

@@ -56,7 +56,7 @@ const (
 	sweepBatchMax   = 10_000
 )
 
-func (c *Config) fill() {
+func (c *Config) setDefaults() {
 	c.Table = cmp.Or(c.Table, DefaultTable)
 	c.Retention = cmp.Or(c.Retention, 2*c.RedeliveryWindow)
 	c.MaxBody = cmp.Or(c.MaxBody, maxBodyDefault)
@@ -89,7 +89,7 @@ func (c *Config) validate() error {
 // does not access the database or start any goroutines.
 func New(c Config) (*Inbox, error) {
 	batchMax := cmp.Or(c.SweepBatch, sweepBatchMax)
-	c.fill()
+	c.setDefaults()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}

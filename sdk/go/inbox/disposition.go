@@ -6,15 +6,15 @@ import (
 	"github.com/warifu/warifu/sdk/go"
 )
 
-// handled is a handler's own error: what it holds says nothing of this event, also
+// handlerError is a handler's own error: what it holds says nothing of this event, also
 // where the handler had it from another inbox or a call for another event.
-type handled struct {
-	cause error
-	retry bool // the result of IsRetryable
+type handlerError struct {
+	cause     error
+	retryable bool // the result of IsRetryable
 }
 
-func (e *handled) Error() string { return e.cause.Error() }
-func (e *handled) Unwrap() error { return e.cause }
+func (e *handlerError) Error() string { return e.cause.Error() }
+func (e *handlerError) Unwrap() error { return e.cause }
 
 // Disposition returns what to do with a message, given the result and error of [Run],
 // or of [Inbox.Apply] and the commit that followed it. It extends
@@ -29,7 +29,7 @@ func Disposition(r warifu.Result, err error) warifu.Action {
 		return warifu.DispositionOf(r, err)
 	}
 	switch {
-	case isHandled(err): // as any other failure, whatever it wraps
+	case isHandlerError(err): // as any other failure, whatever it wraps
 		return warifu.DispositionOf(r, errors.New("the handler failed"))
 	case errors.Is(err, warifu.ErrMismatch):
 		return warifu.Disposition(warifu.Claim{Decision: warifu.Mismatch}, nil)
@@ -43,7 +43,7 @@ func Disposition(r warifu.Result, err error) warifu.Action {
 	return warifu.DispositionOf(r, err)
 }
 
-func isHandled(err error) bool {
-	_, ok := errors.AsType[*handled](err)
+func isHandlerError(err error) bool {
+	_, ok := errors.AsType[*handlerError](err)
 	return ok
 }

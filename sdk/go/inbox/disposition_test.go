@@ -26,7 +26,7 @@ func TestDisposition(t *testing.T) {
 		"the database's error":       {warifu.Result{}, fmt.Errorf("inbox: %w", context.DeadlineExceeded), warifu.ActionNack},
 		"the commit failed":          {warifu.Result{}, &commitError{errors.New("reset")}, warifu.ActionNack},
 		"the caller's commit failed": {warifu.Result{Applied: true, Accepted: true}, errors.New("reset"), warifu.ActionNack},
-		"the handler's other event":  {warifu.Result{}, fmt.Errorf("inbox: %w", &handled{cause: warifu.ErrMismatch}), warifu.ActionNack},
+		"the handler's other event":  {warifu.Result{}, fmt.Errorf("inbox: %w", &handlerError{cause: warifu.ErrMismatch}), warifu.ActionNack},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -14,19 +14,19 @@ import (
 // sqliteRollbackCodes are NOMEM, INTERRUPT, IOERR and FULL, after which SQLite may roll back by itself.
 var sqliteRollbackCodes = []int{7, 9, 10, 13}
 
-// markIfEnded puts the event in doubt if its handler ended the transaction, and returns nil
+// markInDoubtIfTxEnded puts the event in doubt if its handler ended the transaction, and returns nil
 // otherwise. A ROLLBACK removes the record, and the handler's later statements commit on their
 // own, so every delivery would repeat them. The handler holds the driver's own transaction,
 // so the statement cannot be intercepted.
-func (a *application) markIfEnded(ctx context.Context, digests string, began time.Time, cause error) error {
+func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, digests string, began time.Time, cause error) error {
 	if a.tx.Dialect() == sqltx.DialectSQLite && rolledBackBySQLite(ctx, cause) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	// The inbox's own savepoint is missing. That error aborts the transaction, so it cannot be probed.
-	state, _ := stateOf(cause)
-	if lostSavepoint := state == "3B001" && !isHandled(cause); !lostSavepoint && !a.ended(ctx, began) {
+	state, _ := sqlState(cause)
+	if lostSavepoint := state == "3B001" && !isHandlerError(cause); !lostSavepoint && !a.txEnded(ctx, began) {
 		return nil
 	}
 	_, _ = a.tx.Exec(ctx, "ROLLBACK") // fails unless the handler began another transaction
@@ -38,16 +38,16 @@ func (a *application) markIfEnded(ctx context.Context, digests string, began tim
 	return fmt.Errorf("the handler ran COMMIT or ROLLBACK; use a savepoint instead (%v): %w", cause, ErrUnfinished) //nolint:errorlint // see above
 }
 
-// ended reports whether statements now run outside the transaction that inserted the record.
-func (a *application) ended(ctx context.Context, began time.Time) bool {
+// txEnded reports whether statements now run outside the transaction that inserted the record.
+func (a *applyCall) txEnded(ctx context.Context, began time.Time) bool {
 	if a.tx.Dialect() == sqltx.DialectSQLite {
-		return savepoint{a.tx, savepointEvent}.undo(ctx) != nil && a.unfinished(ctx)
+		return savepoint{a.tx, savepointEvent}.undo(ctx) != nil && a.lacksOutcome(ctx)
 	}
-	var now instant // constant within a transaction
+	var now dbTime // constant within a transaction
 	return a.tx.QueryRow(ctx, a.statements.clock).Scan(&now) == nil && !began.Equal(time.Time(now))
 }
 
-func (a *application) unfinished(ctx context.Context) bool {
+func (a *applyCall) lacksOutcome(ctx context.Context) bool {
 	found, err := a.get(ctx)
 	return errors.Is(err, sql.ErrNoRows) || err == nil && found.outcome == 0
 }

@@ -14,11 +14,11 @@ import (
 // The limits of the service hold here too, so that an event can move from one to
 // the other.
 const (
-	contentMax  = 255
-	metadataMax = 16
-	metadataSum = 4 << 10
-	// skew is how far the clock of whoever makes events may be off.
-	skew = 5 * time.Minute
+	contentTypeCharsMax = 255
+	metadataEntriesMax  = 16
+	metadataBytesMax    = 4 << 10
+	// eventTimeSkewMax is how far the clock of whoever makes events may be off.
+	eventTimeSkewMax = 5 * time.Minute
 )
 
 func checkEvent(e *warifu.Event) error {
@@ -33,13 +33,13 @@ func checkEvent(e *warifu.Event) error {
 
 // checkTime says whether an event that nothing is known of may count as new:
 // records are kept for as long as kept.
-func checkTime(made, now time.Time, kept time.Duration) error {
+func checkTime(eventTime, now time.Time, retention time.Duration) error {
 	switch {
-	case made.IsZero():
+	case eventTime.IsZero():
 		return nil
-	case made.After(now.Add(skew)):
+	case eventTime.After(now.Add(eventTimeSkewMax)):
 		return validate.FieldError("event_time", "at most 5 minutes in the future")
-	case !made.After(now.Add(-kept).Add(skew)):
+	case !eventTime.After(now.Add(-retention).Add(eventTimeSkewMax)):
 		return warifu.ErrTooOld
 	}
 	return nil
@@ -53,9 +53,9 @@ func checkCompletion(c *warifu.Completion) error {
 	switch {
 	case c.Outcome != warifu.NoOutcome && c.Outcome != warifu.Succeeded && c.Outcome != warifu.Rejected:
 		return validate.FieldError("outcome", "SUCCEEDED or REJECTED")
-	case utf8.RuneCountInString(c.ContentType) > contentMax:
+	case utf8.RuneCountInString(c.ContentType) > contentTypeCharsMax:
 		return validate.FieldError("content_type", "at most 255 characters")
-	case len(c.Metadata) > metadataMax || size > metadataSum:
+	case len(c.Metadata) > metadataEntriesMax || size > metadataBytesMax:
 		return validate.FieldError("metadata", "at most 16 entries and 4 KiB in total")
 	}
 	return nil
@@ -71,16 +71,16 @@ func encodeDigests(digests []warifu.Digest) (string, error) {
 	return string(text), err
 }
 
-// agree says whether an event is the one that was stored: some common scheme
+// digestsMatch says whether an event is the one that was stored: some common scheme
 // agrees and none differs, or neither side has any.
-func agree(stored string, given []warifu.Digest) (bool, error) {
-	var kept map[string]string
-	if err := json.Unmarshal([]byte(stored), &kept); err != nil {
+func digestsMatch(stored string, given []warifu.Digest) (bool, error) {
+	var byScheme map[string]string
+	if err := json.Unmarshal([]byte(stored), &byScheme); err != nil {
 		return false, fmt.Errorf("decode the record's digests: %w", err)
 	}
 	common := 0
 	for _, d := range given {
-		value, ok := kept[d.Scheme]
+		value, ok := byScheme[d.Scheme]
 		if !ok {
 			continue
 		}
@@ -89,5 +89,5 @@ func agree(stored string, given []warifu.Digest) (bool, error) {
 		}
 		common++
 	}
-	return common > 0 || len(kept) == 0 && len(given) == 0, nil
+	return common > 0 || len(byScheme) == 0 && len(given) == 0, nil
 }

@@ -40,12 +40,12 @@ func TestAgree(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := agree(text, c.given); err != nil || got != c.want {
+		if got, err := digestsMatch(text, c.given); err != nil || got != c.want {
 			t.Errorf("%s: %t, %v", c.name, got, err)
 		}
 	}
 	for _, text := range []string{"", "[]", "{", `{"a":1}`} {
-		if same, err := agree(text, nil); same || err == nil {
+		if same, err := digestsMatch(text, nil); same || err == nil {
 			t.Errorf("%q is read as digests", text)
 		}
 	}

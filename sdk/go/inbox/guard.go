@@ -15,16 +15,16 @@ import (
 // does not end with the caller's context.
 const undoTimeout = 5 * time.Second
 
-// guard makes sure that a commit after an error leaves nothing of an event. SQLite
+// commitGuard makes sure that a commit after an error leaves nothing of an event. SQLite
 // has a savepoint, which costs it nothing. Elsewhere that would be two more trips
 // for every event, so the transaction is spoiled instead when something failed.
-type guard struct {
+type commitGuard struct {
 	savepoint
 	poison string
 }
 
-func (a *application) guard(ctx context.Context) (guard, error) {
-	g := guard{savepoint{tx: a.tx}, a.statements.poison}
+func (a *applyCall) newCommitGuard(ctx context.Context) (commitGuard, error) {
+	g := commitGuard{savepoint{tx: a.tx}, a.statements.poison}
 	if g.poison == "" {
 		g.name = savepointEvent
 	}
@@ -32,7 +32,7 @@ func (a *application) guard(ctx context.Context) (guard, error) {
 }
 
 // undo returns an error when something of the event may still be committed.
-func (g guard) undo(ctx context.Context) error {
+func (g commitGuard) undo(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	if g.poison == "" {
@@ -44,7 +44,7 @@ func (g guard) undo(ctx context.Context) error {
 	switch _, err := g.tx.Exec(ctx, g.poison); {
 	case err == nil:
 		return errors.New("could not abort the transaction; roll it back and do not commit")
-	case isOver(err):
+	case isTxAborted(err):
 		return nil
 	case g.tx.Transaction():
 		// The statement has not reached the database, most likely because the handler
@@ -57,11 +57,11 @@ func (g guard) undo(ctx context.Context) error {
 	}
 }
 
-// isOver says that after this error of a statement nothing can be committed. Only
+// isTxAborted says that after this error of a statement nothing can be committed. Only
 // the database's own answer says so: a driver calls a connection bad that is busy.
-func isOver(err error) bool {
-	_, answered := stateOf(err)
-	return answered || errors.Is(err, sql.ErrTxDone)
+func isTxAborted(err error) bool {
+	_, fromDatabase := sqlState(err)
+	return fromDatabase || errors.Is(err, sql.ErrTxDone)
 }
 
 // savepoint is a place that a transaction can be taken back to; nothing without a

@@ -38,7 +38,7 @@ var (
 		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
 	errNoHandler = validate.FieldError("handler", "a function")
 	// errMoved: the record went away whenever it was looked at.
-	errMoved = errors.New("the record was deleted concurrently; retry the transaction")
+	errRecordDeleted = errors.New("the record was deleted concurrently; retry the transaction")
 )
 
 // Handler processes an event in the transaction that was passed to [Inbox.Apply]. Its
@@ -113,7 +113,7 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 // If another transaction is applying the same event, Apply waits for it to finish. The
 // wait is limited by ctx and by the connection's lock_timeout or busy_timeout.
 func (in *Inbox) Apply(ctx context.Context, tx sqltx.Tx, e warifu.Event, handler Handler) (warifu.Result, error) {
-	a := application{in: in, tx: tx, event: &e}
+	a := applyCall{in: in, tx: tx, event: &e}
 	result, err := a.apply(ctx, handler)
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
@@ -121,7 +121,7 @@ func (in *Inbox) Apply(ctx context.Context, tx sqltx.Tx, e warifu.Event, handler
 	return result, nil
 }
 
-func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result, error) {
+func (a *applyCall) apply(ctx context.Context, handler Handler) (warifu.Result, error) {
 	in, tx, e := a.in, a.tx, a.event
 	if err := checkEvent(e); err != nil {
 		return warifu.Result{}, err
@@ -138,8 +138,8 @@ func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result
 	}
 	a.statements, a.key = in.statements[tx.Dialect()], tables.InboxKey(in.tenant, e.Consumer, e.ID)
 	for range insertTries {
-		result, err := a.first(ctx, digests, handler)
-		if !errors.Is(err, sql.ErrNoRows) || isHandled(err) {
+		result, err := a.runIfNew(ctx, digests, handler)
+		if !errors.Is(err, sql.ErrNoRows) || isHandlerError(err) {
 			return result, err
 		}
 		found, err := a.get(ctx)
@@ -150,11 +150,11 @@ func (a *application) apply(ctx context.Context, handler Handler) (warifu.Result
 			return warifu.Result{}, fmt.Errorf("read the record: %w", err)
 		}
 	}
-	return warifu.Result{}, errMoved
+	return warifu.Result{}, errRecordDeleted
 }
 
-// application is one Apply under way.
-type application struct {
+// applyCall is one Apply under way.
+type applyCall struct {
 	in         *Inbox
 	tx         sqltx.Tx
 	statements statements
@@ -164,21 +164,21 @@ type application struct {
 	synchronous bool
 }
 
-// first runs the handler when the event is new, and is sql.ErrNoRows otherwise.
+// runIfNew runs the handler when the event is new, and is sql.ErrNoRows otherwise.
 // Whatever ends it early, a panic too, leaves nothing to be committed.
-func (a *application) first(ctx context.Context, digests string, handler Handler) (result warifu.Result, err error) {
-	g, err := a.guard(ctx)
+func (a *applyCall) runIfNew(ctx context.Context, digests string, handler Handler) (result warifu.Result, err error) {
+	g, err := a.newCommitGuard(ctx)
 	if err != nil {
 		return warifu.Result{}, err
 	}
 	var now time.Time
-	kept, ran := false, false
+	skipUndo, ran := false, false
 	defer func() {
-		if kept {
+		if skipUndo {
 			return
 		}
 		if ran {
-			if ended := a.markIfEnded(ctx, digests, now, err); ended != nil {
+			if ended := a.markInDoubtIfTxEnded(ctx, digests, now, err); ended != nil {
 				err = ended
 				return
 			}
@@ -187,17 +187,17 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	}()
 	now, err = a.insert(ctx, digests)
 	if errors.Is(err, sql.ErrNoRows) {
-		kept = true // there is nothing to undo, and the transaction can go on
+		skipUndo = true // there is nothing to undo, and the transaction can go on
 		return warifu.Result{}, errors.Join(sql.ErrNoRows, g.release(ctx))
 	}
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("insert the record: %w", err)
 	}
-	if refused := (clocks{now, time.Now()}).checkTime(a.event.Time, a.in.cfg.Retention+grace); refused != nil {
-		return warifu.Result{}, refused
+	if timeErr := (clocks{now, time.Now()}).checkTime(a.event.Time, a.in.cfg.Retention+sweepGrace); timeErr != nil {
+		return warifu.Result{}, timeErr
 	}
 	ran = true
-	stored, err := a.run(ctx, handler)
+	stored, err := a.runHandler(ctx, handler)
 	if err != nil {
 		return warifu.Result{}, err
 	}
@@ -205,12 +205,12 @@ func (a *application) first(ctx context.Context, digests string, handler Handler
 	if err := g.release(ctx); err != nil {
 		return warifu.Result{}, err
 	}
-	kept = true
+	skipUndo = true
 	return warifu.Result{Stored: stored, Applied: true, Accepted: true}, nil
 }
 
-// run runs the handler and completes the record.
-func (a *application) run(ctx context.Context, handler Handler) (warifu.Stored, error) {
+// runHandler runs the handler and completes the record.
+func (a *applyCall) runHandler(ctx context.Context, handler Handler) (warifu.Stored, error) {
 	undo := savepoint{tx: a.tx}
 	if a.in.cfg.UndoRejected {
 		undo.name = savepointEffect
@@ -218,12 +218,12 @@ func (a *application) run(ctx context.Context, handler Handler) (warifu.Stored, 
 	if err := undo.set(ctx); err != nil {
 		return warifu.Stored{}, err
 	}
-	done, err := call(ctx, handler)
-	if refused, ok := rejection(err); ok {
-		done, err = refused, nil
+	done, err := callHandler(ctx, handler)
+	if rejected, ok := findRejection(err); ok {
+		done, err = rejected, nil
 	}
 	if err != nil {
-		return warifu.Stored{}, &handled{err, a.retriesAfter(ctx, err)}
+		return warifu.Stored{}, &handlerError{err, a.isRetryableHandlerError(ctx, err)}
 	}
 	if err := checkCompletion(&done); err != nil {
 		return warifu.Stored{}, err
@@ -239,9 +239,9 @@ func (a *application) run(ctx context.Context, handler Handler) (warifu.Stored, 
 	return a.complete(ctx, &done)
 }
 
-// call ends the handler's context with the handler: rows of database/sql that it
+// callHandler ends the handler's context with the handler: rows of database/sql that it
 // left open are closed by that, and would otherwise hold the transaction's end up.
-func call(ctx context.Context, handler Handler) (warifu.Completion, error) {
+func callHandler(ctx context.Context, handler Handler) (warifu.Completion, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	return handler(ctx)

@@ -23,19 +23,19 @@ type record struct {
 }
 
 // insert adds a record without an outcome and returns its time, or sql.ErrNoRows if one exists.
-func (a *application) insert(ctx context.Context, digests string) (time.Time, error) {
+func (a *applyCall) insert(ctx context.Context, digests string) (time.Time, error) {
 	args := []any{a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()}
 	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite shares this process's clock
 		args = append(args, time.Now().Add(-clockTolerance))
 	}
-	var now instant
+	var now dbTime
 	err := a.tx.QueryRow(ctx, a.statements.insert, args...).Scan(&now, &a.synchronous)
 	return time.Time(now), err
 }
 
-func (a *application) get(ctx context.Context) (record, error) {
+func (a *applyCall) get(ctx context.Context) (record, error) {
 	var r record
-	var at instant
+	var at dbTime
 	err := a.tx.QueryRow(ctx, a.statements.get, a.key).Scan(
 		&r.digests, &r.outcome, &r.omitted, &r.stored.ContentType, &r.metadata, &r.stored.Body, &at, &a.synchronous)
 	if err == nil && a.synchronous {
@@ -47,7 +47,7 @@ func (a *application) get(ctx context.Context) (record, error) {
 
 // lock makes the commit of tx wait for the synchronous standby. It returns
 // sql.ErrNoRows if the record is missing.
-func (a *application) lock(ctx context.Context, tx sqltx.Tx) error {
+func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx) error {
 	var one int
 	return tx.QueryRow(ctx, a.statements.lock, a.key).Scan(&one)
 }
@@ -55,7 +55,7 @@ func (a *application) lock(ctx context.Context, tx sqltx.Tx) error {
 // replay is the answer to a duplicate. Content comes first: whoever has other
 // content learns nothing else. What cannot be read is never taken for absent.
 func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
-	same, err := agree(r.digests, given)
+	same, err := digestsMatch(r.digests, given)
 	switch {
 	case err != nil:
 		return warifu.Result{}, err
@@ -75,7 +75,7 @@ func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 }
 
 // complete stores the outcome in the record of this transaction.
-func (a *application) complete(ctx context.Context, done *warifu.Completion) (warifu.Stored, error) {
+func (a *applyCall) complete(ctx context.Context, done *warifu.Completion) (warifu.Stored, error) {
 	s := warifu.Stored{Outcome: done.Outcome, Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata}
 	s.Outcome = cmp.Or(s.Outcome, warifu.Succeeded)
 	if len(s.Body) > a.in.cfg.MaxBody {
@@ -105,15 +105,15 @@ func (a *application) complete(ctx context.Context, done *warifu.Completion) (wa
 // this handler; a RejectedError alone may be another event's.
 var rejectionType = reflect.TypeOf(warifu.Reject(warifu.Completion{}))
 
-// rejection finds what a handler refuses its event with, if it does.
-func rejection(err error) (warifu.Completion, bool) {
+// findRejection finds what a handler refuses its event with, if it does.
+func findRejection(err error) (warifu.Completion, bool) {
 	for err != nil {
 		if reflect.TypeOf(err) == rejectionType {
 			break
 		}
 		if many, ok := err.(interface{ Unwrap() []error }); ok {
 			for _, inner := range many.Unwrap() {
-				if c, ok := rejection(inner); ok {
+				if c, ok := findRejection(inner); ok {
 					return c, true
 				}
 			}
@@ -121,25 +121,25 @@ func rejection(err error) (warifu.Completion, bool) {
 		}
 		err = errors.Unwrap(err)
 	}
-	refused, ok := errors.AsType[*warifu.RejectedError](err)
+	rejected, ok := errors.AsType[*warifu.RejectedError](err)
 	if !ok {
 		return warifu.Completion{}, false
 	}
-	s := refused.Stored
+	s := rejected.Stored
 	return warifu.Completion{Outcome: warifu.Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}, true
 }
 
-// instant reads the database's time: a timestamp of PostgreSQL, or the
+// dbTime reads the database's time: a timestamp of PostgreSQL, or the
 // milliseconds that SQLite keeps.
-type instant time.Time
+type dbTime time.Time
 
 // Scan implements sql.Scanner.
-func (i *instant) Scan(src any) error {
+func (i *dbTime) Scan(src any) error {
 	switch v := src.(type) {
 	case time.Time:
-		*i = instant(v)
+		*i = dbTime(v)
 	case int64:
-		*i = instant(time.UnixMilli(v).UTC())
+		*i = dbTime(time.UnixMilli(v).UTC())
 	default:
 		return fmt.Errorf("unsupported timestamp type %T", src)
 	}

@@ -54,29 +54,29 @@ const (
 // IsRetryable reads SQLSTATEs from the SQLState() string method of pgx and lib/pq errors,
 // and SQLite result codes from the Code() int method of modernc.org/sqlite errors.
 func IsRetryable(err error) bool {
-	if h, ok := errors.AsType[*handled](err); ok {
-		return h.retry
+	if h, ok := errors.AsType[*handlerError](err); ok {
+		return h.retryable
 	}
 	return isTransient(err)
 }
 
-// retriesAfter decides [IsRetryable] for a handler's error, which may come from another
+// isRetryableHandlerError decides [IsRetryable] for a handler's error, which may come from another
 // database, an HTTP call or a decoder.
-func (a *application) retriesAfter(ctx context.Context, err error) bool {
-	if _, called := errors.AsType[*warifu.Error](err); called || errors.Is(err, errGaveUp) || !isTransient(err) {
+func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool {
+	if _, fromClient := errors.AsType[*warifu.Error](err); fromClient || errors.Is(err, errGaveUp) || !isTransient(err) {
 		return false
 	}
 	if _, coded := sqliteCode(err); a.tx.Dialect() == sqltx.DialectSQLite {
 		return coded
 	}
 	// A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
-	if state, _ := stateOf(err); matchesState(state, conflictStates) || errors.Is(err, errMoved) {
+	if state, _ := sqlState(err); matchesState(state, conflictStates) || errors.Is(err, errRecordDeleted) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	_, probe := a.tx.Exec(ctx, a.statements.clock)
-	state, _ := stateOf(probe)
+	state, _ := sqlState(probe)
 	return probe != nil && state != "25P02" // an aborted transaction still has its connection
 }
 
@@ -87,13 +87,13 @@ func isTransient(err error) bool {
 	if errors.Is(err, replication.ErrUnconfirmed) {
 		return true
 	}
-	if state, ok := stateOf(err); ok {
+	if state, ok := sqlState(err); ok {
 		return matchesState(state, retryStates)
 	}
 	if code, ok := sqliteCode(err); ok {
 		return code == sqliteBusy || code == sqliteLocked
 	}
-	return errors.Is(err, errMoved) || connectionLost(err)
+	return errors.Is(err, errRecordDeleted) || isConnectionLost(err)
 }
 
 // sqliteCode returns SQLite's primary result code.
@@ -108,16 +108,16 @@ func sqliteCode(err error) (int, bool) {
 	return coded.Code() & 0xff, true
 }
 
-// stateOf is what PostgreSQL or CockroachDB answered, if they did.
-func stateOf(err error) (string, bool) {
-	answer, ok := errors.AsType[interface {
+// sqlState is what PostgreSQL or CockroachDB answered, if they did.
+func sqlState(err error) (string, bool) {
+	dbErr, ok := errors.AsType[interface {
 		error
 		SQLState() string
 	}](err)
 	if !ok {
 		return "", false
 	}
-	return answer.SQLState(), true
+	return dbErr.SQLState(), true
 }
 
 func matchesState(state string, prefixes []string) bool {
@@ -126,7 +126,7 @@ func matchesState(state string, prefixes []string) bool {
 
 // connectionLost: contexts that end look like time-outs of the network too, and
 // are no reason to go on.
-func connectionLost(err error) bool {
+func isConnectionLost(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false
 	}

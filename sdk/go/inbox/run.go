@@ -33,7 +33,7 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 		return warifu.Result{}, fmt.Errorf("inbox: %w", errNoHandler)
 	}
 	for attempt := 1; ; attempt++ {
-		result, err := once(ctx, in, db, e, handler)
+		result, err := runOnce(ctx, in, db, e, handler)
 		switch {
 		case err == nil && result.Outcome == warifu.Rejected:
 			return result, &warifu.RejectedError{Stored: result.Stored}
@@ -50,18 +50,18 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	}
 }
 
-// once applies the event in one transaction and confirms that it is replicated.
-func once[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
+// runOnce applies the event in one transaction and confirms that it is replicated.
+func runOnce[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	handler func(ctx context.Context, tx T) (warifu.Completion, error),
 ) (result warifu.Result, err error) {
-	a := application{in: in, event: &e}
+	a := applyCall{in: in, event: &e}
 	err = transact(ctx, db, func(begun sqltx.Begun[T], revoke func()) (err error) {
 		a.tx = begun.Tx
 		result, err = a.apply(ctx, supervise(func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, begun.Native) }, revoke))
 		return err
 	})
 	if err == nil && a.synchronous {
-		err = confirm(ctx, db, a.lock)
+		err = confirmReplication(ctx, db, a.lock)
 	}
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
@@ -69,8 +69,8 @@ func once[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	return result, nil
 }
 
-// confirm is part of the commit, so it also outlives the caller's context.
-func confirm[T any](ctx context.Context, db sqltx.DB[T], lock replication.Step) error {
+// confirmReplication is part of the commit, so it also outlives the caller's context.
+func confirmReplication[T any](ctx context.Context, db sqltx.DB[T], lock replication.Step) error {
 	return replication.Confirm(context.WithoutCancel(ctx), func(ctx context.Context, step replication.Step) error {
 		return transact(ctx, db, func(begun sqltx.Begun[T], _ func()) error { return step(ctx, begun.Tx) })
 	}, lock)
@@ -110,10 +110,10 @@ var errGaveUp = errors.New("gave up")
 // isUncertainCommit is false if the transaction's content failed the commit, as with a
 // deferred constraint, and for the commit of a Run inside the handler.
 func isUncertainCommit(err error) bool {
-	if _, ok := errors.AsType[*commitError](err); !ok || isHandled(err) {
+	if _, ok := errors.AsType[*commitError](err); !ok || isHandlerError(err) {
 		return false
 	}
-	if state, ok := stateOf(err); ok {
+	if state, ok := sqlState(err); ok {
 		return matchesState(state, serverStates)
 	}
 	code, _ := sqliteCode(err)

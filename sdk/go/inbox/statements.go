@@ -20,7 +20,7 @@ var Dialects = tables.Dialects
 
 var table = tables.Set{
 	Name: "inbox", Files: files, Default: DefaultTable, Version: 1, Suffix: expirySuffix,
-	Schema: func(dialect string) []string { return schema[dialect] }, Rename: rename,
+	Schema: func(dialect string) []string { return schema[dialect] }, Rename: tableRenamer,
 }
 
 const expirySuffix = "_expiry"
@@ -33,9 +33,9 @@ var schema = map[string][]string{
 }
 
 // rename: an index is in the schema of its table and named without it.
-func rename(own string) *strings.Replacer {
-	_, base := tables.Split(own)
-	return strings.NewReplacer(DefaultTable+expirySuffix, base+expirySuffix, DefaultTable, own)
+func tableRenamer(tableName string) *strings.Replacer {
+	_, base := tables.Split(tableName)
+	return strings.NewReplacer(DefaultTable+expirySuffix, base+expirySuffix, DefaultTable, tableName)
 }
 
 // DDL returns the statements that create the inbox table in one of the [Dialects]. The
@@ -52,13 +52,13 @@ type statements struct {
 	poison                string // "" where a savepoint does its work
 }
 
-func newStatements(d sqltx.Dialect, own string) statements {
-	folder := "sql/postgres/queries"
+func newStatements(d sqltx.Dialect, tableName string) statements {
+	dir := "sql/postgres/queries"
 	if d == sqltx.DialectSQLite {
-		folder = "sql/sqlite"
+		dir = "sql/sqlite"
 	}
-	names := rename(own)
-	text := func(name string) string { return names.Replace(table.Bare(path.Join(folder, name+".sql"))) }
+	names := tableRenamer(tableName)
+	text := func(name string) string { return names.Replace(table.ReadStatement(path.Join(dir, name+".sql"))) }
 	s := statements{
 		insert: text("insert"), get: text("get"), complete: text("complete"),
 		sweep: text("sweep"), clock: text("clock"),
@@ -77,7 +77,7 @@ const (
 )
 
 var (
-	savepointSet     = table.Bare("sql/savepoint/set.sql")
-	savepointUndo    = table.Bare("sql/savepoint/undo.sql")
-	savepointRelease = table.Bare("sql/savepoint/release.sql")
+	savepointSet     = table.ReadStatement("sql/savepoint/set.sql")
+	savepointUndo    = table.ReadStatement("sql/savepoint/undo.sql")
+	savepointRelease = table.ReadStatement("sql/savepoint/release.sql")
 )

@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// grace is how long expired records stay at least: more than a transaction
+	// sweepGrace is how long expired records stay at least: more than a transaction
 	// takes that reads the clock at its beginning, and than clocks are off.
-	grace = time.Hour
-	// jumpMax is how much faster than this process the database's clock may run
+	sweepGrace = time.Hour
+	// clockJumpMax is how much faster than this process the database's clock may run
 	// between two looks; more is a jump. Sweeping waits for steadyFor then.
-	jumpMax   = time.Hour
-	steadyFor = 10 * time.Minute
+	clockJumpMax   = time.Hour
+	pauseAfterJump = 10 * time.Minute
 	// A batch that is faster than batchTarget may grow. batchPause lets other writers run.
 	batchTarget  = 200 * time.Millisecond
 	batchPause   = 20 * time.Millisecond
@@ -48,8 +48,8 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 // sweep deletes by the earlier of the two clocks. more is false if the backlog is gone, or
 // if another sweeper is ahead of this one.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
-	age := grace + max(0, now.ahead())
-	if age < grace { // overflow: the clocks are centuries apart
+	age := sweepGrace + max(0, now.ahead())
+	if age < sweepGrace { // overflow: the clocks are centuries apart
 		return 0, false, nil
 	}
 	st := in.statements[db.Dialect()]
@@ -70,9 +70,9 @@ func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 	if _, ok := in.statements[db.Dialect()]; !ok {
 		return fmt.Errorf("inbox: sweep: %w", ErrNoDatabase)
 	}
-	var w watch
+	var jumps clockJumpDetector
 	for {
-		if err := in.round(ctx, db, &w); err != nil && ctx.Err() == nil {
+		if err := in.sweepBacklog(ctx, db, &jumps); err != nil && ctx.Err() == nil {
 			in.cfg.Logger.WarnContext(ctx, "inbox: sweep failed; trying again later", slog.Any("error", err))
 		}
 		if backoff.Sleep(ctx, in.cfg.SweepEvery) != nil {
@@ -81,10 +81,10 @@ func (in *Inbox) RunSweeper(ctx context.Context, db sqltx.Tx) error {
 	}
 }
 
-func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
+func (in *Inbox) sweepBacklog(ctx context.Context, db sqltx.Tx, jumps *clockJumpDetector) error {
 	for limit := in.cfg.SweepBatch; ; {
 		start := time.Now()
-		if more, err := in.batch(ctx, db, w, limit); !more {
+		if more, err := in.sweepNextBatch(ctx, db, jumps, limit); !more {
 			return err
 		}
 		if time.Since(start) < batchTarget {
@@ -98,34 +98,34 @@ func (in *Inbox) round(ctx context.Context, db sqltx.Tx, w *watch) error {
 	}
 }
 
-func (in *Inbox) batch(ctx context.Context, db sqltx.Tx, w *watch, limit int) (more bool, err error) {
+func (in *Inbox) sweepNextBatch(ctx context.Context, db sqltx.Tx, jumps *clockJumpDetector, limit int) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
 	now, err := in.readClocks(ctx, db)
 	if err != nil {
 		return false, err
 	}
-	if wait := w.look(now.database, now.local); wait > 0 {
+	if wait := jumps.observe(now.database, now.local); wait > 0 {
 		return false, fmt.Errorf("inbox: the database's clock jumped ahead; sweeping is paused for %s", wait.Round(time.Second))
 	}
-	if now.ahead() > grace {
+	if now.ahead() > sweepGrace {
 		in.cfg.Logger.WarnContext(ctx, "inbox: the database's clock is ahead of this process's; sweeping by the earlier one", slog.Duration("ahead", now.ahead()))
 	}
 	_, more, err = in.sweep(ctx, db, now, limit)
 	return more, err
 }
 
-// watch compares the database's clock with this process's, which does not jump.
-type watch struct {
-	there, here time.Time // at the last look
-	until       time.Time // when sweeping may go on, on this process's clock
+// clockJumpDetector compares the database's clock with this process's, which does not jump.
+type clockJumpDetector struct {
+	database, local time.Time // at the last look
+	pausedUntil     time.Time // when sweeping may go on, on this process's clock
 }
 
-// look says how long the database's clock is not to be trusted.
-func (w *watch) look(there, here time.Time) time.Duration {
-	if !w.here.IsZero() && there.Sub(w.there)-here.Sub(w.here) > jumpMax {
-		w.until = here.Add(steadyFor)
+// observe says how long the database's clock is not to be trusted.
+func (jumps *clockJumpDetector) observe(database, local time.Time) time.Duration {
+	if !jumps.local.IsZero() && database.Sub(jumps.database)-local.Sub(jumps.local) > clockJumpMax {
+		jumps.pausedUntil = local.Add(pauseAfterJump)
 	}
-	w.there, w.here = there, here
-	return max(0, w.until.Sub(here))
+	jumps.database, jumps.local = database, local
+	return max(0, jumps.pausedUntil.Sub(local))
 }

@@ -14,14 +14,14 @@ import (
 // prepare reads the database's settings, and creates the slot rows that a schema-only dump
 // or a TRUNCATE left out.
 func (r *Relay) prepare(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	var strict, synchronous, postgres bool
 	var leases int
 	if err := r.cfg.DB.QueryRow(ctx, r.sql.settings).Scan(&strict, &synchronous, &postgres, &leases); err != nil {
 		return fmt.Errorf("read the settings and slot rows: %w", err)
 	}
-	r.strict.Store(strict)
+	r.strictIsolation.Store(strict)
 	r.synchronous.Store(synchronous)
 	var size uint64
 	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // only an optimization
@@ -37,15 +37,15 @@ func (r *Relay) prepare(ctx context.Context) error {
 	return nil
 }
 
-// sized changes a statement's text whenever the table has grown fourfold, so that the driver
+// withSizeClass changes a statement's text whenever the table has grown fourfold, so that the driver
 // prepares it again. PostgreSQL would keep the full scan that it planned for a tiny table
 // until the next ANALYZE.
-func (r *Relay) sized(statement string) string {
+func (r *Relay) withSizeClass(statement string) string {
 	return fmt.Sprintf("-- size class %d\n%s", bits.Len64(r.tableBytes.Load())/2, statement)
 }
 
-// list encodes a list parameter.
-func (r *Relay) list(values []string) string {
+// listParam encodes a list parameter.
+func (r *Relay) listParam(values []string) string {
 	if r.cfg.DB.Dialect() != sqltx.DialectSQLite {
 		return tables.Array(values)
 	}
@@ -53,19 +53,19 @@ func (r *Relay) list(values []string) string {
 	return string(text)
 }
 
-// commit runs a step at READ COMMITTED. At SERIALIZABLE, CockroachDB would block it
+// readCommitted runs a step at READ COMMITTED. At SERIALIZABLE, CockroachDB would block it
 // behind every open transaction that has written an event.
-func (r *Relay) commit(ctx context.Context, step replication.Step) error {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+func (r *Relay) readCommitted(ctx context.Context, step replication.Step) error {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	if !r.strict.Load() {
+	if !r.strictIsolation.Load() {
 		return step(ctx, r.cfg.DB)
 	}
 	return r.cfg.DB.ReadCommitted(ctx, func(tx sqltx.Tx) error { return step(ctx, tx) })
 }
 
-// confirm returns nil once the synchronous standby, if there is one, has the batch.
-func (r *Relay) confirm(ctx context.Context, batch []Message) error {
+// confirmReplication returns nil once the synchronous standby, if there is one, has the batch.
+func (r *Relay) confirmReplication(ctx context.Context, batch []Message) error {
 	if len(batch) == 0 || !r.synchronous.Load() {
 		return nil
 	}
@@ -73,9 +73,9 @@ func (r *Relay) confirm(ctx context.Context, batch []Message) error {
 	for i := range batch {
 		ids[i] = batch[i].ID
 	}
-	return replication.Confirm(ctx, r.commit, func(ctx context.Context, tx sqltx.Tx) error {
+	return replication.Confirm(ctx, r.readCommitted, func(ctx context.Context, tx sqltx.Tx) error {
 		var locked int
-		if err := tx.QueryRow(ctx, r.sized(r.sql.lock), tables.Array(ids)).Scan(&locked); err != nil {
+		if err := tx.QueryRow(ctx, r.withSizeClass(r.sql.lock), tables.Array(ids)).Scan(&locked); err != nil {
 			return err
 		}
 		if locked != len(ids) {
@@ -85,16 +85,16 @@ func (r *Relay) confirm(ctx context.Context, batch []Message) error {
 	})
 }
 
-// each runs a statement and passes its rows to take.
-func (r *Relay) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
-	return r.commit(ctx, func(ctx context.Context, tx sqltx.Tx) error {
-		rows, err := tx.Query(ctx, r.sized(statement), args...)
+// queryRows runs a statement and passes its rows to take.
+func (r *Relay) queryRows(ctx context.Context, scan func(sqltx.Rows) error, statement string, args ...any) error {
+	return r.readCommitted(ctx, func(ctx context.Context, tx sqltx.Tx) error {
+		rows, err := tx.Query(ctx, r.withSizeClass(statement), args...)
 		if err != nil {
 			return err
 		}
 		defer rows.Close()
 		for rows.Next() {
-			if err := take(rows); err != nil {
+			if err := scan(rows); err != nil {
 				return err
 			}
 		}
@@ -103,7 +103,7 @@ func (r *Relay) each(ctx context.Context, take func(sqltx.Rows) error, statement
 }
 
 func (r *Relay) exec(ctx context.Context, statement string, args ...any) error {
-	return r.commit(ctx, func(ctx context.Context, tx sqltx.Tx) error {
+	return r.readCommitted(ctx, func(ctx context.Context, tx sqltx.Tx) error {
 		_, err := tx.Exec(ctx, statement, args...)
 		return err
 	})

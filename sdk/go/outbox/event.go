@@ -82,8 +82,8 @@ func (m *Message) For(consumer string) warifu.Event {
 	}
 }
 
-// prepared returns a copy with an ID, or all that is wrong.
-func (e Event) prepared() (Event, error) {
+// prepare returns a copy with an ID, or all that is wrong.
+func (e Event) prepare() (Event, error) {
 	if e.ID == "" {
 		id, err := uuid.NewV7()
 		if err != nil {
@@ -91,7 +91,7 @@ func (e Event) prepared() (Event, error) {
 		}
 		e.ID = id.String()
 	}
-	var faults []error
+	var errs []error
 	for _, f := range []struct {
 		name, value string
 		bytesMax    int
@@ -100,16 +100,16 @@ func (e Event) prepared() (Event, error) {
 		{"Topic", e.Topic, topicBytesMax}, {"ContentType", e.ContentType, topicBytesMax},
 	} {
 		if len(f.value) > f.bytesMax || !validate.IsText(f.value) {
-			faults = append(faults, fmt.Errorf("%w: %s must be at most %d bytes of UTF-8 without NUL", ErrInvalid, f.name, f.bytesMax))
+			errs = append(errs, fmt.Errorf("%w: %s must be at most %d bytes of UTF-8 without NUL", ErrInvalid, f.name, f.bytesMax))
 		}
 	}
 	if len(e.Body) > bodyBytesMax {
-		faults = append(faults, fmt.Errorf("%w: the body is %d bytes, but the limit is %d", ErrInvalid, len(e.Body), bodyBytesMax))
+		errs = append(errs, fmt.Errorf("%w: the body is %d bytes, but the limit is %d", ErrInvalid, len(e.Body), bodyBytesMax))
 	}
 	if text, err := json.Marshal(e.Headers); err != nil || len(text) > headersBytesMax {
-		faults = append(faults, fmt.Errorf("%w: the headers must be at most %d bytes as JSON", ErrInvalid, headersBytesMax))
+		errs = append(errs, fmt.Errorf("%w: the headers must be at most %d bytes as JSON", ErrInvalid, headersBytesMax))
 	}
-	return e, errors.Join(faults...)
+	return e, errors.Join(errs...)
 }
 
 // slot is where the event's key, or a keyless event, is worked on.

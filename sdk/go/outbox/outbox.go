@@ -54,12 +54,12 @@ func New(cfg Config) (*Outbox, error) {
 
 func newWithClocks(table, postgres, sqlite string) *Outbox {
 	return &Outbox{
-		postgres: newSource(sqltx.DialectPostgres, table, postgres).statements(),
-		sqlite:   newSource(sqltx.DialectSQLite, table, sqlite).statements(),
+		postgres: newQueryLoader(sqltx.DialectPostgres, table, postgres).statements(),
+		sqlite:   newQueryLoader(sqltx.DialectSQLite, table, sqlite).statements(),
 	}
 }
 
-func (o *Outbox) of(db sqltx.Tx) *statements {
+func (o *Outbox) statementsFor(db sqltx.Tx) *statements {
 	if db.Dialect() == sqltx.DialectSQLite {
 		return &o.sqlite
 	}
@@ -82,14 +82,14 @@ func (o *Outbox) Write(ctx context.Context, tx sqltx.Tx, events ...Event) ([]str
 		return nil, fmt.Errorf("outbox: write: %w", err)
 	}
 	all, ids := make([]Event, len(events)), make([]string, len(events))
-	var faults []error
+	var errs []error
 	for i := range events {
 		var err error
-		all[i], err = events[i].prepared()
+		all[i], err = events[i].prepare()
 		ids[i] = all[i].ID
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	slices.SortStableFunc(all, func(a, b Event) int { return strings.Compare(a.Key, b.Key) })
@@ -115,27 +115,27 @@ func (o *Outbox) insert(ctx context.Context, tx sqltx.Tx, e *Event) error {
 		args[len(args)-1] = e.Time.UnixMicro()
 	}
 	if tx.Dialect() == sqltx.DialectSQLite {
-		next, err := o.keyNext(ctx, tx, e.Key)
+		next, err := o.nextPosition(ctx, tx, e.Key)
 		if err != nil {
 			return err
 		}
 		args = append(args, next)
 	}
 	var seq int64
-	err = tx.QueryRow(ctx, o.of(tx).insert, args...).Scan(&seq)
+	err = tx.QueryRow(ctx, o.statementsFor(tx).insert, args...).Scan(&seq)
 	if errors.Is(err, sql.ErrNoRows) { // also matches pgx.ErrNoRows
 		return ErrExists
 	}
 	return err //nolint:wrapcheck // Write wraps it
 }
 
-// keyNext is nil for an event without a key.
-func (o *Outbox) keyNext(ctx context.Context, tx sqltx.Tx, key string) (*int64, error) {
+// nextPosition is nil for an event without a key.
+func (o *Outbox) nextPosition(ctx context.Context, tx sqltx.Tx, key string) (*int64, error) {
 	if key == "" {
 		return nil, nil //nolint:nilnil // no key, no position
 	}
 	var next int64
-	err := tx.QueryRow(ctx, o.of(tx).keyNext, key).Scan(&next)
+	err := tx.QueryRow(ctx, o.statementsFor(tx).keyNext, key).Scan(&next)
 	return &next, err //nolint:wrapcheck // Write wraps it
 }
 
@@ -155,7 +155,7 @@ const parkedPageMax = 500
 // Parked returns up to limit parked events whose IDs sort after the given ID, in ID order.
 // Pass "" for the first page. limit is clamped to the range 1-500.
 func (o *Outbox) Parked(ctx context.Context, db sqltx.Tx, after string, limit int) ([]ParkedEvent, error) {
-	rows, err := db.Query(ctx, o.of(db).parked, after, min(max(limit, 1), parkedPageMax))
+	rows, err := db.Query(ctx, o.statementsFor(db).parked, after, min(max(limit, 1), parkedPageMax))
 	if err != nil {
 		return nil, fmt.Errorf("outbox: list parked events: %w", err)
 	}
@@ -163,11 +163,11 @@ func (o *Outbox) Parked(ctx context.Context, db sqltx.Tx, after string, limit in
 	var all []ParkedEvent
 	for rows.Next() {
 		var e ParkedEvent
-		var made, parked int64
-		if err := rows.Scan(&e.ID, &e.Key, &e.Topic, &e.Attempts, &e.Error, &made, &parked); err != nil {
+		var created, parked int64
+		if err := rows.Scan(&e.ID, &e.Key, &e.Topic, &e.Attempts, &e.Error, &created, &parked); err != nil {
 			return nil, fmt.Errorf("outbox: read a parked event: %w", err)
 		}
-		e.Time, e.ParkedAt = fromMicros(made), fromMicros(parked)
+		e.Time, e.ParkedAt = fromMicros(created), fromMicros(parked)
 		all = append(all, e)
 	}
 	if err := rows.Err(); err != nil {
@@ -180,13 +180,13 @@ func (o *Outbox) Parked(ctx context.Context, db sqltx.Tx, after string, limit in
 // event is published before any later events of its key that are still waiting. Requeue
 // returns [ErrNotParked] if no parked event has this ID.
 func (o *Outbox) Requeue(ctx context.Context, db sqltx.Tx, id string) error {
-	return unpark(ctx, db, "requeue", o.of(db).requeue, id)
+	return unpark(ctx, db, "requeue", o.statementsFor(db).requeue, id)
 }
 
 // Skip discards a parked event without publishing it, which unblocks the later events of
 // its key. It returns [ErrNotParked] if no parked event has this ID.
 func (o *Outbox) Skip(ctx context.Context, db sqltx.Tx, id string) error {
-	return unpark(ctx, db, "skip", o.of(db).skip, id)
+	return unpark(ctx, db, "skip", o.statementsFor(db).skip, id)
 }
 
 func unpark(ctx context.Context, db sqltx.Tx, verb, statement, id string) error {
@@ -219,7 +219,7 @@ func (o *Outbox) Backlog(ctx context.Context, db sqltx.Tx) (b Backlog, err error
 }
 
 func (o *Outbox) backlog(ctx context.Context, db sqltx.Tx) (Backlog, error) {
-	rows, err := db.Query(ctx, o.of(db).backlog)
+	rows, err := db.Query(ctx, o.statementsFor(db).backlog)
 	if err != nil {
 		return Backlog{}, fmt.Errorf("outbox: count events: %w", err)
 	}

@@ -46,7 +46,7 @@ func TestPlans(t *testing.T) {
 		"batch_keys":  {box.postgres.batchKeys, "7, 1, '{}', 13, '{1,2}'"},
 		"oldest":      {box.postgres.oldest, ""},
 		"mark":        {box.postgres.mark, `'token', '[{"id":"1","state":1,"delay":0,"error":""}]'`},
-		"release":     {box.postgres.giveUp, "'token'"},
+		"release":     {box.postgres.release, "'token'"},
 		"parked":      {box.postgres.parked, "'', 500"},
 		"requeue":     {box.postgres.requeue, "'1'"},
 		"skip":        {box.postgres.skip, "'1'"},
@@ -87,7 +87,7 @@ func TestSQLitePlans(t *testing.T) {
 		q.readyKeys: "box_heads (slot=? AND order_key>?)", q.batchKeys: "box_heads (slot=? AND order_key=?)", q.mark: "(id=?)", q.oldest: "(id=?)",
 	} {
 		var steps []string
-		mustNil(t, w.relay(t, &sink{}).each(t.Context(), func(row sqltx.Rows) error {
+		mustNil(t, w.relay(t, &sink{}).queryRows(t.Context(), func(row sqltx.Rows) error {
 			steps = append(steps, "")
 			return row.Scan(new(int), new(int), new(int), &steps[len(steps)-1])
 		}, "EXPLAIN QUERY PLAN "+statement, 1, 1, 1, 1, 1))

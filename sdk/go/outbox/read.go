@@ -17,7 +17,7 @@ func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed
 	limit := (r.cfg.Batch + len(leased) - 1) / len(leased)
 	for _, slot := range leased {
 		start := time.Now()
-		messages, err := r.waiting(ctx, slot, limit, batchBytesMax/len(leased))
+		messages, err := r.readSlot(ctx, slot, limit, batchBytesMax/len(leased))
 		if err != nil {
 			messages, failed = nil, errors.Join(failed, fmt.Errorf("read slot %d: %w", slot, err))
 		}
@@ -29,9 +29,9 @@ func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed
 	return batch, failed
 }
 
-// waiting returns a slot's next events. These are the oldest, unless most of those are blocked.
-func (r *Relay) waiting(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
-	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.list(r.topics.suspended(time.Now()))}
+// readSlot returns a slot's next events. These are the oldest, unless most of those are blocked.
+func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
+	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.listParam(r.topics.suspended(time.Now()))}
 	if r.cfg.Parking == KeyWaits {
 		s.keyWaits = 1
 	}
@@ -42,7 +42,7 @@ func (r *Relay) waiting(ctx context.Context, slot, limit, bytes int) ([]Message,
 	if r.indexed.Load() {
 		return s.byKey(ctx, limit)
 	}
-	scanned, err := s.page(ctx, r.sql.batchScan, limit, r.list(oldest.blockedFromStart()))
+	scanned, err := s.page(ctx, r.sql.batchScan, limit, r.listParam(oldest.blockedFromStart()))
 	return scanned.messages, err
 }
 
@@ -53,13 +53,13 @@ type slotReader struct {
 	suspended             string
 }
 
-func (s *slotReader) each(ctx context.Context, take func(sqltx.Rows) error, statement string, args ...any) error {
-	return s.relay.each(ctx, take, statement, append([]any{s.slot, s.keyWaits, s.suspended}, args...)...)
+func (s *slotReader) queryRows(ctx context.Context, scan func(sqltx.Rows) error, statement string, args ...any) error {
+	return s.relay.queryRows(ctx, scan, statement, append([]any{s.slot, s.keyWaits, s.suspended}, args...)...)
 }
 
 func (s *slotReader) page(ctx context.Context, statement string, args ...any) (*page, error) {
 	p := &page{bytesLeft: s.bytes, blockedKeys: map[string]bool{}}
-	return p, s.each(ctx, p.add, statement, args...)
+	return p, s.queryRows(ctx, p.add, statement, args...)
 }
 
 // byKey serves the slot's ready keys in rotation.
@@ -67,7 +67,7 @@ func (s *slotReader) byKey(ctx context.Context, limit int) ([]Message, error) {
 	r := s.relay
 	after, _ := r.cursors[s.slot].Load().(string)
 	var keys []string
-	err := s.each(ctx, func(rows sqltx.Rows) error {
+	err := s.queryRows(ctx, func(rows sqltx.Rows) error {
 		keys = append(keys, "")
 		return rows.Scan(&keys[len(keys)-1])
 	}, r.sql.readyKeys, limit, after)
@@ -78,7 +78,7 @@ func (s *slotReader) byKey(ctx context.Context, limit int) ([]Message, error) {
 		keys = append(keys, "") // events without a key end the rotation
 	}
 	r.cursors[s.slot].Store(keys[len(keys)-1])
-	p, err := s.page(ctx, r.sql.batchKeys, limit/len(keys), r.list(keys))
+	p, err := s.page(ctx, r.sql.batchKeys, limit/len(keys), r.listParam(keys))
 	if err == nil && len(p.messages) == 0 && after != "" && keys[0] == "" {
 		return s.byKey(ctx, limit) // once more, from the first key
 	}

@@ -73,11 +73,11 @@ type RelayConfig struct {
 
 // Bounds of a relay.
 const (
-	batchMax       = 1000
-	batchBytesMax  = 8 << 20 // of bodies, in memory at once; one more event per slot may exceed it
-	slotsPerRound  = 8       // a relay leaves others something to do
-	pauseMax       = 30 * time.Second
-	statementLimit = 10 * time.Second // for one statement, also after ctx has ended
+	batchMax         = 1000
+	batchBytesMax    = 8 << 20 // of bodies, in memory at once; one more event per slot may exceed it
+	slotsPerRound    = 8       // a relay leaves others something to do
+	pauseMax         = 30 * time.Second
+	statementTimeout = 10 * time.Second // for one statement, also after ctx has ended
 )
 
 func (c *RelayConfig) setDefaults() {
@@ -94,7 +94,7 @@ func (c *RelayConfig) setDefaults() {
 }
 
 func (c *RelayConfig) validate() error {
-	var faults []error
+	var errs []error
 	for _, rule := range []struct {
 		holds bool
 		text  string
@@ -110,15 +110,15 @@ func (c *RelayConfig) validate() error {
 		{c.AttemptsMax > 0, "AttemptsMax must be positive"},
 		{c.DelayMin > 0 && c.DelayMin <= c.DelayMax, "DelayMin must be positive and at most DelayMax"},
 		{c.Parking <= KeyGoesOn, "Parking must be KeyWaits or KeyGoesOn"},
-		{c.Retention >= keepMin, fmt.Sprintf("Retention must be at least %v", keepMin)},
+		{c.Retention >= retentionMin, fmt.Sprintf("Retention must be at least %v", retentionMin)},
 		{c.SweepEvery > 0, "SweepEvery must be positive"},
 	} {
 		if !rule.holds {
-			faults = append(faults, errors.New(rule.text))
+			errs = append(errs, errors.New(rule.text))
 		}
 	}
-	if len(faults) > 0 {
-		return fmt.Errorf("outbox: relay: %w", errors.Join(faults...))
+	if len(errs) > 0 {
+		return fmt.Errorf("outbox: relay: %w", errors.Join(errs...))
 	}
 	return nil
 }
@@ -128,9 +128,9 @@ func (c *RelayConfig) validate() error {
 type Relay struct {
 	cfg         RelayConfig
 	sql         *statements
-	patience    patience
+	retry       retryPolicy
 	wake        chan struct{}
-	counts      counts
+	counts      counters
 	topics      topicBreaker
 	blocked     blockedSlots
 	cursors     [slots]atomic.Value // the key at which each slot's skip scan continues
@@ -138,9 +138,9 @@ type Relay struct {
 	indexWarned atomic.Bool
 
 	// The database's settings, read at the start of each round.
-	strict      atomic.Bool   // the default isolation is above READ COMMITTED
-	synchronous atomic.Bool   // a synchronous standby is configured
-	tableBytes  atomic.Uint64 // 0 except on PostgreSQL
+	strictIsolation atomic.Bool   // the default isolation is above READ COMMITTED
+	synchronous     atomic.Bool   // a synchronous standby is configured
+	tableBytes      atomic.Uint64 // 0 except on PostgreSQL
 }
 
 // NewRelay validates cfg and returns a relay. The error lists every invalid setting. Call
@@ -151,9 +151,9 @@ func NewRelay(cfg RelayConfig) (*Relay, error) {
 		return nil, err
 	}
 	return &Relay{
-		cfg: cfg, sql: cfg.Outbox.of(cfg.DB), wake: make(chan struct{}, 1),
-		topics:   topicBreaker{delayMin: cfg.Poll},
-		patience: patience{attemptsMax: cfg.AttemptsMax, delayMin: cfg.DelayMin, delayMax: cfg.DelayMax},
+		cfg: cfg, sql: cfg.Outbox.statementsFor(cfg.DB), wake: make(chan struct{}, 1),
+		topics: topicBreaker{delayMin: cfg.Poll},
+		retry:  retryPolicy{attemptsMax: cfg.AttemptsMax, delayMin: cfg.DelayMin, delayMax: cfg.DelayMax},
 	}, nil
 }
 
@@ -172,12 +172,12 @@ func (r *Relay) Wake() {
 func (r *Relay) Run(ctx context.Context) error {
 	r.checkIndex(ctx)
 	var background sync.WaitGroup
-	background.Go(func() { r.watch(ctx) })
+	background.Go(func() { r.monitor(ctx) })
 	background.Go(func() { r.sweepLoop(ctx) })
 	defer background.Wait()
-	var rhythm rhythm
+	var pacer roundPacer
 	for ctx.Err() == nil {
-		did, err := r.round(ctx)
+		outcome, err := r.round(ctx)
 		if err != nil && ctx.Err() == nil {
 			r.counts.failures.Add(1)
 			r.cfg.Logger.Warn("outbox: batch failed; will retry", "error", err)
@@ -185,7 +185,7 @@ func (r *Relay) Run(ctx context.Context) error {
 		if errors.Is(err, ErrUnavailable) && len(r.topics.suspended(time.Now())) < suspendedMax {
 			err = nil // only the failed topics back off
 		}
-		if pause := rhythm.next(did, err, r.cfg.Poll, rand.Float64()); pause > 0 {
+		if pause := pacer.next(outcome, err, r.cfg.Poll, rand.Float64()); pause > 0 {
 			rest := r.blocked.reset()
 			r.pause(ctx, rest, false)
 			r.pause(ctx, pause-rest, err == nil)
@@ -194,11 +194,11 @@ func (r *Relay) Run(ctx context.Context) error {
 	return nil
 }
 
-func (r *Relay) pause(ctx context.Context, d time.Duration, wakes bool) {
+func (r *Relay) pause(ctx context.Context, d time.Duration, wakeable bool) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	wake := r.wake
-	if !wakes {
+	if !wakeable {
 		wake = nil // a commit does not bring a broker back
 	}
 	select {
@@ -208,38 +208,38 @@ func (r *Relay) pause(ctx context.Context, d time.Duration, wakes bool) {
 	}
 }
 
-// did is how a round ended.
-type did uint8
+// roundOutcome is how a round ended.
+type roundOutcome uint8
 
 const (
-	didNothing did = iota // no slot has work
-	didLease              // there were slots, but each event has another in its way
-	didWork               // events were noted
+	roundIdle       roundOutcome = iota // no slot has work
+	roundBlocked                        // there were slots, but each event has another in its way
+	roundProgressed                     // events were noted
 )
 
-// rhythm decides how long to pause between rounds.
-type rhythm struct {
-	failures int // in a row
-	futile   int // rounds in a row that only leased
+// roundPacer decides how long to pause between rounds.
+type roundPacer struct {
+	failures      int // in a row
+	blockedRounds int // rounds in a row that only leased
 }
 
-func (r *rhythm) next(d did, err error, poll time.Duration, random float64) time.Duration {
+func (r *roundPacer) next(d roundOutcome, err error, poll time.Duration, random float64) time.Duration {
 	if err != nil {
 		r.failures++
 		return backoff.EqualJitter(poll, pauseMax, r.failures-1, random)
 	}
 	r.failures = 0
 	switch d {
-	case didWork:
-		r.futile = 0
+	case roundProgressed:
+		r.blockedRounds = 0
 		return 0
-	case didLease:
+	case roundBlocked:
 		// Others may have work: it takes this many rounds to have seen every slot.
-		if r.futile++; r.futile < slots/slotsPerRound {
+		if r.blockedRounds++; r.blockedRounds < slots/slotsPerRound {
 			return 0
 		}
-	case didNothing:
+	case roundIdle:
 	}
-	r.futile = 0
+	r.blockedRounds = 0
 	return poll
 }

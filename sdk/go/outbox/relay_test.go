@@ -171,7 +171,7 @@ func TestLease(t *testing.T) {
 		if b, err := w.box.Backlog(t.Context(), w.pool); err != nil || b.Waiting != 1 {
 			t.Errorf("%+v, %v", b, err)
 		}
-		mustNil(t, other.note(t.Context(), token, nil, []mark{{ID: "a", State: stateSent}}))
+		mustNil(t, other.recordResults(t.Context(), token, nil, []publishResult{{ID: "a", State: stateSent}}))
 		if got := other.Stats(); got != (Stats{Sent: 1}) {
 			t.Errorf("%+v", got)
 		}
@@ -209,14 +209,14 @@ func TestWavesWithinLease(t *testing.T) {
 		}
 		return nil
 	}))
-	batch, err := r.waiting(t.Context(), (&Event{Key: "k"}).slot(), 10, batchBytesMax)
+	batch, err := r.readSlot(t.Context(), (&Event{Key: "k"}).slot(), 10, batchBytesMax)
 	mustNil(t, err)
 	for _, c := range []struct {
 		left  time.Duration
 		calls int
 	}{{0, 0}, {r.cfg.PublishTimeout - time.Second, 0}, {time.Hour, 3}} {
 		calls = 0
-		marks, err := r.send(t.Context(), batch, time.Now().Add(c.left))
+		marks, err := r.publishBatch(t.Context(), batch, time.Now().Add(c.left))
 		if err != nil || calls != c.calls || len(marks) != c.calls {
 			t.Errorf("%v left: %d calls, %v, %v", c.left, calls, marks, err)
 		}
@@ -241,7 +241,7 @@ func TestBounds(t *testing.T) {
 		t.Error(got)
 	}
 	batch := func() int {
-		all, err := r.waiting(t.Context(), (&Event{Key: "big"}).slot(), 10, 5)
+		all, err := r.readSlot(t.Context(), (&Event{Key: "big"}).slot(), 10, 5)
 		mustNil(t, err)
 		return len(all)
 	}

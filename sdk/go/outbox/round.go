@@ -18,39 +18,39 @@ import (
 // round leases slots, publishes a batch of their events, notes what became of
 // them, and gives the slots back. A round that is cut short anywhere leaves a
 // lease that ends by itself, and events that are published again.
-func (r *Relay) round(ctx context.Context) (did, error) {
+func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 	id, err := uuid.NewRandom()
 	if err != nil {
-		return didNothing, fmt.Errorf("generate a lease token: %w", err)
+		return roundIdle, fmt.Errorf("generate a lease token: %w", err)
 	}
 	token := id.String()
 	if err := r.prepare(ctx); err != nil {
-		return didNothing, err
+		return roundIdle, err
 	}
 	until := time.Now().Add(r.cfg.Lease) // counted from before the database does
 	leased, err := r.lease(ctx, token)
 	if err != nil || len(leased) == 0 {
-		return didNothing, err
+		return roundIdle, err
 	}
-	batch, unread := r.read(ctx, leased)
-	var marks []mark
-	if err = r.confirm(ctx, batch); err == nil {
-		marks, err = r.send(ctx, batch, until)
+	batch, readErr := r.read(ctx, leased)
+	var results []publishResult
+	if err = r.confirmReplication(ctx, batch); err == nil {
+		results, err = r.publishBatch(ctx, batch, until)
 	}
 	// Results are recorded even during shutdown.
-	noted := r.note(context.WithoutCancel(ctx), token, batch, marks)
-	released := r.exec(context.WithoutCancel(ctx), r.sql.giveUp, token)
-	if released != nil {
-		released = fmt.Errorf("release slots: %w", released)
+	recorded := r.recordResults(context.WithoutCancel(ctx), token, batch, results)
+	releaseErr := r.exec(context.WithoutCancel(ctx), r.sql.release, token)
+	if releaseErr != nil {
+		releaseErr = fmt.Errorf("release slots: %w", releaseErr)
 	}
-	if len(marks) == 0 {
-		return didLease, errors.Join(unread, err, noted, released)
+	if len(results) == 0 {
+		return roundBlocked, errors.Join(readErr, err, recorded, releaseErr)
 	}
-	return didWork, errors.Join(unread, err, noted, released)
+	return roundProgressed, errors.Join(readErr, err, recorded, releaseErr)
 }
 
 func (r *Relay) lease(ctx context.Context, token string) (leased []int, err error) {
-	err = r.each(ctx, func(rows sqltx.Rows) error {
+	err = r.queryRows(ctx, func(rows sqltx.Rows) error {
 		var slot int
 		err := rows.Scan(&slot)
 		leased = append(leased, slot)
@@ -62,21 +62,21 @@ func (r *Relay) lease(ctx context.Context, token string) (leased []int, err erro
 	return leased, nil
 }
 
-// send publishes wave by wave, as long as the lease covers another call. A key
+// publishBatch publishes wave by wave, as long as the lease covers another call. A key
 // whose message was not taken gets no further one.
-func (r *Relay) send(ctx context.Context, batch []Message, until time.Time) ([]mark, error) {
-	var marks []mark
+func (r *Relay) publishBatch(ctx context.Context, batch []Message, until time.Time) ([]publishResult, error) {
+	var results []publishResult
 	var unavailable error
-	stuck := map[string]bool{}
-	for _, wave := range waves(batch) {
+	blockedKeys := map[string]bool{}
+	for _, wave := range splitIntoWaves(batch) {
 		var next []Message
 		suspended := r.topics.suspended(time.Now())
 		for _, m := range wave {
 			if slices.Contains(suspended, m.Topic) {
-				stuck[m.Key] = m.Key != ""
+				blockedKeys[m.Key] = m.Key != ""
 				continue
 			}
-			if !stuck[m.Key] {
+			if !blockedKeys[m.Key] {
 				next = append(next, m)
 			}
 		}
@@ -86,20 +86,20 @@ func (r *Relay) send(ctx context.Context, batch []Message, until time.Time) ([]m
 		if !r.mayPublish(ctx, until) {
 			break
 		}
-		of, away := r.attempt(ctx, next, stuck)
-		marks = append(marks, of...)
-		unavailable = cmp.Or(unavailable, away)
+		waveResults, unavailableErr := r.publishWave(ctx, next, blockedKeys)
+		results = append(results, waveResults...)
+		unavailable = cmp.Or(unavailable, unavailableErr)
 	}
-	return marks, unavailable
+	return results, unavailable
 }
 
 func (r *Relay) mayPublish(ctx context.Context, until time.Time) bool {
 	return ctx.Err() == nil && time.Until(until) >= r.cfg.PublishTimeout
 }
 
-// attempt publishes one message of each key. What could not be asked, or not
+// publishWave publishes one message of each key. What could not be asked, or not
 // to the end because ctx ended, is not marked.
-func (r *Relay) attempt(ctx context.Context, wave []Message, stuck map[string]bool) (marks []mark, away error) {
+func (r *Relay) publishWave(ctx context.Context, wave []Message, blockedKeys map[string]bool) (results []publishResult, unavailableErr error) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.PublishTimeout)
 	defer cancel()
 	start := time.Now()
@@ -109,41 +109,41 @@ func (r *Relay) attempt(ctx context.Context, wave []Message, stuck map[string]bo
 	for i, err := range errs {
 		m := &wave[i]
 		if err != nil {
-			stuck[m.Key] = m.Key != ""
+			blockedKeys[m.Key] = m.Key != ""
 		}
 		if err == nil || ctx.Err() == nil && !errors.Is(err, ErrUnavailable) {
-			marks = append(marks, r.patience.verdict(m, err, sinceSent, rand.Float64()))
+			results = append(results, r.retry.resultOf(m, err, sinceSent, rand.Float64()))
 			continue
 		}
-		away = fmt.Errorf("publish event %q to topic %q: %w", m.ID, m.Topic, err)
+		unavailableErr = fmt.Errorf("publish event %q to topic %q: %w", m.ID, m.Topic, err)
 		if accepted[m.Topic] && ctx.Err() == nil { // only a part of the topic is down, such as a partition
 			delay := max(r.cfg.DelayMin, cooldown(now.Sub(start)))
-			marks = append(marks, mark{ID: m.ID, Delay: delay.Microseconds(), Error: clean(err.Error()), Uncounted: true})
+			results = append(results, publishResult{ID: m.ID, Delay: delay.Microseconds(), Error: sanitizeError(err.Error()), Uncounted: true})
 		}
 	}
-	return marks, away
+	return results, unavailableErr
 }
 
-// note writes down what became of events, unless the lease has gone to another.
-func (r *Relay) note(ctx context.Context, token string, batch []Message, marks []mark) error {
-	if len(marks) == 0 {
+// recordResults writes down what became of events, unless the lease has gone to another.
+func (r *Relay) recordResults(ctx context.Context, token string, batch []Message, results []publishResult) error {
+	if len(results) == 0 {
 		return nil
 	}
-	text, err := json.Marshal(marks)
+	text, err := json.Marshal(results)
 	if err != nil {
 		return fmt.Errorf("encode publish results: %w", err)
 	}
-	noted := map[string]bool{}
-	err = r.each(ctx, func(rows sqltx.Rows) error {
+	recorded := map[string]bool{}
+	err = r.queryRows(ctx, func(rows sqltx.Rows) error {
 		var id string
 		err := rows.Scan(&id)
-		noted[id] = true
+		recorded[id] = true
 		return err //nolint:wrapcheck // wrapped below
 	}, r.sql.mark, token, string(text))
 	if err != nil {
-		return fmt.Errorf("record the publish results of %d events: %w", len(marks), err)
+		return fmt.Errorf("record the publish results of %d events: %w", len(results), err)
 	}
-	r.counts.add(marks, noted)
-	r.logResults(batch, marks, noted)
+	r.counts.add(results, recorded)
+	r.logResults(batch, results, recorded)
 	return nil
 }

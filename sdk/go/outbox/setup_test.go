@@ -153,11 +153,11 @@ func drain(t testing.TB, r *Relay) {
 		did, err := r.round(t.Context())
 		mustNil(t, err)
 		switch did {
-		case didNothing:
+		case roundIdle:
 			return
-		case didLease:
+		case roundBlocked:
 			futile++
-		case didWork:
+		case roundProgressed:
 			futile = 0
 		}
 	}

@@ -31,7 +31,7 @@ var Dialects = tables.Dialects
 // PostgreSQL's.
 var table = tables.Set{
 	Name: "outbox", Files: files, Default: DefaultTable, Version: 1, Suffix: indexSuffixes[0], Schema: schema,
-	Rename: func(own string) *strings.Replacer { return renamer(own, nowPostgres) },
+	Rename: func(tableName string) *strings.Replacer { return tableRenamer(tableName, nowPostgres) },
 }
 
 // The heads index is optional, because older tables lack it.
@@ -43,15 +43,15 @@ const (
 // indexSuffixes begin with the longest, which is longer than those of tables.
 var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle", headsSuffix}
 
-// renamer gives the files the table's own name. Other tables have it as a prefix,
+// tableRenamer gives the files the table's own name. Other tables have it as a prefix,
 // with its schema; an index is in the schema of its table and named without it.
-func renamer(own, now string) *strings.Replacer {
-	_, base := tables.Split(own)
+func tableRenamer(tableName, now string) *strings.Replacer {
+	_, base := tables.Split(tableName)
 	names := []string{nowInFiles, now}
 	for _, index := range indexSuffixes {
 		names = append(names, DefaultTable+index, base+index)
 	}
-	return strings.NewReplacer(append(names, DefaultTable, own)...)
+	return strings.NewReplacer(append(names, DefaultTable, tableName)...)
 }
 
 // schema lists the files in the order of their numbers; of twins, one is
@@ -62,8 +62,8 @@ func schema(dialect string) []string {
 		panic(err) // the pattern is a constant
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
-		twin, cockroach := strings.Count(name, ".") > 1, strings.HasSuffix(name, ".cockroach.sql")
-		return twin && cockroach != (dialect == "cockroach")
+		dialectSpecific, cockroach := strings.Count(name, ".") > 1, strings.HasSuffix(name, ".cockroach.sql")
+		return dialectSpecific && cockroach != (dialect == "cockroach")
 	})
 }
 
@@ -76,36 +76,36 @@ func DDL(dialect, tableName string) (string, error) {
 
 // statements are the queries for one dialect, one table, one clock.
 type statements struct {
-	insert, keyNext                        string
-	lease, leaseSweep, batch, mark, giveUp string
-	backlog, parked, requeue, skip         string
-	sweep, sweepKeys                       string
-	batchScan, readyKeys, batchKeys        string
-	settings, createSlots, oldest, blocker string
-	indexName, hasIndex, createIndex       string
-	sweepScan, sweepKeysScan, lock, size   string // "" on SQLite
+	insert, keyNext                         string
+	lease, leaseSweep, batch, mark, release string
+	backlog, parked, requeue, skip          string
+	sweep, sweepKeys                        string
+	batchScan, readyKeys, batchKeys         string
+	settings, createSlots, oldest, blocker  string
+	indexName, hasIndex, createIndex        string
+	sweepScan, sweepKeysScan, lock, size    string // "" on SQLite
 }
 
-// source turns a file into a statement.
-type source struct {
+// queryLoader turns a file into a statement.
+type queryLoader struct {
 	dialect sqltx.Dialect
 	table   string
 	replace *strings.Replacer
 }
 
-func newSource(d sqltx.Dialect, own, now string) source {
-	return source{dialect: d, table: own, replace: renamer(own, now)}
+func newQueryLoader(d sqltx.Dialect, tableName, now string) queryLoader {
+	return queryLoader{dialect: d, table: tableName, replace: tableRenamer(tableName, now)}
 }
 
-func (s source) statements() statements {
+func (s queryLoader) statements() statements {
 	all := statements{
 		insert: s.query("insert"),
-		lease:  s.query("lease"), leaseSweep: s.query("lease_sweep"), batch: s.query("batch"), mark: s.query("mark"), giveUp: s.query("release"),
+		lease:  s.query("lease"), leaseSweep: s.query("lease_sweep"), batch: s.query("batch"), mark: s.query("mark"), release: s.query("release"),
 		backlog: s.query("backlog"), parked: s.query("parked"), requeue: s.query("requeue"), skip: s.query("skip"),
 		sweep: s.query("sweep"), sweepKeys: s.query("sweep_keys"),
 		batchScan: s.query("batch_scan"), readyKeys: s.query("ready_keys"), batchKeys: s.query("batch_keys"),
-		settings: s.query("settings"), createSlots: s.text(table.Read("schema/9_slots.sql")), oldest: s.query("oldest"), blocker: s.query("blocker"),
-		indexName: s.table + headsSuffix, hasIndex: s.query("has_index"), createIndex: s.text(table.Bare(headsFile)),
+		settings: s.query("settings"), createSlots: s.render(table.Read("schema/9_slots.sql")), oldest: s.query("oldest"), blocker: s.query("blocker"),
+		indexName: s.table + headsSuffix, hasIndex: s.query("has_index"), createIndex: s.render(table.ReadStatement(headsFile)),
 	}
 	if s.dialect == sqltx.DialectSQLite {
 		all.keyNext = s.query("key_next")
@@ -118,13 +118,13 @@ func (s source) statements() statements {
 }
 
 // query prefers the file of its own dialect.
-func (s source) query(name string) string {
-	if own := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
-		if _, err := fs.Stat(files, own); err == nil {
-			return s.text(table.Read(own))
+func (s queryLoader) query(name string) string {
+	if tableName := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
+		if _, err := fs.Stat(files, tableName); err == nil {
+			return s.render(table.Read(tableName))
 		}
 	}
-	return s.text(table.Read("queries/" + name + ".sql"))
+	return s.render(table.Read("queries/" + name + ".sql"))
 }
 
 // Files are written for PostgreSQL. SQLite counts parameters with another sign, and
@@ -135,8 +135,8 @@ var (
 	notInList = regexp.MustCompile(`<> ALL \((\$\d)::TEXT\[\]\)`)
 )
 
-func (s source) text(file string) string {
-	ready := "(" + strings.TrimPrefix(table.Bare("queries/ready.sql"), "SELECT ") + ")"
+func (s queryLoader) render(file string) string {
+	ready := "(" + strings.TrimPrefix(table.ReadStatement("queries/ready.sql"), "SELECT ") + ")"
 	file = strings.NewReplacer("outbox_ready(o)", ready, "outbox_ready(h)", strings.ReplaceAll(ready, "o.", "h.")).Replace(file)
 	text := s.replace.Replace(file)
 	if s.dialect == sqltx.DialectSQLite {

@@ -18,15 +18,15 @@ type Stats struct {
 	Swept uint64
 }
 
-type counts struct {
+type counters struct {
 	sent, refused, parked, lost, failures, swept atomic.Uint64
 }
 
 // add counts marks, by whether they were noted.
-func (c *counts) add(marks []mark, noted map[string]bool) {
-	for _, m := range marks {
+func (c *counters) add(results []publishResult, recorded map[string]bool) {
+	for _, m := range results {
 		switch {
-		case !noted[m.ID]:
+		case !recorded[m.ID]:
 			c.lost.Add(1)
 		case m.State == stateSent:
 			c.sent.Add(1)

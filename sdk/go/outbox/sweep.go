@@ -13,7 +13,7 @@ import (
 const (
 	sweepBatch      = 500
 	sweepBatchesMax = 1000                  // half a million events, in one sweep
-	keepMin         = time.Minute           // longer than a transaction that writes events takes
+	retentionMin    = time.Minute           // longer than a transaction that writes events takes
 	sweepPause      = 50 * time.Millisecond // between batches: others have room
 )
 
@@ -25,10 +25,10 @@ const (
 // keep must be at least a minute, and longer than any transaction that writes events,
 // because deleting a key also deletes its last position.
 func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, limit int) (int64, error) {
-	if keep < keepMin || limit < 1 {
-		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, keepMin, limit)
+	if keep < retentionMin || limit < 1 {
+		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, retentionMin, limit)
 	}
-	sql := o.of(db)
+	sql := o.statementsFor(db)
 	events, err := tables.Sweep[string](ctx, db, sql.sweepScan, sql.sweep, keep, limit)
 	if err != nil {
 		return 0, fmt.Errorf("outbox: delete sent and skipped events: %w", err)
@@ -52,7 +52,7 @@ func (r *Relay) sweepLoop(ctx context.Context) {
 }
 
 func (r *Relay) sweepOnce(ctx context.Context) error {
-	if ours, err := r.leaseSweep(ctx); err != nil || !ours {
+	if acquired, err := r.leaseSweep(ctx); err != nil || !acquired {
 		return err
 	}
 	for range sweepBatchesMax {
@@ -67,13 +67,13 @@ func (r *Relay) sweepOnce(ctx context.Context) error {
 }
 
 func (r *Relay) sweepBatch(ctx context.Context) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	return r.cfg.Outbox.Sweep(ctx, r.cfg.DB, r.cfg.Retention, sweepBatch)
 }
 
 func (r *Relay) leaseSweep(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	n, err := r.cfg.DB.Exec(ctx, r.sql.leaseSweep, r.cfg.SweepEvery.Microseconds())
 	if err != nil {

@@ -19,8 +19,8 @@ const (
 // errorBytesMax bounds what is kept of an error's text.
 const errorBytesMax = 1 << 10
 
-// mark is what became of a message in one attempt.
-type mark struct {
+// publishResult is what became of a message in one attempt.
+type publishResult struct {
 	ID    string `json:"id"`
 	State int    `json:"state"`
 	Delay int64  `json:"delay"` // microseconds to the next attempt
@@ -29,19 +29,19 @@ type mark struct {
 	Uncounted bool `json:"uncounted"`
 }
 
-// patience is how often, and how far apart, a message is tried.
-type patience struct {
+// retryPolicy is how often, and how far apart, a message is tried.
+type retryPolicy struct {
 	attemptsMax        int
 	delayMin, delayMax time.Duration
 }
 
-// verdict decides what follows from one attempt; random is in [0, 1). sinceSent is the time
+// resultOf decides what follows from one attempt; random is in [0, 1). sinceSent is the time
 // since the broker last accepted any message.
-func (p patience) verdict(m *Message, err error, sinceSent time.Duration, random float64) mark {
+func (p retryPolicy) resultOf(m *Message, err error, sinceSent time.Duration, random float64) publishResult {
 	if err == nil {
-		return mark{ID: m.ID, State: stateSent}
+		return publishResult{ID: m.ID, State: stateSent}
 	}
-	v := mark{ID: m.ID, State: stateWaiting, Error: clean(err.Error())}
+	v := publishResult{ID: m.ID, State: stateWaiting, Error: sanitizeError(err.Error())}
 	previousDelay := backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-2, 0)
 	// Without a success since the previous attempt, the credentials may be at fault.
 	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > previousDelay
@@ -53,15 +53,15 @@ func (p patience) verdict(m *Message, err error, sinceSent time.Duration, random
 	return v
 }
 
-// clean makes of a text what every database takes.
-func clean(text string) string {
+// sanitizeError makes of a text what every database takes.
+func sanitizeError(text string) string {
 	text = text[:min(len(text), errorBytesMax)]
 	return strings.ReplaceAll(strings.ToValidUTF8(text, ""), "\x00", "")
 }
 
-// waves puts the messages of one key into different waves, in their order: the
+// splitIntoWaves puts the messages of one key into different waves, in their order: the
 // next is published when the one before has succeeded.
-func waves(batch []Message) [][]Message {
+func splitIntoWaves(batch []Message) [][]Message {
 	var all [][]Message
 	seen := map[string]int{}
 	for _, m := range batch {

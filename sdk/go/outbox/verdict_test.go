@@ -13,26 +13,26 @@ import (
 
 func TestVerdict(t *testing.T) {
 	t.Parallel()
-	p := patience{attemptsMax: 3, delayMin: time.Second, delayMax: time.Minute}
+	p := retryPolicy{attemptsMax: 3, delayMin: time.Second, delayMax: time.Minute}
 	broken := errors.New("no \x00 \xff")
 	for _, c := range []struct {
 		name    string
 		attempt int
 		err     error
-		want    mark
+		want    publishResult
 	}{
-		{"sent", 1, nil, mark{ID: "a", State: stateSent}},
-		{"sent at last", 9, nil, mark{ID: "a", State: stateSent}},
-		{"refused", 1, broken, mark{ID: "a", Delay: 500_000, Error: "no  "}},
-		{"refused again", 2, broken, mark{ID: "a", Delay: 1_000_000, Error: "no  "}},
-		{"the last attempt", 3, broken, mark{ID: "a", State: stateParked, Error: "no  "}},
-		{"poison", 1, fmt.Errorf("bad: %w", ErrPoison), mark{ID: "a", State: stateParked, Error: "bad: " + ErrPoison.Error()}},
+		{"sent", 1, nil, publishResult{ID: "a", State: stateSent}},
+		{"sent at last", 9, nil, publishResult{ID: "a", State: stateSent}},
+		{"refused", 1, broken, publishResult{ID: "a", Delay: 500_000, Error: "no  "}},
+		{"refused again", 2, broken, publishResult{ID: "a", Delay: 1_000_000, Error: "no  "}},
+		{"the last attempt", 3, broken, publishResult{ID: "a", State: stateParked, Error: "no  "}},
+		{"poison", 1, fmt.Errorf("bad: %w", ErrPoison), publishResult{ID: "a", State: stateParked, Error: "bad: " + ErrPoison.Error()}},
 	} {
-		if got := p.verdict(&Message{Event: Event{ID: "a"}, Attempt: c.attempt}, c.err, time.Hour, 0); got != c.want {
+		if got := p.resultOf(&Message{Event: Event{ID: "a"}, Attempt: c.attempt}, c.err, time.Hour, 0); got != c.want {
 			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
 		}
 	}
-	if got := clean(strings.Repeat("ü", 1<<10)); len(got) > errorBytesMax {
+	if got := sanitizeError(strings.Repeat("ü", 1<<10)); len(got) > errorBytesMax {
 		t.Error(len(got))
 	}
 }
@@ -60,7 +60,7 @@ func TestWaves(t *testing.T) {
 		batch = append(batch, Message{Event: Event{ID: fmt.Sprint(i), Key: key}})
 	}
 	var got []string
-	for _, wave := range waves(batch) {
+	for _, wave := range splitIntoWaves(batch) {
 		ids := ""
 		for _, m := range wave {
 			ids += m.ID
@@ -75,14 +75,14 @@ func TestWaves(t *testing.T) {
 func TestRhythm(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
-	var r rhythm
+	var r roundPacer
 	for i, step := range []struct {
-		did  did
+		did  roundOutcome
 		err  error
 		want time.Duration
 	}{
-		{didWork, nil, 0}, {didNothing, nil, time.Second}, {didLease, broken, time.Second / 2}, {didWork, broken, time.Second},
-		{didNothing, broken, 2 * time.Second}, {didNothing, nil, time.Second}, {didNothing, broken, time.Second / 2},
+		{roundProgressed, nil, 0}, {roundIdle, nil, time.Second}, {roundBlocked, broken, time.Second / 2}, {roundProgressed, broken, time.Second},
+		{roundIdle, broken, 2 * time.Second}, {roundIdle, nil, time.Second}, {roundIdle, broken, time.Second / 2},
 	} {
 		if got := r.next(step.did, step.err, time.Second, 0); got != step.want {
 			t.Errorf("step %d: %v, want %v", i, got, step.want)
@@ -93,7 +93,7 @@ func TestRhythm(t *testing.T) {
 		if i%(slots/slotsPerRound) == slots/slotsPerRound-1 {
 			want = time.Second
 		}
-		if got := r.next(didLease, nil, time.Second, 0); got != want {
+		if got := r.next(roundBlocked, nil, time.Second, 0); got != want {
 			t.Errorf("futile round %d: %v, want %v", i, got, want)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // stallAfter is the age at which a waiting event is reported, and the interval between reports.
 const stallAfter = 30 * time.Second
 
-// watch runs beside the rounds, so it also reports a publisher that hangs.
-func (r *Relay) watch(ctx context.Context) {
+// monitor runs beside the rounds, so it also reports a publisher that hangs.
+func (r *Relay) monitor(ctx context.Context) {
 	for backoff.Sleep(ctx, stallAfter) == nil {
 		r.checkIndex(ctx)
 		if err := r.reportStall(ctx); err != nil && ctx.Err() == nil {
@@ -24,7 +24,7 @@ func (r *Relay) watch(ctx context.Context) {
 
 // checkIndex warns once if the heads index is missing.
 func (r *Relay) checkIndex(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	var found bool
 	if r.cfg.DB.QueryRow(ctx, r.sql.hasIndex, r.sql.indexName).Scan(&found) != nil {
@@ -41,7 +41,7 @@ func (r *Relay) reportStall(ctx context.Context) error {
 	var oldest Event
 	var lastError string
 	var micros int64
-	err := r.each(ctx, func(row sqltx.Rows) error {
+	err := r.queryRows(ctx, func(row sqltx.Rows) error {
 		return row.Scan(&oldest.ID, &oldest.Key, &oldest.Topic, &lastError, &micros)
 	}, r.sql.oldest)
 	age := time.Duration(micros) * time.Microsecond
@@ -50,7 +50,7 @@ func (r *Relay) reportStall(ctx context.Context) error {
 	}
 	var blocker string
 	if r.cfg.Parking == KeyWaits && oldest.Key != "" {
-		err = r.each(ctx, func(row sqltx.Rows) error { return row.Scan(&blocker) }, r.sql.blocker, oldest.Key)
+		err = r.queryRows(ctx, func(row sqltx.Rows) error { return row.Scan(&blocker) }, r.sql.blocker, oldest.Key)
 	}
 	log := r.logger(&oldest).With("age", age.Round(time.Second))
 	if blocker != "" {
@@ -62,12 +62,12 @@ func (r *Relay) reportStall(ctx context.Context) error {
 }
 
 // logResults logs each parked event, and one line for all of a batch's retries.
-func (r *Relay) logResults(batch []Message, marks []mark, recorded map[string]bool) {
-	if lost := len(marks) - len(recorded); lost > 0 {
+func (r *Relay) logResults(batch []Message, results []publishResult, recorded map[string]bool) {
+	if lost := len(results) - len(recorded); lost > 0 {
 		r.cfg.Logger.Warn("outbox: the lease was lost during a batch; its events will be published again", "count", lost)
 	}
-	failed := map[string]mark{}
-	for _, result := range marks {
+	failed := map[string]publishResult{}
+	for _, result := range results {
 		if recorded[result.ID] && result.State != stateSent && !result.Uncounted {
 			failed[result.ID] = result
 		}

@@ -119,7 +119,7 @@ func TestEventBounds(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := c.event.prepared()
+			_, err := c.event.prepare()
 			if (err != nil) != (c.fault != "") || err != nil && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), c.fault)) {
 				t.Error(err)
 			}

@@ -39,12 +39,12 @@ func (db DB[T]) Begin(ctx context.Context) (Begun[T], error) { return db.begin(c
 // Commit commits the transaction. It ignores the cancellation of ctx and times out after
 // 10 s. After an error the transaction is unusable, and only the data in the database
 // shows whether it was committed.
-func (b Begun[T]) Commit(ctx context.Context) error { return detached(ctx, b.commit) }
+func (b Begun[T]) Commit(ctx context.Context) error { return runDetached(ctx, b.commit) }
 
 // Rollback rolls back the transaction, even if ctx is done. It is safe to call after Commit.
-func (b Begun[T]) Rollback(ctx context.Context) error { return detached(ctx, b.rollback) }
+func (b Begun[T]) Rollback(ctx context.Context) error { return runDetached(ctx, b.rollback) }
 
-func detached(ctx context.Context, end func(context.Context) error) error {
+func runDetached(ctx context.Context, end func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 	defer cancel()
 	return end(ctx)
@@ -91,36 +91,36 @@ func PostgresSQLDB(db *sql.DB, opts *sql.TxOptions) DB[*sql.Tx] {
 }
 
 func beginSQL(ctx context.Context, begin func(context.Context, *sql.TxOptions) (*sql.Tx, error), opts *sql.TxOptions) (Begun[*sql.Tx], error) {
-	own, hold := holdContext(ctx)
-	tx, err := begin(own, opts)
+	txCtx, txControl := newTxContext(ctx)
+	tx, err := begin(txCtx, opts)
 	if err != nil {
-		hold.leave()
-		hold.cancel()
+		txControl.detach()
+		txControl.cancel()
 		return Begun[*sql.Tx]{}, cmp.Or(ctx.Err(), err)
 	}
 	return Begun[*sql.Tx]{
-		Native: tx, Tx: PostgresSQL(tx), commit: hold.end(tx.Commit), rollback: hold.end(tx.Rollback),
-		revoke: func(context.Context) { hold.cancel() },
+		Native: tx, Tx: PostgresSQL(tx), commit: txControl.wrapEnd(tx.Commit), rollback: txControl.wrapEnd(tx.Rollback),
+		revoke: func(context.Context) { txControl.cancel() },
 	}, nil
 }
 
-// hold is on the context of a transaction of database/sql, whose Commit takes none
+// txContext is on the context of a transaction of database/sql, whose Commit takes none
 // and is cut short when that one ends. It ends with the caller's, until the
 // transaction is about to end.
-type hold struct {
+type txContext struct {
 	cancel context.CancelFunc
-	leave  func() bool // no longer ends with the caller's
+	detach func() bool // no longer ends with the caller's
 }
 
-func holdContext(ctx context.Context) (context.Context, hold) {
-	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	return own, hold{cancel: cancel, leave: context.AfterFunc(ctx, cancel)}
+func newTxContext(ctx context.Context) (context.Context, txContext) {
+	txCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	return txCtx, txContext{cancel: cancel, detach: context.AfterFunc(ctx, cancel)}
 }
 
-// end makes of tx.Commit or tx.Rollback one that ends with the context it is given.
-func (h hold) end(do func() error) func(context.Context) error {
+// wrapEnd makes of tx.Commit or tx.Rollback one that ends with the context it is given.
+func (h txContext) wrapEnd(do func() error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		h.leave()
+		h.detach()
 		defer h.cancel()
 		defer context.AfterFunc(ctx, h.cancel)()
 		return do()
@@ -139,13 +139,13 @@ func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 		}
 		if _, err := conn.ExecContext(ctx, "BEGIN IMMEDIATE"); err != nil {
 			// It may have begun all the same, when the context ended meanwhile.
-			_ = detached(ctx, (&sqliteTx{conn: conn}).abort)
+			_ = runDetached(ctx, (&sqliteTx{conn: conn}).abort)
 			return Begun[*sql.Conn]{}, err //nolint:wrapcheck // the driver's error, as promised
 		}
-		held := &sqliteTx{conn: conn}
+		state := &sqliteTx{conn: conn}
 		tx := SQLite(conn)
-		tx.kind, tx.rollback = kindTransaction, held.rollback
-		return Begun[*sql.Conn]{Native: conn, Tx: tx, commit: held.commit, rollback: held.rollback, revoke: held.revoke}, nil
+		tx.kind, tx.rollback = kindTransaction, state.rollback
+		return Begun[*sql.Conn]{Native: conn, Tx: tx, commit: state.commit, rollback: state.rollback, revoke: state.revoke}, nil
 	}}
 }
 
@@ -153,7 +153,7 @@ func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 // in it.
 type sqliteTx struct {
 	conn *sql.Conn
-	over bool
+	done bool
 }
 
 // commit leaves the transaction open when SQLite does (SQLITE_BUSY because of
@@ -162,7 +162,7 @@ func (t *sqliteTx) commit(ctx context.Context) error {
 	if _, err := t.conn.ExecContext(ctx, "COMMIT"); err != nil {
 		return err //nolint:wrapcheck // the driver's error, as promised
 	}
-	t.over = true
+	t.done = true
 	if err := t.conn.Close(); err != nil { // it is committed, and the pool's problem now
 		discard(t.conn)
 	}
@@ -170,10 +170,10 @@ func (t *sqliteTx) commit(ctx context.Context) error {
 }
 
 func (t *sqliteTx) rollback(ctx context.Context) error {
-	if t.over {
+	if t.done {
 		return nil
 	}
-	t.over = true
+	t.done = true
 	if _, err := t.conn.ExecContext(ctx, "ROLLBACK"); err != nil {
 		discard(t.conn)
 		return fmt.Errorf("rollback failed, so the connection was closed: %w", err)

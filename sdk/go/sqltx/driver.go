@@ -34,17 +34,17 @@ func driverStatus(conn any) (status byte) {
 // pgConn returns the *pgconn.PgConn of a pgx connection or transaction, or nil.
 func pgConn(conn any) any {
 	defer func() { _ = recover() }() // a wrapper or a mock may leave Conn unimplemented
-	if inner, ok := get(reflect.ValueOf(conn).MethodByName("Conn")); ok {
+	if inner, ok := callGetter(reflect.ValueOf(conn).MethodByName("Conn")); ok {
 		conn = inner
 	}
-	if wire, ok := get(reflect.ValueOf(conn).MethodByName("PgConn")); ok {
+	if wire, ok := callGetter(reflect.ValueOf(conn).MethodByName("PgConn")); ok {
 		return wire
 	}
 	return nil
 }
 
-// get calls a getter, if method is one.
-func get(method reflect.Value) (any, bool) {
+// callGetter calls a getter, if method is one.
+func callGetter(method reflect.Value) (any, bool) {
 	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
 		return nil, false
 	}

@@ -28,8 +28,8 @@ func (db DB[T]) BeginRevocable(ctx context.Context) (tx Begun[T], revoke func(),
 	return tx, func() { tx.revoke(context.WithoutCancel(ctx)) }, err
 }
 
-// releasing returns b with release called after the commit and after the rollback.
-func (b Begun[T]) releasing(release func()) Begun[T] {
+// withRelease returns b with release called after the commit and after the rollback.
+func (b Begun[T]) withRelease(release func()) Begun[T] {
 	then := func(end func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			defer release()
@@ -82,9 +82,9 @@ func pinPgx[T any](pool any, wrap func(T, error) (Begun[T], error)) func(context
 		}
 		begun.revoke = func(ctx context.Context) {
 			disconnect(ctx, pgConn(conn))
-			get(out[0].MethodByName("Hijack")) // Release then does nothing
+			callGetter(out[0].MethodByName("Hijack")) // Release then does nothing
 		}
-		return begun.releasing(conn.Release), nil
+		return begun.withRelease(conn.Release), nil
 	}
 }
 
@@ -113,13 +113,13 @@ func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx
 		disconnect(ctx, wire)
 		release()
 	}
-	return begun.releasing(release), nil
+	return begun.withRelease(release), nil
 }
 
 // revoke rolls back before it closes the connection, because closing waits for open rows.
 // The connection is read-only by then, or a write in between would commit on its own.
 func (t *sqliteTx) revoke(ctx context.Context) {
-	t.over = true
+	t.done = true
 	_ = t.conn.Raw(func(inner any) error {
 		if c, ok := inner.(driver.ExecerContext); ok {
 			if _, err := c.ExecContext(ctx, "PRAGMA query_only = ON", nil); err == nil {

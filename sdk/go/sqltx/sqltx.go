@@ -153,7 +153,7 @@ func (t Tx) Abort(ctx context.Context) error {
 	if t.rollback == nil {
 		return errors.New("cannot abort: the wrapped value has no Rollback method")
 	}
-	return detached(ctx, t.rollback)
+	return runDetached(ctx, t.rollback)
 }
 
 // ReadCommitted runs do in a READ COMMITTED transaction if t is a PostgreSQL or
@@ -250,11 +250,11 @@ func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C
 			return rows, nil
 		},
 		exec: func(ctx context.Context, query string, args ...any) (int64, error) {
-			done, err := tx.Exec(ctx, query, args...)
+			result, err := tx.Exec(ctx, query, args...)
 			if err != nil {
 				return 0, err //nolint:wrapcheck // the driver's error, as promised
 			}
-			return done.RowsAffected(), nil
+			return result.RowsAffected(), nil
 		},
 	}
 }
@@ -267,16 +267,16 @@ type SQL interface {
 }
 
 // PostgresSQL wraps a *sql.Tx, *sql.Conn or *sql.DB on PostgreSQL or CockroachDB.
-func PostgresSQL(tx SQL) Tx { return overSQL(tx, DialectPostgres) }
+func PostgresSQL(tx SQL) Tx { return wrapSQL(tx, DialectPostgres) }
 
 // SQLite wraps a *sql.Tx, *sql.Conn or *sql.DB on SQLite.
 //
 // A transaction must start with BEGIN IMMEDIATE. Otherwise, if it reads before it writes,
 // it fails instead of waiting for another writer. Set the driver's option, such as
 // "_txlock=immediate" for modernc.org/sqlite, or run BEGIN IMMEDIATE on a *sql.Conn.
-func SQLite(tx SQL) Tx { return overSQL(tx, DialectSQLite) }
+func SQLite(tx SQL) Tx { return wrapSQL(tx, DialectSQLite) }
 
-func overSQL(tx SQL, d Dialect) Tx {
+func wrapSQL(tx SQL, d Dialect) Tx {
 	kind, rollback := kindOf(tx)
 	var begin beginner
 	if kind == kindPool && d == DialectPostgres {
@@ -299,11 +299,11 @@ func overSQL(tx SQL, d Dialect) Tx {
 			return sqlRows{rows}, nil
 		},
 		exec: func(ctx context.Context, query string, args ...any) (int64, error) {
-			done, err := tx.ExecContext(ctx, query, args...)
+			result, err := tx.ExecContext(ctx, query, args...)
 			if err != nil {
 				return 0, err //nolint:wrapcheck // the driver's error, as promised
 			}
-			return done.RowsAffected() //nolint:wrapcheck // as above
+			return result.RowsAffected() //nolint:wrapcheck // as above
 		},
 	}
 }

@@ -22,10 +22,10 @@ type script struct {
 	gates map[string]*gate
 }
 
-// orders are a request's. In what it answers "{run}" stands for how often this process
+// instructions are a request's. In what it answers "{run}" stands for how often this process
 // ran a handler of the account on the path, "{body}" for the request's body and
 // "{encodings}" for its Accept-Encoding.
-type orders struct {
+type instructions struct {
 	Status  int                 `json:"status"`
 	Headers map[string][]string `json:"headers"`
 	// Body is written at once, Parts one by one; the first is flushed with Flush.
@@ -49,8 +49,8 @@ type orders struct {
 
 const panicAfterResponse = "after the response"
 
-func read(header http.Header) (orders, error) {
-	var o orders
+func parseInstructions(header http.Header) (instructions, error) {
+	var o instructions
 	text := header.Get("X-Script")
 	if text == "" {
 		text = "{}"
@@ -68,7 +68,7 @@ func read(header http.Header) (orders, error) {
 
 // serve responds, or returns the status of an error to raise.
 func (h *script) serve(w http.ResponseWriter, r *http.Request) int {
-	o, err := read(r.Header)
+	o, err := parseInstructions(r.Header)
 	body, readErr := io.ReadAll(r.Body)
 	if err = errors.Join(err, readErr); err != nil {
 		http.Error(w, err.Error(), http.StatusNotImplemented)
@@ -76,7 +76,7 @@ func (h *script) serve(w http.ResponseWriter, r *http.Request) int {
 	}
 	run := h.count(r.Header.Get("X-Account") + " " + r.URL.Path)
 	if !o.Flush {
-		h.pass(o.Gate)
+		h.awaitGate(o.Gate)
 	}
 	if o.Release {
 		idemhttp.Release(r.Context())
@@ -106,7 +106,7 @@ func compress(text string) string {
 	return b.String()
 }
 
-func (h *script) write(w http.ResponseWriter, o *orders, parts []string, fill *strings.Replacer) {
+func (h *script) write(w http.ResponseWriter, o *instructions, parts []string, fill *strings.Replacer) {
 	length := 0
 	for i := range parts {
 		parts[i] = fill.Replace(parts[i])
@@ -128,18 +128,18 @@ func (h *script) write(w http.ResponseWriter, o *orders, parts []string, fill *s
 		_, _ = io.WriteString(w, p)
 		if i == 0 && o.Flush {
 			_ = http.NewResponseController(w).Flush()
-			h.pass(o.Gate)
+			h.awaitGate(o.Gate)
 		}
 	}
 }
 
 // deliver is the handler of the receiver.
 func (h *script) deliver(_ context.Context, d idemhttp.Delivery) error {
-	o, err := read(d.Header)
+	o, err := parseInstructions(d.Header)
 	if err != nil {
 		return err
 	}
-	h.pass(o.Gate)
+	h.awaitGate(o.Gate)
 	switch o.Throw {
 	case "":
 		return nil
@@ -170,8 +170,8 @@ func (h *script) gate(name string) *gate {
 	return h.gates[name]
 }
 
-// pass waits at a gate, which is for one handler only.
-func (h *script) pass(name string) {
+// awaitGate waits at a gate, which is for one handler only.
+func (h *script) awaitGate(name string) {
 	if name == "" {
 		return
 	}

@@ -60,5 +60,5 @@ func statement(name string, dialect sqltx.Dialect, table string) string {
 		name += ".sqlite"
 	}
 	queries := tables.Set{Files: files}
-	return strings.Replace(queries.Bare("queries/"+name+".sql"), inbox.DefaultTable, table, 1)
+	return strings.Replace(queries.ReadStatement("queries/"+name+".sql"), inbox.DefaultTable, table, 1)
 }

@@ -33,21 +33,21 @@ type Set struct {
 	Rename func(table string) *strings.Replacer
 }
 
-// nameMax is how much PostgreSQL keeps of a name.
-const nameMax = 63
+// identifierBytesMax is how much PostgreSQL keeps of a name.
+const identifierBytesMax = 63
 
-// name keeps names free of quotes and case.
-var name = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
+// tableNamePattern keeps names free of quotes and case.
+var tableNamePattern = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
 // Check refuses names that would have to be quoted, or be cut.
 func (s *Set) Check(table string) error {
-	most := nameMax - len(s.Suffix)
+	baseMax := identifierBytesMax - len(s.Suffix)
 	namespace, base := Split(table)
-	if name.MatchString(table) && len(base) <= most && len(namespace) <= nameMax {
+	if tableNamePattern.MatchString(table) && len(base) <= baseMax && len(namespace) <= identifierBytesMax {
 		return nil
 	}
 	return fmt.Errorf("table %q: the name must be 1-%d characters from [a-z0-9_] and must not start with a digit; "+
-		"a schema prefix is optional", table, most)
+		"a schema prefix is optional", table, baseMax)
 }
 
 // Split parts a table's name from its schema's, which may be empty.
@@ -68,8 +68,8 @@ func (s *Set) Read(file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// Bare returns a file's statement without the comment, which is for us.
-func (s *Set) Bare(file string) string {
+// ReadStatement returns a file's statement without the comment, which is for us.
+func (s *Set) ReadStatement(file string) string {
 	var b strings.Builder
 	for line := range strings.Lines(s.Read(file)) {
 		if !strings.HasPrefix(line, "--") {

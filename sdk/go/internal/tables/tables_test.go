@@ -23,11 +23,11 @@ func testSet() *Set {
 func TestNames(t *testing.T) {
 	t.Parallel()
 	s := testSet()
-	longest := strings.Repeat("x", nameMax-len("_due"))
+	longest := strings.Repeat("x", identifierBytesMax-len("_due"))
 	for table, good := range map[string]bool{
-		"box": true, "_b0x": true, "app.box": true, longest: true, strings.Repeat("s", nameMax) + "." + longest: true,
+		"box": true, "_b0x": true, "app.box": true, longest: true, strings.Repeat("s", identifierBytesMax) + "." + longest: true,
 		"": false, "0box": false, "Box": false, "a.b.c": false, ".box": false, "app.": false, `a"b`: false, "a;b": false, "a b": false,
-		longest + "x": false, strings.Repeat("s", nameMax+1) + ".box": false, "bö": false, "box\n": false,
+		longest + "x": false, strings.Repeat("s", identifierBytesMax+1) + ".box": false, "bö": false, "box\n": false,
 	} {
 		if err := s.Check(table); (err == nil) != good {
 			t.Errorf("%q: %v", table, err)
@@ -47,7 +47,7 @@ func TestDDL(t *testing.T) {
 			t.Errorf("%+v: %v\n%s", c, err, got)
 		}
 	}
-	if got := s.Bare("a.sql"); got != "CREATE TABLE box (a INT8)" {
+	if got := s.ReadStatement("a.sql"); got != "CREATE TABLE box (a INT8)" {
 		t.Errorf("%q", got)
 	}
 }

@@ -49,16 +49,16 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("parse the flags: %w", err)
 	}
-	say := &steps{out: out}
+	progress := &steps{out: out}
 	if *step {
-		say.in = in
+		progress.in = in
 	}
-	stock, err := openStock(ctx, filepath.Join(*dir, "stock.db"), say)
+	stock, err := openStock(ctx, filepath.Join(*dir, "stock.db"), progress)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stock.db.Close() }()
-	shop, err := openShop(ctx, filepath.Join(*dir, "shop.db"), say)
+	shop, err := openShop(ctx, filepath.Join(*dir, "shop.db"), progress)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func sell(ctx context.Context, shop *shop, stock *stock, orders int, lease time.
 	}
 	server := &http.Server{Handler: stock, ReadHeaderTimeout: time.Second}
 	relay, err := outbox.NewRelay(outbox.RelayConfig{
-		Outbox: shop.box, DB: sqltx.SQLite(shop.db), Publisher: &poster{url: "http://" + listener.Addr().String(), say: shop.say},
+		Outbox: shop.box, DB: sqltx.SQLite(shop.db), Publisher: &poster{url: "http://" + listener.Addr().String(), progress: shop.progress},
 		Lease: lease, PublishTimeout: lease / 2, Poll: 20 * time.Millisecond,
 	})
 	if err != nil {

@@ -18,12 +18,12 @@ import (
 
 // shop places orders and writes their events to an outbox.
 type shop struct {
-	db  *sql.DB
-	box *outbox.Outbox
-	say *steps
+	db       *sql.DB
+	box      *outbox.Outbox
+	progress *steps
 }
 
-func openShop(ctx context.Context, file string, say *steps) (*shop, error) {
+func openShop(ctx context.Context, file string, progress *steps) (*shop, error) {
 	ddl, err := outbox.DDL("sqlite", "")
 	if err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func openShop(ctx context.Context, file string, say *steps) (*shop, error) {
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return &shop{db: db, box: box, say: say}, nil
+	return &shop{db: db, box: box, progress: progress}, nil
 }
 
 // sellUpTo places orders until there are that many, including those of earlier runs.
@@ -50,7 +50,7 @@ func (s *shop) sellUpTo(ctx context.Context, orders int, wake func()) error {
 			return fmt.Errorf("sell order %d: %w", n, err)
 		}
 		wake()
-		s.say.reached("shop: order-%d is committed", n)
+		s.progress.reached("shop: order-%d is committed", n)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (s *shop) sell(ctx context.Context, n int, customer string) error {
 	}); err != nil {
 		return err //nolint:wrapcheck // as above
 	}
-	s.say.reached("shop: order-%d and its event are written but not yet committed", n)
+	s.progress.reached("shop: order-%d and its event are written but not yet committed", n)
 	return tx.Commit(ctx) //nolint:wrapcheck // as above
 }
 
@@ -82,7 +82,7 @@ func (s *shop) awaitDelivery(ctx context.Context) error {
 			return err
 		}
 		if backlog == (outbox.Backlog{}) {
-			s.say.reached("shop: every order is delivered and marked as sent")
+			s.progress.reached("shop: every order is delivered and marked as sent")
 			return nil
 		}
 		if err := backoff.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -93,17 +93,17 @@ func (s *shop) awaitDelivery(ctx context.Context) error {
 
 // poster is a publisher that posts messages directly to the stock service.
 type poster struct {
-	url string
-	say *steps
+	url      string
+	progress *steps
 }
 
 // Publish posts the messages one at a time. A broker client would send them as a batch.
 func (p *poster) Publish(ctx context.Context, messages []outbox.Message) []error {
 	errs := make([]error, len(messages))
 	for i := range messages {
-		p.say.reached("relay: %s is being sent", messages[i].ID)
+		p.progress.reached("relay: %s is being sent", messages[i].ID)
 		errs[i] = p.post(ctx, &messages[i])
-		p.say.reached("relay: the request for %s returned (error: %v), but the result is not yet recorded", messages[i].ID, errs[i])
+		p.progress.reached("relay: the request for %s returned (error: %v), but the result is not yet recorded", messages[i].ID, errs[i])
 	}
 	return errs
 }

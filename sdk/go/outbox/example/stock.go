@@ -17,12 +17,12 @@ import (
 
 // stock is a service that tracks quantities and deduplicates orders with an inbox.
 type stock struct {
-	db  *sql.DB
-	in  *inbox.Inbox
-	say *steps
+	db       *sql.DB
+	in       *inbox.Inbox
+	progress *steps
 }
 
-func openStock(ctx context.Context, file string, say *steps) (*stock, error) {
+func openStock(ctx context.Context, file string, progress *steps) (*stock, error) {
 	ddl, err := inbox.DDL("sqlite", "")
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func openStock(ctx context.Context, file string, say *steps) (*stock, error) {
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return &stock{db: db, in: in, say: say}, nil
+	return &stock{db: db, in: in, progress: progress}, nil
 }
 
 // ServeHTTP responds with 204 once the event is committed, by this request or an earlier one.
@@ -49,21 +49,21 @@ func (s *stock) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	result, err := inbox.Run(r.Context(), s.in, sqltx.SQLiteDB(s.db), m.For("stock"), func(ctx context.Context, tx *sql.Conn) (warifu.Completion, error) {
-		s.say.reached("stock: %s is claimed in the inbox", m.ID)
-		err := take(ctx, tx, &m)
-		s.say.reached("stock: %s is applied but not yet committed", m.ID)
+		s.progress.reached("stock: %s is claimed in the inbox", m.ID)
+		err := reduceStock(ctx, tx, &m)
+		s.progress.reached("stock: %s is applied but not yet committed", m.ID)
 		return warifu.Completion{}, err
 	})
 	if !result.Accepted {
 		http.Error(w, fmt.Sprint(err), http.StatusServiceUnavailable)
 		return
 	}
-	s.say.reached("stock: %s is committed (applied %t, replayed %t)", m.ID, result.Applied, result.Replayed)
+	s.progress.reached("stock: %s is committed (applied %t, replayed %t)", m.ID, result.Applied, result.Replayed)
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// take is the handler's effect. It reduces the stock and records the order.
-func take(ctx context.Context, tx *sql.Conn, m *outbox.Message) error {
+// reduceStock is the handler's effect. It reduces the stock and records the order.
+func reduceStock(ctx context.Context, tx *sql.Conn, m *outbox.Message) error {
 	var order struct {
 		Item     string `json:"item"`
 		Quantity int    `json:"quantity"`
