@@ -24,16 +24,17 @@ const (
 	abandonedMax = 1024
 )
 
-// attempt links one Handler.Handle call to the loop. Its zero value serves a call from elsewhere.
+// attempt links one Handler.Handle call to the loop. The zero value is used when other code calls
+// Handle directly.
 type attempt struct {
 	Attempt
 	job            *job
 	message        Message // a copy, because an abandoned handler may still read it
 	alone          bool
-	leave          func() // leaves the gate
+	leave          func() // releases the isolation gate
 	declined       bool   // the handler did not run, because of job.suspicion
 	outcomeUnknown bool
-	aborted        <-chan struct{} // the drain has timed out
+	aborted        <-chan struct{} // closed when DrainTimeout has passed
 }
 
 func attemptOf(m *Message) *attempt {
@@ -70,9 +71,9 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	return a
 }
 
-// supervise runs fn, which calls started just before the user's function. If fn outlasts the
-// timeout or the drain and ignores its context, supervise returns without it. Go cannot stop a
-// goroutine, so nothing waits for that one. It passes a successful result to late.
+// supervise runs fn in a goroutine. fn must call started just before the user's function. If fn
+// ignores its cancellation after HandlerTimeout or DrainTimeout, supervise abandons the goroutine
+// and returns. If an abandoned fn later succeeds, its result is passed to late.
 func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), late func(T)) (T, error) {
 	j := a.job
 	if j == nil {
@@ -121,7 +122,7 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 			return true
 		case <-started:
 			j.inHandler.Store(true)
-			j.setPaused(nil) // fetching need not wait for a long handler
+			j.setPaused(nil) // the claim succeeded, so resume fetching while the handler runs
 			if started = nil; j.cfg.HandlerTimeout > 0 {
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}

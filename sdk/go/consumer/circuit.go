@@ -24,31 +24,31 @@ const (
 // same until an event succeeds, so an open circuit probes with both held and new messages.
 type circuit struct {
 	cfg   *Config
-	clock atomic.Int64  // logical; orders the starts of attempts
+	clock atomic.Int64  // a logical clock that orders the starts of attempts
 	turn  chan struct{} // held by the job that probes next
 
 	mu struct {
 		sync.Mutex
 		healthyAt int64    // the latest start of a successful attempt
-		streak    int      // identifies the failures since the last success
-		events    int      // that failed in this streak
-		first     []string // their first IDs, so that duplicates count once
+		streak    int      // the number of the current run of failures; each success starts a new one
+		events    int      // how many events have failed in this streak
+		first     []string // the IDs of the first of those events, so that duplicates count once
 		openedAt  time.Time
 		state     circuitState
 	}
 }
 
 type circuitState struct {
-	resumed  chan struct{} // nil while the circuit is closed
-	interval time.Duration // between probes
+	resumed  chan struct{} // closed when the pause ends; nil if there is no pause
+	interval time.Duration // the time between probes
 	cause    error
 }
 
-// history is what the circuit knows about one message.
+// history is the circuit's state for one message.
 type history struct {
-	start       int64 // of its first failed attempt; until then, when it could first run
+	start       int64 // the logical start time of its first failed attempt; until then, when it could first run
 	firstStreak int
-	streak      int  // the last one that it failed in
+	streak      int  // the latest streak in which it failed
 	atFault     bool // a later message succeeded between its failures, so it is no sign of an outage
 }
 

@@ -70,7 +70,7 @@ type loop struct {
 	circuit     *circuit
 	gate        *gate
 	suspects    suspects
-	counting    sync.Map // IDs of the inbox events whose running attempt is counted
+	counting    sync.Map // IDs of the running inbox events whose attempt count this loop has incremented
 	subscribers []*subscriber
 	settings    Settings
 	replay      *replay // nil in Run

@@ -14,14 +14,15 @@ type suspicion uint8
 
 const (
 	unsuspected   suspicion = iota
-	crashedOnce             // runs alone under the grant that it has
-	crashedAgain            // claims only once it is alone, so that another's crash cannot count against it
-	crashedOften            // is parked
-	crashedParked           // is dead-lettered
+	crashedOnce             // the message runs in isolation under its current grant
+	crashedAgain            // it is isolated before it claims, so that it is not blamed for another event's crash
+	crashedOften            // it is parked
+	crashedParked           // it also crashed after parking, and is dead-lettered
 )
 
 const (
-	// Most single crashes have another cause, so they delay other messages only briefly.
+	// A single crash usually has another cause, so the first isolation blocks other messages only
+	// briefly.
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
 	// settleTime lets the broker store acknowledgements before a likely crash.
@@ -35,7 +36,7 @@ const (
 
 var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills the worker")
 
-// suspectGrant judges a delivery by its first grant.
+// suspectGrant derives a delivery's suspicion from its first grant.
 func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	lapsed := g.Takeover == warifu.LeaseLapsed
 	switch {
@@ -47,8 +48,8 @@ func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	return unsuspected
 }
 
-// suspectCount judges an inbox event by its unfinished attempts. Those can include
-// duplicates that are running on other workers.
+// suspectCount derives an inbox event's suspicion from its number of unfinished attempts. That
+// number can include duplicates that are running on other workers.
 func suspectCount(unfinished int, quarantined, alone bool) suspicion {
 	switch {
 	case unfinished == 0:
@@ -69,11 +70,12 @@ func (j *job) quarantined() bool {
 func (j *job) prepareIsolation(ctx context.Context) {
 	j.log().WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
 	if j.quarantined() {
-		j.wait(ctx, settleTime, nil) // or the original would return and be parked again
+		j.wait(ctx, settleTime, nil) // a crash before the original's ack is stored would park it twice
 	}
 }
 
-// mayHaveCrashed reports whether an inbox should pay for counting this attempt.
+// mayHaveCrashed reports whether an earlier delivery may have crashed a worker. Only then does an
+// inbox handler count the attempt, which costs two extra transactions.
 func (a *attempt) mayHaveCrashed() bool {
 	j := a.job
 	if j == nil || j.ran {
@@ -91,7 +93,8 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	}
 	if !j.granted {
 		j.granted = true
-		// From the third attempt on, a release by this loop can hide a lapsed lease.
+		// Takeover describes only the previous attempt, so from the third attempt on, a release by
+		// this loop can hide an earlier lease expiry.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
 		j.suspicion = suspectGrant(g, j.quarantined())
 	}
@@ -110,7 +113,8 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	return a.admit()
 }
 
-// convict declines an isolated run, because the previous one crashed.
+// convict marks the message for parking or dead-lettering, because its previous isolated run
+// crashed.
 func (a *attempt) convict() {
 	j := a.job
 	if j.suspicion = crashedOften; j.quarantined() {
@@ -129,7 +133,7 @@ func (a *attempt) admitCount(unfinished int) bool {
 
 func (a *attempt) admit() bool {
 	if a.job.DeadLetters && a.job.suspicion == crashedOften {
-		a.job.suspicion = crashedParked // a replay does not pass it on to the workers
+		a.job.suspicion = crashedParked // parking it during a replay would crash the regular workers
 	}
 	s := a.job.suspicion
 	a.declined = s > crashedAgain || s == crashedAgain && !a.alone

@@ -44,14 +44,14 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 		return actionAck, ""
 	case errors.Is(a.Err, errIdentityLost):
 		return actionDeadLetter, ReasonNoID
-	case a.Failed: // first: a handler's error can wrap a decision about another event
+	case a.Failed: // checked first, because a handler's error can wrap a decision about another event
 		if isPermanent(a.Err) || last {
 			return actionDeadLetter, ReasonHandlerFailed
 		}
 		return actionRetry, ""
 	case errors.Is(a.Err, warifu.ErrClosed):
 		return actionStop, ""
-	case a.Result.Applied: // the completion is pending or stale; the next claim settles it
+	case a.Result.Applied: // the completion is pending or stale; the next claim shows the outcome
 		return actionPause, ""
 	case errors.Is(a.Err, warifu.ErrInProgress):
 		return actionWait, ""

@@ -10,16 +10,17 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// dueField ends a parked copy's HeaderIdentity, and repeats its HeaderRetryAt. Earlier SDK
-// versions rewrite only the latter, so a producer's header that they copied does not match.
+// dueField is the last field of a parked copy's HeaderIdentity, and repeats HeaderRetryAt. Earlier
+// SDK versions park a message without rewriting HeaderIdentity. If the two values differ, that
+// header may therefore come from a producer.
 const dueField = "&due="
 
 var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
 	"publish the message again only if its effect did not happen")
 
-// identify sets j.identity. A copy has a new sequence, offset and timestamp, so it takes
-// the identity from its header. Producers can write to the source, so the header counts
-// only in the parking destination.
+// identify sets j.identity. A parked copy has a new sequence, offset and timestamp, so its identity
+// comes from HeaderIdentity. That header is ignored on source messages, where a producer could have
+// set it.
 func (j *job) identify() (Reason, error) {
 	if j.DeadLetters {
 		return j.identifyDeadLetter()
@@ -45,8 +46,9 @@ func (j *job) identify() (Reason, error) {
 	return j.readIdentity()
 }
 
-// identifyDeadLetter prefers the configured functions, which may have been corrected since.
-// The broker also adds dead letters, and those have a producer's headers.
+// identifyDeadLetter prefers the configured functions to HeaderIdentity. The functions may have
+// been fixed since the failure, and a message that the broker dead-lettered has only the producer's
+// headers.
 func (j *job) identifyDeadLetter() (Reason, error) {
 	reason, err := j.readIdentity()
 	if err == nil && j.portable() {
@@ -70,7 +72,7 @@ func (j *job) readIdentity() (Reason, error) {
 	return reason, err
 }
 
-// complete fills in what i lacks with the configured functions.
+// complete fills in the missing parts of i with Config.ID, Digests and Time.
 func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err error) {
 	defer recoverTo(&err)
 	reason = ReasonNoID
@@ -95,12 +97,12 @@ func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err 
 // portable reports whether a copy without the loop's headers has the same identity.
 func (j *job) portable() bool {
 	var copied identity.Identity
-	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error shows in the result
+	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error leaves copied incomplete, which the comparison detects
 	return copied.Encode() == j.identity.Encode()
 }
 
-// withoutOrigin changes what a copy does not keep: the broker-assigned values in Raw, and
-// a topic that is already lost.
+// withoutOrigin simulates a copy of m. It drops the broker-assigned values in Raw, and replaces a
+// missing topic with a placeholder.
 func withoutOrigin(m Message) *Message {
 	m.Raw, m.Topic = nil, cmp.Or(m.Topic, "unknown")
 	return &m

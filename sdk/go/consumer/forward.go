@@ -15,7 +15,8 @@ import (
 
 var errDeliveryLimit = errors.New("the message is close to the broker's delivery limit")
 
-// nearLimit leaves one spare delivery, which a prefetched message can use up unseen.
+// nearLimit reports whether a redelivered message has at most one delivery left. The margin is
+// needed because prefetching can use up a delivery that the loop never sees.
 func nearLimit(count, limit int) bool { return limit > 0 && count > 1 && count >= limit-1 }
 
 func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
@@ -34,7 +35,7 @@ func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) 
 	return true
 }
 
-// store holds the message until the dead-letter destination takes it.
+// store retries until the dead-letter destination accepts the copy or the job must give up.
 func (j *job) store(ctx, work context.Context, headers map[string]string) bool {
 	for {
 		err := j.forward(ctx, work, DeadLetter, shrink(headers))
@@ -49,7 +50,8 @@ func (j *job) store(ctx, work context.Context, headers map[string]string) bool {
 	}
 }
 
-// park dead-letters a message that has no room for the headers that parking needs.
+// park moves the message to the parking destination, or dead-letters it if the required headers do
+// not fit. It reports whether the broker stored a copy.
 func (j *job) park(ctx, work context.Context, reason Reason, cause error) bool {
 	err := j.tryPark(ctx, work, reason, cause)
 	if errors.Is(err, ErrTooLarge) {
@@ -65,7 +67,7 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 		reason = ReasonCrashed
 	case reason != ReasonInDoubt:
 	case j.Parked && j.Message.Header(HeaderRetryAt) == "":
-		// This copy had no room for a due time, so it waits here instead.
+		// The due-time header did not fit on this copy, so wait for the delay here.
 		if !j.wait(ctx, j.cfg.ParkDelay, nil) {
 			return context.Canceled
 		}

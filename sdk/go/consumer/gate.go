@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// gate lets one attempt run while no other does. Unlike a read-write lock, it stops waiting
-// for a holder after a limit, because a handler can hang.
+// gate isolates an attempt that is suspected of crashing the worker. It works like a read-write
+// lock, except that it stops waiting for a holder after a time limit, because a handler can hang.
 type gate struct {
 	turn chan struct{} // held by the attempt that runs alone
 

@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// guardGrace is how long the first messages without an ID wait for a usable one.
+	// guardGrace is how long the loop waits to see a usable ID before it dead-letters the first
+	// messages without one.
 	guardGrace = 5 * time.Second
 	// The defaults of Config.MaxMissingIDs.
 	missingAtStartMax = 3

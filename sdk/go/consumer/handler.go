@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// bookkeepingTimeout bounds a late completion, a marker or a change to an attempt count.
+// bookkeepingTimeout bounds a late completion, a call for a crash marker, or a change to an attempt
+// count.
 const bookkeepingTimeout = 5 * time.Second
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it.
@@ -77,7 +78,7 @@ func isUnavailable(err error) bool {
 // operator to resolve the event.
 func Service(client *warifu.Client, fn func(ctx context.Context, m *Message, g warifu.Grant) (warifu.Completion, error), opts ...warifu.ClaimOption) Handler {
 	if client == nil || fn == nil {
-		return nil // New reports it
+		return nil // New rejects a nil Handler
 	}
 	return &serviceHandler{client, fn, opts}
 }
@@ -98,7 +99,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// Not Retryable: after a release, a redelivery would pass as the second attempt.
+			// Not Retryable: after a release, a redelivery would be attempt 2 and pass this check.
 			return warifu.Completion{}, errIdentityLost
 		}
 		if !a.admitGrant(ctx, &g) {
@@ -144,7 +145,7 @@ func (h *serviceHandler) run(ctx context.Context, a *attempt, m *Message, g *war
 // the event's record in one transaction.
 func Inbox[T any](in *inbox.Inbox, db sqltx.DB[T], fn func(ctx context.Context, m *Message, tx T) (warifu.Completion, error)) Handler {
 	if in == nil || fn == nil {
-		return nil // New reports it
+		return nil // New rejects a nil Handler
 	}
 	return &inboxHandler[T]{in, db, fn}
 }
@@ -161,7 +162,7 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 		return warifu.Policy{}, fmt.Errorf("connect to the inbox database: %w", err)
 	}
 	cfg := h.inbox.Config()
-	// The inbox keeps a record for its retention, so that also covers parking.
+	// Check compares Window with ParkDelay. An inbox record always lasts for the whole retention.
 	return warifu.Policy{Consumer: name, Window: cfg.Retention, Retention: cfg.Retention}, tx.Rollback(ctx)
 }
 
@@ -171,13 +172,13 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 		return h.run(ctx, a, &e, m)
 	}
 	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
-		return Attempt{Err: warifu.ErrInProgress} // or this duplicate would count as a crash
+		return Attempt{Err: warifu.ErrInProgress} // otherwise the running duplicate would count as a crash
 	}
 	defer a.job.counting.Delete(e.ID)
 	// A crash rolls back the event's record, so the count has its own transaction.
 	count, err := h.addAttempts(ctx, &e, 1)
 	if err != nil {
-		return h.run(ctx, a, &e, m) // which reports the database's trouble
+		return h.run(ctx, a, &e, m) // run reports the error if the database is down
 	}
 	result := Attempt{Err: errCrashed}
 	if a.admitCount(count - 1) {
@@ -187,7 +188,7 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 	if result.Failed || result.Result.Accepted || a.job.suspicion == crashedParked {
 		finished = count
 	}
-	_, _ = h.addAttempts(context.WithoutCancel(ctx), &e, -finished) // a count that stays expires
+	_, _ = h.addAttempts(context.WithoutCancel(ctx), &e, -finished) // after an error, the leftover count expires with the retention
 	return result
 }
 

@@ -17,7 +17,7 @@ import (
 // can park those near the delivery limit.
 const stopGrace = 500 * time.Millisecond
 
-// job takes one delivery from fetch to settlement.
+// job processes one delivery until it is acknowledged or released.
 type job struct {
 	*subscriber
 	*Delivery
@@ -74,7 +74,8 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	reason, err := j.identify()
 	j.identified.Store(true)
-	// A new copy would vouch for an uncertain event ID.
+	// Do not park a message whose ID is uncertain, because the new copy's identity header would be
+	// trusted.
 	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(err, errIdentityLost)
 	if j.renewable && nearLimit(j.Count, j.Limit) {
 		j.awaitTurnBriefly(work)
@@ -93,7 +94,8 @@ func (j *job) process(ctx, work context.Context) bool {
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
 }
 
-// awaitTurnBriefly keeps copies in order, unless their key is stuck.
+// awaitTurnBriefly waits up to blockAfter for earlier messages with the same order key, so that
+// copies normally stay in order.
 func (j *job) awaitTurnBriefly(ctx context.Context) {
 	if j.place.turn != nil {
 		j.wait(ctx, blockAfter, j.place.turn)
@@ -126,7 +128,7 @@ func (j *job) stopLoop(ctx context.Context, cause error) (settled bool) {
 	return false
 }
 
-// log returns a logger whose lines lead to the message and its event.
+// log returns a logger with attributes that identify the message and its event.
 func (j *job) log() *slog.Logger {
 	attrs := []any{"topic", j.Message.Topic}
 	if j.identified.Load() && j.identity.ID != "" && !j.cfg.HideEventIDs {

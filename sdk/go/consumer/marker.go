@@ -9,12 +9,13 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// markerLease is short, so that the marker has lapsed by the time its event has.
+// markerLease is short, so that after a crash it expires no later than the event's lease.
 const markerLease = time.Second
 
-// mark claims a marker for an isolated run, and reports whether the last such run left its
-// marker behind. The event's own lease cannot show that, because it also lapses after an error.
-// Without a grant, the run goes ahead unmarked.
+// mark claims a marker, an auxiliary event that unmark releases after an isolated run. If the
+// marker's previous lease expired, the previous isolated run crashed. The event's own lease cannot
+// show that, because it also expires after a handler error. If the claim fails, the run proceeds
+// without a marker.
 func mark(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
@@ -26,6 +27,6 @@ func mark(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed 
 	return c.Grant.Takeover == warifu.LeaseLapsed, func() {
 		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)
 		defer cancel()
-		_ = client.Release(call, c.Grant) // at worst, the message is moved one crash too early
+		_ = client.Release(call, c.Grant) // at worst, the message is parked or dead-lettered one crash too early
 	}
 }

@@ -27,8 +27,8 @@ type Message struct {
 	Raw any
 
 	attempt *attempt
-	// needsRecord marks a parked copy whose ID may differ from the original's. A parked event
-	// has a record, so a first grant shows that it does.
+	// needsRecord marks a parked copy whose ID may differ from the original's. The original has a
+	// record, so a grant for attempt 1 proves that the ID has changed.
 	needsRecord bool
 }
 

@@ -40,7 +40,7 @@ func (e Envelope) ID(m *Message) (string, error) {
 		return "", err
 	case o.id == "":
 		return "", errors.New("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with InnerID")
-	case strings.ContainsRune(o.id, utf8.RuneError): // decoding has merged different IDs
+	case strings.ContainsRune(o.id, utf8.RuneError): // decoding turns invalid text into U+FFFD, which would merge IDs
 		return "", errors.New("the envelope's ID is not valid Unicode")
 	}
 	return o.id, nil

@@ -68,7 +68,8 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	return result, fmt.Errorf("consumer %s: replay: %w", c.cfg.Name, err)
 }
 
-// selects excludes a dead letter that interrupted replays have brought near the delivery limit.
+// selects reports whether to handle a dead letter. It skips one that interrupted replays have
+// brought near the delivery limit.
 func (r *replay) selects(d *Delivery) bool {
 	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
 }

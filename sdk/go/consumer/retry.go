@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// yieldAfterPolls is about a second. Most duplicates wait for less, and keep their slots.
+	// yieldAfterPolls is how many polls, about a second in total, a duplicate makes before it frees
+	// its concurrency slot. Most duplicates finish sooner.
 	yieldAfterPolls = 6
 	// yieldAfterPauses is how often a claim must fail before the loop can blame the event.
 	yieldAfterPauses = 3
@@ -18,9 +19,9 @@ const (
 
 // retries is a job's state between attempts.
 type retries struct {
-	failures int   // of the handler
-	counted  int   // those that count towards MaxAttempts
-	waits    int   // since the last failure
+	failures int   // handler failures
+	counted  int   // failures that count towards MaxAttempts
+	waits    int   // polls and pauses since the last handler failure
 	accepted int64 // loop.accepted when the job paused
 	blamed   bool  // its claims fail although others succeed
 }
@@ -31,7 +32,7 @@ func (j *job) handle(ctx, work context.Context) bool {
 	var r retries
 	alone := j.DeadLetters && j.quarantined()
 	if j.Parked {
-		j.history.start = j.circuit.now() // it has waited until it was due
+		j.history.start = j.circuit.now() // a parked copy could not run before it was due
 	}
 	for start := j.history.start; ; start = j.circuit.now() {
 		a := j.attempt(ctx, work, &e, alone)
@@ -120,7 +121,7 @@ func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *re
 	}
 	n := r.failures
 	if counts {
-		n = r.counted // the probes of a pause do not lengthen the backoff
+		n = r.counted // failed probes of an open circuit do not lengthen the backoff
 	}
 	j.awaitProbe(ctx, backoff.EqualJitter(j.cfg.RetryDelay, max(j.cfg.RetryDelay, retryDelayMax), n-1, rand.Float64()))
 	return false

@@ -37,7 +37,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 		if err == nil {
 			connected := time.Now()
 			if err = s.fetch(ctx, work, session); ctx.Err() != nil || errors.Is(err, errReplayEnded) {
-				s.jobs.Wait() // they settle through the session
+				s.jobs.Wait() // the jobs need the session to acknowledge or release
 			}
 			if closeErr := s.callBroker(work, func() *slog.Logger { return s.cfg.Logger }, "close", session.Close); errors.Is(err, errReplayEnded) {
 				err = cmp.Or(closeErr, err)

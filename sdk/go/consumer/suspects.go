@@ -8,8 +8,9 @@ import (
 
 const suspectsMax = 1024
 
-// suspects remembers the events that this loop has isolated or moved because of crashes. Only the first
-// delivery of an event sees its lapsed lease, so a duplicate would crash the worker again.
+// suspects remembers the events that this loop has isolated, parked or dead-lettered because of
+// crashes. Only the first delivery of an event sees its expired lease, so without this table a
+// duplicate would crash the worker again.
 type suspects struct {
 	mu      sync.Mutex
 	byID    map[string]verdict
@@ -18,10 +19,11 @@ type suspects struct {
 
 type verdict struct {
 	suspicion suspicion
-	lapsedAt  int64 // when the loop saw the lapsed marker, in Unix milliseconds; 0 for an inbox
+	lapsedAt  int64 // when the loop found the crash marker expired, in Unix milliseconds; 0 for an inbox
 }
 
-// compareWithDuplicates exchanges j's suspicion with other deliveries of its event.
+// compareWithDuplicates raises j's suspicion to that of earlier deliveries of its event, and
+// records it for later ones. leased is false for an inbox.
 func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
 	s.mu.Lock()
@@ -45,14 +47,15 @@ func (j *job) compareWithDuplicates(leased bool) {
 	}
 }
 
-// untilSettled is how long another crash could still undo the latest move.
+// untilSettled returns how long the broker may still need to store the acknowledgement of the last
+// parked or dead-lettered suspect. A crash before then would redeliver it.
 func (s *suspects) untilSettled() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Until(s.movedAt.Add(settleTime))
 }
 
-// inherited is the suspicion of another delivery of the event.
+// inherited returns the suspicion that v passes on to another delivery of the event.
 func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
 	switch {
 	case !quarantined, v.suspicion == crashedParked:
@@ -60,7 +63,7 @@ func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
 	case parkedAt > 0 && parkedAt < v.lapsedAt:
 		return crashedParked
 	}
-	return unsuspected // the parked copy has one more run
+	return unsuspected // the parked copy may run once more
 }
 
 func (s *suspects) acquit(id string) {

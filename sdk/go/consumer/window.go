@@ -19,7 +19,7 @@ const (
 // or behind one that does, gives up its slot so that it delays only its order key.
 type window struct {
 	slots   int
-	changed chan struct{} // capacity may have grown
+	changed chan struct{} // signalled when capacity may have grown
 
 	mu           sync.Mutex
 	held         map[*job]struct{}
@@ -27,7 +27,7 @@ type window struct {
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that wait for Warifu
-	probing      bool      // one message may be fetched despite them
+	probing      bool      // one message may be fetched although jobs are paused
 	probedAt     time.Time // when the latest message that can probe an open circuit arrived
 }
 
@@ -94,7 +94,7 @@ func (w *window) remove(j *job) {
 		w.waitingBytes -= len(j.Message.Body)
 	}
 	if !j.ran {
-		w.probedAt = time.Time{} // a duplicate was no probe
+		w.probedAt = time.Time{} // the handler did not run, so the next probe need not wait
 	}
 	lane := w.lanes[j.OrderKey]
 	if len(lane) <= 1 {

@@ -11,10 +11,10 @@ import (
 	"github.com/gowebpki/jcs"
 )
 
-// integerMax is the largest integer up to which doubles hold all: 2^53-1.
+// integerMax is the largest safe integer: a float64 represents it and all smaller ones exactly.
 const integerMax = 1<<53 - 1
 
-// safeIntegerCharsMax is how many characters no integer beyond integerMax has.
+// safeIntegerCharsMax is the length up to which an integer cannot exceed integerMax.
 const safeIntegerCharsMax = 15
 
 // canonical writes a document in the form of RFC 8785.
@@ -83,7 +83,7 @@ func (w *writer) child(needsComma bool, token step, n *node) error {
 	return nil
 }
 
-// sortedIndexes returns where the names stand, in the order in which they are written.
+// sortedIndexes returns the indexes of names in canonical order.
 func sortedIndexes(names []string) []int {
 	order := make([]int, len(names))
 	for i := range order {
@@ -95,9 +95,9 @@ func sortedIndexes(names []string) []int {
 	return order
 }
 
-// compareUTF16 compares texts by their UTF-16 code units, as RFC 8785 sorts. That
-// is the order of code points, but for those above U+FFFF: they begin with a
-// surrogate, which is below U+E000.
+// compareUTF16 compares strings by UTF-16 code units, as RFC 8785 requires. That differs from code
+// point order only above U+FFFF: those characters start with a surrogate, which sorts before
+// U+E000.
 func compareUTF16(a, b string) int {
 	for a != "" && b != "" {
 		x, xSize := utf8.DecodeRuneInString(a)
@@ -118,15 +118,16 @@ func firstUnit(r rune) rune {
 	return r
 }
 
-// canonicalNumber writes a number as ECMAScript does, or says why it has none.
+// canonicalNumber formats a number as ECMAScript does, or returns the Kind of error that rejects
+// it.
 func canonicalNumber(text string) (string, Kind) {
 	isInteger := !strings.ContainsAny(text, ".eE")
 	if isInteger && len(text) <= safeIntegerCharsMax && text != "-0" {
-		return text, "" // most numbers: they are written as they are
+		return text, "" // fast path: a short integer is already canonical
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	switch {
-	case isInteger && math.Abs(f) > integerMax: // infinite, when it overflows
+	case isInteger && math.Abs(f) > integerMax: // includes overflow to infinity
 		return "", Integer
 	case err != nil, f == 0 && hasNonzeroDigit(text):
 		return "", Range
@@ -135,15 +136,15 @@ func canonicalNumber(text string) (string, Kind) {
 	if err != nil {
 		return "", Range
 	}
-	// Written with a point or an exponent it is an integer all the same when its
-	// canonical form is one: else that form would have no digest.
+	// Also reject a number such as 1e20, whose canonical form is an unsafe integer. Otherwise the
+	// canonical form of a valid document would itself be invalid.
 	if math.Abs(f) > integerMax && !strings.ContainsAny(formatted, ".e") {
 		return "", Integer
 	}
 	return formatted, ""
 }
 
-// hasNonzeroDigit reports whether the number has a digit other than zero.
+// hasNonzeroDigit checks the mantissa, to distinguish an underflow from a literal zero.
 func hasNonzeroDigit(text string) bool {
 	mantissa, _, _ := strings.Cut(strings.ToLower(text), "e")
 	return strings.ContainsAny(mantissa, "123456789")
@@ -151,7 +152,7 @@ func hasNonzeroDigit(text string) bool {
 
 const hexDigits = "0123456789abcdef"
 
-// shortEscapes are the escapes of two characters.
+// shortEscapes maps a byte to the character after the backslash in its two-character escape.
 var shortEscapes = [256]byte{'\b': 'b', '\t': 't', '\n': 'n', '\f': 'f', '\r': 'r', '"': '"', '\\': '\\'}
 
 func (w *writer) str(s string) {

@@ -49,9 +49,9 @@ const (
 	schemePrefix = "jcs-sha256/"
 	// SchemeRaw is the scheme name that [Raw] uses.
 	SchemeRaw = "raw-sha256"
-	// schemeBytesMax is the contract's bound for a scheme name.
+	// schemeBytesMax is the server's limit for a scheme name.
 	schemeBytesMax = 64
-	// schemesMax is the contract's bound for the digests of one event.
+	// schemesMax is the server's limit for the digests of one event.
 	schemesMax = 8
 	// pointersMax bounds the pointers of one scheme.
 	pointersMax = 256

@@ -54,7 +54,7 @@ type Error struct {
 	cause error
 }
 
-// pointerBytesMax bounds what of a pointer goes into an error's text.
+// pointerBytesMax bounds the length of a pointer in an error message.
 const pointerBytesMax = 256
 
 // Error describes the problem and its location.
@@ -90,12 +90,12 @@ func truncatePointer(s string) string {
 // step is one reference token of a pointer: a name, or an index.
 type step struct {
 	name  string
-	index int // when not below 0
+	index int // -1 for a name
 }
 
 type path []step
 
-// pointer writes the path as RFC 6901 has it.
+// pointer formats the path as a JSON pointer (RFC 6901).
 func (p path) pointer() string {
 	var b strings.Builder
 	for _, s := range p {

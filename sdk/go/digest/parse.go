@@ -12,34 +12,33 @@ type kind uint8
 
 const (
 	literal kind = iota // text is true, false or null
-	number              // text is as written
-	str                 // text is the characters
+	number              // text is the number as written
+	str                 // text is the unescaped string
 	array
 	object
 )
 
-// node is one value of a document. It is kept small: a document of digits has half
-// as many nodes as bytes.
+// node is a parsed JSON value. It must stay small, because an array of single digits has one node
+// for every two bytes of input.
 type node struct {
 	kind     kind
 	text     string
-	children *children // of arrays and objects
+	children *children // set for arrays and objects
 }
 
-// children are elements, or members in the order they came in.
+// children holds an array's elements or an object's members, in document order.
 type children struct {
-	names  []string // of objects, one for each value
+	names  []string // for an object, the name of each value
 	values []node
 }
 
-// parser reads one JSON text, more strictly than encoding/json, which takes the
-// last of duplicate keys and replaces what is not UTF-8.
+// parser reads one JSON text. Unlike encoding/json, it rejects duplicate keys and invalid UTF-8.
 type parser struct {
 	text string
 	pos  int
 	path path
-	// replaced: encoding/json wrote the text. It writes \ufffd for what was not
-	// UTF-8, and U+FFFD itself as it is.
+	// fromMarshal means that json.Marshal produced the text. The escape \ufffd then marks invalid
+	// UTF-8, because Marshal writes a real U+FFFD unescaped.
 	fromMarshal bool
 }
 
@@ -70,7 +69,7 @@ func (p *parser) fail(k Kind) error {
 	return &Error{Kind: k, Pointer: p.path.pointer(), Offset: p.pos}
 }
 
-// peek returns the next byte, or 0, which no token begins with.
+// peek returns the next byte, or 0 at the end. No token starts with 0.
 func (p *parser) peek() byte {
 	if p.pos < len(p.text) {
 		return p.text[p.pos]
@@ -84,7 +83,7 @@ func (p *parser) skipSpace() {
 	}
 }
 
-// consume reports whether c came next, behind white space, and steps over it.
+// consume skips white space and then c. It reports whether c was there.
 func (p *parser) consume(c byte) bool {
 	p.skipSpace()
 	if p.peek() != c {
@@ -175,7 +174,7 @@ func (p *parser) key(seen map[string]bool) (step, error) {
 	return token, nil
 }
 
-// number steps over int [frac] [exp] of RFC 8259.
+// number parses a number by the grammar of RFC 8259.
 func (p *parser) number() (node, error) {
 	start := p.pos
 	if p.peek() == '-' {
@@ -204,7 +203,7 @@ func (p *parser) number() (node, error) {
 	return node{kind: number, text: p.text[start:p.pos]}, nil
 }
 
-// digits steps over digits, and reports whether there was one.
+// digits skips digits, and reports whether there was at least one.
 func (p *parser) digits() bool {
 	start := p.pos
 	for p.peek() >= '0' && p.peek() <= '9' {

@@ -8,22 +8,22 @@ import (
 	"unicode/utf8"
 )
 
-// selector says which parts of a document count.
+// selector extracts the parts of a document that a digest covers.
 type selector struct {
-	include  []pointer // nothing: everything
+	include  []pointer // empty to include the whole document
 	exclude  []pointer
-	included *trie // nil: everything
-	excluded *trie // nil: nothing
+	included *trie // nil if include is empty
+	excluded *trie // nil if exclude is empty
 }
 
-// pointer is a JSON pointer of a scheme.
+// pointer is a parsed JSON pointer.
 type pointer struct {
 	text     string
 	names    []string
 	optional bool
 }
 
-// trie is where pointers lead: an end of one, or on.
+// trie indexes pointers by their member names. end marks a node at which a pointer ends.
 type trie struct {
 	end  bool
 	next map[string]*trie
@@ -52,7 +52,7 @@ func newSelector(c *Config) (selector, error) {
 	return s, errors.Join(overlaps(s.include), overlaps(s.exclude), contradictions(s.include, s.exclude))
 }
 
-// splitPointer returns the names that a pointer leads through.
+// splitPointer returns the unescaped member names of a JSON pointer.
 func splitPointer(text string) ([]string, error) {
 	if text == "" || text[0] != '/' || !utf8.ValidString(text) {
 		return nil, fmt.Errorf("pointer %q: must start with / and be UTF-8; leave Include empty for the whole document", text)
@@ -68,7 +68,7 @@ func splitPointer(text string) ([]string, error) {
 	return names, nil
 }
 
-// covers reports whether what q points to is p's, or within it.
+// covers reports whether p equals q or is an ancestor of q.
 func (p *pointer) covers(q *pointer) bool {
 	return len(p.names) <= len(q.names) && slices.Equal(p.names, q.names[:len(p.names)])
 }
@@ -121,7 +121,7 @@ func buildTrie(pointers []pointer) *trie {
 	return root
 }
 
-// apply returns the part of the document that counts.
+// apply returns the selected part of a document.
 func (s *selector) apply(root *node) (*node, error) {
 	anyFound := len(s.include) == 0
 	for i := range s.include {
@@ -140,7 +140,7 @@ func (s *selector) apply(root *node) (*node, error) {
 			return nil, err
 		}
 	}
-	if !anyFound { // all documents without anything would have one digest
+	if !anyFound { // otherwise all documents without a selected value would share a digest
 		return nil, &Error{Kind: Missing, Offset: -1}
 	}
 	if s.included == nil && s.excluded == nil {
@@ -150,7 +150,7 @@ func (s *selector) apply(root *node) (*node, error) {
 	return &selected, nil
 }
 
-// lookup reports whether there is anything where the pointer leads.
+// lookup reports whether the document has a value at p.
 func (p *pointer) lookup(at *node) (bool, error) {
 	for _, name := range p.names {
 		if at.kind == array {
@@ -168,8 +168,8 @@ func (p *pointer) lookup(at *node) (bool, error) {
 	return true, nil
 }
 
-// prune returns what of n is included and not excluded; false when that is
-// nothing. An object that is only on the way stays for what is within it.
+// prune returns the part of n that is included and not excluded, or false if there is none. An
+// enclosing object is kept only if it contains an included value.
 func prune(n *node, included, excluded *trie) (node, bool) {
 	all := included == nil || included.end
 	if all && excluded == nil {

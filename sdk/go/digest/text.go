@@ -6,14 +6,14 @@ import (
 	"unicode/utf8"
 )
 
-// str reads a string and returns its characters.
+// str parses a JSON string and returns it unescaped.
 func (p *parser) str() (string, error) {
 	p.pos++
 	start := p.pos
 	for c := p.peek(); c >= ' ' && c < utf8.RuneSelf && c != '"' && c != '\\'; c = p.peek() {
 		p.pos++
 	}
-	if p.peek() == '"' { // most strings are what is written
+	if p.peek() == '"' { // fast path: ASCII without escapes
 		p.pos++
 		return p.text[start : p.pos-1], nil
 	}
@@ -29,7 +29,7 @@ func (p *parser) str() (string, error) {
 				return "", err
 			}
 			out = utf8.AppendRune(out, r)
-		case c < ' ': // the end of the text too
+		case c < ' ': // a control character or the end of the input
 			return "", p.fail(Syntax)
 		default:
 			r, size := utf8.DecodeRuneInString(p.text[p.pos:])
@@ -44,7 +44,7 @@ func (p *parser) str() (string, error) {
 
 var escapes = map[byte]rune{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
-// escape reads an escape, two of them where they are a surrogate pair.
+// escape parses one escape sequence, or two that form a surrogate pair.
 func (p *parser) escape() (rune, error) {
 	start := p.pos
 	p.pos++
@@ -74,7 +74,7 @@ func (p *parser) escape() (rune, error) {
 	return 0, p.fail(Surrogate)
 }
 
-// codeUnit reads \uXXXX; when that is not what comes, it stays where it is.
+// codeUnit parses \uXXXX. If that fails, it does not advance.
 func (p *parser) codeUnit() (rune, bool) {
 	const size = len(`\uXXXX`)
 	if len(p.text)-p.pos < size || p.text[p.pos+1] != 'u' {

@@ -17,8 +17,9 @@ type ginWriter interface {
 	Written() bool
 }
 
-// setGinStatus follows Gin's rule that the last status before the body counts. It also
-// primes Gin's writer, which sends nothing yet, in case the handler commits it directly.
+// setGinStatus follows Gin's rule that the last status before the body wins. It also sets the
+// status and headers on Gin's writer, in case the handler flushes that writer directly. Gin sends
+// nothing at this point.
 func (c *capture) setGinStatus(status int) {
 	if status < http.StatusOK || c.mu.closed || c.mu.size > 0 || c.gin.Written() {
 		return
@@ -40,7 +41,8 @@ func (c *capture) streamIfGinCommitted() {
 	}
 }
 
-// closeGin takes over what the handler did to Gin's writer directly.
+// closeGin copies into the capture any status and headers that the handler set directly on Gin's
+// writer.
 func (c *capture) closeGin() {
 	if c.gin == nil {
 		return

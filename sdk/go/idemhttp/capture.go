@@ -16,19 +16,19 @@ import (
 	"time"
 )
 
-// capture is the ResponseWriter of a handler under a key. It holds the response
-// back until it is stored. When it grows over its limit, or the handler flushes,
-// it sends what there is and passes on what follows, except the end: see last.
+// capture is the ResponseWriter that the handler receives. It buffers the response until it is
+// stored. If the body exceeds the limit or the handler flushes, it streams the response and
+// withholds only its end (see forward).
 //
-// It has no Unwrap and no Hijack: who takes the connection away takes the response
-// away, and there would be nothing to replay.
+// It implements neither Unwrap nor Hijack, because a response written directly to the connection
+// could not be replayed.
 //
-// As any ResponseWriter it is used by one goroutine at a time; the lock is for
-// handlers behind http.TimeoutHandler and their like, which write on.
+// The lock is needed because a handler behind http.TimeoutHandler or similar middleware can keep
+// writing from another goroutine.
 type capture struct {
 	w            http.ResponseWriter
-	out          *sender                         // for every call of w that can block the handler
-	outerHeader  http.Header                     // of w, when the handler began
+	out          *sender                         // makes every call to w that can block the handler
+	outerHeader  http.Header                     // w's headers before the handler started
 	addHeaders   func(h http.Header, status int) // adds the middleware's headers
 	bodyBytesMax int
 	gin          ginWriter // w, if it is Gin's
@@ -41,7 +41,7 @@ type capture struct {
 		body      []byte // nil once it is too large
 		size      int64
 		tooLarge  bool
-		sum       hash.Hash // of all of the body
+		sum       hash.Hash // SHA-256 of the whole body
 		streaming bool
 		declared  int64 // Content-Length that was sent, or -1
 		lastByte  []byte
@@ -58,11 +58,11 @@ func newCapture(out *sender, watch *watchdog, before http.Header, limit int, add
 	return c
 }
 
-// Header is the handler's own, until it is sent.
+// Header returns the handler's private copy of the headers.
 func (c *capture) Header() http.Header { return c.mu.header }
 
-// WriteHeader takes the first status; informational ones are passed on, and are
-// no response.
+// WriteHeader records the first final status. It forwards a 1xx status at once and does not store
+// it.
 func (c *capture) WriteHeader(status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,7 +75,7 @@ func (c *capture) WriteHeader(status int) {
 	case status < 100 || status > 999:
 		panic(fmt.Sprintf("idemhttp: invalid status %d", status)) // as net/http does
 	case c.mu.status != 0 || c.mu.closed:
-	case status == http.StatusSwitchingProtocols: // there is no connection to switch
+	case status == http.StatusSwitchingProtocols: // ignored, because the handler cannot hijack the connection
 	case status < http.StatusOK:
 		header := c.mu.header.Clone()
 		c.out.do(func() {
@@ -88,8 +88,8 @@ func (c *capture) WriteHeader(status int) {
 	}
 }
 
-// Write takes a part of the body. A client that is gone stops nothing until the
-// watchdog fires, because its response is stored for when it comes back.
+// Write buffers or streams p. It succeeds after a client disconnect, until the watchdog fires, so
+// that the response can be stored for the client's retry.
 func (c *capture) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -133,11 +133,11 @@ func (c *capture) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// startStreaming sends the header and what was held back of the body.
+// startStreaming sends the headers and the buffered body.
 func (c *capture) startStreaming() {
 	c.sniffContentType()
 	c.mu.declared = declaredLength(c.mu.header)
-	if c.mu.declared < c.mu.size { // a lie already; net/http counts by itself
+	if c.mu.declared < c.mu.size { // missing or already exceeded; let net/http frame the body
 		c.mu.declared = -1
 		c.mu.header.Del("Content-Length")
 	}
@@ -152,9 +152,9 @@ func (c *capture) startStreaming() {
 	c.forward(c.mu.body)
 }
 
-// forward sends a part of the body, but keeps the last byte of a declared length:
-// with it the client would have the whole response before it is stored. Without a
-// declared length the end is the server's to send, when the handler returns.
+// forward sends part of the body. It withholds the last byte of a declared Content-Length, so that
+// the client cannot have a complete response before it is stored. Without a declared length,
+// net/http ends the body only when the middleware returns.
 func (c *capture) forward(p []byte) {
 	if c.mu.declared >= 0 && c.mu.size == c.mu.declared && len(p) > 0 {
 		c.mu.lastByte = []byte{p[len(p)-1]}
@@ -163,8 +163,8 @@ func (c *capture) forward(p []byte) {
 	c.out.write(p)
 }
 
-// sniffContentType settles the content type before the body is cut up in any way, so that
-// the replay has the same.
+// sniffContentType sets a missing Content-Type. net/http would detect it from the first chunk,
+// which can differ between the original response and a replay.
 func (c *capture) sniffContentType() {
 	h := c.mu.header
 	if _, set := h["Content-Type"]; !set && len(c.mu.body) > 0 && h.Get("Content-Encoding") == "" {
@@ -172,7 +172,7 @@ func (c *capture) sniffContentType() {
 	}
 }
 
-// FlushError sends what there is; http.ResponseController calls it.
+// FlushError starts streaming and flushes. http.ResponseController calls it.
 func (c *capture) FlushError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,34 +190,34 @@ func (c *capture) FlushError() error {
 	}
 	var err error
 	if c.out.do(func() { err = http.NewResponseController(c.w).Flush() }) && errors.Is(err, http.ErrNotSupported) {
-		return err //nolint:wrapcheck // as if it were the server's own
+		return err
 	}
 	return nil // a lost client must not stop the handler
 }
 
-// Flush is FlushError for those who ask for an http.Flusher.
+// Flush implements http.Flusher.
 func (c *capture) Flush() { _ = c.FlushError() }
 
-// SetReadDeadline is the server's own.
+// SetReadDeadline forwards to the underlying writer.
 func (c *capture) SetReadDeadline(t time.Time) error {
-	return http.NewResponseController(c.w).SetReadDeadline(t) //nolint:wrapcheck // as above
+	return http.NewResponseController(c.w).SetReadDeadline(t)
 }
 
-// SetWriteDeadline is the server's own.
+// SetWriteDeadline forwards to the underlying writer.
 func (c *capture) SetWriteDeadline(t time.Time) error {
-	return http.NewResponseController(c.w).SetWriteDeadline(t) //nolint:wrapcheck // as above
+	return http.NewResponseController(c.w).SetWriteDeadline(t)
 }
 
-// EnableFullDuplex is the server's own; the body has been read already.
+// EnableFullDuplex forwards to the underlying writer. The request body has already been read.
 func (c *capture) EnableFullDuplex() error {
-	return http.NewResponseController(c.w).EnableFullDuplex() //nolint:wrapcheck // as above
+	return http.NewResponseController(c.w).EnableFullDuplex()
 }
 
-// capturedResponse is what the handler made, whole.
+// capturedResponse is the handler's finished response.
 type capturedResponse struct {
 	status    int // 200 when the handler wrote nothing
 	written   bool
-	header    http.Header // what the handler changed
+	header    http.Header // only the headers that the handler added or changed
 	body      []byte
 	tooLarge  bool
 	size      int64
@@ -225,8 +225,8 @@ type capturedResponse struct {
 	streaming bool
 }
 
-// close ends the capture: what a goroutine left behind writes later is refused, and
-// what it does to the header is not seen, so that what is sent is what is stored.
+// close ends the capture and returns the response. Later writes fail and later header changes are
+// ignored, so a leftover goroutine cannot make the sent response differ from the stored one.
 func (c *capture) close() capturedResponse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -248,7 +248,8 @@ func (c *capture) close() capturedResponse {
 	return r
 }
 
-// awaitWrites waits until nothing writes to a dropped client, and reports whether it was dropped.
+// awaitWrites reports whether the client was dropped for being slow. If so, it first waits for the
+// abandoned write to return.
 func (c *capture) awaitWrites() (dropped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -256,7 +257,7 @@ func (c *capture) awaitWrites() (dropped bool) {
 	return c.out.dropped
 }
 
-// isComplete reports whether the response so far is evidently all of it.
+// isComplete reports whether the handler has evidently written its whole response.
 func (c *capture) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -276,7 +277,7 @@ func isJSON(contentType string, body []byte) bool {
 	return !strings.Contains(contentType, "ndjson") && !strings.Contains(contentType, "jsonl") && json.Valid(body)
 }
 
-// send sends the response, or what is left of it.
+// send sends the buffered response, or the withheld end of a streamed one.
 func (c *capture) send() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -294,7 +295,7 @@ func (c *capture) send() {
 		writeResponse(c.w, status, c.mu.body)
 		return
 	}
-	// Trailers come behind a body without a declared length.
+	// Trailers require a body without Content-Length.
 	for _, name := range append(headerNamesIn(c.mu.header, "Trailer"), "Content-Length") {
 		c.w.Header().Del(name)
 	}
@@ -312,7 +313,7 @@ func hasTrailers(h http.Header) bool {
 	return false
 }
 
-// writeResponse writes a response that is all there.
+// writeResponse writes a complete response with its Content-Length.
 func writeResponse(w http.ResponseWriter, status int, body []byte) {
 	if !bodyAllowed(status) {
 		w.Header().Del("Content-Length")
@@ -321,17 +322,16 @@ func writeResponse(w http.ResponseWriter, status int, body []byte) {
 	}
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // a client that is gone comes back for it
+	_, _ = w.Write(body) // a disconnected client will retry
 }
 
-// replaceHeader makes to the same as from.
 func replaceHeader(to, from http.Header) {
 	clear(to)
 	maps.Copy(to, from.Clone())
 }
 
-// changedHeaders returns what is in now and was not so before. Headers that others set
-// around the handler are not its own, and are made anew for every response.
+// changedHeaders returns the headers that the handler added or changed. The others come from outer
+// middleware, which sets them again on a replay.
 func changedHeaders(before, now http.Header) http.Header {
 	h := http.Header{}
 	for name, values := range now {

@@ -24,7 +24,7 @@ type Backend interface {
 	Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error)
 }
 
-// policySource is a backend that knows for how long events are remembered.
+// policySource is a Backend that can report a consumer's retention.
 type policySource interface {
 	Policy(ctx context.Context, consumer string) (warifu.Policy, error)
 }
@@ -32,8 +32,8 @@ type policySource interface {
 // Defaults and bounds.
 const (
 	requestBytesDefault  = 1 << 20
-	responseBytesDefault = 256 << 10 // as many as a consumer keeps by default
-	responseBytesMax     = 512 << 10 // as many as any consumer keeps
+	responseBytesDefault = 256 << 10 // a consumer's default result limit
+	responseBytesMax     = 512 << 10 // the largest result limit that a consumer can have
 	waitMax              = 30 * time.Second
 	leaseMin             = time.Second
 	leaseMax             = 24 * time.Hour
@@ -134,7 +134,6 @@ type Config struct {
 	Clock func() time.Time
 }
 
-// setDefaults sets the defaults.
 func (c *Config) setDefaults() {
 	if c.Webhook != nil {
 		c.Key = c.Webhook.id
@@ -171,7 +170,7 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// validate reports everything that is wrong at once.
+// validate returns an error that lists every invalid setting.
 func (c *Config) validate() error {
 	var errs []error
 	failIf := func(invalid bool, format string, args ...any) {
@@ -218,7 +217,7 @@ func (c *Config) validate() error {
 
 func (f *Fingerprint) unset() bool { return f.Content == nil && f.Scheme == "" }
 
-// check refuses what the store would.
+// check rejects an incomplete fingerprint, or a scheme name that the server would reject.
 func (f *Fingerprint) check() error {
 	if f.Content == nil || f.Scheme == "" || len(f.Scheme) > schemeBytesMax {
 		return fmt.Errorf("the Fingerprint needs Content and a Scheme of 1-%d characters", schemeBytesMax)

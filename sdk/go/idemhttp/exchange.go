@@ -27,21 +27,21 @@ type exchange struct {
 
 	body  []byte // nil when it was not read
 	event warifu.Event
-	begin func() bool // false: the client is gone, and nothing has begun
+	begin func() bool // see detachContext
 
 	state   *runState
 	expires time.Time
 	capture *capture
 	ran     bool
-	// Of the last run:
+	// Results of the handler's latest run.
 	response capturedResponse
 	action   keyAction
-	panicked any // after a complete response; raised again once that is sent
-	// awaitsEcho: nothing was written, and Echo's error handler may still respond.
+	panicked any // a panic after a complete response; raised again once the response is sent
+	// awaitsEcho means that the handler wrote nothing, and Echo's error handler may still respond.
 	awaitsEcho bool
 }
 
-// serve asks the backend and sends what comes of it.
+// serve claims the key, and sends the handler's response, a replay or a problem response.
 func (x *exchange) serve() {
 	ctx, begin, end := detachContext(x.r)
 	defer end()
@@ -65,7 +65,7 @@ func (x *exchange) serve() {
 		x.respond(result.Accepted, err)
 	default:
 		p, retryAfter := problemForError(err)
-		if x.r.Context().Err() == nil { // else it is the client that ended it
+		if x.r.Context().Err() == nil { // a client disconnect is not worth logging
 			x.logFailure(p, err)
 		}
 		x.writeProblem(p, nil, retryAfter)
@@ -88,9 +88,9 @@ func (x *exchange) claimOptions() []warifu.ClaimOption {
 	return append(slices.Clip(x.m.opts), warifu.WithTraceID(trace.SpanContextFromContext(remote).TraceID()))
 }
 
-// detachContext is the context of a request under a key. The client's leaving ends it
-// only until begin is called, which says whether it was in time; from then on only
-// the server's own deadline does, and the loss of the lease, which the backend adds.
+// detachContext returns the context for the claim and the handler. A client disconnect cancels it
+// only until begin is called, just before the handler starts. begin returns false if the client has
+// already disconnected. The request's deadline always applies. Call end to release the context.
 func detachContext(r *http.Request) (ctx context.Context, begin func() bool, end func()) {
 	ctx = context.WithoutCancel(r.Context())
 	cancelDeadline := func() {}
@@ -98,26 +98,26 @@ func detachContext(r *http.Request) (ctx context.Context, begin func() bool, end
 		ctx, cancelDeadline = context.WithDeadline(ctx, at)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	if r.Context().Err() != nil { // AfterFunc would say so only after a while, and the claim be under way
+	if r.Context().Err() != nil { // AfterFunc would cancel asynchronously, possibly after the claim is sent
 		cancel()
 	}
 	begin = context.AfterFunc(r.Context(), cancel)
 	return ctx, begin, func() {
-		_ = begin() // nobody asks any more
+		_ = begin() // unregisters the AfterFunc
 		cancel()
 		cancelDeadline()
 	}
 }
 
-// errOutcomeUnknown and errReleased are the handler's status, as an error for the backend.
+// handle returns these errors so that the backend does not store the response.
 var (
 	errOutcomeUnknown = errors.New("idemhttp: the handler's outcome is unknown")
 	errReleased       = errors.New("idemhttp: the key was released")
 )
 
-// handle runs the handler, and judges. A backend whose transaction has to be
-// repeated calls it again; a response that has been sent already cannot be taken
-// back, and is cut off.
+// handle is the backend's callback. It runs the handler and converts the response to a completion
+// or an error. A transactional backend calls it again to retry. That fails if the first response
+// was streamed, because the client already has part of it.
 func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	switch {
 	case x.ran && x.response.streaming:
@@ -128,7 +128,7 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	x.ran, x.action, x.response = true, actionLeave, capturedResponse{}
 	x.state = &runState{grant: g, outer: runStateOf(ctx)}
 	x.expires = time.Time{}
-	if !g.Unprotected { // nothing is remembered yet
+	if !g.Unprotected { // an unprotected run has no record yet
 		x.expires = x.m.expiry(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -164,7 +164,8 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	return c, nil
 }
 
-// callHandler calls the handler. A panic leaves the key, unless it follows a complete response.
+// callHandler runs the wrapped handler. After a panic the outcome is unknown, unless the response
+// was already complete.
 func (x *exchange) callHandler(ctx context.Context) {
 	returned := false
 	defer func() {
@@ -203,8 +204,8 @@ func (x *exchange) abort() {
 	panic(http.ErrAbortHandler)
 }
 
-// judge: a handler that was told to stop and said nothing has not succeeded, though
-// net/http would send 200 for it.
+// keyAction decides what happens to the key after a run. A cancelled handler that wrote nothing has
+// not succeeded, although net/http would send 200 for it.
 func (x *exchange) keyAction(ctx context.Context) keyAction {
 	switch {
 	case x.state.released.Load():
@@ -217,9 +218,10 @@ func (x *exchange) keyAction(ctx context.Context) keyAction {
 	return x.m.cfg.keyAction(x.response.status)
 }
 
-// respond sends the handler's response, if it is stored or not to be stored. A
-// refusal is stored when it is accepted: a backend that rolled back may return the
-// handler's error all the same.
+// respond sends the handler's response if it was stored, if it released the key, or if it is an
+// error that is not meant to be stored. Otherwise it reports an unknown outcome. A rejection counts
+// as stored only if accepted is true, because a backend that rolled back may still return the
+// handler's error.
 func (x *exchange) respond(accepted bool, err error) {
 	var rejection *warifu.RejectedError
 	isStored := x.action == actionStore && err == nil || x.action == actionReject && accepted && errors.As(err, &rejection)
@@ -237,16 +239,16 @@ func (x *exchange) respond(accepted bool, err error) {
 	}
 }
 
-// replay sends what an earlier try left.
+// replay sends the stored response of an earlier request.
 func (x *exchange) replay(s *warifu.Stored) {
 	if x.ran && x.response.streaming {
-		x.abort() // another's response cannot be put behind this one's head
+		x.abort() // this run's headers are already sent
 	}
 	p, err := x.m.readStored(s)
 	if err != nil {
 		x.logFailure(&internal, err)
 	}
-	if p.status == 0 || err != nil { // done, without a word of how it was answered
+	if p.status == 0 || err != nil { // the event is completed, but has no usable HTTP response
 		// A webhook sender may disable an endpoint that answers 410.
 		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.cfg.Webhook == nil {
 			x.w.Header().Set(x.m.cfg.ReplayedHeader, "true")
@@ -261,14 +263,15 @@ func (x *exchange) replay(s *warifu.Stored) {
 	h := x.w.Header()
 	h.Set(x.m.cfg.ReplayedHeader, "true")
 	if x.m.cfg.Stripe && p.status >= http.StatusInternalServerError {
-		h.Set("Stripe-Should-Retry", "false") // it would be the same again
+		h.Set("Stripe-Should-Retry", "false") // a retry would get the same replay
 	}
 	x.expires = p.expires
 	p.decodeFor(x.r)
 	p.write(x.w, func() { x.addCommonHeaders(h); setExpires(h, x.expires) })
 }
 
-// writeProblem answers with a problem; why is told to the client.
+// writeProblem sends a problem response. It includes the text of cause, except for an internal
+// error.
 func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duration) {
 	detail := ""
 	if cause != nil && p != &internal {
@@ -281,15 +284,15 @@ func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duratio
 
 // addHandlerHeaders adds the middleware's headers to a handler's response.
 func (x *exchange) addHandlerHeaders(h http.Header, status int) {
-	h.Del(x.m.cfg.ReplayedHeader) // on replays only, whoever set it
+	h.Del(x.m.cfg.ReplayedHeader) // only replays may have this header
 	x.addCommonHeaders(h)
 	if v := x.m.cfg.keyAction(status); (v == actionStore || v == actionReject) && !x.state.released.Load() && x.state.failed.Load() == nil {
 		setExpires(h, x.expires)
 	}
 }
 
-// addCommonHeaders adds what every response has: which key it is for, and that scripts of
-// other origins may read the headers.
+// addCommonHeaders echoes the idempotency key and exposes the middleware's headers to cross-origin
+// scripts.
 func (x *exchange) addCommonHeaders(h http.Header) {
 	if name := x.m.cfg.Key.header; name != "" && len(x.r.Header.Values(name)) == 1 {
 		h.Set(name, x.r.Header.Get(name))
@@ -297,7 +300,8 @@ func (x *exchange) addCommonHeaders(h http.Header) {
 	exposeHeaders(h, x.m.expose)
 }
 
-// request is the request with its body from memory, if it is there.
+// request returns a copy of the request. If the middleware has read the body, the copy reads it
+// from memory.
 func (x *exchange) request(ctx context.Context) *http.Request {
 	r := x.r.WithContext(ctx)
 	if x.body == nil {
@@ -307,7 +311,7 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 	return r
 }
 
-// logFailure reports what is not the client's doing.
+// logFailure logs server-side problems and ignores client errors.
 func (x *exchange) logFailure(p *problem, err error) {
 	logger := x.m.cfg.Logger
 	if p == &internal {

@@ -84,10 +84,10 @@ func requestDigest(scheme, method, path string, content []byte) warifu.Digest {
 	return warifu.Digest{Scheme: scheme, Value: h.Sum(nil)}
 }
 
-// doRelaxed calls Backend.Do for an event whose digests are the raw one and, optionally,
-// a relaxed one. Records keep the raw digest because earlier releases know no other. A
-// difference in any shared scheme is a mismatch, so after one doRelaxed claims again
-// with the relaxed digest alone. It sets *relaxed before it does.
+// doRelaxed calls Backend.Do for an event with a byte-exact digest and, optionally, a relaxed one
+// that ignores insignificant differences. Records keep the exact digest because earlier releases
+// know no other. A difference in any shared scheme is a mismatch, so after a mismatch doRelaxed
+// sets *relaxed and claims again with only the relaxed digest.
 func doRelaxed(ctx context.Context, b Backend, e warifu.Event, relaxed *bool, handler warifu.Handler, opts []warifu.ClaimOption) (warifu.Result, error) {
 	ran := false
 	result, err := b.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {

@@ -7,8 +7,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// identify finds out whose request it is, and which. What needs no body comes first:
-// who is refused for it, or needs no key, has none taken into memory.
+// identify extracts the principal and the key, and sets x.event. It leaves x.event empty if the
+// request should pass through. Checks that need no body come first, so that a rejected or keyless
+// request is not read into memory.
 func (x *exchange) identify() (*problem, error) {
 	if x.m.cfg.Webhook != nil {
 		return x.identifyWebhook()
@@ -22,7 +23,7 @@ func (x *exchange) identify() (*problem, error) {
 			return p, err
 		}
 	}
-	deferPrincipal := inBody && x.m.cfg.Optional // whose it is matters only where there is a key
+	deferPrincipal := inBody && x.m.cfg.Optional // a request without a key needs no principal
 	if !deferPrincipal {
 		if principal, p = x.principal(); p != nil {
 			return p, nil
@@ -30,7 +31,7 @@ func (x *exchange) identify() (*problem, error) {
 	}
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
 		if errors.Is(err, errBodyRead) && x.alreadyClaimed(x.eventID(principal, x.m.cfg.Path(x.r), key)) {
-			return nil, nil // mounted twice, and the outer one has compared the body
+			return nil, nil // the middleware is mounted twice, and the outer one has compared the body
 		}
 		x.logFailure(p, err)
 		return p, err
@@ -66,7 +67,7 @@ func (x *exchange) identifyWebhook() (p *problem, err error) {
 	return x.buildEvent(sender, key)
 }
 
-// principal asks whose request it is, with a request whose body cannot be used up.
+// principal calls Config.Principal with an empty body, so that it cannot consume the real one.
 func (x *exchange) principal() (string, *problem) {
 	r := x.r.WithContext(x.r.Context())
 	r.Body = http.NoBody
@@ -78,7 +79,7 @@ func (x *exchange) principal() (string, *problem) {
 	return principal, nil
 }
 
-// key is empty where the request has none and needs none.
+// key extracts the idempotency key. It returns "" and no problem if an optional key is missing.
 func (x *exchange) key() (string, *problem, error) {
 	key, err := x.m.cfg.Key.extract(x.r, x.body)
 	switch {
@@ -97,7 +98,7 @@ func (x *exchange) eventID(principal, path, key string) string {
 	return EventID(principal, x.r.Method, path, key)
 }
 
-// buildEvent makes the event of the key.
+// buildEvent sets x.event to the request's event ID, digests and time.
 func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 	m := x.m
 	path := m.cfg.Path(x.r)

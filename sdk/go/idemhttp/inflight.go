@@ -11,8 +11,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// overdueMax bounds how long a handler that has lost its lease blocks retries, counted
-// from the first one. After that the handler is presumed to hang.
+// overdueMax bounds how long a handler that has lost its lease blocks retries, counted from the
+// first retry. After that the handler is presumed to hang.
 const overdueMax = 15 * time.Minute
 
 // inFlightGuard is a Backend that keeps a retry from repeating a handler that has outlived
@@ -37,7 +37,7 @@ type handlerRun struct {
 	digests   []warifu.Digest
 	returned  <-chan struct{} // closed when the run's Do call has ended
 	leaseLost func() bool
-	deadline  func() time.Time // fixed by its first call
+	deadline  func() time.Time // returns the time of its first call plus overdueMax
 	done      chan struct{}
 	// Valid once done is closed.
 	final      bool
@@ -61,7 +61,8 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 			return warifu.Result{}, warifu.ErrInProgress
 		}
 	case last.sharesDigest(&e):
-		// The retry waits here. A frozen server could grant its claim after we had given up on it.
+		// Wait locally instead of on the server. A stalled server could grant the retry's claim
+		// after this process had stopped waiting for it.
 		start := time.Now()
 		if !last.awaitReturn(ctx, f.wait) {
 			return warifu.Result{}, warifu.ErrInProgress
@@ -136,7 +137,8 @@ func (f *inFlightGuard) start(ctx context.Context, key *activeKey, digests []war
 	return run, previous
 }
 
-// sharesDigest is false for other content, which the server rejects as a mismatch.
+// sharesDigest reports whether e has the run's content. The server rejects other content as a
+// mismatch.
 func (r *handlerRun) sharesDigest(e *warifu.Event) bool {
 	return len(e.Digests) == 0 || slices.ContainsFunc(r.digests, func(d warifu.Digest) bool {
 		return d.Scheme == e.Digests[0].Scheme && bytes.Equal(d.Value, e.Digests[0].Value)

@@ -29,8 +29,8 @@ const keyBytesMax = 255
 type Extractor struct {
 	extract   func(r *http.Request, body []byte) (string, error)
 	needsBody bool
-	header    string // whose value is echoed
-	err       error  // what was wrong with its arguments; New reports it
+	header    string // the request header to echo in the response, if any
+	err       error  // an invalid constructor argument, which New reports
 }
 
 // Header reads the key from a header, which must occur once. The key is 1-255 printable
@@ -111,7 +111,7 @@ func ExtractFunc(f func(r *http.Request, body []byte) (string, error)) Extractor
 	e.extract = func(r *http.Request, body []byte) (string, error) {
 		key, err := f(r, body)
 		if err == nil && key == "" {
-			err = ErrNoKey // never a key that all share
+			err = ErrNoKey // otherwise all such requests would share the empty key
 		}
 		return key, err
 	}
@@ -127,7 +127,7 @@ func (e *Extractor) check() error {
 	return e.err
 }
 
-// parseKey reads the value of a key header. It is pure.
+// parseKey parses the value of a key header.
 func parseKey(value string) (string, error) {
 	key := strings.Trim(value, " \t")
 	if strings.HasPrefix(key, `"`) {
@@ -163,7 +163,8 @@ func unquote(s string) (string, bool) {
 
 func notPrintable(r rune) bool { return r < ' ' || r > '~' }
 
-// keyOf is the key that a JSON value stands for. Its error says what it must be.
+// keyOf converts a JSON value to a key. The error text completes the sentence "the value must be
+// ...".
 func keyOf(value any) (string, error) {
 	if n, ok := value.(json.Number); ok {
 		if n == "-0" || len(n) > keyBytesMax || strings.ContainsAny(string(n), ".eE") {
@@ -175,7 +176,7 @@ func keyOf(value any) (string, error) {
 	if !ok {
 		return "", errors.New("a string or an integer")
 	}
-	// U+FFFD stands for any half of a surrogate pair, and so for more than one key.
+	// Decoding turns every lone surrogate into U+FFFD, which would merge different keys.
 	if len(s) == 0 || len(s) > keyBytesMax || strings.ContainsFunc(s, unicode.IsControl) || strings.ContainsRune(s, utf8.RuneError) {
 		return "", fmt.Errorf("1-%d bytes of text without control characters", keyBytesMax)
 	}

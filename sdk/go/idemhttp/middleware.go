@@ -23,8 +23,8 @@ type Middleware struct {
 	allow, deny        []string
 	expose             []string
 	opts               []warifu.ClaimOption
-	defaultFingerprint bool         // the default fingerprint is in use
-	errorLog           *slog.Logger // for what only the developer can fix
+	defaultFingerprint bool
+	errorLog           *slog.Logger // for setup errors and panics
 }
 
 // New returns a Middleware, or an error that lists every invalid setting in c.
@@ -67,7 +67,7 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 			x.writeProblem(p, err, 0)
 			return
 		}
-		if x.event.ID == "" || x.alreadyClaimed(x.event.ID) { // no key, and none needed; or wrapped twice
+		if x.event.ID == "" || x.alreadyClaimed(x.event.ID) { // an optional key is missing, or the handler is wrapped twice
 			next.ServeHTTP(w, x.request(r.Context()))
 			return
 		}
@@ -75,8 +75,8 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// alreadyClaimed reports whether the request runs under its key already: then this is a
-// second Wrap around the same handler, which would wait for the first.
+// alreadyClaimed reports whether an outer Wrap has claimed this event for the same request. A
+// second claim would wait for the first.
 func (x *exchange) alreadyClaimed(eventID string) bool {
 	for s := runStateOf(x.r.Context()); s != nil; s = s.outer {
 		if s.grant.Consumer == x.m.cfg.Consumer && s.grant.EventID == eventID {
@@ -86,11 +86,11 @@ func (x *exchange) alreadyClaimed(eventID string) bool {
 	return false
 }
 
-// policyTimeout bounds how long a handler is held up by a policy that is not known yet.
+// policyTimeout bounds how long fetching an uncached policy delays the handler.
 const policyTimeout = time.Second
 
-// expiry is until when a request that is granted now is remembered at least; zero
-// when the backend does not know.
+// expiry returns the earliest expiry of a record that is created now, or zero if the retention is
+// unknown.
 func (m *Middleware) expiry(ctx context.Context) time.Time {
 	backend, ok := m.cfg.Backend.(policySource)
 	if !ok {
@@ -111,7 +111,7 @@ func setExpires(h http.Header, at time.Time) {
 	}
 }
 
-// exposeHeaders lets scripts of other origins read headers, beside those it is set for.
+// exposeHeaders adds the missing names to Access-Control-Expose-Headers.
 func exposeHeaders(h http.Header, names []string) {
 	const name = "Access-Control-Expose-Headers"
 	if len(h[name]) == 0 {
@@ -133,16 +133,16 @@ func keyProblem(err error) *problem {
 	return &keyInvalid
 }
 
-// errBodyBroken: the body ended early, or its encoding is wrong.
+// errBodyBroken means that the body was truncated or its transfer encoding was invalid.
 var errBodyBroken = errors.New("the body is incomplete")
 
-// errBodyRead: another middleware read the body and left nothing; its fingerprint
-// would be the same for every request.
+// errBodyRead fails a request whose body is gone. Otherwise all such requests would have the same
+// fingerprint.
 var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
 
-// readBody reads all of a body that is not too long.
+// readBody reads the whole request body, up to limit bytes.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *problem, error) {
-	if r.Body == nil { // no server makes such a request; adapters of other frameworks do
+	if r.Body == nil { // never from net/http, but possible with framework adapters
 		return []byte{}, nil, nil
 	}
 	if r.ContentLength > limit {
@@ -160,7 +160,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
 	case errors.Is(err, http.ErrBodyReadAfterClose):
 		return nil, &internal, errBodyRead
-	case err != nil: // what it says is about the connection
+	case err != nil: // err has connection details that the client does not need
 		return nil, &bodyInvalid, errBodyBroken
 	case r.ContentLength >= 0 && int64(len(body)) != r.ContentLength:
 		return nil, &internal, errBodyRead

@@ -31,7 +31,7 @@ type Webhook struct {
 	err   error
 }
 
-// signedHeaders is what a request claims about its signature.
+// signedHeaders holds the unverified signature fields of a request.
 type signedHeaders struct {
 	prefix     string // signed before the body
 	timed      bool

@@ -14,26 +14,24 @@ import (
 // each type.
 const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"
 
-// What is told to those that are to come again when nobody said when.
+// Minimum values of Retry-After.
 const (
 	retryAfterDefault = time.Second
-	retryAfterInDoubt = time.Minute // when somebody has found out what happened
+	retryAfterInDoubt = time.Minute // an operator must resolve the event first
 )
 
-// problem is one way in which a request is answered without its handler's
-// response.
+// problem is a type of error response that the middleware generates.
 type problem struct {
-	slug   string // of its type
+	slug   string // the end of the type URI
 	status int
 	title  string
-	// again, unless zero: the same request may succeed later, and Retry-After is at
-	// least this.
+	// retryAfterMin is the minimum Retry-After, or zero if a retry cannot succeed.
 	retryAfterMin time.Duration
-	// Stripe's words for it.
+	// The error type and code in Stripe mode.
 	stripeType, stripeCode string
 }
 
-// The problems. Their slugs and statuses are an interface: see PROBLEMS.md.
+// The slugs and statuses are public API, documented in PROBLEMS.md.
 var (
 	keyMissing = problem{slug: "key-missing", status: http.StatusBadRequest, title: "The request needs an idempotency key.",
 		stripeType: "invalid_request_error", stripeCode: "idempotency_key_missing"}
@@ -63,8 +61,8 @@ var (
 		stripeType: "api_error", stripeCode: "idempotency_internal"}
 )
 
-// errorProblems are what the backend says of requests whose handler did not run, in the
-// order in which they are looked for.
+// errorProblems maps the backend's errors to problems when the handler did not run. The first match
+// applies.
 var errorProblems = []struct {
 	err error
 	is  *problem
@@ -73,7 +71,7 @@ var errorProblems = []struct {
 	{warifu.ErrMismatch, &keyReused},
 	{warifu.ErrInDoubt, &inDoubt},
 	{warifu.ErrTooOld, &tooOld},
-	// The service's own faults, which coming again does not mend.
+	// Server-side bugs and misconfiguration, which a retry cannot fix.
 	{warifu.ErrInvalid, &internal},
 	{warifu.ErrUnauthenticated, &internal},
 	{warifu.ErrPermissionDenied, &internal},
@@ -82,10 +80,8 @@ var errorProblems = []struct {
 	{warifu.ErrInternal, &internal},
 }
 
-// problemForError finds the problem that an error of the backend is, and when to come
-// again. What is none of the above is unavailable: the service cannot be asked, has
-// too much to do, is over its own quota or going down; a database says no in its
-// own words.
+// problemForError returns the problem and the retry delay for a backend error. An unlisted error,
+// such as an outage, overload, an exceeded quota or a database error, maps to unavailable.
 func problemForError(err error) (*problem, time.Duration) {
 	var callErr *warifu.Error
 	retryAfter := time.Duration(0)
@@ -100,8 +96,8 @@ func problemForError(err error) (*problem, time.Duration) {
 	return &unavailable, retryAfter
 }
 
-// problemDocument is what is sent: RFC 9457, and beside it Stripe's own shape or the
-// answer of a [Receiver].
+// problemDocument is an RFC 9457 response body. Error is set in Stripe mode, and a [Receiver] sets
+// ID and Accepted.
 type problemDocument struct {
 	Type     string       `json:"type"`
 	Title    string       `json:"title"`
@@ -118,7 +114,6 @@ type stripeError struct {
 	Message string `json:"message"`
 }
 
-// document is how the problem is told here.
 func (p *problem) document(base string, stripe bool, detail string) problemDocument {
 	d := problemDocument{Type: base + p.slug, Title: p.title, Status: p.status, Detail: detail}
 	if stripe {
@@ -130,7 +125,7 @@ func (p *problem) document(base string, stripe bool, detail string) problemDocum
 	return d
 }
 
-// write sends the problem; after is when to come again, where that helps.
+// write sends d. It ignores retryAfter unless the problem is retryable.
 func (p *problem) write(w http.ResponseWriter, d *problemDocument, retryAfter time.Duration) {
 	h := w.Header()
 	if p.retryAfterMin > 0 {
@@ -143,13 +138,13 @@ func (p *problem) write(w http.ResponseWriter, d *problemDocument, retryAfter ti
 	h.Set("Content-Type", "application/problem+json")
 	h.Set("Cache-Control", "no-store")
 	body, err := json.Marshal(d)
-	if err != nil { // it has nothing that cannot be written
+	if err != nil { // these field types always encode
 		panic(err)
 	}
 	writeResponse(w, d.Status, body)
 }
 
-// ceilSeconds rounds up: who comes too early comes twice.
+// ceilSeconds formats d for Retry-After. It rounds up so that the client does not retry too early.
 func ceilSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }

@@ -21,10 +21,10 @@ const (
 // The capture's lock guards it.
 type sender struct {
 	w        http.ResponseWriter
-	stallMax time.Duration // limit of one wait
-	budget   time.Duration // limit of all remaining waits
-	deadline time.Time     // of the handler, if it has one
-	chunk    []byte        // an abandoned write must not use the handler's memory
+	stallMax time.Duration // the limit for one write
+	budget   time.Duration // the time left for all writes
+	deadline time.Time     // the handler's deadline, if it has one
+	chunk    []byte        // a copy, because an abandoned write must not read the handler's buffer
 	dropped  bool
 	onDrop   chan struct{} // closed when dropped is set
 	writing  sync.WaitGroup
@@ -35,7 +35,8 @@ func newSender(ctx context.Context, w http.ResponseWriter, timeout time.Duration
 	return &sender{w: w, budget: timeout, stallMax: max(stallMin, timeout/stallDivisor), deadline: deadline, onDrop: make(chan struct{})}
 }
 
-// write ignores errors, because the response is also for the client's retry.
+// write sends p in chunks. It ignores errors, so that the handler can finish the response for the
+// client's retry.
 func (s *sender) write(p []byte) {
 	for part := range slices.Chunk(p, chunkBytes) {
 		if s.dropped {

@@ -16,35 +16,33 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// How a response is stored: its body is the result's body, so that whoever looks
-// at the event reads what the client read; the rest is metadata, which stays when
-// a body is omitted. Header lines are form-encoded, which takes any bytes.
+// The metadata keys of a stored response. The response body is stored unchanged as the result's
+// body, so an operator sees what the client received. Everything else is metadata, which is kept
+// even if the body is omitted. Headers are form-encoded, because they can contain any bytes.
 const (
 	metaStatus  = "http-status"
 	metaHeader  = "http-header"
 	metaExpires = "http-expires" // RFC 3339
-	metaLength  = "http-length"  // with metaSum: of a body that is not kept
+	metaLength  = "http-length"  // this and metaSum are set only for an omitted body
 	metaSum     = "http-sha256"
 )
 
-// Bounds of what is stored beside the body.
 const (
-	// headerBytesMax bounds the encoded header lines, so that all metadata stays
-	// below the contract's 4 KiB.
+	// headerBytesMax bounds the encoded headers, so that the metadata stays below the server's 4
+	// KiB limit.
 	headerBytesMax = 3 << 10
-	// contentTypeMax is the contract's bound.
+	// contentTypeMax is the server's limit.
 	contentTypeMax = 255
 )
 
-// oversizedBody is longer than any result may be: given as a body it makes the client
-// complete with TOO_LARGE. What is sent in its place is its digest; the digest of
-// the true body is in the metadata, so that another result is still told apart.
-// It is never written to, and so takes no memory.
+// oversizedBody stands in for a body that was too large to buffer. It exceeds every result limit,
+// so the SDK completes with TOO_LARGE and sends only its digest. The real body's digest is in the
+// metadata, so different responses stay distinguishable. The array is never written, so it uses no
+// physical memory.
 var oversizedBody [512<<10 + 1]byte
 
-// neverStoredHeaders are the headers that are of one connection, one credential or one moment.
-// Those that Connection and Trailer name, and the middleware's own, are treated
-// likewise.
+// neverStoredHeaders are specific to one connection, credential or response. The middleware's
+// headers, and any header listed in Connection or Trailer, are not stored either.
 var neverStoredHeaders = []string{
 	"Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
 	"Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
@@ -52,8 +50,7 @@ var neverStoredHeaders = []string{
 	"Date", "Content-Length", "Idempotency-Key", "Access-Control-Expose-Headers",
 }
 
-// completion is the stored form of a response; left tells which headers found no
-// room.
+// completion returns the stored form of a response, and the names of the headers that did not fit.
 func (m *Middleware) completion(r *capturedResponse, expires time.Time) (c warifu.Completion, dropped []string) {
 	lines, dropped := encodeHeader(m.storableHeaders(r.header))
 	c = warifu.Completion{
@@ -73,14 +70,14 @@ func (m *Middleware) completion(r *capturedResponse, expires time.Time) (c warif
 	return c, dropped
 }
 
-// isStorableContentType reports whether the contract takes a content type: one that it does not
-// take would cost the completion. It stays in the header lines.
+// isStorableContentType reports whether the server accepts contentType. An invalid one would fail
+// the completion, so it is stored only among the headers.
 func isStorableContentType(contentType string) bool {
 	return len(contentType) <= contentTypeMax && utf8.ValidString(contentType) &&
 		!strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r == 0x7f })
 }
 
-// storableHeaders are the headers that may be stored, and replayed.
+// storableHeaders returns the headers that may be stored and replayed.
 func (m *Middleware) storableHeaders(h http.Header) http.Header {
 	kept := http.Header{}
 	deny := slices.Concat(neverStoredHeaders, m.deny)
@@ -94,7 +91,7 @@ func (m *Middleware) storableHeaders(h http.Header) http.Header {
 	return kept
 }
 
-// headerNamesIn are the headers that the value of another one names.
+// headerNamesIn returns the names listed in a header such as Connection.
 func headerNamesIn(h http.Header, by string) (names []string) {
 	for _, line := range h.Values(by) {
 		for name := range strings.SplitSeq(line, ",") {
@@ -104,8 +101,8 @@ func headerNamesIn(h http.Header, by string) (names []string) {
 	return names
 }
 
-// encodeHeader writes header lines, as many as have room: those that say what the
-// body is before the others, and short ones first.
+// encodeHeader form-encodes as many headers as fit in headerBytesMax. Content-*, Location and Etag
+// have priority, followed by the shortest headers.
 func encodeHeader(h http.Header) (lines string, dropped []string) {
 	size := func(name string) int { return len(url.Values{name: h[name]}.Encode()) + 1 }
 	rank := func(name string) int {
@@ -129,15 +126,15 @@ func encodeHeader(h http.Header) (lines string, dropped []string) {
 
 // replay is a stored response.
 type replay struct {
-	status  int // 0: it is not known any more
+	status  int // 0 if no status was stored
 	header  http.Header
 	body    []byte
 	omitted warifu.Omission
 	expires time.Time
 }
 
-// readStored reads a stored response back. What another program stored for the
-// event, such as an operator who resolved it, has a body at most.
+// readStored decodes a stored response. A result from another source, such as an operator who
+// resolved the event, has no status or headers.
 func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	p := replay{header: http.Header{}, body: s.Body, omitted: s.Omitted}
 	if _, ok := s.Metadata[metaSum]; ok && p.omitted == warifu.NotOmitted {
@@ -157,7 +154,7 @@ func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	if p.status, err = strconv.Atoi(status); err != nil || p.status < 200 || p.status > 999 {
 		return p, fmt.Errorf("read stored status %q: out of range", status)
 	}
-	p.header = m.storableHeaders(http.Header(lines)) // also what was stored before a name was denied
+	p.header = m.storableHeaders(http.Header(lines)) // a header may have been denied since it was stored
 	if at, ok := s.Metadata[metaExpires]; ok {
 		if p.expires, err = time.Parse(time.RFC3339, at); err != nil {
 			return p, fmt.Errorf("read stored expiry: %w", err)
@@ -166,15 +163,14 @@ func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	return p, nil
 }
 
-// bodyHeaders describe a body, and go when it does.
+// bodyHeaders describe the body, so a replay without its body omits them.
 var bodyHeaders = []string{
 	"Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Content-Range", "Content-Location",
 	"Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag",
 }
 
-// write sends the replay. Without its body it has the status that the client is to
-// know, so that it does not try again under another key, and a header that says
-// what is missing.
+// write sends the replay. If the body was omitted, a header gives the reason. The status stays the
+// original one, so that the client does not repeat the request with a new key.
 func (p *replay) write(w http.ResponseWriter, addHeaders func()) {
 	h := w.Header()
 	for name, values := range p.header {
@@ -185,7 +181,7 @@ func (p *replay) write(w http.ResponseWriter, addHeaders func()) {
 			h.Del(name)
 		}
 		h.Set(headerOmitted, p.omitted.String())
-		h["Content-Type"] = nil // no guess about nothing
+		h["Content-Type"] = nil // disables content sniffing
 	}
 	addHeaders()
 	writeResponse(w, p.status, p.body)

@@ -38,23 +38,23 @@ func (s ServerErrors) String() string {
 	return "UNKNOWN"
 }
 
-// keyAction is what a response means for its key.
+// keyAction is what the middleware does with a key after the handler has responded.
 type keyAction uint8
 
 const (
-	actionLeave   keyAction = iota // nobody knows what happened
-	actionRelease                  // nothing happened
-	actionStore                    // it happened; replay it
-	actionReject                   // refused for good; replay it
+	actionLeave   keyAction = iota // the outcome is unknown; let the lease expire
+	actionRelease                  // the handler had no effect; let a retry run
+	actionStore                    // store the response as a success
+	actionReject                   // store the response as a permanent failure
 )
 
-// transientStatuses depend on the caller or the moment, not on the request.
+// transientStatuses release the key by default, because the same request may succeed later.
 var transientStatuses = []int{
 	http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestTimeout,
 	http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests,
 }
 
-// keyAction decides by the status alone. It is pure.
+// keyAction returns the configured action for a response status.
 func (c *Config) keyAction(status int) keyAction {
 	final := slices.Contains(c.FinalStatuses, status)
 	retry := slices.Contains(c.RetryStatuses, status) || slices.Contains(transientStatuses, status) ||
@@ -77,10 +77,10 @@ func (c *Config) keyAction(status int) keyAction {
 	return actionLeave
 }
 
-// runState is what the context of a request under a key carries.
+// runState is the context value through which a handler reads its grant and reports its outcome.
 type runState struct {
 	grant    warifu.Grant
-	outer    *runState // of another middleware around this one, or nil
+	outer    *runState // the state of an enclosing middleware, or nil
 	released atomic.Bool
 	failed   atomic.Pointer[error]
 }

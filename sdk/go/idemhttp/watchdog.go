@@ -16,7 +16,7 @@ var errInterrupted = fmt.Errorf("idemhttp: the stream did not end after its clie
 // cannot see the disconnect, so an endless stream would otherwise hold its key forever.
 type watchdog struct {
 	limit        time.Duration
-	cancel       context.CancelCauseFunc // of the handler's context
+	cancel       context.CancelCauseFunc // cancels the handler's context
 	disconnected <-chan struct{}
 	stopped      chan struct{}
 	fired        atomic.Bool

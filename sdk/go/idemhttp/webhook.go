@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
-// metaBodyVaries marks a delivery that was accepted with another body than its first
-// attempt had. Later attempts will differ too.
+// metaBodyVaries marks a delivery whose accepted attempt had a different body from its first
+// attempt. The body of a later attempt may then differ too.
 const metaBodyVaries = "http-body-varies"
 
 // Delivery is a webhook request, or any other message that is resent until it is accepted.
@@ -67,8 +67,8 @@ type ReceiverConfig struct {
 // response with [Accepted].
 type Receiver struct {
 	cfg                ReceiverConfig
-	defaultFingerprint bool         // the default fingerprint is in use
-	errorLog           *slog.Logger // for what only the developer can fix
+	defaultFingerprint bool
+	errorLog           *slog.Logger // for setup errors
 }
 
 // NewReceiver returns a Receiver, or an error that lists the invalid settings in c.
@@ -90,7 +90,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	filled := Config{
 		Backend: c.Backend, Consumer: c.Consumer, Key: c.ID, Fingerprint: c.Fingerprint, Lease: c.Lease,
 		RequestBytesMax: c.RequestBytesMax, ProblemBase: c.ProblemBase, Logger: c.Logger,
-		Principal: func(*http.Request) (string, error) { return "", nil }, // Sender has its place
+		Principal: func(*http.Request) (string, error) { return "", nil }, // unused, but validate requires it
 	}
 	filled.setDefaults()
 	err := filled.validate()
@@ -156,7 +156,7 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p, retryAfter := problemForError(err)
-	if ran { // whatever the handler's error says of other events
+	if ran { // sentinel errors from the handler are about other events
 		if p = &outcomeUnknown; warifu.IsRetryable(err) {
 			p = &unavailable
 		}
@@ -173,7 +173,7 @@ func (v *Receiver) logFailure(ctx context.Context, p *problem, err error) {
 	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", v.cfg.Consumer, "problem", p.slug, "error", err)
 }
 
-// identify finds out which delivery it is.
+// identify reads the body, authenticates the sender and builds the delivery's event.
 func (v *Receiver) identify(w http.ResponseWriter, r *http.Request) (Delivery, warifu.Event, *problem, error) {
 	d := Delivery{Header: r.Header}
 	none := warifu.Event{}
@@ -211,13 +211,13 @@ func (v *Receiver) writeProblem(w http.ResponseWriter, p *problem, id string, ca
 	p.write(w, &d, retryAfter)
 }
 
-// writeAccepted says the same to the first delivery and to each later one.
+// writeAccepted sends the confirmation, which is the same for a first delivery and a duplicate.
 func writeAccepted(w http.ResponseWriter, id string) {
 	body, err := json.Marshal(struct {
 		ID       string `json:"id"`
 		Accepted bool   `json:"accepted"`
 	}{id, true})
-	if err != nil { // it has nothing that cannot be written
+	if err != nil { // these field types always encode
 		panic(err)
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -232,7 +232,7 @@ var ErrNoProof = errors.New("the response does not confirm the delivery")
 // confirmationBytesMax bounds what Accepted reads.
 const confirmationBytesMax = 64 << 10
 
-// The members of an answer.
+// The JSON paths of a confirmation's members.
 var (
 	pathID       = []string{"id"}
 	pathAccepted = []string{"accepted"}

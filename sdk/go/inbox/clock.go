@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// clockTolerance is how far the two clocks can differ before the local one counts.
+// clockTolerance is the largest difference between the clocks at which the inbox relies on the
+// database's clock alone.
 const clockTolerance = time.Minute
 
 // clocks is the time in the database and in this process. Either can be wrong.
@@ -27,8 +28,9 @@ func (in *Inbox) readClocks(ctx context.Context, db sqltx.Tx) (clocks, error) {
 // ahead is how far the database's clock is ahead of the local one.
 func (c clocks) ahead() time.Duration { return c.database.Sub(c.local) }
 
-// checkTime postpones an event that only one clock refuses, because a refusal dead-letters it.
-// An event that is in the future only by the local clock cannot have lost its record, so it runs.
+// checkTime checks an event time against both clocks. If only one rejects it, checkTime returns
+// ErrUnavailable, so that the message is redelivered instead of dead-lettered. An event that is in
+// the future only by the local clock cannot have lost its record, so it runs.
 func (c clocks) checkTime(eventTime time.Time, retention time.Duration) error {
 	database, local := checkTime(eventTime, c.database, retention), checkTime(eventTime, c.local, retention)
 	disputed := database != nil && local == nil || database == nil && errors.Is(local, warifu.ErrTooOld)

@@ -6,8 +6,8 @@ import (
 	"github.com/warifu/warifu/sdk/go"
 )
 
-// handlerError is a handler's own error: what it holds says nothing of this event, also
-// where the handler had it from another inbox or a call for another event.
+// handlerError wraps an error that the handler returned. Sentinel errors inside it may come from a
+// call for another event, so they must not be read as decisions about this one.
 type handlerError struct {
 	cause     error
 	retryable bool // the result of IsRetryable
@@ -29,7 +29,7 @@ func Disposition(r warifu.Result, err error) warifu.Action {
 		return warifu.DispositionOf(r, err)
 	}
 	switch {
-	case isHandlerError(err): // as any other failure, whatever it wraps
+	case isHandlerError(err): // ignore any sentinel error that it wraps
 		return warifu.DispositionOf(r, errors.New("the handler failed"))
 	case errors.Is(err, warifu.ErrMismatch):
 		return warifu.Disposition(warifu.Claim{Decision: warifu.Mismatch}, nil)

@@ -14,17 +14,18 @@ import (
 // sqliteRollbackCodes are NOMEM, INTERRUPT, IOERR and FULL, after which SQLite may roll back by itself.
 var sqliteRollbackCodes = []int{7, 9, 10, 13}
 
-// markInDoubtIfTxEnded puts the event in doubt if its handler ended the transaction, and returns nil
-// otherwise. A ROLLBACK removes the record, and the handler's later statements commit on their
-// own, so every delivery would repeat them. The handler holds the driver's own transaction,
-// so the statement cannot be intercepted.
+// markInDoubtIfTxEnded puts the event in doubt if its handler ended the transaction, and returns
+// nil otherwise. A ROLLBACK removes the record and the handler's later statements autocommit, so
+// every delivery would repeat them. The inbox cannot intercept the ROLLBACK, because the handler
+// uses the driver's transaction directly.
 func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, digests string, began time.Time, cause error) error {
 	if a.tx.Dialect() == sqltx.DialectSQLite && rolledBackBySQLite(ctx, cause) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	// The inbox's own savepoint is missing. That error aborts the transaction, so it cannot be probed.
+	// SQLSTATE 3B001 from an inbox statement means that its savepoint is gone. That error aborts
+	// the current transaction, so txEnded could not run its query.
 	state, _ := sqlState(cause)
 	if lostSavepoint := state == "3B001" && !isHandlerError(cause); !lostSavepoint && !a.txEnded(ctx, began) {
 		return nil
@@ -43,7 +44,7 @@ func (a *applyCall) txEnded(ctx context.Context, began time.Time) bool {
 	if a.tx.Dialect() == sqltx.DialectSQLite {
 		return savepoint{a.tx, savepointEvent}.undo(ctx) != nil && a.lacksOutcome(ctx)
 	}
-	var now dbTime // constant within a transaction
+	var now dbTime // now() is constant within a transaction
 	return a.tx.QueryRow(ctx, a.statements.clock).Scan(&now) == nil && !began.Equal(time.Time(now))
 }
 
@@ -52,7 +53,8 @@ func (a *applyCall) lacksOutcome(ctx context.Context) bool {
 	return errors.Is(err, sql.ErrNoRows) || err == nil && found.outcome == 0
 }
 
-// rolledBackBySQLite reports whether the failure explains a rollback. Cancellation interrupts a write.
+// rolledBackBySQLite reports whether SQLite, not the handler, may have rolled back after err.
+// SQLite also does so when a cancellation interrupts a write.
 func rolledBackBySQLite(ctx context.Context, err error) bool {
 	code, _ := sqliteCode(err)
 	return slices.Contains(sqliteRollbackCodes, code) ||

@@ -11,13 +11,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// The limits of the service hold here too, so that an event can move from one to
-// the other.
+// These limits match the server's, so that a consumer can switch between the inbox and the server.
 const (
 	contentTypeCharsMax = 255
 	metadataEntriesMax  = 16
 	metadataBytesMax    = 4 << 10
-	// eventTimeSkewMax is how far the clock of whoever makes events may be off.
+	// eventTimeSkewMax is the clock error allowed for the producer of an event.
 	eventTimeSkewMax = 5 * time.Minute
 )
 
@@ -31,8 +30,8 @@ func checkEvent(e *warifu.Event) error {
 	return validate.Digests(e.Digests)
 }
 
-// checkTime says whether an event that nothing is known of may count as new:
-// records are kept for as long as kept.
+// checkTime returns nil if an event without a record may be treated as new. It returns ErrTooOld if
+// the record may have expired, and ErrInvalid if eventTime is in the future.
 func checkTime(eventTime, now time.Time, retention time.Duration) error {
 	switch {
 	case eventTime.IsZero():
@@ -61,7 +60,8 @@ func checkCompletion(c *warifu.Completion) error {
 	return nil
 }
 
-// encodeDigests writes a JSON object from scheme to hex, which people can read.
+// encodeDigests returns a JSON object that maps each scheme to its hex digest, so that operators
+// can read the column.
 func encodeDigests(digests []warifu.Digest) (string, error) {
 	byScheme := make(map[string]string, len(digests))
 	for _, d := range digests {
@@ -71,8 +71,8 @@ func encodeDigests(digests []warifu.Digest) (string, error) {
 	return string(text), err
 }
 
-// digestsMatch says whether an event is the one that was stored: some common scheme
-// agrees and none differs, or neither side has any.
+// digestsMatch reports whether a delivery has the stored event's content. The two must share at
+// least one scheme and agree on every shared scheme, unless neither has any digests.
 func digestsMatch(stored string, given []warifu.Digest) (bool, error) {
 	var byScheme map[string]string
 	if err := json.Unmarshal([]byte(stored), &byScheme); err != nil {

@@ -11,13 +11,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// undoTimeout bounds making a failed handler's work impossible to commit, which
-// does not end with the caller's context.
+// undoTimeout bounds the cleanup after a handler failure, which ignores the caller's cancellation.
 const undoTimeout = 5 * time.Second
 
-// commitGuard makes sure that a commit after an error leaves nothing of an event. SQLite
-// has a savepoint, which costs it nothing. Elsewhere that would be two more trips
-// for every event, so the transaction is spoiled instead when something failed.
+// commitGuard ensures that nothing of a failed event is stored, even if the caller commits. On
+// SQLite it uses a savepoint. On other databases that would cost two round trips per event, so
+// after a failure it runs the poison statement, which always fails and aborts the transaction.
 type commitGuard struct {
 	savepoint
 	poison string
@@ -31,7 +30,7 @@ func (a *applyCall) newCommitGuard(ctx context.Context) (commitGuard, error) {
 	return g, g.set(ctx)
 }
 
-// undo returns an error when something of the event may still be committed.
+// undo discards the event's writes. It returns an error if they could still be committed.
 func (g commitGuard) undo(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
@@ -47,25 +46,24 @@ func (g commitGuard) undo(ctx context.Context) error {
 	case isTxAborted(err):
 		return nil
 	case g.tx.Transaction():
-		// The statement has not reached the database, most likely because the handler
-		// left rows open. Not the first choice: whoever retries from a savepoint of
-		// their own can do so in a spoiled transaction, and not in one that is gone.
-		_ = g.tx.Abort(ctx) // it is over either way, or its connection is
+		// The statement did not reach the database, most likely because the handler left rows open.
+		// A full rollback is the last resort, because it also removes any savepoint that the caller
+		// could retry from.
+		_ = g.tx.Abort(ctx) // after an error, the transaction or its connection has ended too
 		return nil
 	default:
 		return fmt.Errorf("could not abort the transaction; roll it back and do not commit: %w", err)
 	}
 }
 
-// isTxAborted says that after this error of a statement nothing can be committed. Only
-// the database's own answer says so: a driver calls a connection bad that is busy.
+// isTxAborted reports whether a statement's error proves that the transaction cannot commit. A "bad
+// connection" error does not, because drivers also return it for a busy connection.
 func isTxAborted(err error) bool {
 	_, fromDatabase := sqlState(err)
 	return fromDatabase || errors.Is(err, sql.ErrTxDone)
 }
 
-// savepoint is a place that a transaction can be taken back to; nothing without a
-// name.
+// savepoint is a SQL savepoint. Its methods do nothing if name is empty.
 type savepoint struct {
 	tx   sqltx.Tx
 	name string

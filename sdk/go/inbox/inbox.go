@@ -37,7 +37,8 @@ var (
 	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran; "+
 		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
 	errNoHandler = validate.FieldError("handler", "a function")
-	// errMoved: the record went away whenever it was looked at.
+	// errRecordDeleted means that on every try, the record blocked the insert but was deleted
+	// before the read.
 	errRecordDeleted = errors.New("the record was deleted concurrently; retry the transaction")
 )
 
@@ -61,7 +62,7 @@ var (
 // has returned, so a concurrent delivery or a crash can still repeat those writes.
 type Handler func(ctx context.Context) (warifu.Completion, error)
 
-// insertTries bounds how often Apply looks for a record that comes and goes.
+// insertTries bounds the tries when a record is deleted between the insert and the read.
 const insertTries = 3
 
 // Config returns the inbox's configuration, with the defaults filled in.
@@ -130,7 +131,7 @@ func (a *applyCall) apply(ctx context.Context, handler Handler) (warifu.Result, 
 		return warifu.Result{}, errNoHandler
 	}
 	if err := tx.Check(ctx); err != nil {
-		return warifu.Result{}, err //nolint:wrapcheck // Apply wraps it
+		return warifu.Result{}, err
 	}
 	digests, err := encodeDigests(e.Digests)
 	if err != nil {
@@ -153,7 +154,7 @@ func (a *applyCall) apply(ctx context.Context, handler Handler) (warifu.Result, 
 	return warifu.Result{}, errRecordDeleted
 }
 
-// applyCall is one Apply under way.
+// applyCall is the state of one Apply call.
 type applyCall struct {
 	in         *Inbox
 	tx         sqltx.Tx
@@ -164,8 +165,8 @@ type applyCall struct {
 	synchronous bool
 }
 
-// runIfNew runs the handler when the event is new, and is sql.ErrNoRows otherwise.
-// Whatever ends it early, a panic too, leaves nothing to be committed.
+// runIfNew inserts the record and runs the handler. It returns sql.ErrNoRows if the record already
+// exists. After any other error or a panic, it prevents the event's writes from being committed.
 func (a *applyCall) runIfNew(ctx context.Context, digests string, handler Handler) (result warifu.Result, err error) {
 	g, err := a.newCommitGuard(ctx)
 	if err != nil {
@@ -239,8 +240,8 @@ func (a *applyCall) runHandler(ctx context.Context, handler Handler) (warifu.Sto
 	return a.complete(ctx, &done)
 }
 
-// callHandler ends the handler's context with the handler: rows of database/sql that it
-// left open are closed by that, and would otherwise hold the transaction's end up.
+// callHandler cancels the handler's context when the handler returns. That closes any *sql.Rows
+// left open, which would otherwise block the commit or rollback.
 func callHandler(ctx context.Context, handler Handler) (warifu.Completion, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

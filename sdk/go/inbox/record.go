@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// record is a row as it was found.
+// record is a row of the inbox table.
 type record struct {
 	digests  string
 	outcome  int64
@@ -42,7 +42,7 @@ func (a *applyCall) get(ctx context.Context) (record, error) {
 		err = a.lock(ctx, a.tx) // the record may be visible without being replicated
 	}
 	r.stored.CompletedAt = time.Time(at)
-	return r, err //nolint:wrapcheck // the caller asks whether there was a row
+	return r, err
 }
 
 // lock makes the commit of tx wait for the synchronous standby. It returns
@@ -52,8 +52,9 @@ func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx) error {
 	return tx.QueryRow(ctx, a.statements.lock, a.key).Scan(&one)
 }
 
-// replay is the answer to a duplicate. Content comes first: whoever has other
-// content learns nothing else. What cannot be read is never taken for absent.
+// replay returns the result for a duplicate. It compares the digests first, so a delivery with
+// different content learns nothing about the record. A corrupt record is an error and is never
+// treated as absent.
 func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 	same, err := digestsMatch(r.digests, given)
 	switch {
@@ -70,7 +71,7 @@ func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 		}
 	}
 	r.stored.Outcome = warifu.Outcome(r.outcome)  //nolint:gosec // 0-2, which the table checks
-	r.stored.Omitted = warifu.Omission(r.omitted) //nolint:gosec // what complete wrote
+	r.stored.Omitted = warifu.Omission(r.omitted) //nolint:gosec // written from an Omission
 	return warifu.Result{Stored: r.stored, Replayed: true, Accepted: true}, nil
 }
 
@@ -101,11 +102,11 @@ func (a *applyCall) complete(ctx context.Context, done *warifu.Completion) (wari
 	return s, nil
 }
 
-// rejectionType is what warifu.Reject returns. Its own type marks a verdict of
-// this handler; a RejectedError alone may be another event's.
+// rejectionType is the unexported type that warifu.Reject returns. Only that type means that the
+// handler rejects its event. A plain RejectedError may come from a call for another event.
 var rejectionType = reflect.TypeOf(warifu.Reject(warifu.Completion{}))
 
-// findRejection finds what a handler refuses its event with, if it does.
+// findRejection returns the completion of the first warifu.Reject error in err's tree.
 func findRejection(err error) (warifu.Completion, bool) {
 	for err != nil {
 		if reflect.TypeOf(err) == rejectionType {
@@ -129,8 +130,7 @@ func findRejection(err error) (warifu.Completion, bool) {
 	return warifu.Completion{Outcome: warifu.Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}, true
 }
 
-// dbTime reads the database's time: a timestamp of PostgreSQL, or the
-// milliseconds that SQLite keeps.
+// dbTime scans a PostgreSQL timestamp, or Unix milliseconds from SQLite.
 type dbTime time.Time
 
 // Scan implements sql.Scanner.

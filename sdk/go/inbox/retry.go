@@ -14,10 +14,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// retryStates are the SQLSTATEs after which the same transaction may succeed when
-// it is run again as a whole; two characters are a class. Some leave open whether
-// a COMMIT was done: running it again is how one finds out, because the record
-// tells.
+// retryStates are the SQLSTATEs, or two-character classes, after which a retry of the whole
+// transaction may succeed. Some leave the outcome of a COMMIT unknown. A retry is still safe,
+// because it finds the record if the commit succeeded.
 var retryStates = []string{
 	"40001", // serialization failure; on CockroachDB every conflict
 	"40003", // CockroachDB: the result is ambiguous
@@ -27,8 +26,8 @@ var retryStates = []string{
 	"57P02", // another process of the server crashed
 	"57P03", // the server is starting
 	"53300", // too many connections
-	"08",    // the connection
-	"CR000", // CockroachDB's retry code of old
+	"08",    // connection exception
+	"CR000", // CockroachDB's legacy retry code
 }
 
 // SQLSTATE classes.
@@ -69,7 +68,8 @@ func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool
 	if _, coded := sqliteCode(err); a.tx.Dialect() == sqltx.DialectSQLite {
 		return coded
 	}
-	// A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
+	// Always retry a conflict. One inside a savepoint leaves the transaction usable, so the probe
+	// below cannot show which connection it came from.
 	if state, _ := sqlState(err); matchesState(state, conflictStates) || errors.Is(err, errRecordDeleted) {
 		return true
 	}
@@ -77,7 +77,7 @@ func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool
 	defer cancel()
 	_, probe := a.tx.Exec(ctx, a.statements.clock)
 	state, _ := sqlState(probe)
-	return probe != nil && state != "25P02" // an aborted transaction still has its connection
+	return probe != nil && state != "25P02" // 25P02: the transaction is aborted, but the connection works
 }
 
 func isTransient(err error) bool {
@@ -108,7 +108,7 @@ func sqliteCode(err error) (int, bool) {
 	return coded.Code() & 0xff, true
 }
 
-// sqlState is what PostgreSQL or CockroachDB answered, if they did.
+// sqlState returns the SQLSTATE of an error from PostgreSQL or CockroachDB.
 func sqlState(err error) (string, bool) {
 	dbErr, ok := errors.AsType[interface {
 		error
@@ -124,8 +124,8 @@ func matchesState(state string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
 }
 
-// connectionLost: contexts that end look like time-outs of the network too, and
-// are no reason to go on.
+// isConnectionLost excludes context errors, which can look like network timeouts but must not be
+// retried.
 func isConnectionLost(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false

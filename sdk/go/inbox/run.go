@@ -69,14 +69,15 @@ func runOnce[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Eve
 	return result, nil
 }
 
-// confirmReplication is part of the commit, so it also outlives the caller's context.
+// confirmReplication waits until the synchronous standby has the record. Like the commit, it
+// ignores the caller's cancellation.
 func confirmReplication[T any](ctx context.Context, db sqltx.DB[T], lock replication.Step) error {
 	return replication.Confirm(context.WithoutCancel(ctx), func(ctx context.Context, step replication.Step) error {
 		return transact(ctx, db, func(begun sqltx.Begun[T], _ func()) error { return step(ctx, begun.Tx) })
 	}, lock)
 }
 
-// transact runs one transaction, which is over when it returns or panics.
+// transact runs do in a transaction and commits. It rolls back after an error or a panic.
 func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Begun[T], revoke func()) error) error {
 	begun, revoke, err := db.BeginRevocable(ctx)
 	if err != nil {
@@ -85,7 +86,7 @@ func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Be
 	committed := false
 	defer func() {
 		if !committed {
-			_ = begun.Rollback(ctx) // nothing is committed, whatever it returns
+			_ = begun.Rollback(ctx) // nothing is committed, even if the rollback fails
 		}
 	}()
 	if err := do(begun, revoke); err != nil {
@@ -98,7 +99,7 @@ func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Be
 	return nil
 }
 
-// commitError is the one failure after which it is open what was done.
+// commitError wraps the error of a COMMIT, the only failure whose outcome can be unknown.
 type commitError struct{ cause error }
 
 func (e *commitError) Error() string { return "commit: " + e.cause.Error() }
@@ -107,8 +108,9 @@ func (e *commitError) Unwrap() error { return e.cause }
 // errGaveUp keeps an enclosing Run from multiplying the attempts of a nested one.
 var errGaveUp = errors.New("gave up")
 
-// isUncertainCommit is false if the transaction's content failed the commit, as with a
-// deferred constraint, and for the commit of a Run inside the handler.
+// isUncertainCommit reports whether a failed commit may have succeeded. It is false if the database
+// rejected the transaction's content, as with a deferred constraint. It is also false for the
+// commit of a nested Run.
 func isUncertainCommit(err error) bool {
 	if _, ok := errors.AsType[*commitError](err); !ok || isHandlerError(err) {
 		return false

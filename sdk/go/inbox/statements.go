@@ -25,14 +25,15 @@ var table = tables.Set{
 
 const expirySuffix = "_expiry"
 
-// schema has the steps of the table, in their order.
+// schema lists each dialect's DDL files in execution order.
 var schema = map[string][]string{
 	"postgres":  {"sql/postgres/migrations/001_table.sql", "sql/postgres/migrations/002_expiry.postgres.sql"},
 	"cockroach": {"sql/postgres/migrations/001_table.sql", "sql/postgres/migrations/002_expiry.cockroach.sql"},
 	"sqlite":    {"sql/sqlite/001_table.sql", "sql/sqlite/002_expiry.sql"},
 }
 
-// rename: an index is in the schema of its table and named without it.
+// tableRenamer substitutes tableName for DefaultTable. The index name gets no schema prefix,
+// because an index is always in its table's schema.
 func tableRenamer(tableName string) *strings.Replacer {
 	_, base := tables.Split(tableName)
 	return strings.NewReplacer(DefaultTable+expirySuffix, base+expirySuffix, DefaultTable, tableName)
@@ -41,15 +42,15 @@ func tableRenamer(tableName string) *strings.Replacer {
 // DDL returns the statements that create the inbox table in one of the [Dialects]. The
 // statements are safe to run again. An empty tableName selects [DefaultTable].
 func DDL(dialect, tableName string) (string, error) {
-	return table.DDL(dialect, tableName) //nolint:wrapcheck // it says "inbox"
+	return table.DDL(dialect, tableName)
 }
 
-// statements are those of one dialect, for one table.
+// statements holds the SQL for one dialect and table name.
 type statements struct {
 	insert, get, complete string
 	sweep, clock          string
 	sweepScan, lock       string // "" on SQLite
-	poison                string // "" where a savepoint does its work
+	poison                string // "" on SQLite; see commitGuard
 }
 
 func newStatements(d sqltx.Dialect, tableName string) statements {
@@ -69,11 +70,11 @@ func newStatements(d sqltx.Dialect, tableName string) statements {
 	return s
 }
 
-// The savepoints of one Apply. Those of an Apply inside a handler hide them until
-// it is over.
+// The savepoints of one Apply. A nested Apply reuses the names, which shadows the outer savepoints
+// until it returns.
 const (
-	savepointEvent  = "warifu_inbox_event"  // before the record
-	savepointEffect = "warifu_inbox_effect" // between the record and the effect
+	savepointEvent  = "warifu_inbox_event"  // set before the record is inserted
+	savepointEffect = "warifu_inbox_effect" // set after the insert, before the handler runs
 )
 
 var (

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// sweepGrace is how long expired records stay at least: more than a transaction
-	// takes that reads the clock at its beginning, and than clocks are off.
+	// sweepGrace is the minimum time for which an expired record is kept. It covers clock skew, and
+	// long transactions that read the clock at their start.
 	sweepGrace = time.Hour
-	// clockJumpMax is how much faster than this process the database's clock may run
-	// between two looks; more is a jump. Sweeping waits for steadyFor then.
+	// If the database's clock gains more than clockJumpMax on the local clock between two batches,
+	// sweeping stops for pauseAfterJump.
 	clockJumpMax   = time.Hour
 	pauseAfterJump = 10 * time.Minute
 	// A batch that is faster than batchTarget may grow. batchPause lets other writers run.
@@ -45,8 +45,8 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	return deleted, err
 }
 
-// sweep deletes by the earlier of the two clocks. more is false if the backlog is gone, or
-// if another sweeper is ahead of this one.
+// sweep deletes one batch of records that have expired by both clocks. more is false if the backlog
+// is empty, or if a concurrent sweeper deleted the whole batch first.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := sweepGrace + max(0, now.ahead())
 	if age < sweepGrace { // overflow: the clocks are centuries apart
@@ -115,13 +115,13 @@ func (in *Inbox) sweepNextBatch(ctx context.Context, db sqltx.Tx, jumps *clockJu
 	return more, err
 }
 
-// clockJumpDetector compares the database's clock with this process's, which does not jump.
+// clockJumpDetector compares the database's clock with this process's monotonic clock.
 type clockJumpDetector struct {
-	database, local time.Time // at the last look
-	pausedUntil     time.Time // when sweeping may go on, on this process's clock
+	database, local time.Time // the previous readings
+	pausedUntil     time.Time // on the local clock
 }
 
-// observe says how long the database's clock is not to be trusted.
+// observe records a reading of both clocks, and returns how much longer sweeping must pause.
 func (jumps *clockJumpDetector) observe(database, local time.Time) time.Duration {
 	if !jumps.local.IsZero() && database.Sub(jumps.database)-local.Sub(jumps.local) > clockJumpMax {
 		jumps.pausedUntil = local.Add(pauseAfterJump)

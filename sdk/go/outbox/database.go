@@ -24,10 +24,10 @@ func (r *Relay) prepare(ctx context.Context) error {
 	r.strictIsolation.Store(strict)
 	r.synchronous.Store(synchronous)
 	var size uint64
-	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // only an optimization
+	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // the size only improves query plans
 		r.tableBytes.Store(size)
 	}
-	if leases > slots { // one more is the sweep's
+	if leases > slots { // one row per slot, plus the sweep lease
 		return nil
 	}
 	if err := r.exec(ctx, r.sql.createSlots); err != nil {

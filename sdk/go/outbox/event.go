@@ -82,7 +82,7 @@ func (m *Message) For(consumer string) warifu.Event {
 	}
 }
 
-// prepare returns a copy with an ID, or all that is wrong.
+// prepare validates e and returns a copy that has an ID. The error lists every invalid field.
 func (e Event) prepare() (Event, error) {
 	if e.ID == "" {
 		id, err := uuid.NewV7()
@@ -112,7 +112,7 @@ func (e Event) prepare() (Event, error) {
 	return e, errors.Join(errs...)
 }
 
-// slot is where the event's key, or a keyless event, is worked on.
+// slot hashes the event's key, or its ID if it has no key, to the slot that a relay leases.
 func (e *Event) slot() int {
 	h := fnv.New32a()
 	h.Write([]byte(cmp.Or(e.Key, e.ID)))

@@ -104,11 +104,11 @@ func (o *Outbox) Write(ctx context.Context, tx sqltx.Tx, events ...Event) ([]str
 func (o *Outbox) insert(ctx context.Context, tx sqltx.Tx, e *Event) error {
 	headers, err := json.Marshal(e.Headers)
 	if err != nil {
-		return err //nolint:wrapcheck // Write wraps it
+		return err
 	}
 	body := e.Body
 	if body == nil {
-		body = []byte{} // nil is NULL
+		body = []byte{} // nil would be stored as NULL
 	}
 	args := []any{e.ID, e.Key, e.slot(), e.Topic, body, e.ContentType, string(headers), nil}
 	if !e.Time.IsZero() {
@@ -126,17 +126,17 @@ func (o *Outbox) insert(ctx context.Context, tx sqltx.Tx, e *Event) error {
 	if errors.Is(err, sql.ErrNoRows) { // also matches pgx.ErrNoRows
 		return ErrExists
 	}
-	return err //nolint:wrapcheck // Write wraps it
+	return err
 }
 
-// nextPosition is nil for an event without a key.
+// nextPosition allocates the key's next position on SQLite. It returns nil for an empty key.
 func (o *Outbox) nextPosition(ctx context.Context, tx sqltx.Tx, key string) (*int64, error) {
 	if key == "" {
-		return nil, nil //nolint:nilnil // no key, no position
+		return nil, nil
 	}
 	var next int64
 	err := tx.QueryRow(ctx, o.statementsFor(tx).keyNext, key).Scan(&next)
-	return &next, err //nolint:wrapcheck // Write wraps it
+	return &next, err
 }
 
 // ParkedEvent is an event that could not be published. It waits for [Outbox.Requeue] or

@@ -45,7 +45,8 @@ var (
 
 var errResults = errors.New("outbox: the publisher did not return one result for each message")
 
-// publish asks for the results, one for each message whatever the publisher does.
+// publish calls p and returns exactly one result per message. If p returns a wrong number of
+// results, every message fails.
 func publish(ctx context.Context, p Publisher, messages []Message) []error {
 	errs := p.Publish(ctx, messages)
 	if len(errs) == len(messages) {

@@ -46,7 +46,8 @@ func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message
 	return scanned.messages, err
 }
 
-// slotReader runs the queries that use outbox_ready, which share their first parameters.
+// slotReader runs the queries that select a slot's ready events. They all start with the three
+// parameters of queries/ready.sql.
 type slotReader struct {
 	relay                 *Relay
 	slot, keyWaits, bytes int
@@ -62,7 +63,7 @@ func (s *slotReader) page(ctx context.Context, statement string, args ...any) (*
 	return p, s.queryRows(ctx, p.add, statement, args...)
 }
 
-// byKey serves the slot's ready keys in rotation.
+// byKey reads events from the slot's unblocked keys in round-robin order.
 func (s *slotReader) byKey(ctx context.Context, limit int) ([]Message, error) {
 	r := s.relay
 	after, _ := r.cursors[s.slot].Load().(string)
@@ -75,7 +76,7 @@ func (s *slotReader) byKey(ctx context.Context, limit int) ([]Message, error) {
 		return nil, err
 	}
 	if len(keys) < limit {
-		keys = append(keys, "") // events without a key end the rotation
+		keys = append(keys, "") // events without a key come last in the rotation
 	}
 	r.cursors[s.slot].Store(keys[len(keys)-1])
 	p, err := s.page(ctx, r.sql.batchKeys, limit/len(keys), r.listParam(keys))
@@ -126,9 +127,9 @@ func (p *page) add(row sqltx.Rows) error {
 		return fmt.Errorf("decode the headers of event %q: %w", m.ID, err)
 	}
 	m.Time = fromMicros(micros)
-	m.Attempt++ // this one
+	m.Attempt++ // the row counts only earlier attempts
 	if len(m.Body) == 0 {
-		m.Body = nil // drivers differ
+		m.Body = nil // drivers return either nil or an empty slice
 	}
 	p.bytesLeft -= len(m.Body)
 	p.messages = append(p.messages, m)

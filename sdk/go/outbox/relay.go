@@ -74,10 +74,10 @@ type RelayConfig struct {
 // Bounds of a relay.
 const (
 	batchMax         = 1000
-	batchBytesMax    = 8 << 20 // of bodies, in memory at once; one more event per slot may exceed it
-	slotsPerRound    = 8       // a relay leaves others something to do
+	batchBytesMax    = 8 << 20 // total size of a batch's bodies; each slot may exceed its part by one event
+	slotsPerRound    = 8       // leaves slots for other relays
 	pauseMax         = 30 * time.Second
-	statementTimeout = 10 * time.Second // for one statement, also after ctx has ended
+	statementTimeout = 10 * time.Second // also applies during shutdown
 )
 
 func (c *RelayConfig) setDefaults() {
@@ -133,8 +133,8 @@ type Relay struct {
 	counts      counters
 	topics      topicBreaker
 	blocked     blockedSlots
-	cursors     [slots]atomic.Value // the key at which each slot's skip scan continues
-	indexed     atomic.Bool         // the table has the heads index
+	cursors     [slots]atomic.Value // for each slot, the last key that slotReader.byKey read
+	indexed     atomic.Bool         // the table has the optional "_heads" index
 	indexWarned atomic.Bool
 
 	// The database's settings, read at the start of each round.
@@ -199,7 +199,7 @@ func (r *Relay) pause(ctx context.Context, d time.Duration, wakeable bool) {
 	defer timer.Stop()
 	wake := r.wake
 	if !wakeable {
-		wake = nil // a commit does not bring a broker back
+		wake = nil // new events must not shorten a backoff
 	}
 	select {
 	case <-ctx.Done():
@@ -208,19 +208,18 @@ func (r *Relay) pause(ctx context.Context, d time.Duration, wakeable bool) {
 	}
 }
 
-// roundOutcome is how a round ended.
 type roundOutcome uint8
 
 const (
 	roundIdle       roundOutcome = iota // no slot has work
-	roundBlocked                        // there were slots, but each event has another in its way
-	roundProgressed                     // events were noted
+	roundBlocked                        // slots were leased, but no event got a result
+	roundProgressed                     // at least one event got a result
 )
 
 // roundPacer decides how long to pause between rounds.
 type roundPacer struct {
-	failures      int // in a row
-	blockedRounds int // rounds in a row that only leased
+	failures      int // consecutive failed rounds
+	blockedRounds int // consecutive rounds with roundBlocked
 }
 
 func (r *roundPacer) next(d roundOutcome, err error, poll time.Duration, random float64) time.Duration {
@@ -234,7 +233,7 @@ func (r *roundPacer) next(d roundOutcome, err error, poll time.Duration, random 
 		r.blockedRounds = 0
 		return 0
 	case roundBlocked:
-		// Others may have work: it takes this many rounds to have seen every slot.
+		// Other slots may have work, so pause only after enough rounds to lease every slot.
 		if r.blockedRounds++; r.blockedRounds < slots/slotsPerRound {
 			return 0
 		}

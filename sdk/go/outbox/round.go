@@ -15,9 +15,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// round leases slots, publishes a batch of their events, notes what became of
-// them, and gives the slots back. A round that is cut short anywhere leaves a
-// lease that ends by itself, and events that are published again.
+// round leases slots, publishes a batch of their events, records the results and releases the
+// slots. If the relay crashes at any step, the lease expires and the unrecorded events are
+// published again.
 func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 	id, err := uuid.NewRandom()
 	if err != nil {
@@ -27,7 +27,7 @@ func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 	if err := r.prepare(ctx); err != nil {
 		return roundIdle, err
 	}
-	until := time.Now().Add(r.cfg.Lease) // counted from before the database does
+	until := time.Now().Add(r.cfg.Lease) // taken before the query, so never later than the real expiry
 	leased, err := r.lease(ctx, token)
 	if err != nil || len(leased) == 0 {
 		return roundIdle, err
@@ -38,15 +38,15 @@ func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 		results, err = r.publishBatch(ctx, batch, until)
 	}
 	// Results are recorded even during shutdown.
-	recorded := r.recordResults(context.WithoutCancel(ctx), token, batch, results)
+	recordErr := r.recordResults(context.WithoutCancel(ctx), token, batch, results)
 	releaseErr := r.exec(context.WithoutCancel(ctx), r.sql.release, token)
 	if releaseErr != nil {
 		releaseErr = fmt.Errorf("release slots: %w", releaseErr)
 	}
 	if len(results) == 0 {
-		return roundBlocked, errors.Join(readErr, err, recorded, releaseErr)
+		return roundBlocked, errors.Join(readErr, err, recordErr, releaseErr)
 	}
-	return roundProgressed, errors.Join(readErr, err, recorded, releaseErr)
+	return roundProgressed, errors.Join(readErr, err, recordErr, releaseErr)
 }
 
 func (r *Relay) lease(ctx context.Context, token string) (leased []int, err error) {
@@ -54,7 +54,7 @@ func (r *Relay) lease(ctx context.Context, token string) (leased []int, err erro
 		var slot int
 		err := rows.Scan(&slot)
 		leased = append(leased, slot)
-		return err //nolint:wrapcheck // wrapped below
+		return err
 	}, r.sql.lease, token, r.cfg.Lease.Microseconds(), slotsPerRound, r.blocked.mask(time.Now()))
 	if err != nil {
 		return nil, fmt.Errorf("lease slots: %w", err)
@@ -62,8 +62,8 @@ func (r *Relay) lease(ctx context.Context, token string) (leased []int, err erro
 	return leased, nil
 }
 
-// publishBatch publishes wave by wave, as long as the lease covers another call. A key
-// whose message was not taken gets no further one.
+// publishBatch publishes the batch in waves of at most one message per key, while the lease has
+// time for another Publish call. After a message fails, it skips the later messages of that key.
 func (r *Relay) publishBatch(ctx context.Context, batch []Message, until time.Time) ([]publishResult, error) {
 	var results []publishResult
 	var unavailable error
@@ -97,8 +97,8 @@ func (r *Relay) mayPublish(ctx context.Context, until time.Time) bool {
 	return ctx.Err() == nil && time.Until(until) >= r.cfg.PublishTimeout
 }
 
-// publishWave publishes one message of each key. What could not be asked, or not
-// to the end because ctx ended, is not marked.
+// publishWave makes one Publish call, and adds the keys of failed messages to blockedKeys. A
+// failure caused by a broker outage or by shutdown does not count as an attempt.
 func (r *Relay) publishWave(ctx context.Context, wave []Message, blockedKeys map[string]bool) (results []publishResult, unavailableErr error) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.PublishTimeout)
 	defer cancel()
@@ -124,7 +124,7 @@ func (r *Relay) publishWave(ctx context.Context, wave []Message, blockedKeys map
 	return results, unavailableErr
 }
 
-// recordResults writes down what became of events, unless the lease has gone to another.
+// recordResults stores the publish results, except for slots whose lease the relay has lost.
 func (r *Relay) recordResults(ctx context.Context, token string, batch []Message, results []publishResult) error {
 	if len(results) == 0 {
 		return nil
@@ -138,7 +138,7 @@ func (r *Relay) recordResults(ctx context.Context, token string, batch []Message
 		var id string
 		err := rows.Scan(&id)
 		recorded[id] = true
-		return err //nolint:wrapcheck // wrapped below
+		return err
 	}, r.sql.mark, token, string(text))
 	if err != nil {
 		return fmt.Errorf("record the publish results of %d events: %w", len(results), err)

@@ -17,7 +17,8 @@ var files embed.FS
 // DefaultTable is the default name of the outbox table.
 const DefaultTable = "warifu_outbox"
 
-// The clocks of the databases, in microseconds. The files call outbox_now().
+// The SQL files write the current time as outbox_now(). It is replaced with the dialect's
+// expression for Unix microseconds.
 const (
 	nowInFiles  = "outbox_now()"
 	nowPostgres = "(extract(epoch FROM now()) * 1000000)::INT8"
@@ -27,24 +28,24 @@ const (
 // Dialects lists the dialects that [DDL] accepts: "postgres", "cockroach" and "sqlite".
 var Dialects = tables.Dialects
 
-// No statement of the schema asks for the time or has a parameter: SQLite's are
-// PostgreSQL's.
+// The schema files use neither outbox_now() nor parameters, so SQLite shares them with PostgreSQL.
 var table = tables.Set{
 	Name: "outbox", Files: files, Default: DefaultTable, Version: 1, Suffix: indexSuffixes[0], Schema: schema,
 	Rename: func(tableName string) *strings.Replacer { return tableRenamer(tableName, nowPostgres) },
 }
 
-// The heads index is optional, because older tables lack it.
+// The heads index finds the first waiting event of each key. It is optional, because older tables
+// lack it.
 const (
 	headsSuffix = "_heads"
 	headsFile   = "schema/3_order_heads.sql"
 )
 
-// indexSuffixes begin with the longest, which is longer than those of tables.
+// indexSuffixes must start with the longest suffix of any index or table.
 var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle", headsSuffix}
 
-// tableRenamer gives the files the table's own name. Other tables have it as a prefix,
-// with its schema; an index is in the schema of its table and named without it.
+// tableRenamer substitutes tableName for DefaultTable, and now for outbox_now(). Index names get no
+// schema prefix, because an index is always in its table's schema.
 func tableRenamer(tableName, now string) *strings.Replacer {
 	_, base := tables.Split(tableName)
 	names := []string{nowInFiles, now}
@@ -54,8 +55,8 @@ func tableRenamer(tableName, now string) *strings.Replacer {
 	return strings.NewReplacer(append(names, DefaultTable, tableName)...)
 }
 
-// schema lists the files in the order of their numbers; of twins, one is
-// CockroachDB's.
+// schema returns a dialect's DDL files in execution order. Where a file has .postgres.sql and
+// .cockroach.sql variants, SQLite uses the former.
 func schema(dialect string) []string {
 	names, err := fs.Glob(files, "schema/*.sql")
 	if err != nil {
@@ -71,10 +72,10 @@ func schema(dialect string) []string {
 // statements are safe to run again. tableName names the events table, and is the prefix of
 // the other tables and the indexes. An empty tableName selects [DefaultTable].
 func DDL(dialect, tableName string) (string, error) {
-	return table.DDL(dialect, tableName) //nolint:wrapcheck // it says "outbox"
+	return table.DDL(dialect, tableName)
 }
 
-// statements are the queries for one dialect, one table, one clock.
+// statements holds the SQL for one dialect and table name.
 type statements struct {
 	insert, keyNext                         string
 	lease, leaseSweep, batch, mark, release string
@@ -86,7 +87,7 @@ type statements struct {
 	sweepScan, sweepKeysScan, lock, size    string // "" on SQLite
 }
 
-// queryLoader turns a file into a statement.
+// queryLoader adapts the embedded SQL files to a dialect and table name.
 type queryLoader struct {
 	dialect sqltx.Dialect
 	table   string
@@ -117,7 +118,7 @@ func (s queryLoader) statements() statements {
 	return all
 }
 
-// query prefers the file of its own dialect.
+// query loads a statement. On SQLite it prefers the .sqlite.sql variant, if there is one.
 func (s queryLoader) query(name string) string {
 	if tableName := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
 		if _, err := fs.Stat(files, tableName); err == nil {
@@ -127,8 +128,8 @@ func (s queryLoader) query(name string) string {
 	return s.render(table.Read("queries/" + name + ".sql"))
 }
 
-// Files are written for PostgreSQL. SQLite counts parameters with another sign, and
-// takes values for what they are.
+// These patterns translate PostgreSQL syntax for SQLite, which writes $1 as ?1 and has neither ::
+// casts nor arrays.
 var (
 	parameter = regexp.MustCompile(`\$(\d)`)
 	cast      = regexp.MustCompile(`::[A-Z0-9]+`)

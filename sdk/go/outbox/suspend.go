@@ -17,8 +17,8 @@ const (
 	recheckEvery = time.Second
 )
 
-// cooldown is how long to avoid work that achieved nothing, so that it takes about a
-// fifth of the relay's time at most.
+// cooldown returns how long to wait before repeating a failed publish or an empty read that took
+// the given time. It keeps such work to about a fifth of the relay's time.
 func cooldown(wasted time.Duration) time.Duration { return min(4*wasted, pauseMax) }
 
 // topicBreaker is a circuit breaker for each topic. The relay does not read the events of a

@@ -12,9 +12,9 @@ import (
 // Bounds of a sweep.
 const (
 	sweepBatch      = 500
-	sweepBatchesMax = 1000                  // half a million events, in one sweep
-	retentionMin    = time.Minute           // longer than a transaction that writes events takes
-	sweepPause      = 50 * time.Millisecond // between batches: others have room
+	sweepBatchesMax = 1000                  // at most 500,000 events per sweep
+	retentionMin    = time.Minute           // must exceed the duration of a transaction that writes events
+	sweepPause      = 50 * time.Millisecond // lets other writers run between batches
 )
 
 // Sweep deletes up to limit events that were sent or skipped more than keep ago. It also
@@ -40,7 +40,8 @@ func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, lim
 	return events + keys, nil
 }
 
-// sweepLoop sweeps when no relay has for SweepEvery.
+// sweepLoop sweeps at every SweepEvery, unless another relay has taken the sweep lease for that
+// interval.
 func (r *Relay) sweepLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := r.sweepOnce(ctx); err != nil && ctx.Err() == nil {

@@ -16,10 +16,11 @@ const (
 	stateSkipped
 )
 
-// errorBytesMax bounds what is kept of an error's text.
+// errorBytesMax bounds the stored text of a publish error.
 const errorBytesMax = 1 << 10
 
-// publishResult is what became of a message in one attempt.
+// publishResult is the result of one attempt to publish a message. queries/mark.sql reads its JSON
+// form.
 type publishResult struct {
 	ID    string `json:"id"`
 	State int    `json:"state"`
@@ -29,21 +30,21 @@ type publishResult struct {
 	Uncounted bool `json:"uncounted"`
 }
 
-// retryPolicy is how often, and how far apart, a message is tried.
 type retryPolicy struct {
 	attemptsMax        int
 	delayMin, delayMax time.Duration
 }
 
-// resultOf decides what follows from one attempt; random is in [0, 1). sinceSent is the time
-// since the broker last accepted any message.
+// resultOf decides whether a message is sent, retried or parked after an attempt. sinceSent is the
+// time since the broker last accepted any message. random is in [0, 1).
 func (p retryPolicy) resultOf(m *Message, err error, sinceSent time.Duration, random float64) publishResult {
 	if err == nil {
 		return publishResult{ID: m.ID, State: stateSent}
 	}
 	v := publishResult{ID: m.ID, State: stateWaiting, Error: sanitizeError(err.Error())}
 	previousDelay := backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-2, 0)
-	// Without a success since the previous attempt, the credentials may be at fault.
+	// If the broker has accepted nothing since the previous attempt, the credentials may be wrong,
+	// so ErrForbidden does not park the event.
 	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > previousDelay
 	if m.Attempt >= p.attemptsMax && !allForbidden || errors.Is(err, ErrPoison) {
 		v.State = stateParked
@@ -53,14 +54,14 @@ func (p retryPolicy) resultOf(m *Message, err error, sinceSent time.Duration, ra
 	return v
 }
 
-// sanitizeError makes of a text what every database takes.
+// sanitizeError truncates text and removes invalid UTF-8 and NUL, which a database may reject.
 func sanitizeError(text string) string {
 	text = text[:min(len(text), errorBytesMax)]
 	return strings.ReplaceAll(strings.ToValidUTF8(text, ""), "\x00", "")
 }
 
-// splitIntoWaves puts the messages of one key into different waves, in their order: the
-// next is published when the one before has succeeded.
+// splitIntoWaves puts the nth message of each key into wave n, so that it is published only after
+// the previous one has succeeded. Messages without a key go into the first wave.
 func splitIntoWaves(batch []Message) [][]Message {
 	var all [][]Message
 	seen := map[string]int{}

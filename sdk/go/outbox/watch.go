@@ -12,7 +12,8 @@ import (
 // stallAfter is the age at which a waiting event is reported, and the interval between reports.
 const stallAfter = 30 * time.Second
 
-// monitor runs beside the rounds, so it also reports a publisher that hangs.
+// monitor logs stalled events and a missing index. It runs in a separate goroutine, so it also
+// works while the publisher hangs.
 func (r *Relay) monitor(ctx context.Context) {
 	for backoff.Sleep(ctx, stallAfter) == nil {
 		r.checkIndex(ctx)
@@ -28,7 +29,7 @@ func (r *Relay) checkIndex(ctx context.Context) {
 	defer cancel()
 	var found bool
 	if r.cfg.DB.QueryRow(ctx, r.sql.hasIndex, r.sql.indexName).Scan(&found) != nil {
-		return // the rounds report a failing database
+		return // Run already logs database failures
 	}
 	r.indexed.Store(found)
 	if warned := r.indexWarned.Swap(!found); !found && !warned {

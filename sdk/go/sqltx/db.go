@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// endTimeout bounds a COMMIT or ROLLBACK. Neither ends with the caller's context:
-// one that goes away must not leave it open whether its work was committed.
+// endTimeout bounds a COMMIT or ROLLBACK. Both ignore the caller's cancellation, because an
+// interrupted commit has an unknown outcome.
 const endTimeout = 10 * time.Second
 
 // DB starts transactions. T is the driver's transaction type: pgx.Tx, *sql.Tx, or
@@ -68,7 +68,7 @@ func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int
 			return Begun[T]{}, err
 		}
 		return Begun[T]{Native: tx, Tx: Postgres(tx), commit: tx.Commit, rollback: tx.Rollback, revoke: func(ctx context.Context) {
-			if kind, _ := kindOf(db); kind != kindTransaction { // an enclosing transaction is the caller's
+			if kind, _ := kindOf(db); kind != kindTransaction { // the caller owns an enclosing transaction
 				disconnect(ctx, pgConn(tx))
 			}
 		}}, nil
@@ -104,12 +104,12 @@ func beginSQL(ctx context.Context, begin func(context.Context, *sql.TxOptions) (
 	}, nil
 }
 
-// txContext is on the context of a transaction of database/sql, whose Commit takes none
-// and is cut short when that one ends. It ends with the caller's, until the
-// transaction is about to end.
+// txContext controls the context of a database/sql transaction. Commit takes no context and is
+// interrupted if the context passed to BeginTx is cancelled. That context therefore follows the
+// caller's only until the commit or rollback starts.
 type txContext struct {
 	cancel context.CancelFunc
-	detach func() bool // no longer ends with the caller's
+	detach func() bool // stops following the caller's context
 }
 
 func newTxContext(ctx context.Context) (context.Context, txContext) {
@@ -117,7 +117,7 @@ func newTxContext(ctx context.Context) (context.Context, txContext) {
 	return txCtx, txContext{cancel: cancel, detach: context.AfterFunc(ctx, cancel)}
 }
 
-// wrapEnd makes of tx.Commit or tx.Rollback one that ends with the context it is given.
+// wrapEnd turns tx.Commit or tx.Rollback into a function that only its context argument can cancel.
 func (h txContext) wrapEnd(do func() error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		h.detach()
@@ -135,12 +135,12 @@ func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 	return DB[*sql.Conn]{begin: func(ctx context.Context) (Begun[*sql.Conn], error) {
 		conn, err := db.Conn(ctx)
 		if err != nil {
-			return Begun[*sql.Conn]{}, err //nolint:wrapcheck // the driver's error, as promised
+			return Begun[*sql.Conn]{}, err
 		}
 		if _, err := conn.ExecContext(ctx, "BEGIN IMMEDIATE"); err != nil {
-			// It may have begun all the same, when the context ended meanwhile.
+			// If ctx was cancelled during the statement, the transaction may have started anyway.
 			_ = runDetached(ctx, (&sqliteTx{conn: conn}).abort)
-			return Begun[*sql.Conn]{}, err //nolint:wrapcheck // the driver's error, as promised
+			return Begun[*sql.Conn]{}, err
 		}
 		state := &sqliteTx{conn: conn}
 		tx := SQLite(conn)
@@ -149,21 +149,21 @@ func SQLiteDB(db *sql.DB) DB[*sql.Conn] {
 	}}
 }
 
-// sqliteTx gives its connection back once, and only when no transaction is left
-// in it.
+// sqliteTx is a transaction on a reserved connection. It returns the connection to the pool once,
+// after the transaction has ended.
 type sqliteTx struct {
 	conn *sql.Conn
 	done bool
 }
 
-// commit leaves the transaction open when SQLite does (SQLITE_BUSY because of
-// readers): rollback ends it then.
+// commit keeps the connection after an error, because SQLite may leave the transaction open
+// (SQLITE_BUSY while there are readers). The caller then calls rollback.
 func (t *sqliteTx) commit(ctx context.Context) error {
 	if _, err := t.conn.ExecContext(ctx, "COMMIT"); err != nil {
-		return err //nolint:wrapcheck // the driver's error, as promised
+		return err
 	}
 	t.done = true
-	if err := t.conn.Close(); err != nil { // it is committed, and the pool's problem now
+	if err := t.conn.Close(); err != nil { // not returned, because the commit succeeded
 		discard(t.conn)
 	}
 	return nil
@@ -178,16 +178,16 @@ func (t *sqliteTx) rollback(ctx context.Context) error {
 		discard(t.conn)
 		return fmt.Errorf("rollback failed, so the connection was closed: %w", err)
 	}
-	return t.conn.Close() //nolint:wrapcheck // the driver's error, as promised
+	return t.conn.Close()
 }
 
-// abort gives back a connection that is in a transaction or not.
+// abort rolls back any open transaction and returns the connection to the pool.
 func (t *sqliteTx) abort(ctx context.Context) error {
 	_, _ = t.conn.ExecContext(ctx, "ROLLBACK")
-	return t.conn.Close() //nolint:wrapcheck // nobody reads it
+	return t.conn.Close()
 }
 
-// discard closes a connection for good instead of giving it to the next caller.
+// discard closes a connection instead of returning it to the pool.
 func discard(conn *sql.Conn) {
 	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 	_ = conn.Close()

@@ -43,7 +43,8 @@ func pgConn(conn any) any {
 	return nil
 }
 
-// callGetter calls a getter, if method is one.
+// callGetter calls method if it has no parameters and one result. It returns false otherwise, or if
+// the result is a zero value.
 func callGetter(method reflect.Value) (any, bool) {
 	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
 		return nil, false

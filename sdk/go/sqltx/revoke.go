@@ -40,8 +40,9 @@ func (b Begun[T]) withRelease(release func()) Begun[T] {
 	return b
 }
 
-// disconnect uses the only methods of a *pgconn.PgConn that are safe during a statement.
-// PostgreSQL does not notice a closed socket until the statement ends, so it is cancelled first.
+// disconnect closes a *pgconn.PgConn, using only methods that are safe during a statement. It
+// cancels the statement first, because PostgreSQL does not notice a closed socket until the
+// statement ends.
 func disconnect(ctx context.Context, wire any) {
 	if c, ok := wire.(interface {
 		CancelRequest(ctx context.Context) error
@@ -116,8 +117,8 @@ func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx
 	return begun.withRelease(release), nil
 }
 
-// revoke rolls back before it closes the connection, because closing waits for open rows.
-// The connection is read-only by then, or a write in between would commit on its own.
+// revoke rolls back before it closes the connection, because closing waits for open rows. It first
+// makes the connection read-only, so that a write after the rollback cannot autocommit.
 func (t *sqliteTx) revoke(ctx context.Context) {
 	t.done = true
 	_ = t.conn.Raw(func(inner any) error {

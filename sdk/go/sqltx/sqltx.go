@@ -65,8 +65,8 @@ type Tx struct {
 	dialect  Dialect
 	kind     kind
 	native   any                             // the driver's value
-	begin    beginner                        // of a PostgreSQL or CockroachDB pool
-	rollback func(ctx context.Context) error // of a transaction
+	begin    beginner                        // set only for a PostgreSQL or CockroachDB pool
+	rollback func(ctx context.Context) error // set only for a transaction
 	queryRow func(ctx context.Context, query string, args ...any) Row
 	query    func(ctx context.Context, query string, args ...any) (Rows, error)
 	exec     func(ctx context.Context, query string, args ...any) (int64, error)
@@ -99,12 +99,12 @@ func (t Tx) Check(ctx context.Context) error {
 	return t.checkPostgres(ctx)
 }
 
-// checkSQLite: only outside of a transaction can one begin. BEGIN takes no lock,
-// and is not cut short, lest it be left behind.
+// checkSQLite runs BEGIN, which takes no lock and fails inside a transaction. It ignores
+// cancellation, which could leave the new transaction open.
 func (t Tx) checkSQLite(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	if _, err := t.exec(ctx, "BEGIN"); err != nil {
-		return nil //nolint:nilerr // that is the good case
+		return nil //nolint:nilerr // the failure shows that a transaction is open
 	}
 	if _, err := t.exec(ctx, "ROLLBACK"); err != nil {
 		return errors.Join(ErrNoTransaction, err)
@@ -192,16 +192,17 @@ func (t Tx) Exec(ctx context.Context, query string, args ...any) (int64, error) 
 	return t.exec(ctx, query, args...)
 }
 
-// kind is what a Tx was made of, as far as its shape tells.
+// kind classifies the value that a Tx wraps.
 type kind uint8
 
 const (
-	kindOther kind = iota // a connection, or somebody's own type
+	kindOther kind = iota // a connection or a custom type
 	kindPool
 	kindTransaction
 )
 
-// kindOf also knows what others build by embedding, as sqlx does.
+// kindOf classifies db by its methods, so it also recognizes wrappers that embed a driver's type,
+// such as sqlx. For a transaction it also returns the rollback function.
 func kindOf(db any) (kind, func(ctx context.Context) error) {
 	switch db := db.(type) {
 	case interface {
@@ -214,7 +215,7 @@ func kindOf(db any) (kind, func(ctx context.Context) error) {
 		Rollback() error
 	}:
 		return kindTransaction, func(context.Context) error { return db.Rollback() }
-	case interface{ Close() }, interface{ SetMaxOpenConns(n int) }: // of pgx, of database/sql
+	case interface{ Close() }, interface{ SetMaxOpenConns(n int) }: // *pgxpool.Pool, *sql.DB
 		return kindPool, nil
 	}
 	return kindOther, nil
@@ -245,14 +246,14 @@ func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C
 		query: func(ctx context.Context, query string, args ...any) (Rows, error) {
 			rows, err := tx.Query(ctx, query, args...)
 			if err != nil {
-				return nil, err //nolint:wrapcheck // the driver's error, as promised
+				return nil, err
 			}
 			return rows, nil
 		},
 		exec: func(ctx context.Context, query string, args ...any) (int64, error) {
 			result, err := tx.Exec(ctx, query, args...)
 			if err != nil {
-				return 0, err //nolint:wrapcheck // the driver's error, as promised
+				return 0, err
 			}
 			return result.RowsAffected(), nil
 		},
@@ -294,21 +295,21 @@ func wrapSQL(tx SQL, d Dialect) Tx {
 		query: func(ctx context.Context, query string, args ...any) (Rows, error) {
 			rows, err := tx.QueryContext(ctx, query, args...)
 			if err != nil {
-				return nil, err //nolint:wrapcheck // the driver's error, as promised
+				return nil, err
 			}
 			return sqlRows{rows}, nil
 		},
 		exec: func(ctx context.Context, query string, args ...any) (int64, error) {
 			result, err := tx.ExecContext(ctx, query, args...)
 			if err != nil {
-				return 0, err //nolint:wrapcheck // the driver's error, as promised
+				return 0, err
 			}
-			return result.RowsAffected() //nolint:wrapcheck // as above
+			return result.RowsAffected()
 		},
 	}
 }
 
-// sqlRows hides the error of Close, which Err tells too.
+// sqlRows adapts *sql.Rows to [Rows]. It drops the error of Close, which Err also reports.
 type sqlRows struct{ *sql.Rows }
 
 func (r sqlRows) Close() { _ = r.Rows.Close() }

@@ -15,32 +15,33 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// script is the handler: the header X-Script of a request tells it what to do.
+// script is the test handler. Each request's X-Script header controls its behaviour.
 type script struct {
 	mu    sync.Mutex
 	runs  map[string]int
 	gates map[string]*gate
 }
 
-// instructions are a request's. In what it answers "{run}" stands for how often this process
-// ran a handler of the account on the path, "{body}" for the request's body and
-// "{encodings}" for its Accept-Encoding.
+// instructions is the JSON in an X-Script header. In the response body, "{run}" becomes the number
+// of handler runs for this account and path, "{body}" the request body, and "{encodings}" the
+// request's Accept-Encoding.
 type instructions struct {
 	Status  int                 `json:"status"`
 	Headers map[string][]string `json:"headers"`
-	// Body is written at once, Parts one by one; the first is flushed with Flush.
+	// Body is sent in one write, and Parts in one write each. Flush flushes after the first write.
 	Body  string   `json:"body"`
 	Parts []string `json:"parts"`
 	Flush bool     `json:"flush"`
-	// Repeat writes the body so often.
+	// Repeat is the number of copies of Body.
 	Repeat int `json:"repeat"`
-	// Declare tells the length before the body.
+	// Declare sets Content-Length.
 	Declare bool `json:"declare"`
-	// Gate is waited for: before the response, or with Flush behind its first part.
+	// Gate names a gate to wait at before responding, or after the flush if Flush is set.
 	Gate    string `json:"gate"`
 	Release bool   `json:"release"`
 	Fail    bool   `json:"fail"`
-	// Throw is what a receiver's handler returns. "after" panics after the response.
+	// Throw selects the error that a webhook handler returns. For an HTTP handler, "after" panics
+	// after the response.
 	Throw string `json:"throw"`
 	// Error is a status to raise as an error, in place of a response.
 	Error int  `json:"error"`
@@ -158,7 +159,7 @@ func (h *script) count(name string) int {
 	return h.runs[name]
 }
 
-// gate holds a handler up until it is opened.
+// gate blocks a handler until the test opens it.
 type gate struct{ entered, opened chan struct{} }
 
 func (h *script) gate(name string) *gate {
@@ -170,7 +171,7 @@ func (h *script) gate(name string) *gate {
 	return h.gates[name]
 }
 
-// awaitGate waits at a gate, which is for one handler only.
+// awaitGate blocks until the gate opens. Only one handler may use each gate.
 func (h *script) awaitGate(name string) {
 	if name == "" {
 		return
@@ -180,12 +181,11 @@ func (h *script) awaitGate(name string) {
 	<-g.opened
 }
 
-// entered answers when a handler waits at the gate.
+// entered responds once a handler is waiting at the gate.
 func (h *script) entered(_ http.ResponseWriter, r *http.Request) {
 	<-h.gate(r.URL.Query().Get("gate")).entered
 }
 
-// open opens the gate.
 func (h *script) open(_ http.ResponseWriter, r *http.Request) {
 	close(h.gate(r.URL.Query().Get("gate")).opened)
 }

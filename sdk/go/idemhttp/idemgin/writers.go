@@ -75,8 +75,8 @@ func (w *captured) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nil, nil, http.ErrNotSupported
 }
 
-// output is the writer that idemhttp sends to. It leaves room for outer middleware that
-// renders c.Errors.
+// output is the writer that idemhttp sends to. It lets outer middleware that renders c.Errors
+// replace or extend the response.
 type output struct {
 	http.ResponseWriter
 

@@ -20,9 +20,9 @@ const suffix = "#attempts"
 //go:embed queries
 var files embed.FS
 
-// Add adds delta to an event's count in a transaction of its own, and returns the new
-// count. At 0 or below it deletes the row and returns 0. It never adds twice, so it does
-// not retry a failed commit. After an error, delta may or may not have been added.
+// Add adds delta to an event's count in a separate transaction, and returns the new count. At 0 or
+// below it deletes the row and returns 0. It does not retry a failed commit, which could add delta
+// twice. After an error, delta may or may not have been added.
 func Add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, delta int) (int, error) {
 	for try := 1; ; try++ {
 		count, retry, err := add(ctx, in, db, consumer+suffix, id, delta)
@@ -42,7 +42,7 @@ func add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, 
 	}
 	defer func() { _ = begun.Rollback(ctx) }() // does nothing after the commit
 	tx, cfg, key := begun.Tx, in.Config(), tables.InboxKey(in.Tenant(), consumer, id)
-	// The inbox rejects an ID that is not text, but only after it has been counted.
+	// An attempt is counted before the inbox validates its ID, so the ID may not be valid text.
 	text := strings.ToValidUTF8(strings.ReplaceAll(id, "\x00", "\uFFFD"), "\uFFFD")
 	err = tx.QueryRow(ctx, statement("add", tx.Dialect(), cfg.Table),
 		key, in.Tenant(), consumer, text, strconv.Itoa(delta), cfg.Retention.Microseconds()).Scan(&count)

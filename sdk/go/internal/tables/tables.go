@@ -1,5 +1,5 @@
-// Package tables has what inbox and outbox share: SQL in files, and tables of a name
-// that their user chooses, in databases of his own.
+// Package tables holds the database code that inbox and outbox share: embedded SQL files,
+// user-chosen table names, sweeps and transaction retries.
 package tables
 
 import (
@@ -10,36 +10,34 @@ import (
 	"strings"
 )
 
-// Dialects are the databases that there is a schema for, in their own words.
+// Dialects lists the databases that have a schema.
 var Dialects = []string{"postgres", "cockroach", "sqlite"}
 
-// Set is the tables of one package. It does not change.
+// Set describes the tables of one package. It is immutable.
 type Set struct {
-	// Name is the package's, for errors and the first line of the schema.
+	// Name is the package name, used in errors and in the DDL header.
 	Name string
-	// Files are its statements, one in each, which speak of Default.
+	// Files holds one SQL statement per file, written with the Default table name.
 	Files fs.FS
-	// Default is the table's name where nobody names one.
+	// Default is the table name to use if the user sets none.
 	Default string
-	// Version is that of the schema: a later one comes with statements that lead from
-	// this one to it.
+	// Version is the schema version. A new version must come with migration statements.
 	Version int
-	// Suffix is the longest that the names of indexes and other tables add:
-	// PostgreSQL keeps 63 bytes of a name.
+	// Suffix is the longest suffix that index and auxiliary table names add to the table name. It
+	// reduces the maximum length of that name.
 	Suffix string
-	// Schema lists the files that make the tables in a dialect, in their order.
+	// Schema returns a dialect's DDL files in execution order.
 	Schema func(dialect string) []string
-	// Rename gives the statements the table's own name.
+	// Rename returns a replacer that substitutes table for Default in a statement.
 	Rename func(table string) *strings.Replacer
 }
 
-// identifierBytesMax is how much PostgreSQL keeps of a name.
+// identifierBytesMax is the length at which PostgreSQL truncates identifiers.
 const identifierBytesMax = 63
 
-// tableNamePattern keeps names free of quotes and case.
 var tableNamePattern = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
-// Check refuses names that would have to be quoted, or be cut.
+// Check rejects a table name that would need quoting or that PostgreSQL would truncate.
 func (s *Set) Check(table string) error {
 	baseMax := identifierBytesMax - len(s.Suffix)
 	namespace, base := Split(table)
@@ -50,7 +48,7 @@ func (s *Set) Check(table string) error {
 		"a schema prefix is optional", table, baseMax)
 }
 
-// Split parts a table's name from its schema's, which may be empty.
+// Split splits "schema.table". namespace is empty for an unqualified name.
 func Split(table string) (namespace, base string) {
 	namespace, base, qualified := strings.Cut(table, ".")
 	if !qualified {
@@ -59,16 +57,16 @@ func Split(table string) (namespace, base string) {
 	return namespace, base
 }
 
-// Read returns a file as it is.
+// Read returns the text of a file, including its comments.
 func (s *Set) Read(file string) string {
 	text, err := fs.ReadFile(s.Files, file)
 	if err != nil {
-		panic(err) // a file that is compiled in
+		panic(err) // the files are embedded, so this is a bug
 	}
 	return strings.TrimSpace(string(text))
 }
 
-// ReadStatement returns a file's statement without the comment, which is for us.
+// ReadStatement returns the text of a file without its comment lines.
 func (s *Set) ReadStatement(file string) string {
 	var b strings.Builder
 	for line := range strings.Lines(s.Read(file)) {

@@ -59,19 +59,19 @@ func (s *shop) sellUpTo(ctx context.Context, orders int, wake func()) error {
 func (s *shop) sell(ctx context.Context, n int, customer string) error {
 	tx, err := sqltx.SQLiteDB(s.db).Begin(ctx)
 	if err != nil {
-		return err //nolint:wrapcheck // sellUpTo wraps it
+		return err
 	}
 	defer func() { _ = tx.Rollback(ctx) }()
 	if _, err := tx.Native.ExecContext(ctx, "INSERT INTO orders (n, customer) VALUES (?, ?)", n, customer); err != nil {
-		return err //nolint:wrapcheck // as above
+		return err
 	}
 	if _, err := s.box.Write(ctx, tx.Tx, outbox.Event{
 		ID: fmt.Sprintf("order-%d", n), Key: customer, Topic: "orders", Body: fmt.Appendf(nil, `{"item":"snack","quantity":%d}`, n),
 	}); err != nil {
-		return err //nolint:wrapcheck // as above
+		return err
 	}
 	s.progress.reached("shop: order-%d and its event are written but not yet committed", n)
-	return tx.Commit(ctx) //nolint:wrapcheck // as above
+	return tx.Commit(ctx)
 }
 
 // awaitDelivery returns when the outbox has no unpublished events.

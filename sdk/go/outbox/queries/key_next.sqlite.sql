@@ -1,5 +1,4 @@
--- The next position of a key: never smaller than before, also when the key was
--- swept away in between.
+-- Allocates a key's next position. Positions never decrease, even if a sweep deleted the key.
 INSERT INTO warifu_outbox_keys AS old (order_key, seq)
 VALUES ($1, outbox_now())
 ON CONFLICT (order_key) DO UPDATE

@@ -1,5 +1,5 @@
--- Slots that have work and that nobody holds, the longest untouched first, so
--- that a busy slot cannot starve another. $4 has a bit for each slot to skip.
+-- Leases free slots that have waiting events, least recently used first, so that a busy
+-- slot cannot starve another. $4 has a bit for each slot to skip.
 -- EXISTS could be planned as a join that reads the whole backlog.
 WITH free AS MATERIALIZED (
   SELECT l.slot

@@ -1,2 +1,2 @@
--- A parked event is given up, and no longer in its key's way.
+-- Discards a parked event, which unblocks its key.
 UPDATE warifu_outbox SET state = 3, changed_at = outbox_now() WHERE id = $1::TEXT AND state = 2

@@ -1,4 +1,4 @@
--- As sweep.sql; SQLite has no arrays, and goes by the key anyway.
+-- As sweep.sql; SQLite has no arrays, and plans the subquery as key lookups.
 DELETE FROM warifu_outbox
 WHERE id IN (
   SELECT o.id FROM warifu_outbox AS o

@@ -1,2 +1,2 @@
--- Forgets the savepoint, so that a transaction of many events does not pile them up.
+-- Keeps savepoints from accumulating in a transaction with many events.
 RELEASE SAVEPOINT warifu_inbox_event

@@ -1,2 +1,2 @@
--- What follows can be undone without the rest of the caller's transaction.
+-- Lets the inbox undo later statements without ending the caller's transaction.
 SAVEPOINT warifu_inbox_event

@@ -1,5 +1,4 @@
--- Who is first is decided here. Being a write, it takes the database's only write
--- lock, or says SQLITE_BUSY.
+-- Claims the event. It takes the database's write lock, or fails with SQLITE_BUSY.
 INSERT INTO warifu_inbox (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)

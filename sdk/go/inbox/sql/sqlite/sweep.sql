@@ -1,4 +1,4 @@
--- As on PostgreSQL; nothing can change between the two halves here.
+-- Deletes the oldest expired records. SQLite has one writer, so no recheck is needed.
 DELETE FROM warifu_inbox
 WHERE key_hash IN (
     SELECT i.key_hash FROM warifu_inbox AS i

@@ -1,4 +1,4 @@
--- The record that was there first. Expired ones count until the sweep has them.
+-- Reads the existing record. An expired record still applies until a sweep deletes it.
 SELECT digests, outcome, omitted, content_type, metadata, body, recorded_at,
   coalesce(current_setting('synchronous_standby_names', true), '') <> ''
 FROM warifu_inbox WHERE key_hash = $1::BYTEA

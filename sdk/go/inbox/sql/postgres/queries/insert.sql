@@ -1,5 +1,5 @@
--- Who is first is decided here: another transaction with the same key makes this
--- one wait until it has ended. No row comes back when the other one has committed.
+-- Claims the event. It waits for a concurrent transaction with the same key, and returns
+-- no row if that transaction commits.
 -- $7 is the application's time, so that a database clock that is behind cannot shorten the retention.
 INSERT INTO warifu_inbox (
   key_hash, tenant, consumer, event_id, digests,

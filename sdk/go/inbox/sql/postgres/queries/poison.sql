@@ -1,3 +1,3 @@
--- Meant to fail: afterwards the database makes a rollback of every COMMIT, so that
--- neither half of what a failed handler did can stay behind.
+-- Fails on purpose. That aborts the transaction, so a later COMMIT rolls back both the
+-- record and the failed handler's writes.
 SELECT CAST('the handler of an event failed: roll this transaction back' AS INT8)
