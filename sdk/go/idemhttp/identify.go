@@ -2,6 +2,8 @@ package idemhttp
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -117,4 +119,46 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 		x.event.Time = m.cfg.Time(x.r, key)
 	}
 	return nil, nil
+}
+
+func keyProblem(err error) *problem {
+	if errors.Is(err, ErrNoKey) {
+		return &keyMissing
+	}
+	return &keyInvalid
+}
+
+// errBodyBroken means that the body was truncated or its transfer encoding was invalid.
+var errBodyBroken = errors.New("the body is incomplete")
+
+// errBodyRead fails a request whose body is gone. Otherwise all such requests would have the same
+// fingerprint.
+var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
+
+// readBody reads the whole request body, up to limit bytes.
+func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *problem, error) {
+	if r.Body == nil { // never from net/http, but possible with framework adapters
+		return []byte{}, nil, nil
+	}
+	if r.ContentLength > limit {
+		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	var tooLarge *http.MaxBytesError
+	switch {
+	case errors.As(err, &tooLarge):
+		if r.ProtoMajor == 1 {
+			// Otherwise net/http reads on before it responds. MaxBytesReader prevents that
+			// only if w is not wrapped.
+			w.Header().Set("Connection", "close")
+		}
+		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
+	case errors.Is(err, http.ErrBodyReadAfterClose):
+		return nil, &internal, errBodyRead
+	case err != nil: // err has connection details that the client does not need
+		return nil, &bodyInvalid, errBodyBroken
+	case r.ContentLength >= 0 && int64(len(body)) != r.ContentLength:
+		return nil, &internal, errBodyRead
+	}
+	return body, nil, nil
 }

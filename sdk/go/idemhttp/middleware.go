@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -124,46 +123,4 @@ func exposeHeaders(h http.Header, names []string) {
 			h.Add(name, n)
 		}
 	}
-}
-
-func keyProblem(err error) *problem {
-	if errors.Is(err, ErrNoKey) {
-		return &keyMissing
-	}
-	return &keyInvalid
-}
-
-// errBodyBroken means that the body was truncated or its transfer encoding was invalid.
-var errBodyBroken = errors.New("the body is incomplete")
-
-// errBodyRead fails a request whose body is gone. Otherwise all such requests would have the same
-// fingerprint.
-var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
-
-// readBody reads the whole request body, up to limit bytes.
-func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *problem, error) {
-	if r.Body == nil { // never from net/http, but possible with framework adapters
-		return []byte{}, nil, nil
-	}
-	if r.ContentLength > limit {
-		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
-	var tooLarge *http.MaxBytesError
-	switch {
-	case errors.As(err, &tooLarge):
-		if r.ProtoMajor == 1 {
-			// Otherwise net/http reads on before it responds. MaxBytesReader prevents that
-			// only if w is not wrapped.
-			w.Header().Set("Connection", "close")
-		}
-		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)
-	case errors.Is(err, http.ErrBodyReadAfterClose):
-		return nil, &internal, errBodyRead
-	case err != nil: // err has connection details that the client does not need
-		return nil, &bodyInvalid, errBodyBroken
-	case r.ContentLength >= 0 && int64(len(body)) != r.ContentLength:
-		return nil, &internal, errBodyRead
-	}
-	return body, nil, nil
 }

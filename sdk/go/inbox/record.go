@@ -3,6 +3,7 @@ package inbox
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -144,4 +145,36 @@ func (i *dbTime) Scan(src any) error {
 		return fmt.Errorf("unsupported timestamp type %T", src)
 	}
 	return nil
+}
+
+// encodeDigests returns a JSON object that maps each scheme to its hex digest, so that operators
+// can read the column.
+func encodeDigests(digests []warifu.Digest) (string, error) {
+	byScheme := make(map[string]string, len(digests))
+	for _, d := range digests {
+		byScheme[d.Scheme] = hex.EncodeToString(d.Value)
+	}
+	text, err := json.Marshal(byScheme)
+	return string(text), err
+}
+
+// digestsMatch reports whether a delivery has the stored event's content. The two must share at
+// least one scheme and agree on every shared scheme, unless neither has any digests.
+func digestsMatch(stored string, given []warifu.Digest) (bool, error) {
+	var byScheme map[string]string
+	if err := json.Unmarshal([]byte(stored), &byScheme); err != nil {
+		return false, fmt.Errorf("decode the record's digests: %w", err)
+	}
+	common := 0
+	for _, d := range given {
+		value, ok := byScheme[d.Scheme]
+		if !ok {
+			continue
+		}
+		if value != hex.EncodeToString(d.Value) {
+			return false, nil
+		}
+		common++
+	}
+	return common > 0 || len(byScheme) == 0 && len(given) == 0, nil
 }

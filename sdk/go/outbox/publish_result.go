@@ -59,22 +59,3 @@ func sanitizeError(text string) string {
 	text = text[:min(len(text), errorBytesMax)]
 	return strings.ReplaceAll(strings.ToValidUTF8(text, ""), "\x00", "")
 }
-
-// splitIntoWaves puts the nth message of each key into wave n, so that it is published only after
-// the previous one has succeeded. Messages without a key go into the first wave.
-func splitIntoWaves(batch []Message) [][]Message {
-	var all [][]Message
-	seen := map[string]int{}
-	for _, m := range batch {
-		n := 0
-		if m.Key != "" {
-			n = seen[m.Key]
-			seen[m.Key]++
-		}
-		if n == len(all) {
-			all = append(all, nil)
-		}
-		all[n] = append(all[n], m)
-	}
-	return all
-}

@@ -147,3 +147,22 @@ func (r *Relay) recordResults(ctx context.Context, token string, batch []Message
 	r.logResults(batch, results, recorded)
 	return nil
 }
+
+// splitIntoWaves puts the nth message of each key into wave n, so that it is published only after
+// the previous one has succeeded. Messages without a key go into the first wave.
+func splitIntoWaves(batch []Message) [][]Message {
+	var all [][]Message
+	seen := map[string]int{}
+	for _, m := range batch {
+		n := 0
+		if m.Key != "" {
+			n = seen[m.Key]
+			seen[m.Key]++
+		}
+		if n == len(all) {
+			all = append(all, nil)
+		}
+		all[n] = append(all[n], m)
+	}
+	return all
+}
