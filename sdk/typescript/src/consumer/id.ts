@@ -1,7 +1,7 @@
 /** The sources of event IDs. */
 
 import { lookUp, parsePointer } from "../http/pointer.js";
-import { utf8, wellFormed } from "../encoding/text.js";
+import { eventIdLimit, isEventId } from "../validate.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**
@@ -53,17 +53,11 @@ export function jsonField(pointer: string): IdSource {
   };
 }
 
-const idBytesMax = 512;
-
-export function isValidId(id: string): boolean {
-  return id !== "" && wellFormed(id) && utf8(id).length <= idBytesMax && !id.includes("\0");
-}
-
 export function checkId(id: unknown): string {
   if (typeof id !== "string") throw new Error(`the event ID must be a string, not ${typeof id}; jsonField() and header() read integers exactly`);
   // Decoding turns every invalid byte into U+FFFD, which would merge different IDs.
-  if (!isValidId(id) || id.includes("\uFFFD")) {
-    throw new Error(`the event ID must be 1-${idBytesMax} bytes of UTF-8 without NUL`);
+  if (!isEventId(id) || id.includes("\uFFFD")) {
+    throw new Error(`the event ID must be ${eventIdLimit}`);
   }
   return id;
 }

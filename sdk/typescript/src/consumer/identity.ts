@@ -5,9 +5,10 @@
 
 import type { Digest } from "../api/event.js";
 import { hex, messageOf } from "../encoding/text.js";
+import { isEventId } from "../validate.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
 import { IdentityLostError } from "./handler.js";
-import { checkId, headerOf, type IdSource, isValidId } from "./id.js";
+import { checkId, headerOf, type IdSource } from "./id.js";
 import type { Settings } from "./options.js";
 
 export interface Identity {
@@ -121,7 +122,7 @@ export function decodeIdentity(header: string): Identity {
   const fields = new URLSearchParams(header);
   const [id, time] = [fields.get("id"), fields.get("time")];
   if (id === "" && time === null) return { id };
-  if (id === null || !isValidId(id)) throw new Error("invalid event ID");
+  if (id === null || !isEventId(id)) throw new Error("invalid event ID");
   if (time === null) return { id };
   if (time !== "" && (!/^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(time) || Number.isNaN(Date.parse(time)))) throw new Error("invalid event time");
   const digests = fields.getAll("digest").map(decodeDigest);

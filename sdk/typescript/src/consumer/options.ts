@@ -3,6 +3,7 @@
 import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
 import type { Logger } from "../api/options.js";
+import { isName, nameLimit } from "../validate.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
 import type { IdSource } from "./id.js";
@@ -121,7 +122,7 @@ export function settingsOf(o: ConsumerOptions): Settings {
   };
   const given: Partial<ConsumerOptions> = o; // JavaScript callers can omit anything
   const rules: readonly (readonly [boolean, string])[] = [
-    [/^[A-Za-z0-9._/-]{1,128}$/.test(given.name ?? ""), "name must be 1-128 characters of [A-Za-z0-9._/-]"],
+    [isName(given.name ?? ""), `name must be ${nameLimit}`],
     [typeof given.broker?.connect === "function", "broker is required"],
     [typeof given.id === "function", "id is required: use messageId(), header() or jsonField()"],
     [typeof given.handler?.handle === "function", "handler is required: use withService() or withInbox()"],

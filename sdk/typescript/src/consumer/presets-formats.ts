@@ -4,8 +4,9 @@ import { key } from "../digest/key.js";
 import { lookUp, members } from "../http/pointer.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { base64Decode, utf8, wellFormed } from "../encoding/text.js";
+import { isEventId } from "../validate.js";
 import type { Message } from "./broker.js";
-import { headerOf, isValidId } from "./id.js";
+import { headerOf } from "./id.js";
 
 export interface Opened {
   readonly id: string;
@@ -88,7 +89,7 @@ export function openCloudEvent(message: Message): Opened {
   }
   const id = key(attribute("source"), attribute("id"));
   return {
-    id: isValidId(id) ? id : `sha256:${sha256Hex(utf8(id))}`, // an unhashed ID starts with a digit
+    id: isEventId(id) ? id : `sha256:${sha256Hex(utf8(id))}`, // an unhashed ID starts with a digit
     time: attribute("time"),
     attributes: ["source", "type", "subject"].map(attribute),
     inner: structured ? { ...inner, body: structuredData(body) } : inner,

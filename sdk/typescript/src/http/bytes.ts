@@ -1,6 +1,6 @@
 /** Bytes, texts, and their hashes. */
 
-import { utf8, wellFormed } from "../encoding/text.js";
+import { utf8 } from "../encoding/text.js";
 
 /** Bytes in memory of their own, as WebCrypto and fetch want them. */
 export type Bytes = Uint8Array<ArrayBuffer>;
@@ -48,6 +48,3 @@ export function joinKey(...parts: readonly (string | Uint8Array)[]): Bytes {
 export async function sha256(bytes: Bytes): Promise<Bytes> {
   return new Uint8Array(await crypto.subtle.digest("SHA-256", bytes));
 }
-
-/** The text as UTF-8 says what it says here. */
-export { wellFormed };

@@ -3,6 +3,7 @@
 import type { ClaimOptions, Doer } from "../api/call.js";
 import type { Logger } from "../api/options.js";
 import type { Policy } from "../api/policy.js";
+import { isName, nameLimit } from "../validate.js";
 import { canonicalName, isToken } from "./headers.js";
 import { guardInFlight } from "./in-flight.js";
 import type { ServerErrors, StatusRules } from "./judge.js";
@@ -214,7 +215,7 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
   const headers = [...(o.allowHeaders ?? []), ...(o.denyHeaders ?? []), o.replayedHeader ?? "x"];
   const rules: readonly (readonly [bad: boolean, fault: string])[] = [
     [!hasMethod(o.backend, "do"), "backend is missing"],
-    [typeof o.consumer !== "string" || !/^[A-Za-z0-9._/-]{1,128}$/.test(o.consumer), "consumer must be 1-128 characters of [A-Za-z0-9._/-]"],
+    [typeof o.consumer !== "string" || !isName(o.consumer), `consumer must be ${nameLimit}`],
     [typeof o.principal !== "function", "principal is missing: it scopes keys to each caller"],
     ...s.key.faults.map((fault): readonly [boolean, string] => [true, `key: ${fault}`]),
     ...s.methods

@@ -6,8 +6,8 @@
 import { WarifuError } from "../api/error.js";
 import type { Completion, Digest, WarifuEvent } from "../api/event.js";
 import { hex, isBytes, utf8, wellFormed } from "../encoding/text.js";
+import { eventIdLimit, isEventId, isName, isText, nameLimit } from "../validate.js";
 
-const eventIdMax = 512;
 const digestsMax = 8;
 const schemeMax = 64;
 const digestMax = 64;
@@ -22,33 +22,22 @@ export function invalid(field: string, limit: string): WarifuError {
   return new WarifuError({ op: "inbox", kind: "INVALID", field, limit, notApplied: true });
 }
 
-/** A consumer's or tenant's name. */
-export function isWord(name: string): boolean {
-  return /^[A-Za-z0-9._/-]{1,128}$/.test(name);
-}
-
-export const wordLimit = "1-128 characters of [A-Za-z0-9._/-]";
-
 /** Throws INVALID. */
 export function checkEvent(e: WarifuEvent): void {
-  if (!isWord(e.consumer)) throw invalid("consumer", wordLimit);
-  if (!isText(e.id) || utf8(e.id).length > eventIdMax) throw invalid("event_id", "1-512 bytes of UTF-8 without NUL");
+  if (!isName(e.consumer)) throw invalid("consumer", nameLimit);
+  if (!isEventId(e.id)) throw invalid("event_id", eventIdLimit);
   if (e.time !== undefined && Number.isNaN(e.time.getTime())) throw invalid("event_time", "a valid date");
   const digests = e.digests ?? [];
   if (digests.length > digestsMax) throw invalid("digests", "at most 8 digests");
   const seen = new Set<string>();
   for (const { scheme, value } of digests) {
-    if (!isText(scheme) || characters(scheme) > schemeMax) {
+    if (scheme === "" || !isText(scheme) || characters(scheme) > schemeMax) {
       throw invalid("digests.scheme", "1-64 characters of UTF-8 without NUL");
     }
     if (value.length === 0 || value.length > digestMax) throw invalid("digests.value", "1-64 bytes");
     if (seen.has(scheme)) throw invalid("digests", "unique by scheme");
     seen.add(scheme);
   }
-}
-
-function isText(text: string): boolean {
-  return text !== "" && wellFormed(text) && !text.includes("\0");
 }
 
 /** As the service counts them, not as JavaScript does. */

@@ -1,6 +1,7 @@
 /** The inbox's surface. */
 
 import type { WarifuEvent } from "../api/event.js";
+import { isName, nameLimit } from "../validate.js";
 import type { Application, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall, checkTransaction } from "./apply.js";
 import { attemptCounter, type CountsAttempts } from "./attempts.js";
@@ -8,7 +9,7 @@ import type { Ask, ClientOf, ConnectionPool, PooledClient, Queryable, Transactio
 import { isOutside, throwIfGone } from "./client.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
-import { invalid, isWord, wordLimit } from "./event.js";
+import { invalid } from "./event.js";
 import { spoil } from "./guard.js";
 import { countAttempt, runEvent } from "./run.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
@@ -142,7 +143,7 @@ function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
         signal: options?.signal,
       }),
     forTenant: (name) => {
-      if (!isWord(name)) throw invalid("tenant", wordLimit);
+      if (!isName(name)) throw invalid("tenant", nameLimit);
       return inboxOf(settings, name);
     },
     ddl: (dialect) => ddl(dialect, settings.table),
