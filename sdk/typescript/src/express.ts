@@ -54,13 +54,13 @@ export function idempotent(options: IdempotencyOptions<Request>): RequestHandler
       next();
     };
     const act = async (): Promise<void> => {
-      const found = await exchange.find((max) => readNodeBody(request, max), request);
+      const found = await exchange.identify((max) => readNodeBody(request, max), request);
       if (found.found === "REFUSED") {
         sendReply(response, found.reply);
       } else if (found.found === "PASS") {
         begin();
       } else {
-        await serveNode(exchange, { response, known: [request], before, limits: settings, begin });
+        await serveNode(exchange, { response, requests: [request], outerHeaders: before, limits: settings, begin });
       }
     };
     act().catch(next);

@@ -25,12 +25,12 @@
 import type { Readable } from "node:stream";
 import type { FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
 import { Exchange } from "./http/exchange.js";
-import type { Found } from "./http/host.js";
+import type { Identified } from "./http/host.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
-import { type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";
+import { type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
 import type { Reply } from "./http/problem.js";
 
 export * from "./http/shared.js";
@@ -38,12 +38,12 @@ export * from "./http/shared.js";
 /** A request that has been looked at. */
 interface Begun {
   readonly exchange: Exchange<FastifyRequest>;
-  readonly found: Found;
+  readonly found: Identified;
 }
 
 /** The Fastify plugin. If any options are invalid, `register` fails with a TypeError that lists them. */
 export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyRequest>> = (app, options, done) => {
-  let settings: Reading<FastifyRequest>;
+  let settings: RequestSettings<FastifyRequest>;
   try {
     settings = settingsOf(options, nodeStatusMax);
   } catch (error) {
@@ -69,8 +69,8 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
     }
     serveNode(b.exchange, {
       response: reply.raw,
-      known: [request, request.raw],
-      before: headersOf(reply),
+      requests: [request, request.raw],
+      outerHeaders: headersOf(reply),
       limits: settings,
       begin: next,
       reply: (r) => {
@@ -84,14 +84,14 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
 Object.defineProperty(idempotency, Symbol.for("skip-override"), { value: true });
 
 async function look(
-  settings: Reading<FastifyRequest>,
+  settings: RequestSettings<FastifyRequest>,
   request: FastifyRequest,
   reply: FastifyReply,
   payload: Readable,
 ): Promise<Begun> {
   const view = nodeView(request.raw, request.originalUrl);
   const exchange = new Exchange(settings, view, request, headersOf(reply));
-  const found = await exchange.find((max) => readNodeBody(request.raw, max, payload), request, request.raw);
+  const found = await exchange.identify((max) => readNodeBody(request.raw, max, payload), request, request.raw);
   return { exchange, found };
 }
 

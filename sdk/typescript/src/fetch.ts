@@ -17,7 +17,7 @@
  */
 
 import { Exchange } from "./http/exchange.js";
-import { runsUnder } from "./http/judge.js";
+import { attachRun } from "./http/judge.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web.js";
 
@@ -36,17 +36,17 @@ export function idempotent<Rest extends readonly unknown[]>(
   const settings = settingsOf(options, webStatusMax);
   return async (request, ...rest) => {
     const exchange = new Exchange(settings, webView(request), request, new Map());
-    const found = await exchange.find((max) => readWebBody(request, max), request);
+    const found = await exchange.identify((max) => readWebBody(request, max), request);
     if (found.found === "REFUSED") return toResponse(found.reply);
     if (found.found === "PASS") return handler(requestWith(request, exchange), ...rest);
     return serveWeb(exchange, {
       client: request.signal,
-      before: new Map(),
+      outerHeaders: new Map(),
       limits: settings,
-      repeats: true,
+      canRerun: true,
       handle: (run) => {
         const fresh = requestWith(request, exchange, run.signal);
-        runsUnder(run, request, fresh);
+        attachRun(run, request, fresh);
         return handler(fresh, ...rest);
       },
     });

@@ -22,7 +22,7 @@ import type { Context, Env, MiddlewareHandler } from "hono";
 import { Exchange } from "./http/exchange.js";
 import type { BodyRead } from "./http/unread.js";
 import { fromFetch } from "./http/headers.js";
-import { runsUnder } from "./http/judge.js";
+import { attachRun } from "./http/judge.js";
 import type { RequestView } from "./http/key.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 import { nodeView } from "./http/node-request.js";
@@ -41,7 +41,7 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
     const { raw } = c.req;
     const before = fromFetch(c.newResponse(null).headers); // what others have set already
     const exchange = new Exchange<Context<E>>(settings, viewOf(c), c, before);
-    const found = await exchange.find((max) => readBody(c, max), c);
+    const found = await exchange.identify((max) => readBody(c, max), c);
     if (found.found === "REFUSED") {
       replace(c, toResponse(found.reply));
       return;
@@ -53,12 +53,12 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
     }
     const response = await serveWeb(exchange, {
       client: raw.signal,
-      before,
+      outerHeaders: before,
       limits: settings,
-      repeats: false,
+      canRerun: false,
       handle: async (run) => {
         c.req.raw = requestWith(raw, exchange, run.signal);
-        runsUnder(run, c, raw, c.req.raw);
+        attachRun(run, c, raw, c.req.raw);
         await next();
         return c.res;
       },

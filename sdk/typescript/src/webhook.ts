@@ -7,16 +7,16 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Grant, Result } from "./api/event.js";
-import { type BodyRead, unread } from "./http/unread.js";
+import { type BodyRead, problemForBody } from "./http/unread.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
 import { sendReply } from "./http/node-reply.js";
-import { clientOf } from "./http/node-socket.js";
+import { disconnectSignal } from "./http/node-socket.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
-import { hasMethod, type IdempotencyOptions, type Reading, settingsOf } from "./http/options.js";
+import { hasMethod, type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
 import { lookUp } from "./http/pointer.js";
-import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply, whole } from "./http/problem.js";
-import { digestOf, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/scope.js";
+import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply, completeReply } from "./http/problem.js";
+import { requestDigest, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/scope.js";
 import { readStream } from "./http/read-stream.js";
 import { readWebBody, toResponse, webStatusMax, webView } from "./http/web.js";
 import { messageOf, utf8, wellFormed } from "./encoding/text.js";
@@ -91,7 +91,7 @@ export function createReceiver(options: ReceiverOptions): Receiver {
   if (typeof options.sender !== "function") faults.push("a sender is required to keep the IDs of different senders separate");
   if (!hasMethod(options.id, "extract")) faults.push("id is required");
   if (typeof options.handle !== "function") faults.push("handle is required");
-  let settings: Reading<RequestView> | undefined;
+  let settings: RequestSettings<RequestView> | undefined;
   try {
     settings = settingsOf({ ...options, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // sender has its place
   } catch (error) {
@@ -105,7 +105,7 @@ export function createReceiver(options: ReceiverOptions): Receiver {
       toResponse(await taker.take(webView(request), (max) => readWebBody(request, max), request.signal)),
     node: async (request, response) => {
       const read = (max: number): Promise<BodyRead> => readNodeBody(request, max);
-      sendReply(response, await taker.take(nodeView(request, request.url ?? ""), read, clientOf(response)));
+      sendReply(response, await taker.take(nodeView(request, request.url ?? ""), read, disconnectSignal(response)));
     },
   };
 }
@@ -117,7 +117,7 @@ type Read =
 
 class Taker {
   constructor(
-    private readonly s: Reading<RequestView>,
+    private readonly s: RequestSettings<RequestView>,
     private readonly o: ReceiverOptions,
   ) {}
 
@@ -133,8 +133,8 @@ class Taker {
     if (client.aborted) leave();
     client.addEventListener("abort", leave, { once: true });
     const run = { begun: false };
-    const digests = [await digestOf(this.s.fingerprint.scheme, "", "", d.content)];
-    if (this.s.defaultFingerprint) digests.push(await digestOf(schemeIdOnly, "", "", new Uint8Array()));
+    const digests = [await requestDigest(this.s.fingerprint.scheme, "", "", d.content)];
+    if (this.s.defaultFingerprint) digests.push(await requestDigest(schemeIdOnly, "", "", new Uint8Array()));
     const first = { consumer: this.s.consumer, id: await eventId(d.sender, "", "", d.id), digests };
     try {
       const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.guarded.do(
@@ -150,7 +150,7 @@ class Taker {
       ));
       return this.conclude(d.id, result, relaxed);
     } catch (error) {
-      const { problem, afterMs } = failureOf(error);
+      const { problem, afterMs } = problemForError(error);
       // Whatever the handler's error says of other events.
       const told = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
       return this.denied(told, d.id, afterMs, error);
@@ -164,7 +164,7 @@ class Taker {
       return this.denied(problems.keyReused, id, 0, undefined);
     }
     if (result.accepted) return acceptedReply(id);
-    const { problem, afterMs } = "stored" in result ? failureOf(undefined) : refusalOf(result); // nobody leaves a result unaccepted
+    const { problem, afterMs } = "stored" in result ? problemForError(undefined) : problemForDecision(result); // nobody leaves a result unaccepted
     return this.denied(problem, id, afterMs, undefined);
   }
 
@@ -172,7 +172,7 @@ class Taker {
   private async read(view: RequestView, body: BodyRead): Promise<Read> {
     const refused = (p: Problem, detail: string, id = ""): Read => ({ read: "REFUSED", reply: this.refuse(p, id, detail) });
     if (body.read !== "BODY") {
-      const { problem, detail } = unread(this.s, body.read);
+      const { problem, detail } = problemForBody(this.s, body.read);
       return refused(problem, detail);
     }
     const sender = await this.sender(view, body.body);
@@ -216,7 +216,7 @@ function acceptedReply(id: string): Reply {
   const headers: HeaderLines = new Map();
   set(headers, "Content-Type", "application/json");
   set(headers, "Cache-Control", "no-store");
-  return whole(200, headers, utf8(JSON.stringify({ id, accepted: true })));
+  return completeReply(200, headers, utf8(JSON.stringify({ id, accepted: true })));
 }
 
 /** Whether a response confirms a delivery. Resend the delivery unless it is accepted. */

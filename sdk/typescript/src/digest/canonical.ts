@@ -12,11 +12,11 @@ export function canonicalText(root: Node, lossless = false): string {
 function write(node: Node, path: (string | number)[], lossless: boolean): string {
   if (node === null || typeof node === "boolean") return String(node);
   if (typeof node === "string") return JSON.stringify(node);
-  if (isArray(node)) return `[${node.map((value, i) => within(value, i, path, lossless)).join(",")}]`;
+  if (isArray(node)) return `[${node.map((value, i) => writeChild(value, i, path, lossless)).join(",")}]`;
   if (isObject(node)) {
     const members: string[] = [];
     for (const [name, value] of [...node].sort(byName)) {
-      members.push(`${JSON.stringify(name)}:${within(value, name, path, lossless)}`);
+      members.push(`${JSON.stringify(name)}:${writeChild(value, name, path, lossless)}`);
     }
     return `{${members.join(",")}}`;
   }
@@ -26,7 +26,7 @@ function write(node: Node, path: (string | number)[], lossless: boolean): string
   throw new DigestError({ kind: written.kind, pointer: pointerTo(path) });
 }
 
-function within(value: Node, step: string | number, path: (string | number)[], lossless: boolean): string {
+function writeChild(value: Node, step: string | number, path: (string | number)[], lossless: boolean): string {
   path.push(step);
   const text = write(value, path, lossless);
   path.pop();
@@ -42,11 +42,11 @@ type Written = { readonly kind: ""; readonly text: string } | { readonly kind: "
 /** Writes a number as ECMAScript does, or says why it has no digest. */
 function canonicalNumber(text: string): Written {
   const value = Number(text);
-  const beyond = Math.abs(value) > Number.MAX_SAFE_INTEGER;
-  if (beyond && !/[.eE]/.test(text)) return { kind: "INTEGER" }; // infinite, when it overflows
+  const unsafe = Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  if (unsafe && !/[.eE]/.test(text)) return { kind: "INTEGER" }; // infinite, when it overflows
   if (!Number.isFinite(value) || (value === 0 && /^[^eE]*[1-9]/.test(text))) return { kind: "RANGE" };
   const written = String(value); // of -0 it is 0
   // Written with a point or an exponent it is an integer all the same when its canonical
   // form is one: else that form would have no digest.
-  return beyond && !/[.e]/.test(written) ? { kind: "INTEGER" } : { kind: "", text: written };
+  return unsafe && !/[.e]/.test(written) ? { kind: "INTEGER" } : { kind: "", text: written };
 }

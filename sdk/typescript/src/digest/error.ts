@@ -77,7 +77,7 @@ export class DigestError extends Error {
 function textOf(f: DigestErrorFacts): string {
   let text = f.scheme === undefined ? "" : `scheme ${f.scheme}: `;
   text += `digest: ${kindTexts[f.kind]}`;
-  if (f.pointer !== "") text += ` at ${quote(cut(f.pointer))}`;
+  if (f.pointer !== "") text += ` at ${quote(truncatePointer(f.pointer))}`;
   if (f.offset !== undefined) text += `, byte ${String(f.offset)}`;
   if (f.cause instanceof Error) text += `: ${f.cause.message}`;
   return text;
@@ -86,7 +86,7 @@ function textOf(f: DigestErrorFacts): string {
 /** How many bytes of UTF-8 of a pointer go into an error's text. */
 const pointerBytesMax = 256;
 
-function cut(pointer: string): string {
+function truncatePointer(pointer: string): string {
   let bytes = 0;
   let end = 0;
   for (const character of pointer) {

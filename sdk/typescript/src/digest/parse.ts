@@ -7,11 +7,11 @@ import { depthMax, type Node, type NumberText } from "./node.js";
  * duplicate names, rounds integers and lets half surrogate pairs pass.
  */
 export function parse(document: Uint8Array | string): Node {
-  const reader =
-    typeof document === "string" ? new Reader(document, "SURROGATE") : new Reader(decode(document), "UTF8");
-  const root = reader.value();
-  reader.space();
-  if (reader.at < reader.text.length) throw reader.fault("SYNTAX");
+  const parser =
+    typeof document === "string" ? new Parser(document, "SURROGATE") : new Parser(decode(document), "UTF8");
+  const root = parser.value();
+  parser.skipSpace();
+  if (parser.pos < parser.text.length) throw parser.fail("SYNTAX");
   return root;
 }
 
@@ -27,11 +27,11 @@ function decode(bytes: Uint8Array): string {
   const text = decoder.decode(bytes);
   if (!text.includes("\ufffd")) return text;
   // U+FFFD may stand in the document itself. Where another was put in, the bytes differ.
-  const again = utf8(text);
+  const reencoded = utf8(text);
   let same = 0;
-  while (same < again.length && again[same] === bytes[same]) same++;
-  if (same === again.length) return text;
-  while (isContinuation(again[same])) same--;
+  while (same < reencoded.length && reencoded[same] === bytes[same]) same++;
+  if (same === reencoded.length) return text;
+  while (isContinuation(reencoded[same])) same--;
   return decoder.decode(bytes.subarray(0, same)) + notUTF8;
 }
 
@@ -42,47 +42,47 @@ function isContinuation(byte: number | undefined): boolean {
 const literals: readonly (readonly [string, Node])[] = [["true", true], ["false", false], ["null", null]];
 
 /** Where a document is being read. */
-class Reader {
-  at = 0;
+class Parser {
+  pos = 0;
   private readonly path: (string | number)[] = [];
 
   /** `lone` is what a lone surrogate within the text means. */
   constructor(
     readonly text: string,
-    readonly lone: "SURROGATE" | "UTF8",
+    readonly loneSurrogateKind: "SURROGATE" | "UTF8",
   ) {}
 
-  fault(kind: DigestErrorKind): DigestError {
-    return new DigestError({ kind, pointer: pointerTo(this.path), offset: utf8(this.text.slice(0, this.at)).length });
+  fail(kind: DigestErrorKind): DigestError {
+    return new DigestError({ kind, pointer: pointerTo(this.path), offset: utf8(this.text.slice(0, this.pos)).length });
   }
 
   /** The next UTF-16 code unit, or NaN at the end, which equals nothing. */
   peek(): number {
-    return this.text.charCodeAt(this.at);
+    return this.text.charCodeAt(this.pos);
   }
 
-  space(): void {
+  skipSpace(): void {
     for (;;) {
       const c = this.peek();
       if (c !== 0x20 && c !== 0x09 && c !== 0x0a && c !== 0x0d) return;
-      this.at++;
+      this.pos++;
     }
   }
 
   value(): Node {
-    this.space();
-    const c = this.text.charAt(this.at);
+    this.skipSpace();
+    const c = this.text.charAt(this.pos);
     if (c === "{") return this.object();
     if (c === "[") return this.array();
     if (c === '"') return readString(this);
     if (c === "-" || isDigit(c)) return this.number();
     for (const [word, node] of literals) {
-      if (this.text.startsWith(word, this.at)) {
-        this.at += word.length;
+      if (this.text.startsWith(word, this.pos)) {
+        this.pos += word.length;
         return node;
       }
     }
-    throw this.fault("SYNTAX");
+    throw this.fail("SYNTAX");
   }
 
   private array(): Node {
@@ -106,39 +106,39 @@ class Reader {
 
   /** Reads what is between brackets; `item` steps into the path, and items() out of it. */
   private items(end: string, item: () => void): void {
-    if (this.path.length >= depthMax) throw this.fault("DEPTH");
-    this.at++;
-    if (this.take(end)) return;
+    if (this.path.length >= depthMax) throw this.fail("DEPTH");
+    this.pos++;
+    if (this.consume(end)) return;
     for (;;) {
       item();
       this.path.pop();
-      if (this.take(end)) return;
-      if (!this.take(",")) throw this.fault("SYNTAX");
+      if (this.consume(end)) return;
+      if (!this.consume(",")) throw this.fail("SYNTAX");
     }
   }
 
   /** Whether `c` came next, behind white space; it is stepped over. */
-  private take(c: string): boolean {
-    this.space();
+  private consume(c: string): boolean {
+    this.skipSpace();
     return this.skip(c);
   }
 
   /** Reads the name of a member, and the colon. */
   private name(members: ReadonlyMap<string, Node>): string {
-    this.space();
-    if (this.text.charAt(this.at) !== '"') throw this.fault("SYNTAX");
+    this.skipSpace();
+    if (this.text.charAt(this.pos) !== '"') throw this.fail("SYNTAX");
     const name = readString(this);
     if (members.has(name)) {
       this.path.push(name);
-      throw this.fault("DUPLICATE_KEY");
+      throw this.fail("DUPLICATE_KEY");
     }
-    if (!this.take(":")) throw this.fault("SYNTAX");
+    if (!this.consume(":")) throw this.fail("SYNTAX");
     return name;
   }
 
   /** Steps over int [frac] [exp] of RFC 8259. What is refused is refused where it ends to be a number. */
   private number(): NumberText {
-    const begin = this.at;
+    const start = this.pos;
     this.skip("-");
     if (!this.skip("0")) this.digits();
     if (this.skip(".")) this.digits();
@@ -146,21 +146,21 @@ class Reader {
       if (!this.skip("+")) this.skip("-");
       this.digits();
     }
-    return { number: this.text.slice(begin, this.at) };
+    return { number: this.text.slice(start, this.pos) };
   }
 
   /** Whether `c` comes right here; it is stepped over. */
   private skip(c: string): boolean {
-    if (this.text.charAt(this.at) !== c) return false;
-    this.at++;
+    if (this.text.charAt(this.pos) !== c) return false;
+    this.pos++;
     return true;
   }
 
   /** Steps over digits, at least one. */
   private digits(): void {
-    const begin = this.at;
-    while (isDigit(this.text.charAt(this.at))) this.at++;
-    if (this.at === begin) throw this.fault("SYNTAX");
+    const start = this.pos;
+    while (isDigit(this.text.charAt(this.pos))) this.pos++;
+    if (this.pos === start) throw this.fail("SYNTAX");
   }
 }
 
@@ -169,34 +169,34 @@ function isDigit(c: string): boolean {
 }
 
 /** Reads a string and returns its characters. */
-function readString(r: Reader): string {
-  r.at++;
+function readString(p: Parser): string {
+  p.pos++;
   let out = "";
-  let begin = r.at; // of what stands for itself
+  let start = p.pos; // of what stands for itself
   for (;;) {
-    const c = r.peek();
+    const c = p.peek();
     if (c === quoteUnit || c === backslash) {
-      out += r.text.slice(begin, r.at);
+      out += p.text.slice(start, p.pos);
       if (c === quoteUnit) {
-        r.at++;
+        p.pos++;
         return out;
       }
-      out += readEscape(r);
-      begin = r.at;
+      out += readEscape(p);
+      start = p.pos;
     } else if (c >= 0xd800 && c <= 0xdfff) {
-      if (!isPair(c, r.text.charCodeAt(r.at + 1))) throw r.fault(r.lone);
-      r.at += 2;
+      if (!isPair(c, p.text.charCodeAt(p.pos + 1))) throw p.fail(p.loneSurrogateKind);
+      p.pos += 2;
     } else if (c >= 0x20) {
-      r.at++;
+      p.pos++;
     } else {
-      throw r.fault("SYNTAX"); // at the end of the text too
+      throw p.fail("SYNTAX"); // at the end of the text too
     }
   }
 }
 
 const quoteUnit = 0x22;
 const backslash = 0x5c;
-const short: ReadonlyMap<string, string> = new Map([
+const shortEscapes: ReadonlyMap<string, string> = new Map([
   ['"', '"'], ["\\", "\\"], ["/", "/"], ["b", "\b"], ["f", "\f"], ["n", "\n"], ["r", "\r"], ["t", "\t"],
 ]);
 
@@ -205,21 +205,21 @@ function isPair(high: number, low: number): boolean {
 }
 
 /** Reads an escape, two of them where they are a surrogate pair. */
-function readEscape(r: Reader): string {
-  const character = short.get(r.text.charAt(r.at + 1));
+function readEscape(p: Parser): string {
+  const character = shortEscapes.get(p.text.charAt(p.pos + 1));
   if (character !== undefined) {
-    r.at += 2;
+    p.pos += 2;
     return character;
   }
-  const first = unitAt(r, r.at);
-  if (first === undefined) throw r.fault("SYNTAX");
+  const first = unitAt(p, p.pos);
+  if (first === undefined) throw p.fail("SYNTAX");
   if (first < 0xd800 || first > 0xdfff) {
-    r.at += escapeLength;
+    p.pos += escapeLength;
     return String.fromCharCode(first);
   }
-  const second = unitAt(r, r.at + escapeLength);
-  if (second === undefined || !isPair(first, second)) throw r.fault("SURROGATE");
-  r.at += 2 * escapeLength;
+  const second = unitAt(p, p.pos + escapeLength);
+  if (second === undefined || !isPair(first, second)) throw p.fail("SURROGATE");
+  p.pos += 2 * escapeLength;
   return String.fromCharCode(first, second);
 }
 
@@ -227,8 +227,8 @@ const escapeLength = "\\uXXXX".length;
 const unitFormat = /\\u([0-9a-fA-F]{4})/y;
 
 /** The code unit that is escaped as four digits at `at`. */
-function unitAt(r: Reader, at: number): number | undefined {
-  unitFormat.lastIndex = at;
-  const digits = unitFormat.exec(r.text)?.[1];
+function unitAt(p: Parser, pos: number): number | undefined {
+  unitFormat.lastIndex = pos;
+  const digits = unitFormat.exec(p.text)?.[1];
   return digits === undefined ? undefined : Number.parseInt(digits, 16);
 }

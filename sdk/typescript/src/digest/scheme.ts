@@ -4,7 +4,7 @@ import { canonicalText } from "./canonical.js";
 import { DigestError } from "./error.js";
 import type { Node } from "./node.js";
 import { parse } from "./parse.js";
-import { Choice, type Selection } from "./selection.js";
+import { Selector, type Selection } from "./selection.js";
 import { fromValue } from "./value.js";
 
 /** Names the algorithm: RFC 8785, then SHA-256. */
@@ -76,7 +76,7 @@ export function createScheme(config: SchemeConfig): Scheme {
 class JSONScheme implements Scheme {
   constructor(
     readonly name: string,
-    private readonly choice: Choice,
+    private readonly selector: Selector,
   ) {}
 
   async json(document: Uint8Array | string): Promise<Digest> {
@@ -88,7 +88,7 @@ class JSONScheme implements Scheme {
   }
 
   canonical(document: Uint8Array | string, options?: { readonly lossless?: boolean }): string {
-    return canonicalText(this.choice.from(parse(document)), options?.lossless === true);
+    return canonicalText(this.selector.apply(parse(document)), options?.lossless === true);
   }
 
   private sum(root: Node): Promise<Digest> {
@@ -96,26 +96,26 @@ class JSONScheme implements Scheme {
   }
 
   write(root: Node): string {
-    return canonicalText(this.choice.from(root));
+    return canonicalText(this.selector.apply(root));
   }
 }
 
 function newScheme(config: SchemeConfig): JSONScheme {
-  const faults: string[] = [];
-  const name = schemeName(config.schema, config.version, faults);
-  const choice = Choice.of(config, faults);
-  if (faults.length > 0) throw new TypeError(`digest: new scheme: ${faults.join("\n")}`);
-  return new JSONScheme(name, choice);
+  const errors: string[] = [];
+  const name = schemeName(config.schema, config.version, errors);
+  const selector = Selector.of(config, errors);
+  if (errors.length > 0) throw new TypeError(`digest: new scheme: ${errors.join("\n")}`);
+  return new JSONScheme(name, selector);
 }
 
-function schemeName(schema: string, version: number, faults: string[]): string {
+function schemeName(schema: string, version: number, errors: string[]): string {
   const name = `${schemePrefix}${schema}.v${String(version)}`;
   if (!/^[A-Za-z0-9._-]+$/.test(schema)) {
-    faults.push("schema must be one or more characters of [A-Za-z0-9._-]");
+    errors.push("schema must be one or more characters of [A-Za-z0-9._-]");
   } else if (!Number.isInteger(version) || version < 1 || version > versionMax) {
-    faults.push("version must be at least 1");
+    errors.push("version must be at least 1");
   } else if (name.length > schemeBytesMax) {
-    faults.push(`scheme ${name} must be at most ${String(schemeBytesMax)} bytes`);
+    errors.push(`scheme ${name} must be at most ${String(schemeBytesMax)} bytes`);
   }
   return name;
 }
@@ -147,17 +147,17 @@ export function createSet(...schemes: readonly Scheme[]): SchemeSet {
   if (schemes.length < 1 || schemes.length > schemesMax) {
     throw new TypeError(`digest: new set: a set must have 1-${String(schemesMax)} schemes`);
   }
-  const own: JSONScheme[] = [];
+  const checked: JSONScheme[] = [];
   for (const s of schemes) {
     if (!(s instanceof JSONScheme)) throw new TypeError("digest: new set: every scheme must come from createScheme");
-    if (own.some((other) => other.name === s.name)) {
+    if (checked.some((other) => other.name === s.name)) {
       throw new TypeError(`digest: new set: scheme ${s.name} appears twice; give each selection a different version`);
     }
-    own.push(s);
+    checked.push(s);
   }
   return {
-    json: async (document) => sums(own, parse(document)),
-    value: async (value) => sums(own, fromValue(value)),
+    json: async (document) => sums(checked, parse(document)),
+    value: async (value) => sums(checked, fromValue(value)),
   };
 }
 

@@ -23,61 +23,61 @@ interface Pointer {
 }
 
 /** Where pointers lead: an end of one, or on. */
-interface Branch {
+interface Trie {
   end: boolean;
-  readonly next: Map<string, Branch>;
+  readonly next: Map<string, Trie>;
 }
 
 /** A selection that was checked. */
-export class Choice {
+export class Selector {
   private constructor(
     private readonly include: readonly Pointer[],
     private readonly exclude: readonly Pointer[],
-    private readonly included: Branch | undefined = branches(include), // undefined: everything
-    private readonly excluded: Branch | undefined = branches(exclude), // undefined: nothing
+    private readonly included: Trie | undefined = buildTrie(include), // undefined: everything
+    private readonly excluded: Trie | undefined = buildTrie(exclude), // undefined: nothing
   ) {}
 
   /** Reads a selection; what is wrong with it is added to `faults`. */
-  static of(s: Selection, faults: string[]): Choice {
+  static of(s: Selection, errors: string[]): Selector {
     const [include = [], optional = [], exclude = []] = [s.include, s.optional, s.exclude];
     if (include.length + optional.length + exclude.length > pointersMax) {
-      faults.push(`a scheme must have at most ${String(pointersMax)} pointers in total`);
-      return new Choice([], []);
+      errors.push(`a scheme must have at most ${String(pointersMax)} pointers in total`);
+      return new Selector([], []);
     }
-    const unreadable: string[] = [];
+    const pointerErrors: string[] = [];
     const read = (texts: readonly string[], optional: boolean): Pointer[] =>
-      texts.map((text) => ({ text, names: splitPointer(text, unreadable), optional }));
+      texts.map((text) => ({ text, names: splitPointer(text, pointerErrors), optional }));
     const pointers = [...read(include, false), ...read(optional, true)];
     const excluded = read(exclude, false);
-    if (unreadable.length === 0) {
-      unreadable.push(...overlaps(pointers), ...overlaps(excluded), ...contradictions(pointers, excluded));
+    if (pointerErrors.length === 0) {
+      pointerErrors.push(...overlaps(pointers), ...overlaps(excluded), ...contradictions(pointers, excluded));
     }
-    faults.push(...unreadable);
-    return new Choice(pointers, excluded);
+    errors.push(...pointerErrors);
+    return new Selector(pointers, excluded);
   }
 
   /** The part of the document that counts. */
-  from(root: Node): Node {
+  apply(root: Node): Node {
     for (const p of this.include) {
       if (!lookup(p, root) && !p.optional) throw new DigestError({ kind: "MISSING", pointer: p.text });
     }
     for (const p of this.exclude) lookup(p, root);
-    const chosen = prune(root, this.included, this.excluded);
+    const selected = prune(root, this.included, this.excluded);
     // All documents without anything would have one digest.
-    if (chosen === undefined) throw new DigestError({ kind: "MISSING", pointer: "" });
-    return chosen;
+    if (selected === undefined) throw new DigestError({ kind: "MISSING", pointer: "" });
+    return selected;
   }
 }
 
 /** The names that a pointer leads through. */
-function splitPointer(text: string, faults: string[]): string[] {
+function splitPointer(text: string, errors: string[]): string[] {
   if (!text.startsWith("/") || !wellFormed(text)) {
-    faults.push(`pointer ${quote(text)}: must start with / and be UTF-8; leave Include empty for the whole document`);
+    errors.push(`pointer ${quote(text)}: must start with / and be UTF-8; leave Include empty for the whole document`);
     return [];
   }
   const names = text.slice(1).split("/");
   if (names.some((name) => name.replace(/~[01]/g, "").includes("~"))) {
-    faults.push(`pointer ${quote(text)}: ~ must be followed by 0 or 1`);
+    errors.push(`pointer ${quote(text)}: ~ must be followed by 0 or 1`);
   }
   return names.map((name) => name.replace(/~[01]/g, (escape) => (escape === "~1" ? "/" : "~")));
 }
@@ -88,37 +88,37 @@ function covers(p: Pointer, q: Pointer): boolean {
 }
 
 function overlaps(pointers: readonly Pointer[]): string[] {
-  const faults: string[] = [];
+  const errors: string[] = [];
   pointers.forEach((p, i) => {
     pointers.forEach((q, j) => {
       if (i !== j && covers(p, q) && (i < j || !covers(q, p))) {
-        faults.push(`pointer ${quote(q.text)}: already covered by ${quote(p.text)}`);
+        errors.push(`pointer ${quote(q.text)}: already covered by ${quote(p.text)}`);
       }
     });
   });
-  return faults;
+  return errors;
 }
 
 function contradictions(include: readonly Pointer[], exclude: readonly Pointer[]): string[] {
-  const faults: string[] = [];
+  const errors: string[] = [];
   for (const e of exclude) {
     for (const p of include) {
-      if (covers(e, p)) faults.push(`pointer ${quote(p.text)}: included, but excluded by ${quote(e.text)}`);
+      if (covers(e, p)) errors.push(`pointer ${quote(p.text)}: included, but excluded by ${quote(e.text)}`);
     }
     if (include.length > 0 && !include.some((p) => covers(p, e))) {
-      faults.push(`pointer ${quote(e.text)}: excluded, but not inside an included value`);
+      errors.push(`pointer ${quote(e.text)}: excluded, but not inside an included value`);
     }
   }
-  return faults;
+  return errors;
 }
 
-function branches(pointers: readonly Pointer[]): Branch | undefined {
+function buildTrie(pointers: readonly Pointer[]): Trie | undefined {
   if (pointers.length === 0) return undefined;
-  const root: Branch = { end: false, next: new Map() };
+  const root: Trie = { end: false, next: new Map() };
   for (const p of pointers) {
     let at = root;
     for (const name of p.names) {
-      const next: Branch = at.next.get(name) ?? { end: false, next: new Map() };
+      const next: Trie = at.next.get(name) ?? { end: false, next: new Map() };
       at.next.set(name, next);
       at = next;
     }
@@ -142,17 +142,17 @@ function lookup(p: Pointer, root: Node): boolean {
  * What of a node is included and not excluded; undefined when that is nothing. An object
  * that is only on the way stays for what is within it.
  */
-function prune(node: Node, included: Branch | undefined, excluded: Branch | undefined): Node | undefined {
+function prune(node: Node, included: Trie | undefined, excluded: Trie | undefined): Node | undefined {
   const all = included === undefined || included.end;
   if (all && excluded === undefined) return node;
   if (!isObject(node)) return all ? node : undefined;
-  const left = new Map<string, Node>();
+  const pruned = new Map<string, Node>();
   for (const [name, value] of node) {
     const out = excluded?.next.get(name);
     const on = all ? undefined : included.next.get(name);
     if (out?.end === true || (!all && on === undefined)) continue;
     const kept = prune(value, on, out);
-    if (kept !== undefined) left.set(name, kept);
+    if (kept !== undefined) pruned.set(name, kept);
   }
-  return all || left.size > 0 ? left : undefined;
+  return all || pruned.size > 0 ? pruned : undefined;
 }

@@ -13,57 +13,57 @@ export function fromValue(value: unknown): Node {
 function read(value: unknown, key: string, path: (string | number)[]): Node {
   switch (typeof value) {
     case "string":
-      return characters(value, path);
+      return checkString(value, path);
     case "boolean":
       return value;
     case "number":
-      if (!Number.isFinite(value)) throw fault("UNENCODABLE", path);
+      if (!Number.isFinite(value)) throw errorAt("UNENCODABLE", path);
       return { number: String(value) };
     case "bigint":
       return { number: String(value) };
     case "object":
       return value === null ? null : readObject(value, key, path);
     default: // undefined, functions and symbols
-      throw fault("UNENCODABLE", path);
+      throw errorAt("UNENCODABLE", path);
   }
 }
 
 function readObject(value: object, key: string, path: (string | number)[]): Node {
   // Bytes are refused before their toJSON is asked: a document in bytes goes to json(),
   // and there is more than one way to write others as text.
-  if (ArrayBuffer.isView(value) || isInvalidDate(value)) throw fault("UNENCODABLE", path);
-  if (hasToJSON(value)) return readDocument(replaced(value, key, path), path);
+  if (ArrayBuffer.isView(value) || isInvalidDate(value)) throw errorAt("UNENCODABLE", path);
+  if (hasToJSON(value)) return readDocument(callToJSON(value, key, path), path);
   return readDocument(value, path);
 }
 
 /** Reads what is an array or an object, or became something else by `toJSON`. */
 function readDocument(value: unknown, path: (string | number)[]): Node {
   if (typeof value !== "object" || value === null) return read(value, "", path);
-  if (!Array.isArray(value) && !isPlain(value)) throw fault("UNENCODABLE", path);
-  if (path.length >= depthMax) throw fault("DEPTH", path); // circles end here too
+  if (!Array.isArray(value) && !isPlain(value)) throw errorAt("UNENCODABLE", path);
+  if (path.length >= depthMax) throw errorAt("DEPTH", path); // circles end here too
   if (Array.isArray(value)) {
-    return Array.from(value, (item: unknown, i) => within(item, i, path)); // holes are undefined
+    return Array.from(value, (item: unknown, i) => readChild(item, i, path)); // holes are undefined
   }
   const members = new Map<string, Node>();
   for (const [name, member] of Object.entries(value)) {
-    members.set(characters(name, path), within(member, name, path));
+    members.set(checkString(name, path), readChild(member, name, path));
   }
   return members;
 }
 
-function within(value: unknown, step: string | number, path: (string | number)[]): Node {
+function readChild(value: unknown, step: string | number, path: (string | number)[]): Node {
   path.push(step);
   const node = read(value, String(step), path);
   path.pop();
   return node;
 }
 
-function fault(kind: DigestErrorKind, path: readonly (string | number)[], cause?: unknown): DigestError {
+function errorAt(kind: DigestErrorKind, path: readonly (string | number)[], cause?: unknown): DigestError {
   return new DigestError({ kind, pointer: pointerTo(path), cause });
 }
 
-function characters(text: string, path: readonly (string | number)[]): string {
-  if (!wellFormed(text)) throw fault("SURROGATE", path);
+function checkString(text: string, path: readonly (string | number)[]): string {
+  if (!wellFormed(text)) throw errorAt("SURROGATE", path);
   return text;
 }
 
@@ -80,11 +80,11 @@ function hasToJSON(value: object): value is HasToJSON {
   return "toJSON" in value && typeof value.toJSON === "function";
 }
 
-function replaced(value: HasToJSON, key: string, path: readonly (string | number)[]): unknown {
+function callToJSON(value: HasToJSON, key: string, path: readonly (string | number)[]): unknown {
   try {
     return value.toJSON(key);
   } catch (cause) {
-    throw fault("UNENCODABLE", path, cause);
+    throw errorAt("UNENCODABLE", path, cause);
   }
 }
 

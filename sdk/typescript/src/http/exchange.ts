@@ -7,24 +7,24 @@ import { traceIdOf } from "../tracing/traceparent.js";
 import { type Bytes, copyOf } from "./bytes.js";
 import { canonicalForm } from "./canonical-form.js";
 import { decodeFor } from "./encoding.js";
-import { expose, type HeaderLines, set } from "./headers.js";
-import type { Answer, Found, Host } from "./host.js";
-import { holds, type Judgement, judge, Run } from "./judge.js";
+import { exposeHeaders, type HeaderLines, set } from "./headers.js";
+import type { SendAction, Identified, Adapter } from "./adapter.js";
+import { alreadyClaimed, type KeyAction, keyAction, RunState } from "./judge.js";
 import type { KeyFound, RequestView } from "./key.js";
-import { type BodyRead, report, unread, type Unread } from "./unread.js";
-import { headerExpires, type Reading } from "./options.js";
-import { failureOf, type Problem, problemReply, problems, refusalOf, type Reply } from "./problem.js";
-import { digestOf, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
-import { completionOf, readStored, replayReply, type Response } from "./stored.js";
+import { type BodyRead, logFailure, problemForBody, type ReadFailure } from "./unread.js";
+import { headerExpires, type RequestSettings } from "./options.js";
+import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply } from "./problem.js";
+import { requestDigest, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
+import { completionOf, readStored, replayReply, type CapturedResponse } from "./stored.js";
 
 /** How long a handler is held up by a policy that is not known yet, in milliseconds. */
-const expiryWaitMs = 1000;
+const policyTimeoutMs = 1000;
 
 /** The last run of the handler, and what came of it. */
 interface LastRun {
-  readonly run: Run;
-  judgement: Judgement;
-  response?: Response;
+  readonly run: RunState;
+  action: KeyAction;
+  response?: CapturedResponse;
   thrown?: { readonly error: unknown };
 }
 
@@ -36,11 +36,11 @@ export class Exchange<R> {
   private last: LastRun | undefined;
 
   constructor(
-    private readonly s: Reading<R>,
+    private readonly settings: RequestSettings<R>,
     private readonly view: RequestView,
     private readonly request: R,
     /** What stands in the response's head before the handler has begun. */
-    private readonly before: HeaderLines,
+    private readonly outerHeaders: HeaderLines,
   ) {}
 
   /**
@@ -48,234 +48,234 @@ export class Exchange<R> {
    * refused for it, or needs no key, has none taken into memory. `known` are the objects
    * that handlers know the request by.
    */
-  async find(readBody: (max: number) => Promise<BodyRead>, ...known: readonly object[]): Promise<Found> {
-    const { key: source, optional, requestBytesMax } = this.s;
-    if (!this.s.methods.includes(this.view.method)) return { found: "PASS" };
+  async identify(readBody: (max: number) => Promise<BodyRead>, ...requests: readonly object[]): Promise<Identified> {
+    const { key: source, optional, requestBytesMax } = this.settings;
+    if (!this.settings.methods.includes(this.view.method)) return { found: "PASS" };
     const inBody = source.needsBody;
-    const perhaps = inBody && optional; // whose it is matters only where there is a key
+    const deferPrincipal = inBody && optional; // whose it is matters only where there is a key
     let key = inBody ? undefined : await source.extract(this.view, this.request, new Uint8Array());
     if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
-    let principal = perhaps ? "" : await this.principal();
-    if (!perhaps && principal === "") return this.#refused(problems.callerUnknown);
+    let principal = deferPrincipal ? "" : await this.principal();
+    if (!deferPrincipal && principal === "") return this.#rejected(problems.callerUnknown);
     const body = await readBody(requestBytesMax);
     if (body.read === "READ_BEFORE" && key !== undefined) {
       this.event = await this.#eventOf(principal, key.key);
-      if (this.alreadyHeld(known)) return { found: "PASS" }; // the outer middleware has compared the body
+      if (this.alreadyClaimed(requests)) return { found: "PASS" }; // the outer middleware has compared the body
     }
     if (body.read !== "BODY") return this.#withoutBody(body.read);
     this.body = body.body;
     key ??= await source.extract(this.view, this.request, body.body);
     if (key.found !== "KEY") return this.#withoutKey(key);
-    if (perhaps) principal = await this.principal();
-    if (principal === "") return this.#refused(problems.callerUnknown);
-    return this.#identify(principal, key.key, body.body, known);
+    if (deferPrincipal) principal = await this.principal();
+    if (principal === "") return this.#rejected(problems.callerUnknown);
+    return this.#buildEvent(principal, key.key, body.body, requests);
   }
 
-  #withoutKey(key: Exclude<KeyFound, { found: "KEY" }>): Found {
-    if (key.found === "MISSING" && this.s.optional) return { found: "PASS" };
-    return this.#refused(key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, key.detail);
+  #withoutKey(key: Exclude<KeyFound, { found: "KEY" }>): Identified {
+    if (key.found === "MISSING" && this.settings.optional) return { found: "PASS" };
+    return this.#rejected(key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, key.detail);
   }
 
-  #withoutBody(why: Unread): Found {
-    const { problem, detail } = unread(this.s, why);
-    return this.#refused(problem, detail);
+  #withoutBody(failure: ReadFailure): Identified {
+    const { problem, detail } = problemForBody(this.settings, failure);
+    return this.#rejected(problem, detail);
   }
 
-  #refused(p: Problem, detail = ""): Found {
-    return { found: "REFUSED", reply: this.#refuse(p, detail) };
+  #rejected(p: Problem, detail = ""): Identified {
+    return { found: "REFUSED", reply: this.#problemReply(p, detail) };
   }
 
   /** Empty when nobody knows. */
   private async principal(): Promise<string> {
     let error: unknown;
     try {
-      const name = await this.s.principal(this.request);
+      const name = await this.settings.principal(this.request);
       if (typeof name === "string" && wellFormed(name) && name !== "") return name;
     } catch (e) {
       error = e;
     }
-    this.s.logger.warn("warifu: request has no principal", { consumer: this.s.consumer, error });
+    this.settings.logger.warn("warifu: request has no principal", { consumer: this.settings.consumer, error });
     return "";
   }
 
   /** Makes the event of the key. */
-  async #identify(principal: string, key: string, body: Uint8Array, known: readonly object[]): Promise<Found> {
-    const { s, view } = this;
+  async #buildEvent(principal: string, key: string, body: Uint8Array, requests: readonly object[]): Promise<Identified> {
+    const { settings, view } = this;
     const path = this.path();
     let content: Uint8Array;
     try {
-      content = await s.fingerprint.content(body, queryOf(view), this.request);
+      content = await settings.fingerprint.content(body, queryOf(view), this.request);
     } catch (error) {
-      return this.#refused(problems.bodyInvalid, messageOf(error));
+      return this.#rejected(problems.bodyInvalid, messageOf(error));
     }
-    const form = s.defaultFingerprint ? canonicalForm(view, body) : undefined;
-    const digests = [await digestOf(s.fingerprint.scheme, view.method, path, content)];
-    if (form !== undefined) digests.push(await digestOf(schemeForm, view.method, path, form));
-    const time = s.time?.(this.request, key);
+    const form = settings.defaultFingerprint ? canonicalForm(view, body) : undefined;
+    const digests = [await requestDigest(settings.fingerprint.scheme, view.method, path, content)];
+    if (form !== undefined) digests.push(await requestDigest(schemeForm, view.method, path, form));
+    const time = settings.time?.(this.request, key);
     this.event = { ...(await this.#eventOf(principal, key, path)), digests, ...(time === undefined ? {} : { time }) };
-    return this.alreadyHeld(known) ? { found: "PASS" } : { found: "EVENT" };
+    return this.alreadyClaimed(requests) ? { found: "PASS" } : { found: "EVENT" };
   }
 
   private path(): string {
-    return this.s.path?.(this.request) ?? pathOf(this.view);
+    return this.settings.path?.(this.request) ?? pathOf(this.view);
   }
 
   async #eventOf(principal: string, key: string, path = this.path()): Promise<WarifuEvent> {
-    const { consumer, stripe } = this.s;
+    const { consumer, stripe } = this.settings;
     return { consumer, id: await (stripe ? eventId(principal, "", "", key) : eventId(principal, this.view.method, path, key)) };
   }
 
   /** Whether the middleware is mounted twice, and the outer one has claimed the key. */
-  alreadyHeld(known: readonly object[]): boolean {
-    return known.some((request) => holds(request, this.event));
+  alreadyClaimed(requests: readonly object[]): boolean {
+    return requests.some((request) => alreadyClaimed(request, this.event));
   }
 
   /** Asks the backend, and says what is to be sent. */
-  async serve(host: Host): Promise<Answer> {
+  async serve(adapter: Adapter): Promise<SendAction> {
     // The client's leaving ends the call only until the handler has begun: from then on
     // only the loss of the lease does, which the backend adds.
     const call = new AbortController();
-    const leave = (): void => {
-      call.abort(host.client.reason);
+    const onDisconnect = (): void => {
+      call.abort(adapter.client.reason);
     };
-    if (host.client.aborted) leave();
-    host.client.addEventListener("abort", leave, { once: true });
+    if (adapter.client.aborted) onDisconnect();
+    adapter.client.addEventListener("abort", onDisconnect, { once: true });
     const begin = (): boolean => {
-      host.client.removeEventListener("abort", leave);
+      adapter.client.removeEventListener("abort", onDisconnect);
       return !call.signal.aborted;
     };
     try {
-      const options = { ...this.s.claim, signal: call.signal, traceId: traceIdOf(this.view.lines("traceparent")[0]) };
+      const options = { ...this.settings.claim, signal: call.signal, traceId: traceIdOf(this.view.lines("traceparent")[0]) };
       const { result } = await doRelaxed(this.event, (event) =>
-        this.s.guarded.do(event, (grant, signal) => this.handle(host, begin, grant, signal), options));
-      return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.#answer(result);
+        this.settings.guarded.do(event, (grant, signal) => this.handle(adapter, begin, grant, signal), options));
+      return result.decision === "DUPLICATE" ? await this.replay(result.stored) : this.#respond(result);
     } catch (error) {
-      return this.failed(error, host.client.aborted);
+      return this.failed(error, adapter.client.aborted);
     } finally {
-      host.client.removeEventListener("abort", leave);
+      adapter.client.removeEventListener("abort", onDisconnect);
     }
   }
 
   /** Runs the handler, and judges. */
-  private async handle(host: Host, begin: () => boolean, grant: Grant, signal: AbortSignal): Promise<Completion> {
+  private async handle(adapter: Adapter, begin: () => boolean, grant: Grant, signal: AbortSignal): Promise<Completion> {
     if (this.last !== undefined) {
       // A response that has been sent already cannot be taken back.
-      if (!host.repeats || this.last.response?.streaming !== false) throw left(undefined);
+      if (!adapter.canRerun || this.last.response?.streaming !== false) throw outcomeUnknownError(undefined);
     } else if (!begin()) {
-      throw retryable(host.client.reason ?? new Error("client disconnected"));
+      throw retryable(adapter.client.reason ?? new Error("client disconnected"));
     }
-    const run = new Run(grant, signal);
-    const last: LastRun = { run, judgement: "LEFT" };
+    const run = new RunState(grant, signal);
+    const last: LastRun = { run, action: "LEFT" };
     this.last = last;
     this.expires = grant.unprotected ? undefined : await this.#expiry(); // else nothing is remembered yet
-    let response: Response;
+    let response: CapturedResponse;
     try {
-      response = await host.run(run);
+      response = await adapter.run(run);
     } catch (error) {
       last.thrown = { error };
-      throw left(error);
+      throw outcomeUnknownError(error);
     }
     last.response = response;
     // A transaction, which has no attempt ID, must not commit half of the handler's work.
     if (response.interrupted === true && grant.attemptId === "" && !grant.unprotected) run.failed ??= { error: undefined };
-    last.judgement = run.judge(response.status, this.s);
-    if (last.judgement === "RELEASED") throw retryable(new Error("warifu: the key was released"));
-    if (last.judgement === "LEFT") throw left(run.failed?.error);
-    const { completion, left: lost } = completionOf(this.s, response, this.expires);
-    if (lost.length > 0) {
-      this.s.logger.warn("warifu: response headers are too long to store", { consumer: this.s.consumer, names: lost });
+    last.action = run.keyAction(response.status, this.settings);
+    if (last.action === "RELEASED") throw retryable(new Error("warifu: the key was released"));
+    if (last.action === "LEFT") throw outcomeUnknownError(run.failed?.error);
+    const { completion, dropped } = completionOf(this.settings, response, this.expires);
+    if (dropped.length > 0) {
+      this.settings.logger.warn("warifu: response headers are too long to store", { consumer: this.settings.consumer, names: dropped });
     }
-    if (last.judgement === "REJECTED") throw reject(completion);
+    if (last.action === "REJECTED") throw reject(completion);
     return completion;
   }
 
   /** Until when a request that is granted now is remembered at least; undefined when the backend does not know. */
   async #expiry(): Promise<Date | undefined> {
     try {
-      const policy = await this.s.backend.policy?.(this.s.consumer, { timeoutMs: expiryWaitMs });
+      const policy = await this.settings.backend.policy?.(this.settings.consumer, { timeoutMs: policyTimeoutMs });
       return policy !== undefined && policy.retentionMs > 0 ? new Date(Date.now() + policy.retentionMs) : undefined;
     } catch {
       return undefined;
     }
   }
 
-  #answer(result: Exclude<Result, { decision: "DUPLICATE" }>): Answer {
+  #respond(result: Exclude<Result, { decision: "DUPLICATE" }>): SendAction {
     if (result.decision !== "GRANTED" && result.decision !== "UNPROTECTED") {
-      const { problem, afterMs } = refusalOf(result);
-      return { send: "REPLY", reply: this.#refuse(problem, "", afterMs) };
+      const { problem, afterMs } = problemForDecision(result);
+      return { send: "REPLY", reply: this.#problemReply(problem, "", afterMs) };
     }
     // What is not to be stored was thrown, and a backend that swallows that has stored something else.
-    const outcome = this.last?.judgement === "STORED" ? "SUCCEEDED" : this.last?.judgement === "REJECTED" ? "REJECTED" : "";
-    if (result.stored.outcome === outcome) return { send: "OWN" };
-    return this.#unknown(undefined);
+    const outcome = this.last?.action === "STORED" ? "SUCCEEDED" : this.last?.action === "REJECTED" ? "REJECTED" : "";
+    if (result.stored.outcome === outcome) return { send: "CAPTURED" };
+    return this.#outcomeUnknown(undefined);
   }
 
-  private failed(error: unknown, clientLeft: boolean): Answer {
+  private failed(error: unknown, disconnected: boolean): SendAction {
     const { last } = this;
     if (last === undefined) {
-      const { problem, afterMs } = failureOf(error);
-      if (!clientLeft) this.log(problem, error); // else it is the client that ended it
-      return { send: "REPLY", reply: this.#refuse(problem, "", afterMs) };
+      const { problem, afterMs } = problemForError(error);
+      if (!disconnected) this.log(problem, error); // else it is the client that ended it
+      return { send: "REPLY", reply: this.#problemReply(problem, "", afterMs) };
     }
     if (last.thrown !== undefined) return { send: "THROW", error: last.thrown.error };
-    const { judgement, response } = last;
-    const told = judgement === "RELEASED" || (judgement === "LEFT" && (response?.status ?? 0) >= 400);
-    return told ? { send: "OWN" } : this.#unknown(error);
+    const { action, response } = last;
+    const sendsAsIs = action === "RELEASED" || (action === "LEFT" && (response?.status ?? 0) >= 400);
+    return sendsAsIs ? { send: "CAPTURED" } : this.#outcomeUnknown(error);
   }
 
   /** No success is told that is not stored. */
-  #unknown(error: unknown): Answer {
+  #outcomeUnknown(error: unknown): SendAction {
     this.log(problems.outcomeUnknown, error);
-    if (this.last?.response?.streaming === true) return { send: "CUT" };
-    return { send: "REPLY", reply: this.#refuse(problems.outcomeUnknown, "", failureOf(error).afterMs) };
+    if (this.last?.response?.streaming === true) return { send: "ABORT" };
+    return { send: "REPLY", reply: this.#problemReply(problems.outcomeUnknown, "", problemForError(error).afterMs) };
   }
 
   /** What an earlier try left. */
-  private async replay(stored: Parameters<typeof readStored>[1]): Promise<Answer> {
-    if (this.last?.response?.streaming === true) return { send: "CUT" }; // it cannot be put behind this one's head
-    const headers = this.head();
-    set(headers, this.s.replayedHeader, "true");
-    let p = readStored(this.s, stored);
-    if (p.fault !== "") this.log(problems.internal, new Error(p.fault));
+  private async replay(stored: Parameters<typeof readStored>[1]): Promise<SendAction> {
+    if (this.last?.response?.streaming === true) return { send: "ABORT" }; // it cannot be put behind this one's head
+    const headers = this.baseHeaders();
+    set(headers, this.settings.replayedHeader, "true");
+    let p = readStored(this.settings, stored);
+    if (p.error !== "") this.log(problems.internal, new Error(p.error));
     if (p.status === 0) {
       // Done, without a word of how it was answered.
-      if (stored.outcome !== "SUCCEEDED" || p.fault !== "" || stored.omitted === "UNPROTECTED") {
-        return { send: "REPLY", reply: this.#refuse(problems.responseGone, "", 0, headers) };
+      if (stored.outcome !== "SUCCEEDED" || p.error !== "" || stored.omitted === "UNPROTECTED") {
+        return { send: "REPLY", reply: this.#problemReply(problems.responseGone, "", 0, headers) };
       }
       const type: HeaderLines = new Map(stored.contentType === "" ? [] : [["Content-Type", [stored.contentType]]]);
       p = { ...p, status: 200, headers: type };
     }
-    if (this.s.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // it would be the same again
+    if (this.settings.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // it would be the same again
     const reply = replayReply(await decodeFor(this.view, p), headers, (h) => {
-      this.#address(h);
+      this.#addCommonHeaders(h);
       setExpires(h, p.expires);
     });
     return { send: "REPLY", reply };
   }
 
-  #refuse(p: Problem, detail = "", afterMs = 0, headers = this.head()): Reply {
-    this.#address(headers);
-    return problemReply(p, { base: this.s.problemBase, stripe: this.s.stripe, detail, afterMs }, headers);
+  #problemReply(p: Problem, detail = "", afterMs = 0, headers = this.baseHeaders()): Reply {
+    this.#addCommonHeaders(headers);
+    return problemReply(p, { base: this.settings.problemBase, stripe: this.settings.stripe, detail, afterMs }, headers);
   }
 
-  private head(): HeaderLines {
-    return new Map(this.before);
+  private baseHeaders(): HeaderLines {
+    return new Map(this.outerHeaders);
   }
 
   /** Adds the middleware's headers to a handler's response. */
-  own(headers: HeaderLines, status: number): void {
-    headers.delete(this.s.replayedHeader); // on replays only, whoever set it
-    this.#address(headers);
-    const judgement = this.last?.run.judge(status, this.s) ?? judge(status, this.s);
-    if (judgement === "STORED" || judgement === "REJECTED") setExpires(headers, this.expires);
+  addHandlerHeaders(headers: HeaderLines, status: number): void {
+    headers.delete(this.settings.replayedHeader); // on replays only, whoever set it
+    this.#addCommonHeaders(headers);
+    const action = this.last?.run.keyAction(status, this.settings) ?? keyAction(status, this.settings);
+    if (action === "STORED" || action === "REJECTED") setExpires(headers, this.expires);
   }
 
   /** Adds what every response has: which key it is for, and that scripts of other origins may read the headers. */
-  #address(headers: HeaderLines): void {
-    const { header } = this.s.key;
+  #addCommonHeaders(headers: HeaderLines): void {
+    const { header } = this.settings.key;
     const [line, ...more] = header === "" ? [] : this.view.lines(header);
     if (line !== undefined && more.length === 0) set(headers, header, line.trim());
-    expose(headers, this.s.expose);
+    exposeHeaders(headers, this.settings.expose);
   }
 
   /** A copy of the body, for a handler to read; undefined when it was not read. */
@@ -284,14 +284,14 @@ export class Exchange<R> {
   }
 
   private log(p: Problem, error: unknown): void {
-    report(this.s, p, error);
+    logFailure(this.settings, p, error);
   }
 }
 
 /** The error for the backend of a handler that does not say what happened. A verdict within it would be another event's. */
-function left(cause: unknown): Error {
-  const why = cause === undefined || findMark(cause) !== undefined ? {} : { cause };
-  return new Error("warifu: the handler's outcome is unknown", why);
+function outcomeUnknownError(cause: unknown): Error {
+  const options = cause === undefined || findMark(cause) !== undefined ? {} : { cause };
+  return new Error("warifu: the handler's outcome is unknown", options);
 }
 
 function setExpires(headers: HeaderLines, at: Date | undefined): void {

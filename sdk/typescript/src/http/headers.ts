@@ -30,22 +30,22 @@ export function joined(lines: HeaderLines, name: string): string {
 }
 
 /** The names in a list such as that of Connection. */
-export function namesIn(list: string): string[] {
+export function headerNamesIn(list: string): string[] {
   return list.split(",").map((name) => canonicalName(name.trim()));
 }
 
 /** What is in `now` and was not so before: others' headers are made anew for every response. */
-export function changed(before: HeaderLines, now: HeaderLines): HeaderLines {
-  const own: HeaderLines = new Map();
+export function changedHeaders(before: HeaderLines, now: HeaderLines): HeaderLines {
+  const result: HeaderLines = new Map();
   for (const [name, values] of now) {
     const was = before.get(name);
-    if (was?.length !== values.length || was.some((line, i) => line !== values[i])) own.set(name, values);
+    if (was?.length !== values.length || was.some((line, i) => line !== values[i])) result.set(name, values);
   }
-  return own;
+  return result;
 }
 
 /** Lets scripts of other origins read headers, beside those it is set for. */
-export function expose(lines: HeaderLines, names: readonly string[]): void {
+export function exposeHeaders(lines: HeaderLines, names: readonly string[]): void {
   const header = "Access-Control-Expose-Headers";
   const have = joined(lines, header);
   const known = new Set(have.toLowerCase().split(",").map((name) => name.trim()));

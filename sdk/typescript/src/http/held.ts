@@ -6,41 +6,41 @@
 
 import { Sha256 } from "../encoding/sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
-import type { Response } from "./stored.js";
+import type { CapturedResponse } from "./stored.js";
 
 /** What came of a part of the body. */
-export type Taken =
+export type AppendResult =
   /** It is held. */
-  | "HELD"
+  | "BUFFERED"
   /** There is more now than may be held: call `stream`. */
-  | "OVER"
+  | "FULL"
   /** It is longer than what was declared, and is not sent. */
   | "EXCESS"
   /** These bytes may be sent. */
   | Uint8Array;
 
-export class Held {
+export class BodyBuffer {
   #parts: Bytes[] = [];
   private size = 0;
   #sum: Sha256 | undefined;
   /** The length that was declared to the client, or -1. */
   private declared = -1;
   /** The last byte of a declared length. */
-  last: Bytes | undefined;
+  lastByte: Bytes | undefined;
   streaming = false;
   #interrupted = false;
 
   constructor(private readonly max: number) {}
 
   /** Takes a part of the body. */
-  take(part: Uint8Array): Taken {
+  append(part: Uint8Array): AppendResult {
     if (this.declared >= 0 && this.size + part.length > this.declared) return "EXCESS";
     this.size += part.length;
     if (this.#sum !== undefined) this.#sum.update(part);
     else this.#parts.push(copyOf(part));
-    if (!this.streaming) return this.size > this.max ? "OVER" : "HELD";
-    this.#shed();
-    return this.#pass(part);
+    if (!this.streaming) return this.size > this.max ? "FULL" : "BUFFERED";
+    this.#dropIfUnstorable();
+    return this.#withholdLastByte(part);
   }
 
   /** Begins to stream, with the length that the head declares or -1, and returns what is to be sent first. */
@@ -48,8 +48,8 @@ export class Held {
     const first = concat(this.#parts);
     this.declared = declared < this.size ? -1 : declared; // a lie already
     this.streaming = true;
-    this.#shed();
-    return { first: this.#pass(first), declared: this.declared };
+    this.#dropIfUnstorable();
+    return { first: this.#withholdLastByte(first), declared: this.declared };
   }
 
   /** The body that was declared is all there, or none was declared. */
@@ -58,7 +58,7 @@ export class Held {
   }
 
   /** The response, when the handler has ended it. */
-  response(status: number, headers: Response["headers"]): Response {
+  response(status: number, headers: CapturedResponse["headers"]): CapturedResponse {
     const tooLarge = this.#sum === undefined ? undefined : { size: this.size, sha256: this.#sum.end() };
     return { status, headers, body: concat(this.#parts), tooLarge, streaming: this.streaming, interrupted: this.#interrupted };
   }
@@ -66,11 +66,11 @@ export class Held {
   /** Drops the body, because a partial one must not be replayed as if it were whole. */
   interrupt(): void {
     this.#interrupted = true;
-    this.#shed();
+    this.#dropIfUnstorable();
   }
 
   /** Only the hash remains of what is too large to be kept. */
-  #shed(): void {
+  #dropIfUnstorable(): void {
     if (this.#sum !== undefined || (this.size <= this.max && !this.#interrupted)) return;
     this.#sum = new Sha256();
     for (const part of this.#parts) this.#sum.update(part);
@@ -78,9 +78,9 @@ export class Held {
   }
 
   /** Keeps the last byte of a declared length. */
-  #pass(part: Uint8Array): Uint8Array {
+  #withholdLastByte(part: Uint8Array): Uint8Array {
     if (this.declared < 0 || this.size !== this.declared || part.length === 0) return part;
-    this.last = copyOf(part.subarray(-1));
+    this.lastByte = copyOf(part.subarray(-1));
     return part.subarray(0, -1);
   }
 }
@@ -96,4 +96,4 @@ export function isStreamType(contentType: string): boolean {
 }
 
 /** Any other body without a declared length is streamed if it has not ended this long after its first bytes. */
-export const holdMs = 250;
+export const streamAfterMs = 250;

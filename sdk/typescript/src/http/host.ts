@@ -1,33 +1,33 @@
 /** The contract between an exchange and a framework adapter. */
 
-import type { Run } from "./judge.js";
+import type { RunState } from "./judge.js";
 import type { Reply } from "./problem.js";
-import type { Response } from "./stored.js";
+import type { CapturedResponse } from "./stored.js";
 
 /** What is to be done with a request. */
-export type Found =
+export type Identified =
   /** It needs no key, or runs under it already. */
   | { readonly found: "PASS" }
   | { readonly found: "REFUSED"; readonly reply: Reply }
   | { readonly found: "EVENT" };
 
 /** What is to be sent. */
-export type Answer =
+export type SendAction =
   /** This, and nothing of the handler's. */
   | { readonly send: "REPLY"; readonly reply: Reply }
   /** The handler's own response. */
-  | { readonly send: "OWN" }
+  | { readonly send: "CAPTURED" }
   /** Nothing more: the client must not take what it has for whole. */
-  | { readonly send: "CUT" }
+  | { readonly send: "ABORT" }
   /** What the handler threw is its framework's to answer. */
   | { readonly send: "THROW"; readonly error: unknown };
 
 /** What a framework does for an exchange. */
-export interface Host {
+export interface Adapter {
   /** Aborted when the client leaves. */
   readonly client: AbortSignal;
   /** The handler can be run once more, as long as nothing of its response has been sent. */
-  readonly repeats: boolean;
+  readonly canRerun: boolean;
   /** Runs the handler and holds its response back; throws what the handler throws. */
-  run(run: Run): Promise<Response>;
+  run(run: RunState): Promise<CapturedResponse>;
 }

@@ -15,7 +15,7 @@ import type { Grant, WarifuEvent } from "../api/event.js";
 export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
 
 /** Nobody knows; nothing happened; it happened; it is refused for good. The last two are replayed. */
-export type Judgement = "LEFT" | "RELEASED" | "STORED" | "REJECTED";
+export type KeyAction = "LEFT" | "RELEASED" | "STORED" | "REJECTED";
 
 /** The settings that say what a status means. */
 export interface StatusRules {
@@ -28,7 +28,7 @@ export interface StatusRules {
 const transientStatuses: ReadonlySet<number> = new Set([401, 403, 408, 409, 425, 429]);
 
 /** Decides by the status alone. */
-export function judge(status: number, { serverErrors, finalStatuses, retryStatuses }: StatusRules): Judgement {
+export function keyAction(status: number, { serverErrors, finalStatuses, retryStatuses }: StatusRules): KeyAction {
   const final = finalStatuses.includes(status);
   if (!final && (transientStatuses.has(status) || retryStatuses.includes(status))) return "RELEASED";
   if (status < 400) return "STORED";
@@ -37,38 +37,38 @@ export function judge(status: number, { serverErrors, finalStatuses, retryStatus
 }
 
 /** One run under a key, as its handler may speak of it. */
-export class Run {
+export class RunState {
   released = false;
   failed: { readonly error: unknown } | undefined;
   /** The run of another middleware around this one. */
-  outer: Run | undefined;
+  outer: RunState | undefined;
 
   constructor(
     readonly grant: Grant,
     readonly signal: AbortSignal,
   ) {}
 
-  judge(status: number, rules: StatusRules): Judgement {
+  keyAction(status: number, rules: StatusRules): KeyAction {
     if (this.released) return "RELEASED";
-    return this.failed === undefined ? judge(status, rules) : "LEFT";
+    return this.failed === undefined ? keyAction(status, rules) : "LEFT";
   }
 }
 
-const runs = sharedMap<Run>("runs");
+const runs = sharedMap<RunState>("runs");
 
 /** Lets the handler of these objects speak of its run. */
-export function runsUnder(run: Run, ...requests: readonly object[]): void {
+export function attachRun(run: RunState, ...requests: readonly object[]): void {
   run.outer = requests.map((request) => runs.get(request)).find((outer) => outer !== undefined);
   for (const request of requests) runs.set(request, run);
 }
 
 /** The run that a request is in. */
-export function runOf(request: object): Run | undefined {
+export function runOf(request: object): RunState | undefined {
   return runs.get(request);
 }
 
 /** Whether the request already runs under this event, so that claiming it again would conflict. */
-export function holds(request: object, event: WarifuEvent): boolean {
+export function alreadyClaimed(request: object, event: WarifuEvent): boolean {
   for (let run = runs.get(request); run !== undefined; run = run.outer) {
     if (run.grant.consumer === event.consumer && run.grant.eventId === event.id) return true;
   }

@@ -100,15 +100,15 @@ export function pointerKey(pointer: string): KeySource<unknown> {
       const at = lookUp(body, typeof path === "string" ? [] : path);
       if (at.found === "FAULT") return invalid(`: ${at.fault}`);
       if (at.found === "NOTHING" || at.value === null) return missing(`: the body has no ${pointer}`);
-      const fault = faultOf(at.value, at.text);
-      if (fault !== "") return invalid(`: ${pointer} in the body must be ${fault}`);
+      const requirement = unmetRequirement(at.value, at.text);
+      if (requirement !== "") return invalid(`: ${pointer} in the body must be ${requirement}`);
       return { found: "KEY", key: typeof at.value === "string" ? at.value : at.text };
     },
   };
 }
 
 /** What a JSON value must be to stand for a key; empty when it is. */
-function faultOf(value: unknown, text: string): string {
+function unmetRequirement(value: unknown, text: string): string {
   if (typeof value === "number") {
     return /^(?!-0$)-?\d{1,254}$|^\d{255}$/.test(text) ? "" : "a string or an integer written with digits only";
   }

@@ -3,7 +3,7 @@
 import type { EventEmitter } from "node:events";
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 
-export type Done = (error?: Error | null) => void;
+export type Callback = (error?: Error | null) => void;
 
 /** Methods as they were, of the response or of what others put over them. */
 export interface Methods {
@@ -56,9 +56,9 @@ export function* headerPairs(headers: unknown): Generator<readonly [string, Outg
   for (const [name, values] of lines) yield [name, values.length === 1 ? (values[0] ?? "") : values];
 }
 
-export function doneIn(rest: readonly unknown[]): Done | undefined {
+export function callbackIn(rest: readonly unknown[]): Callback | undefined {
   const done = rest.find((arg) => typeof arg === "function");
-  return done === undefined ? undefined : (done as Done); // cast: the only function that these methods take
+  return done === undefined ? undefined : (done as Callback); // cast: the only function that these methods take
 }
 
 export function encodingIn(rest: readonly unknown[]): BufferEncoding | undefined {
@@ -66,7 +66,7 @@ export function encodingIn(rest: readonly unknown[]): BufferEncoding | undefined
   return typeof encoding === "string" && Buffer.isEncoding(encoding) ? encoding : undefined;
 }
 
-export function later(done: Done | undefined, error?: Error): true {
+export function deferCallback(done: Callback | undefined, error?: Error): true {
   if (done !== undefined) queueMicrotask(() => { done(error); });
   return true;
 }

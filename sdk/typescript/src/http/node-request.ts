@@ -52,7 +52,7 @@ export async function readNodeBody(request: ParsedMessage, max: number, source: 
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
   const read = await readAll(source, max);
   if (read.read === "BODY") bodies.set(request, read.body);
-  if (hasBody(request)) outlive(request);
+  if (hasBody(request)) deferRequestDestroy(request);
   return read;
 }
 
@@ -76,7 +76,7 @@ export function hasBody(request: IncomingMessage): boolean {
  * Keeps the body for a handler that reads it when the client is gone: Node destroys the
  * request then, and what was put back with it.
  */
-function outlive(request: IncomingMessage): void {
+function deferRequestDestroy(request: IncomingMessage): void {
   const destroy = request.destroy.bind(request);
   request.destroy = (error) => {
     if (request.readableEnded || !request.socket.destroyed) return destroy(error);
@@ -93,13 +93,13 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
     const parts: Uint8Array[] = [];
     let size = 0;
     const finish = (read: BodyRead): void => {
-      request.off("readable", more).off("end", more).off("error", broken).off("aborted", broken).off("close", broken);
+      request.off("readable", onReadable).off("end", onReadable).off("error", onBroken).off("aborted", onBroken).off("close", onBroken);
       resolve(read);
     };
-    const broken = (): void => {
+    const onBroken = (): void => {
       finish({ read: "BROKEN" });
     };
-    const more = (): void => {
+    const onReadable = (): void => {
       // Reading an empty stream would end it, and a parser would then wait for its "end" forever.
       while (request.readableLength > 0) {
         const part: unknown = request.read();
@@ -112,17 +112,17 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
           return;
         }
       }
-      if (!arrived(request)) return;
+      if (!hasArrived(request)) return;
       const body = concat(parts);
       if (size > 0) request.unshift(body);
       finish({ read: "BODY", body });
     };
-    if (arrived(request) && request.readableLength === 0) {
-      more();
+    if (hasArrived(request) && request.readableLength === 0) {
+      onReadable();
       return;
     }
-    request.on("readable", more).on("end", more).on("error", broken).on("aborted", broken).on("close", broken);
-    if (request.destroyed) broken();
+    request.on("readable", onReadable).on("end", onReadable).on("error", onBroken).on("aborted", onBroken).on("close", onBroken);
+    if (request.destroyed) onBroken();
   });
 }
 
@@ -130,6 +130,6 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
  * Whether the whole body has arrived, read or not. A plain stream, such as Fastify's injected
  * request, has no public flag for that before "end", which is too late to put the body back.
  */
-function arrived(request: Readable & { readonly _readableState?: { readonly ended: boolean } }): boolean {
+function hasArrived(request: Readable & { readonly _readableState?: { readonly ended: boolean } }): boolean {
   return request._readableState?.ended === true;
 }

@@ -2,17 +2,17 @@
 
 import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
-import { bodyAllowed, changed, fromNode, type HeaderLines, joined, set } from "./headers.js";
-import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
+import { bodyAllowed, changedHeaders, fromNode, type HeaderLines, joined, set } from "./headers.js";
+import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./held.js";
 import { hideDisconnect, shadow } from "./node-disconnect.js";
-import { type Done, doneIn, encodingIn, headerPairs, later, type Methods, methodsOf } from "./node-methods.js";
+import { type Callback, callbackIn, encodingIn, headerPairs, deferCallback, type Methods, methodsOf } from "./node-methods.js";
 import { reasonOf, replaceHeaders } from "./node-reply.js";
 import { NodeSender } from "./node-sender.js";
 import { deferDestroy, onLateDestroy } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { abandonedStreamMs } from "./slow-client.js";
-import type { Response } from "./stored.js";
+import type { CapturedResponse } from "./stored.js";
 
 /**
  * Stands between a handler and its response from the moment it is made. A client that is
@@ -21,20 +21,20 @@ import type { Response } from "./stored.js";
  */
 export class NodeCapture {
   /** What the handler made; rejected when it breaks the connection off. */
-  readonly made: Promise<Response>;
-  private resolve: (made: Response) => void = () => undefined;
+  readonly captured: Promise<CapturedResponse>;
+  private resolve: (captured: CapturedResponse) => void = () => undefined;
   private reject: (error: Error) => void = () => undefined;
-  private readonly held: Held;
-  private readonly server: Methods;
-  private begun = false;
+  private readonly buffer: BodyBuffer;
+  private readonly original: Methods;
+  private started = false;
   private ended = false;
   private settled = false;
   /** The client is. */
-  gone = false;
+  disconnected = false;
   private trailers = false;
   /** Something that was piped here has no end. */
   private sourceLost = false;
-  private whenEnded: Done | undefined;
+  private endCallback: Callback | undefined;
   /** The head as it was when the handler ended its response: what is set behind that was not stored. */
   private head: Head | undefined;
   /** The headers when streaming began, before outer middleware such as compression changed them. */
@@ -52,57 +52,57 @@ export class NodeCapture {
     requests: readonly object[],
     private readonly outer: HeaderLines,
     private readonly limits: ResponseLimits,
-    private readonly own: (headers: HeaderLines, status: number) => void,
+    private readonly addHeaders: (headers: HeaderLines, status: number) => void,
   ) {
-    this.held = new Held(limits.responseBytesMax);
-    this.made = new Promise((resolve, reject) => {
+    this.buffer = new BodyBuffer(limits.responseBytesMax);
+    this.captured = new Promise((resolve, reject) => {
       this.resolve = resolve;
       this.reject = reject;
     });
-    this.server = methodsOf(response);
+    this.original = methodsOf(response);
     this.showDisconnect = hideDisconnect(response, requests);
-    this.stand();
+    this.patchResponse();
   }
 
   /** Takes the place of the response's methods. What others put over them later calls these. */
-  private stand(): void {
-    const { response, server } = this;
+  private patchResponse(): void {
+    const { response, original } = this;
     // Casts: the methods have overloads for their optional arguments, which these read themselves.
     response.write = ((chunk: unknown, ...rest: unknown[]) =>
-      this.settled ? server.write(chunk, ...rest) : this.write(chunk, encodingIn(rest), doneIn(rest))) as ServerResponse["write"];
+      this.settled ? original.write(chunk, ...rest) : this.write(chunk, encodingIn(rest), callbackIn(rest))) as ServerResponse["write"];
     response.end = ((...all: unknown[]) => // cast: as above
-      this.settled ? server.end(...all) : this.end(all)) as ServerResponse["end"];
+      this.settled ? original.end(...all) : this.end(all)) as ServerResponse["end"];
     response.writeHead = (status: number, ...rest: unknown[]) =>
-      this.settled || this.held.streaming ? server.writeHead(status, ...rest) : this.writeHead(status, rest);
+      this.settled || this.buffer.streaming ? original.writeHead(status, ...rest) : this.writeHead(status, rest);
     response.flushHeaders = () => {
-      if (!this.streamIfOpen() && !this.gone) server.flushHeaders();
+      if (!this.streamIfOpen() && !this.disconnected) original.flushHeaders();
     };
     response.addTrailers = (trailers) => {
       this.trailers = true;
-      server.addTrailers(trailers);
+      original.addTrailers(trailers);
     };
     response.destroy = (error) => {
-      if (!this.settled) this.breakOff(error ?? new Error("the handler destroyed its response"));
-      return server.destroy(error);
+      if (!this.settled) this.fail(error ?? new Error("the handler destroyed its response"));
+      return original.destroy(error);
     };
     response.emit = (event: string, ...args: unknown[]) => {
-      if (this.settled) return server.emit(event, ...args);
+      if (this.settled) return original.emit(event, ...args);
       // HTTP/2 emits "finish" on a disconnect too.
       if (event === "finish" && response.req.httpVersionMajor >= 2) return (this.finishDeferred = true);
-      return event === "close" ? this.leave() : server.emit(event, ...args);
+      return event === "close" ? this.onClose() : original.emit(event, ...args);
     };
     // What is piped by something that gives up when the client is gone never ends otherwise.
     response.on("pipe", (source: Readable) => {
       source.once("close", () => {
         this.sourceLost ||= !source.readableEnded;
-        if (this.gone) this.giveUp();
+        if (this.disconnected) this.failIfSourceLost();
       });
     });
     // The handler sees what it has done. Outer middleware, which sends in its turn, sees what was sent.
-    const unsent = (): boolean => !this.settled || this.gone;
-    shadow(response, "headersSent", (actual) => actual || (unsent() && this.begun));
+    const unsent = (): boolean => !this.settled || this.disconnected;
+    shadow(response, "headersSent", (actual) => actual || (unsent() && this.started));
     shadow(response, "writableEnded", (actual) => actual || (unsent() && this.ended));
-    shadow(response, "writableNeedDrain", (actual) => actual && !this.gone);
+    shadow(response, "writableNeedDrain", (actual) => actual && !this.disconnected);
   }
 
   private writeHead(status: number, rest: unknown[]): ServerResponse {
@@ -114,77 +114,77 @@ export class NodeCapture {
     const headers = typeof first === "string" ? second : (second ?? first);
     for (const [name, value] of headerPairs(headers)) response.setHeader(name, value);
     response.statusCode = status;
-    this.begun = true;
+    this.started = true;
     return response;
   }
 
-  private write(chunk: unknown, encoding: BufferEncoding | undefined, done: Done | undefined): boolean {
+  private write(chunk: unknown, encoding: BufferEncoding | undefined, done: Callback | undefined): boolean {
     if (this.ended) {
-      later(done, new Error("write after end"));
+      deferCallback(done, new Error("write after end"));
       return false;
     }
     this.status(); // or it throws, before anything counts as sent
-    this.begun = true;
-    const { response, held } = this;
-    if (!bodyAllowed(response.statusCode)) return later(done);
+    this.started = true;
+    const { response, buffer } = this;
+    if (!bodyAllowed(response.statusCode)) return deferCallback(done);
     const bytes = typeof chunk === "string" ? Buffer.from(chunk, encoding) : chunk;
     if (!(bytes instanceof Uint8Array)) throw new TypeError("chunk must be a string or bytes");
-    if (bytes.length === 0) return later(done);
-    const taken = held.take(bytes);
-    if (taken === "EXCESS") {
-      later(done, new Error("response exceeds its Content-Length"));
+    if (bytes.length === 0) return deferCallback(done);
+    const appended = buffer.append(bytes);
+    if (appended === "EXCESS") {
+      deferCallback(done, new Error("response exceeds its Content-Length"));
       return true;
     }
-    if (typeof taken !== "string") return this.pass(taken, done);
-    if (taken === "OVER" || isStreamType(String(response.getHeader("content-type") ?? ""))) this.stream();
-    else if (!response.hasHeader("content-length")) this.holdTimer ??= setTimeout(() => { this.stopHolding(); }, holdMs);
-    return later(done);
+    if (typeof appended !== "string") return this.forward(appended, done);
+    if (appended === "FULL" || isStreamType(String(response.getHeader("content-type") ?? ""))) this.startStreaming();
+    else if (!response.hasHeader("content-length")) this.holdTimer ??= setTimeout(() => { this.streamAfterTimeout(); }, streamAfterMs);
+    return deferCallback(done);
   }
 
-  private stopHolding(): void {
+  private streamAfterTimeout(): void {
     // An outer timeout may have responded, and a throw in a timer would end the process.
     try {
       this.streamIfOpen();
     } catch (error) {
-      this.breakOff(new Error("the response could not be streamed", { cause: error }));
+      this.fail(new Error("the response could not be streamed", { cause: error }));
     }
   }
 
   private streamIfOpen(): boolean {
-    const open = !this.settled && !this.held.streaming && !this.ended;
-    if (open) this.stream();
+    const open = !this.settled && !this.buffer.streaming && !this.ended;
+    if (open) this.startStreaming();
     return open;
   }
 
   /** Sends the head, and what was held back of the body. */
-  private stream(): void {
-    const { response, held, server } = this;
+  private startStreaming(): void {
+    const { response, buffer, original } = this;
     this.status();
-    const headers = this.now();
+    const headers = this.headers();
     this.streamed = new Map(headers);
-    const { first, declared } = held.stream(declaredLength(joined(headers, "Content-Length")));
+    const { first, declared } = buffer.stream(declaredLength(joined(headers, "Content-Length")));
     headers.delete(declared < 0 ? "Content-Length" : "Transfer-Encoding");
-    this.begun = true;
-    this.own(headers, response.statusCode);
+    this.started = true;
+    this.addHeaders(headers, response.statusCode);
     replaceHeaders(response, headers);
-    server.flushHeaders(); // without a client too, because outer compression attaches "drain" listeners only then
-    this.sender = new NodeSender(response, server, this.limits.slowClientTimeoutMs);
-    if (this.gone) this.continueAlone();
-    this.pass(first, undefined);
+    original.flushHeaders(); // without a client too, because outer compression attaches "drain" listeners only then
+    this.sender = new NodeSender(response, original, this.limits.slowClientTimeoutMs);
+    if (this.disconnected) this.continueWithoutClient();
+    this.forward(first, undefined);
   }
 
-  private pass(bytes: Uint8Array, done: Done | undefined): boolean {
-    return this.sender === undefined || bytes.length === 0 ? later(done) : this.sender.write(bytes, done);
+  private forward(bytes: Uint8Array, done: Callback | undefined): boolean {
+    return this.sender === undefined || bytes.length === 0 ? deferCallback(done) : this.sender.write(bytes, done);
   }
 
   /** Lets a stream finish for the client's retry, within a limit. */
-  private continueAlone(): void {
+  private continueWithoutClient(): void {
     if (this.sender === undefined) return;
     if (!this.ended) {
       this.abandonTimer ??= setTimeout(() => {
         this.ended = true;
-        this.held.interrupt();
-        this.resolve(this.held.response(this.response.statusCode, changed(this.outer, this.streamed ?? this.now())));
+        this.buffer.interrupt();
+        this.resolve(this.buffer.response(this.response.statusCode, changedHeaders(this.outer, this.streamed ?? this.headers())));
       }, abandonedStreamMs(this.limits.slowClientTimeoutMs));
     }
     this.sender.disconnect();
@@ -193,19 +193,19 @@ export class NodeCapture {
   private end(all: unknown[]): ServerResponse {
     const { response } = this;
     const [chunk, ...rest] = typeof all[0] === "function" ? [undefined, ...all] : all;
-    const done = doneIn(rest);
+    const done = callbackIn(rest);
     if (this.ended) {
-      later(done, new Error("response already ended"));
+      deferCallback(done, new Error("response already ended"));
       return response;
     }
     if (chunk !== undefined && chunk !== null) this.write(chunk, encodingIn(rest), undefined);
-    const head: Head = { status: this.status(), message: reasonOf(response), headers: this.streamed ?? this.now() };
+    const head: Head = { status: this.status(), message: reasonOf(response), headers: this.streamed ?? this.headers() };
     this.stopTimers();
-    if (!this.gone) this.restoreSocket = deferDestroy(response);
-    this.begun = this.ended = true;
-    this.whenEnded = done;
+    if (!this.disconnected) this.restoreSocket = deferDestroy(response);
+    this.started = this.ended = true;
+    this.endCallback = done;
     this.head = head;
-    this.resolve(this.held.response(head.status, changed(this.outer, head.headers)));
+    this.resolve(this.buffer.response(head.status, changedHeaders(this.outer, head.headers)));
     return response;
   }
 
@@ -217,23 +217,23 @@ export class NodeCapture {
   }
 
   /** The client is gone, or the server's side has ended the connection: then the handler's response is too. */
-  private leave(): boolean {
-    this.gone = true;
-    this.giveUp();
+  private onClose(): boolean {
+    this.disconnected = true;
+    this.failIfSourceLost();
     const { socket, httpVersionMajor } = this.response.req;
     const byServer = httpVersionMajor < 2 && !socket.readableEnded && !socket.errored && this.sender?.dropped !== true;
-    const closedByServer = (): void => { this.breakOff(new Error("server closed the connection")); };
+    const closedByServer = (): void => { this.fail(new Error("server closed the connection")); };
     if (byServer) closedByServer();
     else if (httpVersionMajor < 2) onLateDestroy(socket, closedByServer);
-    this.continueAlone();
+    this.continueWithoutClient();
     return false;
   }
 
-  private giveUp(): void {
-    if (this.sourceLost) this.breakOff(new Error("the response's source closed early"));
+  private failIfSourceLost(): void {
+    if (this.sourceLost) this.fail(new Error("the response's source closed early"));
   }
 
-  private breakOff(error: Error): void {
+  private fail(error: Error): void {
     if (this.ended) return;
     this.ended = true;
     this.stopTimers();
@@ -247,25 +247,25 @@ export class NodeCapture {
     this.sender?.stop();
   }
 
-  private now(): HeaderLines {
+  private headers(): HeaderLines {
     return fromNode(this.response.getHeaders());
   }
 
   /** Sends the handler's response, or what is left of it. */
   send(): void {
     this.settled = true;
-    const { response, held, server } = this;
-    if (this.closed()) return;
-    if (held.streaming) {
-      if (!held.complete) server.destroy(); // shorter than declared: it is not whole
-      else server.end(held.last, this.whenEnded);
+    const { response, buffer, original } = this;
+    if (this.emitDeferred()) return;
+    if (buffer.streaming) {
+      if (!buffer.complete) original.destroy(); // shorter than declared: it is not whole
+      else original.end(buffer.lastByte, this.endCallback);
       return;
     }
-    const { status, message, headers } = this.head ?? { status: response.statusCode, message: undefined, headers: this.now() };
-    const body = held.response(0, headers).body;
+    const { status, message, headers } = this.head ?? { status: response.statusCode, message: undefined, headers: this.headers() };
+    const body = buffer.response(0, headers).body;
     response.statusCode = status;
     if (message !== undefined) response.statusMessage = message;
-    this.own(headers, status);
+    this.addHeaders(headers, status);
     headers.delete("Content-Length");
     // Trailers come behind a body without a declared length, and no other body has two.
     if (bodyAllowed(status) && !this.trailers && !headers.has("Trailer")) {
@@ -273,36 +273,36 @@ export class NodeCapture {
       set(headers, "Content-Length", String(body.length));
     }
     replaceHeaders(response, headers);
-    server.end(body, this.whenEnded);
+    original.end(body, this.endCallback);
   }
 
   /** Sends something else in place of the handler's response. */
   sendInstead(reply: Reply): void {
     this.settled = true;
-    if (this.closed()) return;
+    if (this.emitDeferred()) return;
     const { response } = this;
     if (reasonOf(response) !== undefined) response.statusMessage = "";
     response.statusCode = reply.status;
     replaceHeaders(response, reply.headers);
-    this.server.end(reply.body, this.whenEnded);
+    this.original.end(reply.body, this.endCallback);
   }
 
   /** Ends the connection, so that nobody takes what was sent for whole. */
-  cut(): void {
+  abort(): void {
     this.settled = true;
-    if (!this.closed()) this.server.destroy();
+    if (!this.emitDeferred()) this.original.destroy();
   }
 
   /** Tells what was held back of a client that is gone. */
-  private closed(): boolean {
+  private emitDeferred(): boolean {
     this.restoreSocket();
     this.showDisconnect();
-    if (this.finishDeferred) this.server.emit("finish");
-    if (this.gone) {
-      later(this.whenEnded);
-      this.server.emit("close");
+    if (this.finishDeferred) this.original.emit("finish");
+    if (this.disconnected) {
+      deferCallback(this.endCallback);
+      this.original.emit("close");
     }
-    return this.gone;
+    return this.disconnected;
   }
 }
 

@@ -1,13 +1,13 @@
 import type { EventEmitter } from "node:events";
 import type { ServerResponse } from "node:http";
-import type { Done, Methods } from "./node-methods.js";
+import type { Callback, Methods } from "./node-methods.js";
 import { Pacer, SlowClientTimer } from "./slow-client.js";
 
 /** Writes a streamed body while the handler runs, and disconnects a client that is too slow. */
 export class NodeSender {
   dropped = false;
   private full = false;
-  private gone = false;
+  private disconnected = false;
   private readonly pacer = new Pacer();
   /** Write callbacks, which Node may never call after a disconnect. */
   private readonly pending = new Set<() => void>();
@@ -18,35 +18,35 @@ export class NodeSender {
   /** Create it after the headers are sent. */
   constructor(
     private readonly response: ServerResponse,
-    private readonly server: Methods,
+    private readonly original: Methods,
     timeoutMs: number,
   ) {
     this.timer = new SlowClientTimer(timeoutMs, () => {
       this.dropped = this.full || response.writableLength > 0; // compression never calls a write's callback
-      if (this.dropped) server.destroy();
+      if (this.dropped) original.destroy();
     });
     const drained = (): void => {
       this.full = false;
       this.stop();
     };
     // It must run before a listener that writes again. `response.on` could be that of inner compression.
-    this.drains = server.on("drain", drained).off("drain", drained).prependListener("drain", drained);
+    this.drains = original.on("drain", drained).off("drain", drained).prependListener("drain", drained);
   }
 
-  write(bytes: Uint8Array, done: Done | undefined): boolean {
-    if (this.gone) return this.discard(bytes, done);
+  write(bytes: Uint8Array, done: Callback | undefined): boolean {
+    if (this.disconnected) return this.discard(bytes, done);
     const written = (): void => {
       if (!this.pending.delete(written)) return;
       if (!this.full) this.stop();
       done?.(); // without an error, because a lost client must not stop the handler
     };
     if (done !== undefined) this.pending.add(written);
-    this.full = !this.server.write(bytes, done && written);
+    this.full = !this.original.write(bytes, done && written);
     if (this.full || done !== undefined) this.timer.start(Math.max(bytes.length, this.response.writableLength || 0));
     return !this.full;
   }
 
-  private discard(bytes: Uint8Array, done: Done | undefined): boolean {
+  private discard(bytes: Uint8Array, done: Callback | undefined): boolean {
     if (done !== undefined) setImmediate(done);
     if (!this.full && this.pacer.due(bytes.length)) {
       this.full = true;
@@ -57,7 +57,7 @@ export class NodeSender {
 
   /** Wakes a handler that waits for a client that is gone, and discards later writes. */
   disconnect(): void {
-    this.gone = true;
+    this.disconnected = true;
     this.stop();
     for (const written of this.pending) written();
     this.drains.emit("drain");

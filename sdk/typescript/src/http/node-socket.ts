@@ -35,13 +35,13 @@ export function onLateDestroy(socket: Socket, listener: () => void): void {
 }
 
 /** Aborted when the client leaves before its response is made, or something else has answered it. */
-export function clientOf(response: ServerResponse): AbortSignal {
+export function disconnectSignal(response: ServerResponse): AbortSignal {
   const client = new AbortController();
-  const leave = (): void => {
+  const abort = (): void => {
     client.abort(new Error("client disconnected"));
   };
-  response.once("close", leave); // also behind its end
+  response.once("close", abort); // also behind its end
   const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
-  if (response.destroyed || request.socket?.destroyed === true) leave();
+  if (response.destroyed || request.socket?.destroyed === true) abort();
   return client.signal;
 }

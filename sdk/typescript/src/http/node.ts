@@ -3,13 +3,13 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { restrictEncodings } from "./encoding.js";
 import type { Exchange } from "./exchange.js";
-import type { Answer } from "./host.js";
+import type { SendAction } from "./host.js";
 import type { HeaderLines } from "./headers.js";
-import { runsUnder } from "./judge.js";
+import { attachRun } from "./judge.js";
 import { hasBody } from "./node-request.js";
 import { sendReply } from "./node-reply.js";
 import { NodeCapture } from "./node-response.js";
-import { clientOf } from "./node-socket.js";
+import { disconnectSignal } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 
@@ -17,12 +17,12 @@ import type { Reply } from "./problem.js";
 export const nodeStatusMax = 999;
 
 /** What a framework adds to Node's server. */
-export interface NodeHost {
+export interface NodeAdapter {
   readonly response: ServerResponse;
   /** What handlers know the request by. */
-  readonly known: readonly object[];
+  readonly requests: readonly object[];
   /** Headers that others set before the handler, sent or not. */
-  readonly before: HeaderLines;
+  readonly outerHeaders: HeaderLines;
   readonly limits: ResponseLimits;
   /** Runs the handler; its response comes by Node's. */
   readonly begin: () => void;
@@ -30,7 +30,7 @@ export interface NodeHost {
   readonly reply?: (reply: Reply) => void;
 }
 
-const lost = "client disconnected before the body was read";
+const bodyLostMessage = "client disconnected before the body was read";
 
 /**
  * Parsers take no body of a client that is gone, and handlers refuse a request without
@@ -41,47 +41,47 @@ function bodyLost(request: IncomingMessage, status: number): boolean {
 }
 
 /** Serves an exchange over Node's response. It settles when all is sent, or the error is the framework's. */
-export async function serveNode<R>(exchange: Exchange<R>, host: NodeHost): Promise<void> {
-  if (exchange.alreadyHeld(host.known)) {
-    host.begin();
+export async function serveNode<R>(exchange: Exchange<R>, adapter: NodeAdapter): Promise<void> {
+  if (exchange.alreadyClaimed(adapter.requests)) {
+    adapter.begin();
     return;
   }
   let capture: NodeCapture | undefined;
-  const answer = await exchange.serve({
-    client: clientOf(host.response),
-    repeats: false,
+  const action = await exchange.serve({
+    client: disconnectSignal(adapter.response),
+    canRerun: false,
     run: (run) => {
-      runsUnder(run, ...host.known);
-      capture = new NodeCapture(host.response, host.known, host.before, host.limits, (headers, status) => {
-        exchange.own(headers, status);
+      attachRun(run, ...adapter.requests);
+      capture = new NodeCapture(adapter.response, adapter.requests, adapter.outerHeaders, adapter.limits, (headers, status) => {
+        exchange.addHandlerHeaders(headers, status);
       });
-      const { made } = capture;
-      const { headers } = host.response.req;
+      const { captured } = capture;
+      const { headers } = adapter.response.req;
       const offered = headers["accept-encoding"];
       if (offered !== undefined) headers["accept-encoding"] = restrictEncodings(offered);
-      host.begin();
-      return made.then((response) => {
+      adapter.begin();
+      return captured.then((response) => {
         if (offered !== undefined) headers["accept-encoding"] = offered; // for outer compression
-        if (capture?.gone === true && bodyLost(host.response.req, response.status)) run.failed ??= { error: new Error(lost) };
+        if (capture?.disconnected === true && bodyLost(adapter.response.req, response.status)) run.failed ??= { error: new Error(bodyLostMessage) };
         return response;
       });
     },
   });
-  settle(answer, capture, host);
+  send(action, capture, adapter);
 }
 
-function settle(answer: Answer, capture: NodeCapture | undefined, host: NodeHost): void {
-  switch (answer.send) {
-    case "OWN":
+function send(action: SendAction, capture: NodeCapture | undefined, adapter: NodeAdapter): void {
+  switch (action.send) {
+    case "CAPTURED":
       capture?.send();
       break;
     case "REPLY":
-      if (capture !== undefined) capture.sendInstead(answer.reply);
-      else if (host.reply !== undefined) host.reply(answer.reply);
-      else sendReply(host.response, answer.reply);
+      if (capture !== undefined) capture.sendInstead(action.reply);
+      else if (adapter.reply !== undefined) adapter.reply(action.reply);
+      else sendReply(adapter.response, action.reply);
       break;
     case "THROW": // the handler itself broke the connection off
-    case "CUT":
-      capture?.cut();
+    case "ABORT":
+      capture?.abort();
   }
 }

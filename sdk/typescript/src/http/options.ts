@@ -9,7 +9,7 @@ import { guardInFlight } from "./in-flight.js";
 import type { ServerErrors, StatusRules } from "./judge.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
-import { type Fingerprint, fingerprintFaults, rawContent } from "./scope.js";
+import { type Fingerprint, validateFingerprint, rawContent } from "./scope.js";
 
 /** The most that any consumer keeps. */
 export const responseBytesMax = 512 << 10;
@@ -21,7 +21,7 @@ export const headerOmitted = "Idempotent-Body-Omitted";
  * The headers that are of one connection, one credential or one moment. Those that
  * Connection and Trailer name, and the middleware's own, are treated likewise.
  */
-export const never: readonly string[] = [
+export const neverStoredHeaders: readonly string[] = [
   "Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
   "Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
   "Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
@@ -156,7 +156,7 @@ export interface Settings extends StatusRules {
 export type ResponseLimits = Pick<Settings, "responseBytesMax" | "slowClientTimeoutMs">;
 
 /** Settings with what reads a request. */
-export interface Reading<R> extends Settings {
+export interface RequestSettings<R> extends Settings {
   readonly principal: (request: R) => string | Promise<string>;
   readonly key: KeySource<R>;
   readonly path: ((request: R) => string) | undefined;
@@ -172,11 +172,11 @@ const leaseMinMs = 1000;
 const leaseMaxMs = 24 * 3_600_000;
 
 /** Fills in the defaults, and throws one TypeError that names all faults. */
-export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who = "http"): Reading<R> {
+export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, component = "http"): RequestSettings<R> {
   const stripe = o.stripe ?? false;
   const replayedHeader = o.replayedHeader ?? "Idempotent-Replayed";
   const expose = [replayedHeader, headerExpires, headerOmitted, headerIdempotencyKey, "Retry-After", "Link"];
-  const s: Reading<R> = {
+  const s: RequestSettings<R> = {
     backend: o.backend,
     guarded: guardInFlight(o.backend),
     consumer: o.consumer,
@@ -205,23 +205,23 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, who =
     defaultFingerprint: o.fingerprint === undefined,
     statusMax,
   };
-  const faults = faultsOf(o, s);
-  if (faults.length > 0) throw new TypeError(`warifu: ${who}: ${faults.join("\n")}`);
+  const errors = validate(o, s);
+  if (errors.length > 0) throw new TypeError(`warifu: ${component}: ${errors.join("\n")}`);
   return s;
 }
 
-function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
+function validate<R>(o: IdempotencyOptions<R>, s: RequestSettings<R>): string[] {
   const { waitMs = 0, leaseMs = leaseMinMs } = o;
   const headers = [...(o.allowHeaders ?? []), ...(o.denyHeaders ?? []), o.replayedHeader ?? "x"];
   const rules: readonly (readonly [bad: boolean, fault: string])[] = [
     [!hasMethod(o.backend, "do"), "backend is missing"],
     [typeof o.consumer !== "string" || !isName(o.consumer), `consumer must be ${nameLimit}`],
     [typeof o.principal !== "function", "principal is missing: it scopes keys to each caller"],
-    ...s.key.faults.map((fault): readonly [boolean, string] => [true, `key: ${fault}`]),
+    ...s.key.faults.map((message): readonly [boolean, string] => [true, `key: ${message}`]),
     ...s.methods
       .filter((m) => !isToken(m) || m !== m.toUpperCase())
       .map((m): readonly [boolean, string] => [true, `methods: ${JSON.stringify(m)} is not an upper-case HTTP method`]),
-    ...fingerprintFaults(s.fingerprint).map((fault): readonly [boolean, string] => [true, fault]),
+    ...validateFingerprint(s.fingerprint).map((message): readonly [boolean, string] => [true, message]),
     [!within(waitMs, 0, waitMaxMs), "waitMs must be 0-30000"],
     [!within(leaseMs, leaseMinMs, leaseMaxMs), "leaseMs must be 1000-86400000"],
     [!within(s.requestBytesMax, 0, Number.MAX_SAFE_INTEGER), "requestBytesMax must not be negative"],
@@ -237,11 +237,11 @@ function faultsOf<R>(o: IdempotencyOptions<R>, s: Reading<R>): string[] {
       .filter((name) => !isToken(name))
       .map((name): readonly [boolean, string] => [true, `invalid header name ${JSON.stringify(name)}`]),
     ...s.allow
-      .filter((name) => never.includes(name))
+      .filter((name) => neverStoredHeaders.includes(name))
       .map((name): readonly [boolean, string] => [true, `allowHeaders: ${name} is never stored`]),
     [/[<> "]/.test(s.problemBase), "problemBase must be a URI"],
   ];
-  return rules.flatMap(([bad, fault]) => (bad ? [fault] : []));
+  return rules.flatMap(([bad, message]) => (bad ? [message] : []));
 }
 
 /** Plain JavaScript may pass anything. */

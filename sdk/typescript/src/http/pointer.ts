@@ -1,16 +1,16 @@
 /** What a JSON pointer finds in a body, without trust in the body. */
 
 /** What stands there, or why nothing can be said. */
-export type Found =
+export type LookupResult =
   | { readonly found: "VALUE"; readonly text: string; readonly value: unknown }
   | { readonly found: "NOTHING" }
   | { readonly found: "FAULT"; readonly fault: string };
 
 /** Reads a JSON pointer (RFC 6901); a text says what is wrong with it. */
 export function parsePointer(pointer: string): readonly string[] | string {
-  const told = JSON.stringify(pointer);
-  if (!pointer.startsWith("/")) return `JSON pointer ${told} must start with a slash`;
-  if (/~(?![01])/.test(pointer)) return `JSON pointer ${told}: ~ must be followed by 0 or 1`;
+  const quoted = JSON.stringify(pointer);
+  if (!pointer.startsWith("/")) return `JSON pointer ${quoted} must start with a slash`;
+  if (/~(?![01])/.test(pointer)) return `JSON pointer ${quoted}: ~ must be followed by 0 or 1`;
   return pointer.slice(1).split("/").map((name) => name.replaceAll("~1", "/").replaceAll("~0", "~"));
 }
 
@@ -19,7 +19,7 @@ export function parsePointer(pointer: string): readonly string[] | string {
  * on the way may occur once only: each reader would make something else of the request.
  * A number's `text` is as it was written, which its value may not be.
  */
-export function lookUp(body: Uint8Array, path: readonly string[]): Found {
+export function lookUp(body: Uint8Array, path: readonly string[]): LookupResult {
   let text: string;
   try {
     text = new TextDecoder("utf-8", { fatal: true }).decode(body); // drops a byte order mark
@@ -37,10 +37,10 @@ export function lookUp(body: Uint8Array, path: readonly string[]): Found {
 }
 
 /** What an object or array has under a name. */
-function member(text: string, name: string): string | Found {
+function member(text: string, name: string): string | LookupResult {
   let value: string | undefined;
-  for (const [here, json] of members(text)) {
-    if (here !== name) continue;
+  for (const [memberName, json] of members(text)) {
+    if (memberName !== name) continue;
     if (value !== undefined) return { found: "FAULT", fault: `duplicate JSON member: ${JSON.stringify(name)}` };
     value = json;
   }
@@ -54,14 +54,14 @@ export function* members(text: string): Generator<[name: string, json: string]> 
   for (let at = 1, i = 0; ; i++) {
     at = afterSpace(text, at);
     if (at >= text.length - 1) return;
-    let here = String(i);
+    let memberName = String(i);
     if (!list) {
       const end = afterValue(text, at);
-      here = String(JSON.parse(text.slice(at, end)));
+      memberName = String(JSON.parse(text.slice(at, end)));
       at = afterSpace(text, afterSpace(text, end) + 1); // behind the colon
     }
     const end = afterValue(text, at);
-    yield [here, text.slice(at, end)];
+    yield [memberName, text.slice(at, end)];
     at = afterSpace(text, end) + 1; // behind the comma, or the end
   }
 }

@@ -11,9 +11,9 @@ import { bodyAllowed, type HeaderLines, set } from "./headers.js";
 export const problemPage = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#";
 
 /** What is told to those that are to come again when nobody said when, in milliseconds. */
-const soonMs = 1000;
+const retryAfterDefaultMs = 1000;
 /** When somebody has found out what happened. */
-const laterMs = 60_000;
+const retryAfterInDoubtMs = 60_000;
 
 /** One way in which a request is answered without its handler's response. */
 export interface Problem {
@@ -22,7 +22,7 @@ export interface Problem {
   readonly status: number;
   readonly title: string;
   /** Unless 0 the same request may succeed later, and Retry-After is at least this. */
-  readonly againMs: number;
+  readonly retryAfterMinMs: number;
   /** Stripe's words for it. */
   readonly stripeType: string;
   readonly stripeCode: string;
@@ -33,9 +33,9 @@ function problem(
   status: number,
   title: string,
   stripe: readonly [type: string, code: string],
-  againMs = 0,
+  retryAfterMinMs = 0,
 ): Problem {
-  return { slug, status, title, againMs, stripeType: stripe[0], stripeCode: stripe[1] };
+  return { slug, status, title, retryAfterMinMs, stripeType: stripe[0], stripeCode: stripe[1] };
 }
 
 const request = "invalid_request_error";
@@ -58,14 +58,14 @@ export const problems = {
     409,
     "A request with this key is in progress.",
     [idempotency, "idempotency_key_in_use"],
-    soonMs,
+    retryAfterDefaultMs,
   ),
   inDoubt: problem(
     "in-doubt",
     409,
     "The outcome of an earlier request with this key is unknown.",
     [idempotency, "idempotency_key_in_doubt"],
-    laterMs,
+    retryAfterInDoubtMs,
   ),
   tooOld: problem("too-old", 410, "The request is too old to deduplicate.", [
     idempotency,
@@ -80,14 +80,14 @@ export const problems = {
     503,
     "The request ran, but its outcome could not be stored.",
     [api, "idempotency_outcome_unknown"],
-    soonMs,
+    retryAfterDefaultMs,
   ),
   unavailable: problem(
     "unavailable",
     503,
     "The request did not run because its key could not be checked.",
     [api, "idempotency_unavailable"],
-    soonMs,
+    retryAfterDefaultMs,
   ),
   internal: problem("internal", 500, "The request did not run because its key could not be checked.", [
     api,
@@ -96,7 +96,7 @@ export const problems = {
 } as const satisfies Readonly<Record<string, Problem>>;
 
 /** A problem, and when to come again; 0 when nobody said. */
-export interface Refused {
+export interface ProblemWithDelay {
   readonly problem: Problem;
   readonly afterMs: number;
 }
@@ -109,13 +109,13 @@ const decisions: Readonly<Record<Refusal["decision"], Problem>> = {
 };
 
 /** The problem that a decision is. */
-export function refusalOf(result: Refusal): Refused {
+export function problemForDecision(result: Refusal): ProblemWithDelay {
   const afterMs = "retryAfterMs" in result ? result.retryAfterMs : 0;
   return { problem: decisions[result.decision], afterMs };
 }
 
 /** The service's own faults, which coming again does not mend. */
-const faults: ReadonlySet<ErrorKind> = new Set([
+const internalKinds: ReadonlySet<ErrorKind> = new Set([
   "INVALID",
   "UNAUTHENTICATED",
   "PERMISSION_DENIED",
@@ -129,10 +129,10 @@ const faults: ReadonlySet<ErrorKind> = new Set([
  * the service cannot be asked, has too much to do, is over its own quota or going down; a
  * database says no in its own words.
  */
-export function failureOf(error: unknown): Refused {
-  const told = error instanceof WarifuError ? error : undefined;
-  const own = told !== undefined && faults.has(told.kind);
-  return { problem: own ? problems.internal : problems.unavailable, afterMs: told?.retryAfterMs ?? 0 };
+export function problemForError(error: unknown): ProblemWithDelay {
+  const callError = error instanceof WarifuError ? error : undefined;
+  const isInternal = callError !== undefined && internalKinds.has(callError.kind);
+  return { problem: isInternal ? problems.internal : problems.unavailable, afterMs: callError?.retryAfterMs ?? 0 };
 }
 
 /** A response that is all there. */
@@ -143,7 +143,7 @@ export interface Reply {
 }
 
 /** A reply whose length is told. */
-export function whole(status: number, headers: HeaderLines, body: Bytes): Reply {
+export function completeReply(status: number, headers: HeaderLines, body: Bytes): Reply {
   headers.delete("Content-Length");
   if (!bodyAllowed(status)) return { status, headers, body: new Uint8Array() };
   set(headers, "Content-Length", String(body.length));
@@ -151,7 +151,7 @@ export function whole(status: number, headers: HeaderLines, body: Bytes): Reply 
 }
 
 /** How a problem is told. */
-export interface Telling {
+export interface ProblemOptions {
   readonly base: string;
   readonly stripe: boolean;
   readonly detail?: string;
@@ -161,26 +161,26 @@ export interface Telling {
 }
 
 /** Writes a problem (RFC 9457) behind the headers that are there. */
-export function problemReply(p: Problem, t: Telling, headers: HeaderLines): Reply {
-  const status = t.stripe && p === problems.keyReused ? 400 : p.status;
-  const type = t.base + p.slug;
+export function problemReply(p: Problem, options: ProblemOptions, headers: HeaderLines): Reply {
+  const status = options.stripe && p === problems.keyReused ? 400 : p.status;
+  const type = options.base + p.slug;
   const document = {
     type,
     title: p.title,
     status,
-    ...(t.detail ? { detail: t.detail } : {}),
-    ...(t.stripe ? { error: { type: p.stripeType, code: p.stripeCode, message: p.title } } : {}),
-    ...(t.delivery ? { ...(t.delivery.id ? { id: t.delivery.id } : {}), accepted: false } : {}),
+    ...(options.detail ? { detail: options.detail } : {}),
+    ...(options.stripe ? { error: { type: p.stripeType, code: p.stripeCode, message: p.title } } : {}),
+    ...(options.delivery ? { ...(options.delivery.id ? { id: options.delivery.id } : {}), accepted: false } : {}),
   };
-  if (p.againMs > 0) set(headers, "Retry-After", seconds(Math.max(t.afterMs ?? 0, p.againMs)));
-  if (t.stripe) set(headers, "Stripe-Should-Retry", String(p.againMs > 0));
+  if (p.retryAfterMinMs > 0) set(headers, "Retry-After", ceilSeconds(Math.max(options.afterMs ?? 0, p.retryAfterMinMs)));
+  if (options.stripe) set(headers, "Stripe-Should-Retry", String(p.retryAfterMinMs > 0));
   headers.set("Link", [...(headers.get("Link") ?? []), `<${type}>; rel="describedby"`]);
   set(headers, "Content-Type", "application/problem+json");
   set(headers, "Cache-Control", "no-store");
-  return whole(status, headers, utf8(JSON.stringify(document)));
+  return completeReply(status, headers, utf8(JSON.stringify(document)));
 }
 
 /** Rounds up: who comes too early comes twice. */
-function seconds(ms: number): string {
+function ceilSeconds(ms: number): string {
   return String(Math.ceil(ms / 1000));
 }

@@ -1,19 +1,19 @@
-import { Held } from "./held.js";
+import { BodyBuffer } from "./held.js";
 import type { BodyRead } from "./unread.js";
 
 /** Reads all, unless it is too long. */
 export async function readStream(body: ReadableStream<Uint8Array> | null, max: number): Promise<BodyRead> {
   if (body === null) return { read: "BODY", body: new Uint8Array() };
-  const held = new Held(max);
+  const buffer = new BodyBuffer(max);
   try {
     const reader = body.getReader();
     for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      if (held.take(part.value) !== "OVER") continue;
+      if (buffer.append(part.value) !== "FULL") continue;
       void reader.cancel().catch(() => undefined);
       return { read: "TOO_LARGE" };
     }
   } catch {
     return { read: "BROKEN" };
   }
-  return { read: "BODY", body: held.response(0, new Map()).body };
+  return { read: "BODY", body: buffer.response(0, new Map()).body };
 }

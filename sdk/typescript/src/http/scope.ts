@@ -55,8 +55,8 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
     content: (body, query) => {
       if (body.length === 0) return joinKey(query);
       try {
-        const marked = body[0] === 0xef && body[1] === 0xbb && body[2] === 0xbf;
-        return joinKey(query, scheme.canonical(body.subarray(marked ? 3 : 0), { lossless: true }));
+        const hasBom = body[0] === 0xef && body[1] === 0xbb && body[2] === 0xbf;
+        return joinKey(query, scheme.canonical(body.subarray(hasBom ? 3 : 0), { lossless: true }));
       } catch (error) {
         throw new Error(`invalid body: ${messageOf(error)}`, { cause: error });
       }
@@ -65,7 +65,7 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
 }
 
 /** What is wrong with a fingerprint. */
-export function fingerprintFaults<R>(f: Fingerprint<R>): string[] {
+export function validateFingerprint<R>(f: Fingerprint<R>): string[] {
   const length = utf8(f.scheme).length;
   if (length > 0 && length <= schemeBytesMax && typeof f.content === "function") return [];
   return [`the fingerprint needs content and a scheme of 1-${String(schemeBytesMax)} characters`];
@@ -83,7 +83,7 @@ export async function eventId(principal: string, method: string, path: string, k
 }
 
 /** The fingerprint of one request. */
-export async function digestOf(scheme: string, method: string, path: string, content: Uint8Array): Promise<Digest> {
+export async function requestDigest(scheme: string, method: string, path: string, content: Uint8Array): Promise<Digest> {
   return { scheme, value: await sha256(concat([joinKey(method, path), content])) };
 }
 

@@ -1,5 +1,5 @@
 /** One wait may take a tenth of the timeout, and at least `stallMinMs`, for every `stallBytes` in the queue. */
-const stallShare = 10;
+const stallDivisor = 10;
 const stallMinMs = 15_000;
 const stallBytes = 262_144;
 
@@ -7,13 +7,13 @@ const stallBytes = 262_144;
 export class SlowClientTimer {
   readonly #stallMs: number;
   readonly #drop: () => void;
-  #leftMs: number;
+  #budgetMs: number;
   #sinceMs = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(timeoutMs: number, drop: () => void) {
-    this.#leftMs = timeoutMs;
-    this.#stallMs = Math.max(stallMinMs, timeoutMs / stallShare);
+    this.#budgetMs = timeoutMs;
+    this.#stallMs = Math.max(stallMinMs, timeoutMs / stallDivisor);
     this.#drop = drop;
   }
 
@@ -21,14 +21,14 @@ export class SlowClientTimer {
   start(bytes: number): void {
     this.stop();
     this.#sinceMs = performance.now();
-    this.#timer = setTimeout(this.#drop, Math.min(this.#leftMs, this.#stallMs * Math.max(1, bytes / stallBytes)));
+    this.#timer = setTimeout(this.#drop, Math.min(this.#budgetMs, this.#stallMs * Math.max(1, bytes / stallBytes)));
   }
 
   stop(): void {
     if (this.#timer === undefined) return;
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    this.#leftMs = Math.max(0, this.#leftMs - (performance.now() - this.#sinceMs));
+    this.#budgetMs = Math.max(0, this.#budgetMs - (performance.now() - this.#sinceMs));
   }
 }
 

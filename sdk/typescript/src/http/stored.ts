@@ -8,9 +8,9 @@
 import type { Completion, Omission, Stored } from "../api/event.js";
 import { type Bytes, copyOf, latin1 } from "./bytes.js";
 import { decodeForm, encodeForm } from "./form.js";
-import { canonicalName, type HeaderLines, joined, namesIn, set } from "./headers.js";
-import { headerOmitted, never, responseBytesMax, type Settings } from "./options.js";
-import { type Reply, whole } from "./problem.js";
+import { canonicalName, type HeaderLines, joined, headerNamesIn, set } from "./headers.js";
+import { headerOmitted, neverStoredHeaders, responseBytesMax, type Settings } from "./options.js";
+import { type Reply, completeReply } from "./problem.js";
 
 const metaStatus = "http-status";
 const metaHeader = "http-header";
@@ -26,7 +26,7 @@ const headerBytesMax = 3 << 10;
 const contentTypeMax = 255;
 
 /** What a handler made, whole. */
-export interface Response {
+export interface CapturedResponse {
   readonly status: number;
   /** What the handler changed. */
   readonly headers: HeaderLines;
@@ -42,10 +42,10 @@ export interface Response {
 /** The stored form of a response, and which headers found no room. */
 export function completionOf(
   s: Settings,
-  r: Response,
+  r: CapturedResponse,
   expires: Date | undefined,
-): { readonly completion: Completion; readonly left: readonly string[] } {
-  const { lines, left } = encodeHeader(kept(s, r.headers));
+): { readonly completion: Completion; readonly dropped: readonly string[] } {
+  const { lines, dropped } = encodeHeader(storableHeaders(s, r.headers));
   const metadata: Record<string, string> = { [metaStatus]: String(r.status), [metaHeader]: lines };
   if (expires !== undefined) metadata[metaExpires] = `${expires.toISOString().slice(0, 19)}Z`;
   let body = r.body;
@@ -58,7 +58,7 @@ export function completionOf(
     metadata[metaSum] = r.tooLarge.sha256;
   }
   const contentType = storableType(r.headers.get("Content-Type")?.[0] ?? "");
-  return { completion: { body, metadata, ...(contentType === "" ? {} : { contentType }) }, left };
+  return { completion: { body, metadata, ...(contentType === "" ? {} : { contentType }) }, dropped };
 }
 
 /**
@@ -75,8 +75,8 @@ function storableType(line: string): string {
 }
 
 /** The headers that may be stored, and replayed. */
-function kept(s: Settings, headers: HeaderLines): HeaderLines {
-  const deny = new Set([...never, ...s.deny, ...namesIn(joined(headers, "Connection")), ...namesIn(joined(headers, "Trailer"))]);
+function storableHeaders(s: Settings, headers: HeaderLines): HeaderLines {
+  const deny = new Set([...neverStoredHeaders, ...s.deny, ...headerNamesIn(joined(headers, "Connection")), ...headerNamesIn(joined(headers, "Trailer"))]);
   const lines: HeaderLines = new Map();
   for (const [name, values] of headers) {
     const canonical = canonicalName(name);
@@ -89,7 +89,7 @@ function kept(s: Settings, headers: HeaderLines): HeaderLines {
  * Writes header lines, as many as have room: those that say what the body is before the
  * others, and short ones first.
  */
-function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly left: readonly string[] } {
+function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly dropped: readonly string[] } {
   const all = [...headers].map(([name, values]) => {
     const size = encodeForm(new Map([[name, values]])).length + 1;
     const first = name.startsWith("Content-") || name === "Location" || name === "Etag";
@@ -97,17 +97,17 @@ function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly 
   });
   all.sort((a, b) => a.rank - b.rank || (a.name < b.name ? -1 : 1));
   const fit: HeaderLines = new Map();
-  const left: string[] = [];
-  let room = headerBytesMax;
+  const dropped: string[] = [];
+  let bytesLeft = headerBytesMax;
   for (const { name, values, size } of all) {
-    if (size <= room) {
-      room -= size;
+    if (size <= bytesLeft) {
+      bytesLeft -= size;
       fit.set(name, values);
     } else {
-      left.push(name);
+      dropped.push(name);
     }
   }
-  return { lines: encodeForm(fit), left };
+  return { lines: encodeForm(fit), dropped };
 }
 
 /** A stored response. */
@@ -119,7 +119,7 @@ export interface Replay {
   readonly omitted: Omission;
   readonly expires: Date | undefined;
   /** What was stored is broken. */
-  readonly fault: string;
+  readonly error: string;
 }
 
 /**
@@ -130,15 +130,15 @@ export function readStored(s: Settings, stored: Stored): Replay {
   const { [metaStatus]: status, [metaHeader]: lines = "", [metaExpires]: at } = stored.metadata;
   const omitted = stored.omitted === "NONE" && metaSum in stored.metadata ? "TOO_LARGE" : stored.omitted;
   const body = omitted === "NONE" ? copyOf(stored.body) : new Uint8Array();
-  const none: Replay = { status: 0, headers: new Map(), body, omitted, expires: undefined, fault: "" };
+  const none: Replay = { status: 0, headers: new Map(), body, omitted, expires: undefined, error: "" };
   if (status === undefined) return none;
   const headers = decodeForm(lines);
-  if (headers === undefined) return { ...none, fault: "invalid stored header" };
+  if (headers === undefined) return { ...none, error: "invalid stored header" };
   const code = Number(status);
-  if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, fault: "invalid stored status" };
+  if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, error: "invalid stored status" };
   const expires = at === undefined ? undefined : new Date(at);
-  if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, fault: "invalid stored expiry" };
-  return { ...none, status: code, headers: kept(s, headers), expires }; // also what was stored before a name was denied
+  if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, error: "invalid stored expiry" };
+  return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // also what was stored before a name was denied
 }
 
 /** Headers that describe a body, and go when it does. */
@@ -152,12 +152,12 @@ const bodyHeaders = [
  * that the client is to know, so that it does not try again under another key, and a
  * header that says what is missing.
  */
-export function replayReply(p: Replay, headers: HeaderLines, own: (headers: HeaderLines) => void): Reply {
+export function replayReply(p: Replay, headers: HeaderLines, addHeaders: (headers: HeaderLines) => void): Reply {
   for (const [name, values] of p.headers) headers.set(name, values);
   if (p.omitted !== "NONE") {
     for (const name of bodyHeaders) headers.delete(name);
     set(headers, headerOmitted, p.omitted);
   }
-  own(headers);
-  return whole(p.status, headers, p.body);
+  addHeaders(headers);
+  return completeReply(p.status, headers, p.body);
 }

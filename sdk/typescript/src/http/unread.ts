@@ -6,9 +6,9 @@ import { type Problem, problems } from "./problem.js";
 /** The body, or why there is none. */
 export type BodyRead =
   | { readonly read: "BODY"; readonly body: Uint8Array }
-  | { readonly read: Unread };
+  | { readonly read: ReadFailure };
 
-export type Unread = "TOO_LARGE" | "BROKEN" | "READ_BEFORE";
+export type ReadFailure = "TOO_LARGE" | "BROKEN" | "READ_BEFORE";
 
 /** The body was read before: its fingerprint would be the same for every request. */
 const bodyReadBefore =
@@ -17,16 +17,16 @@ const bodyReadBefore =
   "express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } }) in Express.";
 
 /** Reports what is not the client's doing. */
-export function report(s: Settings, p: Problem, error: unknown): void {
+export function logFailure(s: Settings, p: Problem, error: unknown): void {
   if (p !== problems.internal && p !== problems.unavailable && p !== problems.outcomeUnknown) return;
   const logger = p === problems.internal ? s.errorLogger : s.logger;
   logger.warn("warifu: request failed", { problem: p.slug, consumer: s.consumer, error });
 }
 
 /** What a request is told whose body cannot be had; who does not know why finds it in the log. */
-export function unread(s: Settings, why: Unread): { readonly problem: Problem; readonly detail: string } {
-  if (why === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
-  if (why === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };
-  report(s, problems.internal, new Error(bodyReadBefore));
+export function problemForBody(s: Settings, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
+  if (failure === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
+  if (failure === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };
+  logFailure(s, problems.internal, new Error(bodyReadBefore));
   return { problem: problems.internal, detail: "" };
 }

@@ -3,17 +3,17 @@
 import { copyOf } from "./bytes.js";
 import { restrictEncodings } from "./encoding.js";
 import type { Exchange } from "./exchange.js";
-import type { Answer } from "./host.js";
+import type { SendAction } from "./host.js";
 import type { BodyRead } from "./unread.js";
-import { changed, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed } from "./headers.js";
-import { declaredLength, Held, holdMs, isStreamType } from "./held.js";
-import type { Run } from "./judge.js";
+import { changedHeaders, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed } from "./headers.js";
+import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./held.js";
+import type { RunState } from "./judge.js";
 import type { RequestView } from "./key.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { readStream } from "./read-stream.js";
 import { abandonedStreamMs, Pacer, SlowClientTimer } from "./slow-client.js";
-import type { Response as Made } from "./stored.js";
+import type { CapturedResponse } from "./stored.js";
 
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
@@ -66,60 +66,60 @@ export function toResponse(reply: Reply): Response {
 }
 
 /** What a framework adds to fetch. */
-export interface WebHost {
+export interface WebAdapter {
   readonly client: AbortSignal;
   /** Headers that others set before the handler, and that are in its response all the same. */
-  readonly before: HeaderLines;
+  readonly outerHeaders: HeaderLines;
   readonly limits: ResponseLimits;
-  readonly repeats: boolean;
-  readonly handle: (run: Run) => Response | Promise<Response>;
+  readonly canRerun: boolean;
+  readonly handle: (run: RunState) => Response | Promise<Response>;
 }
 
 /** Serves an exchange. It settles when a response can be sent: when it is stored, or its first part is more than is held. */
-export function serveWeb<R>(exchange: Exchange<R>, host: WebHost): Promise<Response> {
+export function serveWeb<R>(exchange: Exchange<R>, adapter: WebAdapter): Promise<Response> {
   return new Promise((resolve, reject) => {
     let capture: WebCapture | undefined;
-    const run = async (r: Run): Promise<Made> => {
-      const response = await host.handle(r);
-      capture = new WebCapture(response, host, (headers, status) => {
-        exchange.own(headers, status);
+    const run = async (r: RunState): Promise<CapturedResponse> => {
+      const response = await adapter.handle(r);
+      capture = new WebCapture(response, adapter, (headers, status) => {
+        exchange.addHandlerHeaders(headers, status);
       });
-      return capture.made(resolve);
+      return capture.capture(resolve);
     };
-    const { client, repeats } = host;
+    const { client, canRerun } = adapter;
     exchange
-      .serve({ client, repeats, run })
-      .then((answer) => {
-        settle(answer, capture, resolve, reject);
+      .serve({ client, canRerun, run })
+      .then((action) => {
+        settle(action, capture, resolve, reject);
       })
       .catch(reject);
   });
 }
 
 function settle(
-  answer: Answer,
+  action: SendAction,
   capture: WebCapture | undefined,
   resolve: (response: Response) => void,
   reject: (error: unknown) => void,
 ): void {
-  switch (answer.send) {
-    case "OWN":
+  switch (action.send) {
+    case "CAPTURED":
       if (capture !== undefined) resolve(capture.send());
       break;
     case "REPLY":
-      resolve(toResponse(answer.reply));
+      resolve(toResponse(action.reply));
       break;
     case "THROW":
-      capture?.cut(answer.error);
-      reject(answer.error);
+      capture?.abort(action.error);
+      reject(action.error);
       break;
-    case "CUT":
-      capture?.cut(new Error("the response could not be stored"));
+    case "ABORT":
+      capture?.abort(new Error("the response could not be stored"));
   }
 }
 
 class WebCapture {
-  private readonly held: Held;
+  private readonly buffer: BodyBuffer;
   private readonly reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   private readonly headers: HeaderLines;
   private out: ReadableStreamDefaultController<Uint8Array> | undefined;
@@ -129,28 +129,28 @@ class WebCapture {
   readonly #pacer = new Pacer();
   #reading = true;
   #abandonTimer: ReturnType<typeof setTimeout> | undefined;
-  #wanted: () => void = () => undefined;
+  #onPull: () => void = () => undefined;
 
   constructor(
     private readonly response: Response,
-    private readonly host: WebHost,
-    private readonly own: (headers: HeaderLines, status: number) => void,
+    private readonly adapter: WebAdapter,
+    private readonly addHeaders: (headers: HeaderLines, status: number) => void,
   ) {
     if (response.status < 200) throw new RangeError(`status ${String(response.status)} cannot be replayed`);
-    this.held = new Held(host.limits.responseBytesMax);
-    this.#slowClient = new SlowClientTimer(host.limits.slowClientTimeoutMs, () => {
-      this.cut(new Error("the client reads too slowly"));
+    this.buffer = new BodyBuffer(adapter.limits.responseBytesMax);
+    this.#slowClient = new SlowClientTimer(adapter.limits.slowClientTimeoutMs, () => {
+      this.abort(new Error("the client reads too slowly"));
     });
     this.headers = fromFetch(response.headers);
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
   }
 
   /** Reads the response to its end. Where that is more than is held, `send` gets what goes out meanwhile. */
-  async made(send: (response: Response) => void): Promise<Made> {
-    const { reader, held } = this;
-    if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.#stream());
-    const streamIfHeld = (): void => {
-      if (!held.streaming) send(this.#stream());
+  async capture(send: (response: Response) => void): Promise<CapturedResponse> {
+    const { reader, buffer } = this;
+    if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.#startStreaming());
+    const ensureStreaming = (): void => {
+      if (!buffer.streaming) send(this.#startStreaming());
     };
     let holdTimer: ReturnType<typeof setTimeout> | undefined;
     try {
@@ -160,25 +160,25 @@ class WebCapture {
         const value: unknown = part.value; // whatever a stream's source puts there
         if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
         this.#largestPart = Math.max(this.#largestPart, value.length);
-        const taken = held.take(value);
-        if (taken === "OVER") streamIfHeld();
-        else if (typeof taken !== "string") await this.#pass(taken);
-        else if (!this.headers.has("Content-Length")) holdTimer ??= setTimeout(streamIfHeld, holdMs);
+        const appended = buffer.append(value);
+        if (appended === "FULL") ensureStreaming();
+        else if (typeof appended !== "string") await this.#forward(appended);
+        else if (!this.headers.has("Content-Length")) holdTimer ??= setTimeout(ensureStreaming, streamAfterMs);
       }
     } finally {
       this.#reading = false;
       clearTimeout(holdTimer);
       clearTimeout(this.#abandonTimer);
     }
-    return held.response(this.response.status, changed(this.host.before, this.headers));
+    return buffer.response(this.response.status, changedHeaders(this.adapter.outerHeaders, this.headers));
   }
 
   /** The response that goes out while it is made. Its end comes with `send`. */
-  #stream(): Response {
+  #startStreaming(): Response {
     const headers: HeaderLines = new Map(this.headers);
-    const { first, declared } = this.held.stream(declaredLength(joined(headers, "Content-Length")));
+    const { first, declared } = this.buffer.stream(declaredLength(joined(headers, "Content-Length")));
     headers.delete(declared < 0 ? "Content-Length" : "Transfer-Encoding");
-    this.own(headers, this.response.status);
+    this.addHeaders(headers, this.response.status);
     const body = new ReadableStream<Uint8Array>(
       {
         start: (out) => {
@@ -186,37 +186,37 @@ class WebCapture {
           if (first.length > 0) out.enqueue(copyOf(first));
         },
         pull: () => {
-          this.#wanted();
+          this.#onPull();
         },
         cancel: () => {
-          this.#continueAlone();
+          this.#continueWithoutClient();
         },
       },
       { highWaterMark: 1 },
     );
-    if (this.host.client.aborted) this.cut(this.host.client.reason); // the runtime may neither read nor cancel the body
-    return new Response(body, { ...this.#line(), headers: toFetch(headers) });
+    if (this.adapter.client.aborted) this.abort(this.adapter.client.reason); // the runtime may neither read nor cancel the body
+    return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
   /** Lets the stream finish for the client's retry, within a limit. */
-  #continueAlone(): void {
+  #continueWithoutClient(): void {
     this.out = undefined;
-    this.#wanted();
+    this.#onPull();
     if (!this.#reading) return;
     this.#abandonTimer ??= setTimeout(() => {
-      this.held.interrupt();
+      this.buffer.interrupt();
       this.reader?.cancel().catch(() => undefined);
-    }, abandonedStreamMs(this.host.limits.slowClientTimeoutMs));
+    }, abandonedStreamMs(this.adapter.limits.slowClientTimeoutMs));
   }
 
   /** Passes a part on, and waits until the client has room. */
-  async #pass(part: Uint8Array): Promise<void> {
+  async #forward(part: Uint8Array): Promise<void> {
     if (part.length > 0) this.out?.enqueue(copyOf(part));
     if (this.out === undefined && this.#pacer.due(part.length)) await new Promise((resolve) => setTimeout(resolve));
     while (this.out !== undefined && (this.out.desiredSize ?? 1) <= 0) {
       this.#slowClient.start(this.#largestPart);
       await new Promise<void>((resolve) => {
-        this.#wanted = resolve;
+        this.#onPull = resolve;
       });
       this.#slowClient.stop();
     }
@@ -224,30 +224,30 @@ class WebCapture {
 
   /** The handler's response, or the end of what is being sent. */
   send(): Response {
-    const { held, out } = this;
-    if (held.streaming) {
-      if (held.last !== undefined) out?.enqueue(held.last);
-      if (held.complete) out?.close();
+    const { buffer, out } = this;
+    if (buffer.streaming) {
+      if (buffer.lastByte !== undefined) out?.enqueue(buffer.lastByte);
+      if (buffer.complete) out?.close();
       else out?.error(new Error("response is shorter than its Content-Length"));
       return new Response(null); // the other one was returned long ago
     }
     const headers: HeaderLines = new Map(this.headers);
-    const { body } = held.response(0, headers);
-    this.own(headers, this.response.status);
+    const { body } = buffer.response(0, headers);
+    this.addHeaders(headers, this.response.status);
     headers.delete("Content-Length");
     headers.delete("Transfer-Encoding");
-    if (!bodyAllowed(this.response.status)) return new Response(null, { ...this.#line(), headers: toFetch(headers) });
+    if (!bodyAllowed(this.response.status)) return new Response(null, { ...this.#statusLine(), headers: toFetch(headers) });
     set(headers, "Content-Length", String(body.length));
-    return new Response(body, { ...this.#line(), headers: toFetch(headers) });
+    return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
   /** Breaks off what is being sent, so that nobody takes it for whole. */
-  cut(error: unknown): void {
+  abort(error: unknown): void {
     this.out?.error(error);
-    this.#continueAlone();
+    this.#continueWithoutClient();
   }
 
-  #line(): { status: number; statusText: string } {
+  #statusLine(): { status: number; statusText: string } {
     return { status: this.response.status, statusText: this.response.statusText };
   }
 }

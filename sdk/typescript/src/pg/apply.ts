@@ -2,16 +2,16 @@
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
 import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
-import type { Answer, Ask, TransactionClient } from "./client.js";
-import { bounded } from "./client.js";
+import type { Answer, QueryFn, TransactionClient } from "./client.js";
+import { withTimeout } from "./client.js";
 import { clockToleranceMs, isTooOldByBoth } from "./clocks.js";
 import type { Settings } from "./config.js";
-import { graceMs, microseconds } from "./config.js";
+import { sweepGraceMs, microseconds } from "./config.js";
 import { TransactionControlError, withoutTransactionControl } from "./control.js";
 import { checkCompletion, checkEvent, encodeDigests, invalid, keyHash } from "./event.js";
 import { undoTimeoutMs } from "./guard.js";
-import { completionValues, dateOf, reader, refused, replay, storedOf } from "./record.js";
-import { classifyHandlerError, stateOf } from "./retry.js";
+import { completionValues, dateOf, rowReader, notAccepted, replay, storedOf } from "./record.js";
+import { classifyHandlerError, sqlState } from "./retry.js";
 import { savepoint } from "./sql/savepoint.js";
 
 /**
@@ -45,12 +45,12 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
 
 /** What one application needs beside its event. */
-export interface Application<C> {
+export interface ApplyCall<C> {
   readonly settings: Settings;
   readonly tenant: string;
   readonly tx: C & TransactionClient;
   /** Runs a statement in the transaction, and throws when the caller is gone. */
-  readonly ask: Ask;
+  readonly query: QueryFn;
   /** The driver says that there is no transaction any more. */
   readonly ended: () => boolean;
   /** Makes sure that nothing of what was done can be committed. */
@@ -72,45 +72,45 @@ export function checkCall(event: WarifuEvent, handler: unknown): void {
 }
 
 /** Statements outside of a transaction would be committed one by one. */
-export async function checkTransaction(tx: TransactionClient, ask: Ask): Promise<void> {
-  if (await isInTransaction(tx, ask)) return;
+export async function checkTransaction(tx: TransactionClient, query: QueryFn): Promise<void> {
+  if (await isInTransaction(tx, query)) return;
   throw new TypeError("inbox: apply requires a connection with an open transaction, not a pool or an idle connection");
 }
 
 /** Uses the driver's status, then CockroachDB's session variable, and a savepoint where neither exists. */
-async function isInTransaction(tx: TransactionClient, ask: Ask): Promise<boolean> {
+async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<boolean> {
   if (tx.getTransactionStatus?.() === "T") return true;
   // This also waits for a queued BEGIN, and throws in a failed transaction.
-  const { rows } = await ask("SELECT coalesce(current_setting('transaction_status', true), '') AS status");
-  const status = tx.getTransactionStatus?.() ?? reader(rows[0])("status");
+  const { rows } = await query("SELECT coalesce(current_setting('transaction_status', true), '') AS status");
+  const status = tx.getTransactionStatus?.() ?? rowReader(rows[0])("status");
   if (status !== "") return status === "T" || status === "Open";
   try {
-    await ask(savepoint.check);
-    await ask(savepoint.checked);
+    await query(savepoint.check);
+    await query(savepoint.checked);
     return true;
   } catch (error) {
-    if (stateOf(error) === "25P01") return false;
+    if (sqlState(error) === "25P01") return false;
     throw error;
   }
 }
 
 /** Reports whether the row came from a database with a synchronous standby, and tells the committer. */
-function noteStandby<C>(a: Application<C>, row: unknown): boolean {
-  const synchronous = reader(row)("synchronous") === "true";
+function noteStandby<C>(a: ApplyCall<C>, row: unknown): boolean {
+  const synchronous = rowReader(row)("synchronous") === "true";
   if (synchronous) a.onStandby?.();
   return synchronous;
 }
 
 /** Runs the handler when the event is new, and answers with what is known otherwise. */
-export async function applyEvent<C>(a: Application<C>): Promise<InboxResult> {
+export async function applyEvent<C>(a: ApplyCall<C>): Promise<InboxResult> {
   const key = await keyHash(a.tenant, a.event);
   for (let i = 0; i < insertTries; i++) {
-    const result = await first(a, key);
+    const result = await runIfNew(a, key);
     if (result !== undefined) return result;
-    const { rows } = await a.ask(a.settings.statements.get, [key]);
+    const { rows } = await a.query(a.settings.statements.get, [key]);
     if (rows.length === 0) continue;
     // The record may be visible without being replicated.
-    if (noteStandby(a, rows[0]) && (await a.ask(a.settings.statements.lock, [key])).rows.length === 0) continue;
+    if (noteStandby(a, rows[0]) && (await a.query(a.settings.statements.lock, [key])).rows.length === 0) continue;
     return replay(rows[0], a.event);
   }
   // The database's own code for it, so that everybody's rules for running transactions again know it.
@@ -118,68 +118,68 @@ export async function applyEvent<C>(a: Application<C>): Promise<InboxResult> {
 }
 
 /** Whatever ends it early leaves nothing to be committed; undefined when the event is not new. */
-async function first<C>(a: Application<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
+async function runIfNew<C>(a: ApplyCall<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
   try {
     const { settings, event } = a;
-    const { rows } = await insert(a, key, a.ask);
+    const { rows } = await insert(a, key, a.query);
     if (rows.length === 0) return undefined;
     noteStandby(a, rows[0]);
-    const now = dateOf(reader(rows[0])("recorded_ms"));
-    if (isTooOldByBoth(event.time, now, new Date(), settings.retentionMs + graceMs)) {
-      const { rowCount } = await a.ask(settings.statements.forget, [key]);
+    const now = dateOf(rowReader(rows[0])("recorded_ms"));
+    if (isTooOldByBoth(event.time, now, new Date(), settings.retentionMs + sweepGraceMs)) {
+      const { rowCount } = await a.query(settings.statements.forget, [key]);
       if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
-      return { decision: "TOO_OLD", ...refused };
+      return { decision: "TOO_OLD", ...notAccepted };
     }
-    return await run(a, key, now).catch(async (error: unknown) => {
-      if (!(error instanceof TransactionControlError)) await markIfEnded(a, key, now);
+    return await runHandler(a, key, now).catch(async (error: unknown) => {
+      if (!(error instanceof TransactionControlError)) await markInDoubtIfTxEnded(a, key, now);
       throw error;
     });
   } catch (error) {
     try {
       await a.undo();
-    } catch (undone) {
-      throw new AggregateError([error, undone], String(undone instanceof Error ? undone.message : undone));
+    } catch (undoError) {
+      throw new AggregateError([error, undoError], String(undoError instanceof Error ? undoError.message : undoError));
     }
     throw error;
   }
 }
 
-function insert<C>({ settings, tenant, event }: Application<C>, key: Uint8Array, ask: Ask): Promise<Answer> {
+function insert<C>({ settings, tenant, event }: ApplyCall<C>, key: Uint8Array, query: QueryFn): Promise<Answer> {
   const digests = encodeDigests(event.digests ?? []);
   const earliest = new Date(Date.now() - clockToleranceMs).toISOString();
   const retention = microseconds(settings.retentionMs);
-  return ask(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
+  return query(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
 }
 
 /** Puts the event in doubt if its handler ended the transaction without `tx.query`, for example below a wrapper. */
-async function markIfEnded<C>(a: Application<C>, key: Uint8Array, began: Date): Promise<void> {
-  const ask: Ask = (text, values) => bounded(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
+async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
+  const query: QueryFn = (text, values) => withTimeout(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
   if (!a.ended()) {
     if (a.tx.getTransactionStatus !== undefined || a.signal.aborted) return;
     // The database's time is constant within a transaction.
-    const now = await ask(a.settings.statements.clock).then(({ rows }) => dateOf(reader(rows[0])("now_ms")), () => began);
+    const now = await query(a.settings.statements.clock).then(({ rows }) => dateOf(rowReader(rows[0])("now_ms")), () => began);
     if (now.getTime() === began.getTime()) return;
-    await ask("ROLLBACK"); // the handler may have begun another transaction
+    await query("ROLLBACK"); // the handler may have begun another transaction
   }
-  await insert(a, key, ask);
+  await insert(a, key, query);
 }
 
 /** Runs the handler and completes the record. */
-async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Applied> {
+async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
-  if (undoRejected) await a.ask(savepoint.set);
-  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => verdict(a, tx)).catch(async (error: unknown) => {
-    await classifyHandlerError(error, () => bounded(a.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
+  if (undoRejected) await a.query(savepoint.set);
+  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => callHandler(a, tx)).catch(async (error: unknown) => {
+    await classifyHandlerError(error, () => withTimeout(a.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
     throw error;
   });
   if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {
-    if (done.outcome === "REJECTED") await a.ask(savepoint.undo);
-    await a.ask(savepoint.release);
+    if (done.outcome === "REJECTED") await a.query(savepoint.undo);
+    await a.query(savepoint.release);
   }
   const stored = storedOf(done, maxBody, now);
-  const { rowCount } = await a.ask(statements.complete, [key, ...completionValues(stored)]);
+  const { rowCount } = await a.query(statements.complete, [key, ...completionValues(stored)]);
   check(); // a query that the handler did not await has ended by now, and may have led to another
   if (rowCount !== 1) {
     throw new Error(
@@ -190,13 +190,13 @@ async function run<C>(a: Application<C>, key: Uint8Array, now: Date): Promise<Ap
 }
 
 /** What the handler says of the event. Its own error says nothing of this event's calls, whatever it is. */
-async function verdict<C>(a: Application<C>, tx: C): Promise<Completion> {
+async function callHandler<C>(a: ApplyCall<C>, tx: C): Promise<Completion> {
   try {
     return (await a.handler(tx, a.signal)) ?? {};
   } catch (error) {
-    const said = findMark(error);
-    if (said instanceof RejectError) return said.completion;
-    consumeMark(error, said instanceof RetryableError);
+    const mark = findMark(error);
+    if (mark instanceof RejectError) return mark.completion;
+    consumeMark(error, mark instanceof RetryableError);
     throw error;
   }
 }

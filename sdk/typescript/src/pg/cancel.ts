@@ -1,6 +1,6 @@
 /** PostgreSQL notices a closed connection only between statements, so a running one must be cancelled. */
 
-import { bounded } from "./client.js";
+import { withTimeout } from "./client.js";
 
 /** The parts of node-postgres's `Connection` that its own `Client.cancel` uses. */
 interface Wire {
@@ -37,7 +37,7 @@ export async function cancelStatement(client: object): Promise<void> {
     wire.connect(target, connection.stream?.remoteAddress);
   });
   try {
-    await bounded(sent, cancelTimeoutMs, "cancel the statement");
+    await withTimeout(sent, cancelTimeoutMs, "cancel the statement");
   } finally {
     wire.stream.destroy();
   }

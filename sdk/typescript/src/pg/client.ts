@@ -65,57 +65,57 @@ export type ClientOf<P extends ConnectionPool> = P extends {
   : PooledClient;
 
 /** One statement of ours. */
-export type Ask = (text: string, values?: unknown[]) => Promise<Answer>;
+export type QueryFn = (text: string, values?: unknown[]) => Promise<Answer>;
 
 /** The driver knows that there is no transaction any more. Drivers that cannot tell are believed to be in one. */
-export function isOutside(tx: TransactionClient): boolean {
+export function isTxEnded(tx: TransactionClient): boolean {
   return tx.getTransactionStatus?.() === "I";
 }
 
 /** Throws when the caller does not wait any more. Nothing was changed. */
-export function throwIfGone(signal: AbortSignal | undefined): void {
-  if (signal?.aborted === true) throw gone(signal, true);
+export function throwIfAborted(signal: AbortSignal | undefined): void {
+  if (signal?.aborted === true) throw abortError(signal, true);
 }
 
 /**
  * The caller's signal was aborted. As for calls of a client, only a deadline leaves the
  * question open; a caller that cancels does not want it answered.
  */
-export function gone(signal: AbortSignal, notApplied: boolean): WarifuError {
+export function abortError(signal: AbortSignal, notApplied: boolean): WarifuError {
   const cause: unknown = signal.reason;
-  const late = cause instanceof Error && cause.name === "TimeoutError";
-  return new WarifuError({ op: "inbox", kind: late ? "UNAVAILABLE" : "CANCELED", notApplied, cause });
+  const timedOut = cause instanceof Error && cause.name === "TimeoutError";
+  return new WarifuError({ op: "inbox", kind: timedOut ? "UNAVAILABLE" : "CANCELED", notApplied, cause });
 }
 
 /** What `bounded` throws. */
-export class Late extends Error {}
+export class DeadlineError extends Error {}
 
 /** Waits for `work` for at most `ms`, then throws a `Late`; what becomes of it later is dropped. */
-export async function bounded<T>(work: Promise<T>, ms: number, what: string): Promise<T> {
-  const over = new AbortController();
-  const late = sleep(ms, over.signal).then((slept) => {
-    if (slept) throw new Late(`inbox: ${what}: no response within ${String(ms)} ms`);
+export async function withTimeout<T>(work: Promise<T>, ms: number, operation: string): Promise<T> {
+  const timer = new AbortController();
+  const timedOut = sleep(ms, timer.signal).then((slept) => {
+    if (slept) throw new DeadlineError(`inbox: ${operation}: no response within ${String(ms)} ms`);
     return work;
   });
   try {
-    return await Promise.race([work, late]);
+    return await Promise.race([work, timedOut]);
   } finally {
-    over.abort();
-    late.catch(() => undefined); // of who lost the race nobody asks
+    timer.abort();
+    timedOut.catch(() => undefined); // of who lost the race nobody asks
   }
 }
 
 /** Waits for `work`, or until the signal is aborted, and calls `left` then. */
-export async function unlessGone<T>(work: Promise<T>, signal: AbortSignal | undefined, left: () => void): Promise<T> {
+export async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined, onAborted: () => void): Promise<T> {
   if (signal === undefined) return work;
   let removeListener: (() => void) | undefined;
   const aborted = new Promise<never>((_, reject) => {
-    const leave = (): void => {
-      left();
-      reject(gone(signal, true));
+    const abort = (): void => {
+      onAborted();
+      reject(abortError(signal, true));
     };
-    if (signal.aborted) leave();
-    else removeListener = onAbort(signal, leave);
+    if (signal.aborted) abort();
+    else removeListener = onAbort(signal, abort);
   });
   work.catch(() => undefined);
   try {

@@ -10,12 +10,12 @@ export const clockToleranceMs = 60_000;
  * Like `isTooOld`, but throws UNAVAILABLE if only one clock refuses the event, because a refusal dead-letters it.
  * An event that is in the future only by the local clock cannot have lost its record, so it runs.
  */
-export function isTooOldByBoth(made: Date | undefined, database: Date, local: Date, keptMs: number): boolean {
-  const localAge = ageOf(made, local.getTime(), keptMs);
-  const disputed = ageOf(made, database.getTime(), keptMs) === "current" ? localAge === "old" : localAge === "current";
+export function isTooOldByBoth(eventTime: Date | undefined, database: Date, local: Date, retentionMs: number): boolean {
+  const localAge = ageOf(eventTime, local.getTime(), retentionMs);
+  const disputed = ageOf(eventTime, database.getTime(), retentionMs) === "current" ? localAge === "old" : localAge === "current";
   if (disputed && Math.abs(database.getTime() - local.getTime()) > clockToleranceMs) {
     const detail = `cannot check the event time: the database's clock shows ${database.toISOString()} and this process's shows ${local.toISOString()}; correct the wrong clock`;
     throw new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: true });
   }
-  return isTooOld(made, database.getTime(), keptMs);
+  return isTooOld(eventTime, database.getTime(), retentionMs);
 }

@@ -3,7 +3,7 @@
 import type { Logger } from "../api/options.js";
 import { durationText } from "../encoding/text.js";
 import type { Statements } from "./table.js";
-import { defaultTable, nameFault, statementsOf } from "./table.js";
+import { defaultTable, tableNameError, statementsOf } from "./table.js";
 
 /** Configures an inbox. */
 export interface InboxConfig {
@@ -66,7 +66,7 @@ export const sweepBatchMax = 10_000;
  * How long expired records stay at least: more than a transaction takes that reads the
  * clock at its beginning, and than clocks are off.
  */
-export const graceMs = 3_600_000;
+export const sweepGraceMs = 3_600_000;
 
 /** Fills in the defaults, and throws one TypeError that names all faults. */
 export function settingsOf(c: InboxConfig): Settings {
@@ -84,16 +84,16 @@ export function settingsOf(c: InboxConfig): Settings {
     logger: c.logger ?? { warn: () => undefined },
     statements: statementsOf(table),
   };
-  const faults = faultsOf(s);
-  if (faults.length > 0) throw new TypeError(`inbox: ${faults.join("\n")}`);
+  const errors = validate(s);
+  if (errors.length > 0) throw new TypeError(`inbox: ${errors.join("\n")}`);
   return s;
 }
 
-function faultsOf(s: Settings): string[] {
+function validate(s: Settings): string[] {
   const window = durationText(s.redeliveryWindowMs);
   const retention = durationText(s.retentionMs);
   const rules: readonly (readonly [good: boolean, fault: string])[] = [
-    [nameFault(s.table) === undefined, nameFault(s.table) ?? ""],
+    [tableNameError(s.table) === undefined, tableNameError(s.table) ?? ""],
     [
       s.redeliveryWindowMs >= windowMinMs && s.redeliveryWindowMs <= windowMaxMs,
       `redeliveryWindowMs ${window}: must be 1s to 400d; set it to how long the upstream can redeliver an event`,
@@ -103,12 +103,12 @@ function faultsOf(s: Settings): string[] {
       `retentionMs ${retention} is shorter than the redelivery window of ${window}: a late redelivery would run again`,
     ],
     [s.retentionMs <= 2 * windowMaxMs, `retentionMs ${retention}: must be at most 800d`],
-    [within(s.maxBody, maxBodyMax), `maxBody ${String(s.maxBody)}: must be 1 to ${String(maxBodyMax)} bytes`],
-    [within(s.attempts, attemptsMax), `attempts ${String(s.attempts)}: must be 1 to ${String(attemptsMax)}`],
+    [isCountUpTo(s.maxBody, maxBodyMax), `maxBody ${String(s.maxBody)}: must be 1 to ${String(maxBodyMax)} bytes`],
+    [isCountUpTo(s.attempts, attemptsMax), `attempts ${String(s.attempts)}: must be 1 to ${String(attemptsMax)}`],
     [s.sweepEveryMs >= 1, `sweepEveryMs ${String(s.sweepEveryMs)}: must be at least 1`],
-    [within(s.sweepBatch, sweepBatchMax), `sweepBatch ${String(s.sweepBatch)}: must be 1 to ${String(sweepBatchMax)}`],
+    [isCountUpTo(s.sweepBatch, sweepBatchMax), `sweepBatch ${String(s.sweepBatch)}: must be 1 to ${String(sweepBatchMax)}`],
   ];
-  return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
+  return rules.flatMap(([good, message]) => (good ? [] : [message]));
 }
 
 /** A duration as a parameter of INT8. */
@@ -117,6 +117,6 @@ export function microseconds(ms: number): string {
 }
 
 /** A count, from 1 on. */
-export function within(n: number, max: number): boolean {
+export function isCountUpTo(n: number, max: number): boolean {
   return Number.isInteger(n) && n >= 1 && n <= max;
 }

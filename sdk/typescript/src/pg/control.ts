@@ -66,7 +66,7 @@ function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => 
       ended() ? "use tx after it has returned or thrown; await every query" : "call tx.end(); leave the connection open",
     );
     state.violation ??= error;
-    if (name === "query" || name === "end") return refuse(args, error);
+    if (name === "query" || name === "end") return failQuery(args, error);
     throw error;
   };
   // A proxy cannot replace a frozen object's own methods.
@@ -108,7 +108,7 @@ function intercept(tx: Queryable): Interception {
         );
       }
       // The transaction's owner can still roll back, for example after a timeout.
-      if (state.violation !== undefined && !/^\s*rollback[\s;]*$/i.test(sql)) return refuse(args, state.violation);
+      if (state.violation !== undefined && !/^\s*rollback[\s;]*$/i.test(sql)) return failQuery(args, state.violation);
     }
     return Reflect.apply(query, undefined, args);
   };
@@ -118,7 +118,7 @@ function intercept(tx: Queryable): Interception {
 }
 
 /** Fails a query in each of node-postgres's calling styles. */
-function refuse(args: readonly unknown[], error: Error): Promise<never> | undefined {
+function failQuery(args: readonly unknown[], error: Error): Promise<never> | undefined {
   if (field(args[0], "submit") !== undefined) throw error;
   const callback = [...args, field(args[0], "callback")].find((arg) => typeof arg === "function");
   if (callback === undefined) return Promise.reject(error);

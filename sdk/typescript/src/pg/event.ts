@@ -9,13 +9,13 @@ import { hex, isBytes, utf8, wellFormed } from "../encoding/text.js";
 import { eventIdLimit, isEventId, isName, isText, nameLimit } from "../validate.js";
 
 const digestsMax = 8;
-const schemeMax = 64;
-const digestMax = 64;
-const contentMax = 255;
-const metadataMax = 16;
-const metadataSum = 4 << 10;
+const schemeCharsMax = 64;
+const digestBytesMax = 64;
+const contentTypeCharsMax = 255;
+const metadataEntriesMax = 16;
+const metadataBytesMax = 4 << 10;
 /** How far the clock of whoever makes events may be off. */
-const skewMs = 5 * 60_000;
+const eventTimeSkewMaxMs = 5 * 60_000;
 
 /** An error of the caller's, in the words of the service. */
 export function invalid(field: string, limit: string): WarifuError {
@@ -31,17 +31,17 @@ export function checkEvent(e: WarifuEvent): void {
   if (digests.length > digestsMax) throw invalid("digests", "at most 8 digests");
   const seen = new Set<string>();
   for (const { scheme, value } of digests) {
-    if (scheme === "" || !isText(scheme) || characters(scheme) > schemeMax) {
+    if (scheme === "" || !isText(scheme) || codePointCount(scheme) > schemeCharsMax) {
       throw invalid("digests.scheme", "1-64 characters of UTF-8 without NUL");
     }
-    if (value.length === 0 || value.length > digestMax) throw invalid("digests.value", "1-64 bytes");
+    if (value.length === 0 || value.length > digestBytesMax) throw invalid("digests.value", "1-64 bytes");
     if (seen.has(scheme)) throw invalid("digests", "unique by scheme");
     seen.add(scheme);
   }
 }
 
 /** As the service counts them, not as JavaScript does. */
-function characters(text: string): number {
+function codePointCount(text: string): number {
   return Array.from(text).length;
 }
 
@@ -49,17 +49,17 @@ function characters(text: string): number {
  * Whether an event that nothing is known of may count as new, as records are kept for as
  * long as `keptMs`; throws INVALID for one from the future.
  */
-export function isTooOld(made: Date | undefined, nowMs: number, keptMs: number): boolean {
-  const age = ageOf(made, nowMs, keptMs);
+export function isTooOld(eventTime: Date | undefined, nowMs: number, retentionMs: number): boolean {
+  const age = ageOf(eventTime, nowMs, retentionMs);
   if (age === "future") throw invalid("event_time", "at most 5 minutes in the future");
   return age === "old";
 }
 
 /** Classifies an event time by one clock. */
-export function ageOf(made: Date | undefined, nowMs: number, keptMs: number): "old" | "current" | "future" {
-  if (made === undefined) return "current";
-  if (made.getTime() > nowMs + skewMs) return "future";
-  return made.getTime() <= nowMs - keptMs + skewMs ? "old" : "current";
+export function ageOf(eventTime: Date | undefined, nowMs: number, retentionMs: number): "old" | "current" | "future" {
+  if (eventTime === undefined) return "current";
+  if (eventTime.getTime() > nowMs + eventTimeSkewMaxMs) return "future";
+  return eventTime.getTime() <= nowMs - retentionMs + eventTimeSkewMaxMs ? "old" : "current";
 }
 
 /** Throws INVALID. */
@@ -68,10 +68,10 @@ export function checkCompletion(c: Completion): void {
   const contentType = c.contentType ?? "";
   const outcome: string = c.outcome ?? "SUCCEEDED";
   if (outcome !== "SUCCEEDED" && outcome !== "REJECTED") throw invalid("outcome", "SUCCEEDED or REJECTED");
-  if (characters(contentType) > contentMax) throw invalid("content_type", "at most 255 characters");
+  if (codePointCount(contentType) > contentTypeCharsMax) throw invalid("content_type", "at most 255 characters");
   let size = 0;
   for (const [key, value] of entries) size += utf8(key).length + utf8(value).length;
-  if (entries.length > metadataMax || size > metadataSum) throw invalid("metadata", "at most 16 entries and 4 KiB in total");
+  if (entries.length > metadataEntriesMax || size > metadataBytesMax) throw invalid("metadata", "at most 16 entries and 4 KiB in total");
   // What would be stored as something else must not be replayed.
   if (!wellFormed(contentType)) throw invalid("content_type", "valid UTF-8");
   if (!entries.flat().every(wellFormed)) throw invalid("metadata", "valid UTF-8");
@@ -134,14 +134,14 @@ export function decodeMap(text: string): ReadonlyMap<string, string> {
  * Whether an event is the one that was stored: some common scheme agrees and none differs,
  * or neither side has any.
  */
-export function agree(stored: string, given: readonly Digest[]): boolean {
-  const kept = decodeMap(stored);
+export function digestsMatch(stored: string, given: readonly Digest[]): boolean {
+  const byScheme = decodeMap(stored);
   let common = 0;
   for (const { scheme, value } of given) {
-    const other = kept.get(scheme);
+    const other = byScheme.get(scheme);
     if (other === undefined) continue;
     if (other !== hex(value)) return false;
     common++;
   }
-  return common > 0 || (kept.size === 0 && given.length === 0);
+  return common > 0 || (byScheme.size === 0 && given.length === 0);
 }

@@ -2,15 +2,15 @@
 
 import type { WarifuEvent } from "../api/event.js";
 import { isName, nameLimit } from "../validate.js";
-import type { Application, InboxHandler, InboxResult } from "./apply.js";
+import type { ApplyCall, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall, checkTransaction } from "./apply.js";
 import { attemptCounter, type CountsAttempts } from "./attempts.js";
-import type { Ask, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./client.js";
-import { isOutside, throwIfGone } from "./client.js";
+import type { QueryFn, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./client.js";
+import { isTxEnded, throwIfAborted } from "./client.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
 import { invalid } from "./event.js";
-import { spoil } from "./guard.js";
+import { abortTransaction } from "./guard.js";
 import { countAttempt, runEvent } from "./run.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./table.js";
@@ -130,7 +130,7 @@ function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
     apply: async (client, event, handler, options) => {
       checkCall(event, handler);
       const a = inTransaction(settings, tenant, client, options?.signal);
-      await checkTransaction(client, a.ask);
+      await checkTransaction(client, a.query);
       return applyEvent({ ...a, event, handler });
     },
     run: (pool, event, handler, options) =>
@@ -157,18 +157,18 @@ function inTransaction<C extends TransactionClient>(
   tenant: string,
   tx: C,
   signal: AbortSignal | undefined,
-): Omit<Application<C>, "event" | "handler"> {
-  const ask: Ask = (text, values) => {
-    throwIfGone(signal);
+): Omit<ApplyCall<C>, "event" | "handler"> {
+  const query: QueryFn = (text, values) => {
+    throwIfAborted(signal);
     return tx.query(text, values);
   };
   return {
     settings,
     tenant,
     tx,
-    ask,
-    ended: () => isOutside(tx),
-    undo: () => spoil(tx, settings.statements.poison),
+    query,
+    ended: () => isTxEnded(tx),
+    undo: () => abortTransaction(tx, settings.statements.poison),
     signal: signal ?? new AbortController().signal,
   };
 }

@@ -2,7 +2,7 @@
 
 import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
 import { isBytes, utf8 } from "../encoding/text.js";
-import { agree, decodeMap, encodeMap } from "./event.js";
+import { digestsMatch, decodeMap, encodeMap } from "./event.js";
 
 /** By their numbers, as the Go SDK writes them; 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
@@ -17,17 +17,17 @@ const omissions: readonly Omission[] = [
 ];
 
 /** What a refusal of this inbox has in common. */
-export const refused = { accepted: false, local: false, expiresAt: undefined } as const;
+export const notAccepted = { accepted: false, local: false, expiresAt: undefined } as const;
 
 /**
  * The answer to a duplicate. Content comes first: whoever has other content learns nothing
  * else. What cannot be read is never taken for absent.
  */
 export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch | InDoubt {
-  const read = reader(row);
-  if (!named("digests", () => agree(read("digests"), event.digests ?? []))) return { decision: "MISMATCH", ...refused };
+  const read = rowReader(row);
+  if (!decodeField("digests", () => digestsMatch(read("digests"), event.digests ?? []))) return { decision: "MISMATCH", ...notAccepted };
   const outcome = Number(read("outcome"));
-  if (outcome === 0) return { decision: "IN_DOUBT", retryAfterMs: 0, ...refused };
+  if (outcome === 0) return { decision: "IN_DOUBT", retryAfterMs: 0, ...notAccepted };
   const stored: Stored = {
     outcome: known(outcomes[outcome], "outcome"),
     omitted: known(omissions[Number(read("omitted"))], "omission"),
@@ -40,24 +40,24 @@ export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch |
 }
 
 function metadataOf(text: string): Readonly<Record<string, string>> {
-  return text === "" ? {} : named("metadata", () => Object.fromEntries(decodeMap(text)));
+  return text === "" ? {} : decodeField("metadata", () => Object.fromEntries(decodeMap(text)));
 }
 
-function named<T>(what: string, read: () => T): T {
+function decodeField<T>(field: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {
-    throw new Error(`inbox: cannot read the record's ${what}`, { cause });
+    throw new Error(`inbox: cannot read the record's ${field}`, { cause });
   }
 }
 
-function known<T>(value: T | undefined, what: string): T {
-  if (value === undefined) throw new Error(`inbox: the record has an unknown ${what}; a newer version wrote it`);
+function known<T>(value: T | undefined, field: string): T {
+  if (value === undefined) throw new Error(`inbox: the record has an unknown ${field}; a newer version wrote it`);
   return value;
 }
 
 /** Reads columns that the statements have made texts of. */
-export function reader(row: unknown): { (column: string): string; raw(column: string): unknown } {
+export function rowReader(row: unknown): { (column: string): string; raw(column: string): unknown } {
   const columns = new Map<string, unknown>(typeof row === "object" && row !== null ? Object.entries(row) : []);
   const read = (column: string): string => {
     const value = columns.get(column);

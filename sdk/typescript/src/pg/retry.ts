@@ -35,8 +35,8 @@ const depthMax = 16;
  */
 export function isRetryable(error: unknown): boolean {
   const all = causes(error);
-  const judged = all.find((e): e is object => e instanceof Object && handlerErrors.has(e));
-  return judged === undefined ? isTransient(all) : handlerErrors.get(judged) === true;
+  const handlerError = all.find((e): e is object => e instanceof Object && handlerErrors.has(e));
+  return handlerError === undefined ? isTransient(all) : handlerErrors.get(handlerError) === true;
 }
 
 /** Whether each handler error allows retrying the transaction in which it was last thrown. */
@@ -49,34 +49,34 @@ export async function classifyHandlerError(error: unknown, probe: () => Promise<
   // A nested call has used its own retries.
   let retry = isTransient(all) && !all.some((e) => e instanceof WarifuError);
   // A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
-  if (retry && !all.some((e) => /^(40|55|CR)/.test(stateOf(e) ?? ""))) {
-    retry = await probe().then(() => false, (failure: unknown) => stateOf(failure) !== "25P02");
+  if (retry && !all.some((e) => /^(40|55|CR)/.test(sqlState(e) ?? ""))) {
+    retry = await probe().then(() => false, (failure: unknown) => sqlState(failure) !== "25P02");
   }
   handlerErrors.set(error, retry);
 }
 
 /** Whether the transaction's content failed its COMMIT, as with a deferred constraint, and not the server's state. */
 export function isRejectedCommit(error: unknown): boolean {
-  const state = causes(error).map(stateOf).find((s) => s !== undefined);
+  const state = causes(error).map(sqlState).find((s) => s !== undefined);
   return state !== undefined && !/^(08|25|40|5[3578]|CR|XX)/.test(state);
 }
 
 function isTransient(all: readonly unknown[]): boolean {
-  const state = all.map(stateOf).find((s) => s !== undefined);
+  const state = all.map(sqlState).find((s) => s !== undefined);
   if (state !== undefined) return retryStates.some((s) => state.startsWith(s));
   // Signals that are aborted look like trouble with the network too, and are no reason to go on.
   if (all.some((e) => e instanceof Error && (e.name === "AbortError" || e.name === "TimeoutError"))) return false;
-  return all.some(isLost);
+  return all.some(isConnectionLost);
 }
 
 /** What PostgreSQL or CockroachDB answered, if they did. Codes of the system ("EPIPE") have no digits there. */
-export function stateOf(error: unknown): string | undefined {
+export function sqlState(error: unknown): string | undefined {
   const code = codeOf(error);
   return /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }
 
 /** The connection broke, as Node and node-postgres say so. */
-export function isLost(error: unknown): boolean {
+export function isConnectionLost(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   return lostCodes.has(codeOf(error)) || lostMessage.test(error.message);
 }

@@ -8,10 +8,10 @@ import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
 import { cancelStatement } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient } from "./client.js";
-import { Late, bounded, gone, isOutside, throwIfGone, unlessGone } from "./client.js";
+import { DeadlineError, withTimeout, abortError, isTxEnded, throwIfAborted, unlessAborted } from "./client.js";
 import { microseconds, type Settings } from "./config.js";
 import { keyHash } from "./event.js";
-import { reader } from "./record.js";
+import { rowReader } from "./record.js";
 import { isRejectedCommit, isRetryable } from "./retry.js";
 import { messageOf } from "../encoding/text.js";
 
@@ -19,8 +19,8 @@ import { messageOf } from "../encoding/text.js";
  * The pause before transaction n is run again is a random part of 2ⁿ times this, at most
  * the maximum. Nothing is locked meanwhile.
  */
-const backOffMs = 4;
-const backOffMaxMs = 500;
+const retryDelayBaseMs = 4;
+const retryDelayMaxMs = 500;
 /**
  * Bounds a COMMIT or ROLLBACK. Neither ends with the caller's signal: one that goes away
  * must not leave it open whether its work was committed.
@@ -30,7 +30,7 @@ const endTimeoutMs = 10_000;
 const abandonAfterMs = 250;
 
 /** Whom a run is for. */
-export interface Run {
+export interface RunCall {
   readonly settings: Settings;
   readonly tenant: string;
   readonly event: WarifuEvent;
@@ -46,22 +46,22 @@ class CommitError extends Error {
 }
 
 /** Runs transactions until one has ended as it should. */
-export async function runEvent(pool: ConnectionPool, run: Run): Promise<InboxResult> {
+export async function runEvent(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
   checkCall(run.event, run.handler);
-  return retry(run, true, () => once(pool, run));
+  return retry(run, true, () => runOnce(pool, run));
 }
 
 /** Implements `addAttempts`. The row is the same as the Go SDK's. */
-export async function countAttempt(pool: ConnectionPool, run: Omit<Run, "handler">, delta: number): Promise<number> {
+export async function countAttempt(pool: ConnectionPool, run: Omit<RunCall, "handler">, delta: number): Promise<number> {
   const { settings, tenant, signal, event: { id } } = run;
   const consumer = `${run.event.consumer}#attempts`; // no event's consumer can contain "#"
   const key = await keyHash(tenant, { consumer, id });
   const values = [key, tenant, consumer, id.replaceAll("\0", "\uFFFD"), String(delta), microseconds(settings.retentionMs)];
   return retry(run, false, () =>
     transact(pool, signal, async (connection) => {
-      const { rows } = await connection.ask(settings.statements.countAdd, values);
-      const count = Number(reader(rows[0])("metadata"));
-      if (count <= 0) await connection.ask(settings.statements.countDelete, [key]);
+      const { rows } = await connection.query(settings.statements.countAdd, values);
+      const count = Number(rowReader(rows[0])("metadata"));
+      if (count <= 0) await connection.query(settings.statements.countDelete, [key]);
       await connection.commit();
       return Math.max(count, 0);
     }),
@@ -69,27 +69,27 @@ export async function countAttempt(pool: ConnectionPool, run: Omit<Run, "handler
 }
 
 /** Only an idempotent transaction runs again after a commit whose outcome is unknown. */
-async function retry<T>(run: Pick<Run, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
-  let open = false; // an earlier commit may have been done
+async function retry<T>(run: Pick<RunCall, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
+  let maybeCommitted = false; // an earlier commit may have been done
   for (let attempt = 1; ; attempt++) {
     try {
       return await transaction();
     } catch (error) {
       const uncertain = error instanceof CommitError;
-      open ||= uncertain;
+      maybeCommitted ||= uncertain;
       if (!uncertain && !isRetryable(error)) throw error;
       if (attempt >= run.settings.attempts || (uncertain && !idempotent)) {
-        throw givenUp(attempt, open, uncertain ? error.reason : error);
+        throw gaveUpError(attempt, maybeCommitted, uncertain ? error.reason : error);
       }
-      const pauseMs = Math.ceil(Math.random() * backoff(backOffMs, backOffMaxMs, attempt));
-      if (!(await sleep(pauseMs, run.signal)) && run.signal !== undefined) throw gone(run.signal, !open);
+      const pauseMs = Math.ceil(Math.random() * backoff(retryDelayBaseMs, retryDelayMaxMs, attempt));
+      if (!(await sleep(pauseMs, run.signal)) && run.signal !== undefined) throw abortError(run.signal, !maybeCommitted);
     }
   }
 }
 
-function givenUp(transactions: number, open: boolean, cause: unknown): WarifuError {
+function gaveUpError(transactions: number, maybeCommitted: boolean, cause: unknown): WarifuError {
   const detail = `gave up after ${String(transactions)} transactions: ${messageOf(cause)}`;
-  return new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: !open, cause });
+  return new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: !maybeCommitted, cause });
 }
 
 /** Runs one transaction, which is over when it returns or throws. */
@@ -100,21 +100,21 @@ async function transact<T>(
 ): Promise<T> {
   const connection = new Connection(await connect(pool, signal), signal);
   try {
-    await connection.ask("BEGIN");
+    await connection.query("BEGIN");
     return await work(connection);
   } finally {
-    await connection.giveBack();
+    await connection.release();
   }
 }
 
-function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
+function runOnce(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
   return transact(pool, run.signal, async (connection) => {
     const result = await applyEvent({
       ...run,
       handler: (tx, signal) => connection.supervise(run.handler(tx, signal)),
       tx: connection.client,
-      ask: (text, values) => connection.ask(text, values),
-      ended: () => isOutside(connection.client),
+      query: (text, values) => connection.query(text, values),
+      ended: () => isTxEnded(connection.client),
       undo: () => Promise.resolve(), // it is rolled back below, or its connection is closed
       onStandby: () => {
         connection.synchronous = true;
@@ -128,9 +128,9 @@ function once(pool: ConnectionPool, run: Run): Promise<InboxResult> {
 
 /** A connection that comes after its caller has gone is given back. */
 function connect(pool: ConnectionPool, signal: AbortSignal | undefined): Promise<PooledClient> {
-  throwIfGone(signal);
+  throwIfAborted(signal);
   const connecting = pool.connect();
-  return unlessGone(connecting, signal, () => {
+  return unlessAborted(connecting, signal, () => {
     connecting.then(
       (client) => {
         client.release();
@@ -163,9 +163,9 @@ class Connection {
     client.on?.("error", ignore);
   }
 
-  async ask(text: string, values?: unknown[]): Promise<Answer> {
-    throwIfGone(this.signal);
-    return unlessGone(this.client.query(text, values), this.signal, () => {
+  async query(text: string, values?: unknown[]): Promise<Answer> {
+    throwIfAborted(this.signal);
+    return unlessAborted(this.client.query(text, values), this.signal, () => {
       this.abandoned = true;
     });
   }
@@ -180,7 +180,7 @@ class Connection {
       startTimer = () => {
         timer = setTimeout(() => {
           this.abandoned = true;
-          reject(gone(signal, true));
+          reject(abortError(signal, true));
         }, abandonAfterMs);
       };
     });
@@ -196,8 +196,8 @@ class Connection {
 
   async commit(): Promise<void> {
     // A cancelled replication wait reports success. Its only sign is a warning.
-    if (this.synchronous) await this.ask("SET LOCAL client_min_messages = warning");
-    throwIfGone(this.signal);
+    if (this.synchronous) await this.query("SET LOCAL client_min_messages = warning");
+    throwIfAborted(this.signal);
     const warnings: unknown[] = [];
     const listen = (notice: object): void => {
       // The routine identifies it: its SQLSTATE is generic, and its text is translated.
@@ -205,12 +205,12 @@ class Connection {
     };
     const events: Notices = this.client;
     events.on?.("notice", listen);
-    let answer: Answer;
+    let result: Answer;
     this.state = "committing";
     try {
-      answer = await bounded(this.client.query("COMMIT"), endTimeoutMs, "commit");
+      result = await withTimeout(this.client.query("COMMIT"), endTimeoutMs, "commit");
     } catch (error) {
-      this.abandoned = error instanceof Late; // a ROLLBACK would queue behind it
+      this.abandoned = error instanceof DeadlineError; // a ROLLBACK would queue behind it
       throw isRejectedCommit(error) ? error : new CommitError(error);
     } finally {
       events.off?.("notice", listen);
@@ -219,19 +219,19 @@ class Connection {
       throw new CommitError(new Error("inbox: the synchronous standby has not confirmed the commit", { cause: warnings[0] }));
     }
     // So the database ends a transaction in which a statement has failed: without an error.
-    if (answer.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back instead of committing"));
+    if (result.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back instead of committing"));
     this.state = "committed";
   }
 
   /** Closes what may be in a transaction still. */
-  async giveBack(): Promise<void> {
+  async release(): Promise<void> {
     let clean = this.state === "committed";
     if (!clean && !this.abandoned) {
       try {
-        await bounded(this.client.query("ROLLBACK"), endTimeoutMs, "roll back");
+        await withTimeout(this.client.query("ROLLBACK"), endTimeoutMs, "roll back");
         clean = true;
       } catch (error) {
-        this.abandoned = error instanceof Late; // the handler left a statement running
+        this.abandoned = error instanceof DeadlineError; // the handler left a statement running
       }
     }
     // Cancelling a COMMIT would end its wait for the standby.

@@ -2,18 +2,18 @@
 
 import { sleep } from "../runtime/clock.js";
 import type { Queryable } from "./client.js";
-import { bounded, throwIfGone, unlessGone } from "./client.js";
+import { withTimeout, throwIfAborted, unlessAborted } from "./client.js";
 import type { Settings } from "./config.js";
-import { graceMs, microseconds, sweepBatchMax, within } from "./config.js";
+import { sweepGraceMs, microseconds, sweepBatchMax, isCountUpTo } from "./config.js";
 import { invalid } from "./event.js";
-import { dateOf, reader } from "./record.js";
+import { dateOf, rowReader } from "./record.js";
 
 /**
  * How much faster than this process the database's clock may run between two looks; more
  * is a jump. Sweeping waits for `steadyForMs` then.
  */
-const jumpMaxMs = 3_600_000;
-const steadyForMs = 600_000;
+const clockJumpMaxMs = 3_600_000;
+const pauseAfterJumpMs = 600_000;
 /** A batch that is faster than this may grow. */
 const batchTargetMs = 200;
 /** Lets other writers run between batches. */
@@ -22,21 +22,21 @@ const batchTimeoutMs = 30_000;
 
 /** Deletes at most `limit` records that have been expired for an hour. */
 export async function sweepOnce(s: Settings, db: Queryable, limit: number): Promise<number> {
-  if (!within(limit, sweepBatchMax)) throw invalid("limit", "1-10000");
+  if (!isCountUpTo(limit, sweepBatchMax)) throw invalid("limit", "1-10000");
   return (await sweepBatch(s, db, limit, (await databaseMs(s, db)) - Date.now())).deleted;
 }
 
 async function databaseMs(s: Settings, db: Queryable): Promise<number> {
   const { rows } = await db.query(s.statements.clock);
-  return dateOf(reader(rows[0])("now_ms")).getTime();
+  return dateOf(rowReader(rows[0])("now_ms")).getTime();
 }
 
 /** Deletes by the earlier clock. `aheadMs` is how far the database's is ahead of this process's. */
 async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
-  const age = microseconds(graceMs + Math.max(0, aheadMs));
+  const age = microseconds(sweepGraceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
   if (rows.length === 0) return { found: 0, deleted: 0 };
-  const keys = rows.map((row) => `\\x${reader(row)("key_hex")}`);
+  const keys = rows.map((row) => `\\x${rowReader(row)("key_hex")}`);
   const { rowCount } = await db.query(s.statements.sweep, [age, keys]);
   return { found: rows.length, deleted: rowCount ?? 0 };
 }
@@ -46,7 +46,7 @@ export async function sweepUntil(s: Settings, db: Queryable, signal: AbortSignal
   const sweep = oneAtATime(sweeperOf(s, db));
   do {
     try {
-      await round(s, sweep, signal);
+      await sweepBacklog(s, sweep, signal);
     } catch (error) {
       if (!signal.aborted) s.logger.warn("inbox: sweep failed; trying again later", { error });
     }
@@ -63,12 +63,12 @@ interface Swept {
 type Sweep = (limit: number) => Promise<Swept>;
 
 /** Runs until the backlog is gone, or another sweeper is ahead of this one. */
-async function round(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<void> {
+async function sweepBacklog(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<void> {
   for (let limit = s.sweepBatch; ; ) {
-    throwIfGone(signal);
+    throwIfAborted(signal);
     const start = performance.now();
-    const batch = bounded(sweep(limit), batchTimeoutMs, "sweep");
-    const swept = await unlessGone(batch, signal, () => undefined);
+    const batch = withTimeout(sweep(limit), batchTimeoutMs, "sweep");
+    const swept = await unlessAborted(batch, signal, () => undefined);
     if (swept.found < limit || swept.deleted === 0) return;
     const fast = performance.now() - start < batchTargetMs;
     limit = fast ? Math.min(2 * limit, s.sweepBatchLimit) : Math.max(limit >> 1, s.sweepBatch);
@@ -91,31 +91,31 @@ function oneAtATime(sweep: Sweep): Sweep {
 }
 
 function sweeperOf(s: Settings, db: Queryable): Sweep {
-  const watch = new Watch();
+  const jumps = new ClockJumpDetector();
   return async (limit) => {
     const nowMs = await databaseMs(s, db);
     // Not leaseClock, which follows the wall clock when that jumps, as the database's may with it.
-    const waitMs = watch.look(nowMs, performance.now());
+    const waitMs = jumps.observe(nowMs, performance.now());
     if (waitMs > 0) {
       throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);
     }
     const aheadMs = nowMs - Date.now();
-    if (aheadMs > graceMs) s.logger.warn("inbox: the database's clock is ahead of this process's; sweeping by the earlier one", { aheadMs });
+    if (aheadMs > sweepGraceMs) s.logger.warn("inbox: the database's clock is ahead of this process's; sweeping by the earlier one", { aheadMs });
     return sweepBatch(s, db, limit, aheadMs);
   };
 }
 
 /** Compares the database's clock with this process's, which does not jump. */
-class Watch {
-  private last: { readonly there: number; readonly here: number } | undefined;
-  private until = 0; // when sweeping may go on, on this process's clock
+class ClockJumpDetector {
+  private last: { readonly database: number; readonly local: number } | undefined;
+  private pausedUntil = 0; // when sweeping may go on, on this process's clock
 
   /** How long the database's clock is not to be trusted, in milliseconds. */
-  look(there: number, here: number): number {
-    if (this.last !== undefined && there - this.last.there - (here - this.last.here) > jumpMaxMs) {
-      this.until = here + steadyForMs;
+  observe(database: number, local: number): number {
+    if (this.last !== undefined && database - this.last.database - (local - this.last.local) > clockJumpMaxMs) {
+      this.pausedUntil = local + pauseAfterJumpMs;
     }
-    this.last = { there, here };
-    return Math.max(0, this.until - here);
+    this.last = { database, local };
+    return Math.max(0, this.pausedUntil - local);
   }
 }

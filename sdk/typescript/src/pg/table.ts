@@ -21,16 +21,16 @@ export type Dialect = "postgres" | "cockroach";
 const schemaVersion = 1;
 const suffix = "_expiry";
 /** How much PostgreSQL keeps of a name. */
-const nameMax = 63;
+const identifierBytesMax = 63;
 
 /** What is wrong with a table's name: those that would have to be quoted, or be cut, are refused. */
-export function nameFault(name: string): string | undefined {
-  const most = nameMax - suffix.length;
+export function tableNameError(name: string): string | undefined {
+  const baseMax = identifierBytesMax - suffix.length;
   const [namespace, base] = split(name);
-  if (/^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$/.test(name) && base.length <= most && namespace.length <= nameMax) {
+  if (/^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$/.test(name) && base.length <= baseMax && namespace.length <= identifierBytesMax) {
     return undefined;
   }
-  return `table "${name}": the name must be 1-${String(most)} characters from [a-z0-9_] and must not start with a digit; a schema prefix is optional`;
+  return `table "${name}": the name must be 1-${String(baseMax)} characters from [a-z0-9_] and must not start with a digit; a schema prefix is optional`;
 }
 
 function split(name: string): readonly [namespace: string, base: string] {
@@ -52,19 +52,19 @@ function renamed(text: string, name: string): string {
 export function ddl(dialect: Dialect = "postgres", name: string = defaultTable): string {
   // JavaScript's callers may say anything.
   if (!Object.hasOwn(expiry, dialect)) throw new TypeError(`inbox: dialect "${dialect}": must be postgres or cockroach`);
-  const fault = nameFault(name);
-  if (fault !== undefined) throw new TypeError(`inbox: ${fault}`);
+  const error = tableNameError(name);
+  if (error !== undefined) throw new TypeError(`inbox: ${error}`);
   const steps = [table, expiry[dialect]].map((step) => `\n${renamed(step, name)};\n`);
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 
-const own = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock, countAdd, countDelete } as const;
+const templates = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock, countAdd, countDelete } as const;
 
 /** The statements for one table. */
-export type Statements = Readonly<Record<keyof typeof own, string>>;
+export type Statements = Readonly<Record<keyof typeof templates, string>>;
 
 export function statementsOf(name: string): Statements {
-  const text = (key: keyof typeof own): string => renamed(own[key], name);
+  const text = (key: keyof typeof templates): string => renamed(templates[key], name);
   return {
     insert: text("insert"),
     get: text("get"),

@@ -1,6 +1,6 @@
 import { expect, it, vi } from "vitest";
 import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
-import { Run, runsUnder } from "../../src/http/judge.js";
+import { RunState, attachRun } from "../../src/http/judge.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
 import { settle, findMark } from "../../src/do/handler-error.js";
 import { grantFor } from "../http/memory.js";
@@ -34,8 +34,8 @@ it("lets handlers throw another copy's constant error again", () => {
 });
 
 it("lets another copy release an HTTP request", () => {
-  const [run, request] = [new Run(grantFor({ consumer: "orders", id: "1" }), new AbortController().signal), {}];
-  runsUnder(run, request);
+  const [run, request] = [new RunState(grantFor({ consumer: "orders", id: "1" }), new AbortController().signal), {}];
+  attachRun(run, request);
   expect([other.release(request), run.released]).toEqual([true, true]);
 });
 

@@ -4,9 +4,9 @@ import { key as joinParts } from "../../src/digest/index.js";
 import { utf8 } from "../../src/encoding/text.js";
 import { joinKey } from "../../src/http/bytes.js";
 import { decodeForm, encodeForm } from "../../src/http/form.js";
-import { canonicalName, changed, expose } from "../../src/http/headers.js";
-import { declaredLength, Held, isStreamType } from "../../src/http/held.js";
-import { judge, type ServerErrors } from "../../src/http/judge.js";
+import { canonicalName, changedHeaders, exposeHeaders } from "../../src/http/headers.js";
+import { declaredLength, BodyBuffer, isStreamType } from "../../src/http/held.js";
+import { keyAction, type ServerErrors } from "../../src/http/judge.js";
 import { compositeKey, customKey, headerKey, parseKey, pointerKey, type RequestView } from "../../src/http/key.js";
 import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/scope.js";
@@ -130,11 +130,11 @@ describe("headers", () => {
   });
   it("are a handler's when it changed them", () => {
     const before = new Map([["A", ["1"]], ["B", ["1"]], ["C", ["1"]]]);
-    expect([...changed(before, new Map([["A", ["1"]], ["B", ["1", "2"]], ["D", ["1"]]])).keys()]).toStrictEqual(["B", "D"]);
+    expect([...changedHeaders(before, new Map([["A", ["1"]], ["B", ["1", "2"]], ["D", ["1"]]])).keys()]).toStrictEqual(["B", "D"]);
   });
   it("are exposed once", () => {
     const lines = new Map([["Access-Control-Expose-Headers", ["X, link"]]]);
-    expose(lines, ["Link", "Y"]);
+    exposeHeaders(lines, ["Link", "Y"]);
     expect(lines.get("Access-Control-Expose-Headers")).toStrictEqual(["X, link, Y"]);
   });
 });
@@ -150,7 +150,7 @@ it("more header than has room loses the least of it", () => {
     ["Content-Type", [`text/${"t".repeat(300)}`]],
   ]);
   const made = { status: 200, headers, body: new Uint8Array(), tooLarge: undefined, streaming: false };
-  const { completion, left } = completionOf(s, made, new Date(1e12 + 7));
+  const { completion, dropped: left } = completionOf(s, made, new Date(1e12 + 7));
   expect(left).toStrictEqual(["X-Long"]);
   expect(completion.contentType).toBeUndefined();
   expect([...(decodeForm(completion.metadata?.["http-header"] ?? "")?.keys() ?? [])]).toStrictEqual(["Content-Type", "Location", "X-Short"]);
@@ -164,35 +164,35 @@ it.each(["text/plain\r\nx", "text/\x00", "text/\x7f", "text/\xff", "t".repeat(25
 
 it("a status means what it means in Go", () => {
   const rules = (serverErrors: ServerErrors) => ({ serverErrors, finalStatuses: [], retryStatuses: [] });
-  for (const status of [401, 403, 408, 409, 425, 429]) expect(judge(status, rules("REPLAY"))).toBe("RELEASED");
-  for (const status of [200, 204, 303, 399]) expect(judge(status, rules("LEAVE"))).toBe("STORED");
-  for (const status of [400, 402, 404, 422, 499]) expect(judge(status, rules("LEAVE"))).toBe("REJECTED");
-  expect((["LEAVE", "RELEASE", "REPLAY"] as const).map((p) => judge(500, rules(p)))).toStrictEqual(["LEFT", "RELEASED", "REJECTED"]);
+  for (const status of [401, 403, 408, 409, 425, 429]) expect(keyAction(status, rules("REPLAY"))).toBe("RELEASED");
+  for (const status of [200, 204, 303, 399]) expect(keyAction(status, rules("LEAVE"))).toBe("STORED");
+  for (const status of [400, 402, 404, 422, 499]) expect(keyAction(status, rules("LEAVE"))).toBe("REJECTED");
+  expect((["LEAVE", "RELEASE", "REPLAY"] as const).map((p) => keyAction(500, rules(p)))).toStrictEqual(["LEFT", "RELEASED", "REJECTED"]);
 });
 
 describe("held", () => {
   const bytes = (n: number): Uint8Array => new Uint8Array(n).fill(98);
   it("holds as much as it may", () => {
-    const held = new Held(10);
-    expect([held.take(bytes(4)), held.take(bytes(6))]).toStrictEqual(["HELD", "HELD"]);
+    const held = new BodyBuffer(10);
+    expect([held.append(bytes(4)), held.append(bytes(6))]).toStrictEqual(["BUFFERED", "BUFFERED"]);
     expect(held.response(200, new Map())).toMatchObject({ tooLarge: undefined, streaming: false, body: bytes(10) });
   });
   it("sends all of what is too large but the last byte of a declared length", () => {
-    const held = new Held(10);
-    expect(held.take(bytes(11))).toBe("OVER");
+    const held = new BodyBuffer(10);
+    expect(held.append(bytes(11))).toBe("FULL");
     expect(held.stream(13)).toStrictEqual({ first: bytes(11), declared: 13 });
-    expect(held.take(bytes(3))).toBe("EXCESS");
+    expect(held.append(bytes(3))).toBe("EXCESS");
     expect(held.complete).toBe(false);
-    expect(held.take(bytes(2))).toStrictEqual(bytes(1));
-    expect([held.last, held.complete]).toStrictEqual([bytes(1), true]);
+    expect(held.append(bytes(2))).toStrictEqual(bytes(1));
+    expect([held.lastByte, held.complete]).toStrictEqual([bytes(1), true]);
     const sha256 = createHash("sha256").update(bytes(13)).digest("hex");
     expect(held.response(200, new Map())).toMatchObject({ tooLarge: { size: 13, sha256 }, streaming: true });
   });
   it("keeps what is streamed, as long as there is room", () => {
-    const held = new Held(10);
-    held.take(bytes(4));
+    const held = new BodyBuffer(10);
+    held.append(bytes(4));
     expect(held.stream(3)).toStrictEqual({ first: bytes(4), declared: -1 }); // a lie
-    expect(held.take(bytes(6))).toStrictEqual(bytes(6));
+    expect(held.append(bytes(6))).toStrictEqual(bytes(6));
     expect(held.response(200, new Map()).body).toStrictEqual(bytes(10));
   });
   it("reads what headers say", () => {

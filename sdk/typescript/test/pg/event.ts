@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { WarifuError } from "../../src/api/error.js";
 import type { Completion, Digest, WarifuEvent } from "../../src/api/event.js";
-import { agree, checkCompletion, checkEvent, encodeDigests, encodeMap, isTooOld, keyHash } from "../../src/pg/event.js";
+import { digestsMatch, checkCompletion, checkEvent, encodeDigests, encodeMap, isTooOld, keyHash } from "../../src/pg/event.js";
 import { replay } from "../../src/pg/record.js";
 import { utf8 } from "../../src/encoding/text.js";
 
@@ -37,11 +37,11 @@ describe("agree, as the service has it", () => {
     ["nothing is inherited", digests("a", "1"), digests("a", "1", "constructor", "2"), true],
     ["bytes", digests('<&>"', "\0\x7f"), digests('<&>"', "\0\x7f"), true],
   ])("%s", (_, kept, given, want) => {
-    expect(agree(encodeDigests(kept), given)).toBe(want);
+    expect(digestsMatch(encodeDigests(kept), given)).toBe(want);
   });
 
   test.each(["", "[]", "{", '{"a":1}', "null", '"a"'])("%j is not read as digests", (text) => {
-    expect(() => agree(text, [])).toThrow();
+    expect(() => digestsMatch(text, [])).toThrow();
   });
 });
 
