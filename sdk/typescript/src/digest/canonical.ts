@@ -1,10 +1,7 @@
 import { DigestError, pointerTo } from "./error.js";
 import { isArray, isObject, type Node } from "./node.js";
 
-/**
- * Writes a document in the form of RFC 8785, which writes strings and numbers as
- * ECMAScript does, and sorts names by their UTF-16 code units, as it compares strings.
- */
+/** Serializes a document as RFC 8785 specifies. Its string and number formats and its name order are JavaScript's own. */
 export function canonicalText(root: Node, lossless = false): string {
   return write(root, [], lossless);
 }
@@ -34,19 +31,19 @@ function writeChild(value: Node, step: string | number, path: (string | number)[
 }
 
 function byName([a]: readonly [string, Node], [b]: readonly [string, Node]): number {
-  return a < b ? -1 : 1; // no name is there twice
+  return a < b ? -1 : 1; // names are unique
 }
 
 type Written = { readonly kind: ""; readonly text: string } | { readonly kind: "INTEGER" | "RANGE" };
 
-/** Writes a number as ECMAScript does, or says why it has no digest. */
+/** Formats a number as ECMAScript does, or returns the kind of error that rejects it. */
 function canonicalNumber(text: string): Written {
   const value = Number(text);
   const unsafe = Math.abs(value) > Number.MAX_SAFE_INTEGER;
-  if (unsafe && !/[.eE]/.test(text)) return { kind: "INTEGER" }; // infinite, when it overflows
+  if (unsafe && !/[.eE]/.test(text)) return { kind: "INTEGER" }; // includes overflow to Infinity
   if (!Number.isFinite(value) || (value === 0 && /^[^eE]*[1-9]/.test(text))) return { kind: "RANGE" };
-  const written = String(value); // of -0 it is 0
-  // Written with a point or an exponent it is an integer all the same when its canonical
-  // form is one: else that form would have no digest.
+  const written = String(value); // -0 becomes "0"
+  // Also reject a number such as 1e20, whose canonical form is an unsafe integer. Otherwise the canonical form of a
+  // valid document would itself be invalid.
   return unsafe && !/[.e]/.test(written) ? { kind: "INTEGER" } : { kind: "", text: written };
 }

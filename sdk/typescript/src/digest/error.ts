@@ -83,7 +83,7 @@ function textOf(f: DigestErrorFacts): string {
   return text;
 }
 
-/** How many bytes of UTF-8 of a pointer go into an error's text. */
+/** Bounds the length of a pointer in an error message, in UTF-8 bytes. */
 const pointerBytesMax = 256;
 
 function truncatePointer(pointer: string): string {
@@ -102,7 +102,7 @@ const shortEscapes: ReadonlyMap<string, string> = new Map([
   ['"', '\\"'], ["\\", "\\\\"],
 ]);
 
-/** Quotes a text for messages as the Go SDK does, so that logs of both can be searched alike. */
+/** Quotes a string like Go's %q, so that both SDKs produce the same messages. */
 export function quote(text: string): string {
   return `"${text.replace(/["\\]|[^\p{L}\p{M}\p{N}\p{P}\p{S} ]/gu, escaped)}"`;
 }
@@ -116,10 +116,10 @@ function escaped(character: string): string {
   return code > 0xffff ? `\\U${hex.padStart(8, "0")}` : `\\u${hex.padStart(4, "0")}`;
 }
 
-/** The way to a value: names, and indices of arrays. */
+/** The member names and array indexes that lead to a value. */
 export type Path = readonly (string | number)[];
 
-/** Writes a path as RFC 6901 has it. */
+/** Formats a path as a JSON pointer (RFC 6901). */
 export function pointerTo(path: Path): string {
   let pointer = "";
   for (const step of path) pointer += "/" + String(step).replaceAll("~", "~0").replaceAll("/", "~1");

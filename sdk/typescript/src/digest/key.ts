@@ -13,7 +13,7 @@ import { DigestError } from "./error.js";
 export function key(...parts: readonly string[]): string {
   let joined = "";
   parts.forEach((part, i) => {
-    if (typeof part !== "string") throw new TypeError(`digest: key: part ${String(i)} must be a string`); // JavaScript's callers
+    if (typeof part !== "string") throw new TypeError(`digest: key: part ${String(i)} must be a string`);
     if (!wellFormed(part)) throw new DigestError({ kind: "SURROGATE", pointer: `/${String(i)}` });
     joined += `${String(utf8(part).length)}:${part}`;
   });

@@ -2,10 +2,7 @@ import { utf8 } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
 import { depthMax, type Node, type NumberText } from "./node.js";
 
-/**
- * Reads one JSON text, more strictly than `JSON.parse`, which takes the last of
- * duplicate names, rounds integers and lets half surrogate pairs pass.
- */
+/** Parses one JSON text. Unlike `JSON.parse`, it rejects duplicate names and lone surrogates, and rounds no numbers. */
 export function parse(document: Uint8Array | string): Node {
   const parser =
     typeof document === "string" ? new Parser(document, "SURROGATE") : new Parser(decode(document), "UTF8");
@@ -15,18 +12,18 @@ export function parse(document: Uint8Array | string): Node {
   return root;
 }
 
-/** Stands for the first byte that is not UTF-8: no decoded text has a lone surrogate. */
+/** Marks the position of invalid UTF-8. It is a lone surrogate, which valid input never decodes to. */
 const notUTF8 = "\udc80";
 
 /**
- * Decodes bytes up to the first that are not UTF-8. Whatever reads on from there fails:
- * within a string it is UTF8, and elsewhere no JSON anyway.
+ * Decodes up to the first invalid UTF-8 sequence, and appends `notUTF8` there. The parser then fails at that position,
+ * with UTF8 inside a string and SYNTAX elsewhere.
  */
 function decode(bytes: Uint8Array): string {
-  const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // a mark is not JSON: keep it
+  const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // keeps a byte order mark, so that it is rejected
   const text = decoder.decode(bytes);
   if (!text.includes("\ufffd")) return text;
-  // U+FFFD may stand in the document itself. Where another was put in, the bytes differ.
+  // The document may contain a real U+FFFD. Re-encoding differs from the input only where the decoder inserted one.
   const reencoded = utf8(text);
   let same = 0;
   while (same < reencoded.length && reencoded[same] === bytes[same]) same++;
@@ -41,12 +38,11 @@ function isContinuation(byte: number | undefined): boolean {
 
 const literals: readonly (readonly [string, Node])[] = [["true", true], ["false", false], ["null", null]];
 
-/** Where a document is being read. */
 class Parser {
   pos = 0;
   private readonly path: (string | number)[] = [];
 
-  /** `lone` is what a lone surrogate within the text means. */
+  /** `loneSurrogateKind` is the error to report for an unescaped lone surrogate. */
   constructor(
     readonly text: string,
     readonly loneSurrogateKind: "SURROGATE" | "UTF8",
@@ -56,7 +52,7 @@ class Parser {
     return new DigestError({ kind, pointer: pointerTo(this.path), offset: utf8(this.text.slice(0, this.pos)).length });
   }
 
-  /** The next UTF-16 code unit, or NaN at the end, which equals nothing. */
+  /** The next UTF-16 code unit, or NaN at the end. */
   peek(): number {
     return this.text.charCodeAt(this.pos);
   }
@@ -104,7 +100,7 @@ class Parser {
     return members;
   }
 
-  /** Reads what is between brackets; `item` steps into the path, and items() out of it. */
+  /** Parses comma-separated items up to `end`. `item` must push one path entry, which this method pops. */
   private items(end: string, item: () => void): void {
     if (this.path.length >= depthMax) throw this.fail("DEPTH");
     this.pos++;
@@ -117,7 +113,7 @@ class Parser {
     }
   }
 
-  /** Whether `c` came next, behind white space; it is stepped over. */
+  /** Skips white space and then `c`. Returns whether `c` was there. */
   private consume(c: string): boolean {
     this.skipSpace();
     return this.skip(c);
@@ -136,7 +132,7 @@ class Parser {
     return name;
   }
 
-  /** Steps over int [frac] [exp] of RFC 8259. What is refused is refused where it ends to be a number. */
+  /** Parses a number by the grammar of RFC 8259. An error points to the first invalid character. */
   private number(): NumberText {
     const start = this.pos;
     this.skip("-");
@@ -149,14 +145,14 @@ class Parser {
     return { number: this.text.slice(start, this.pos) };
   }
 
-  /** Whether `c` comes right here; it is stepped over. */
+  /** Like `consume`, but does not skip white space. */
   private skip(c: string): boolean {
     if (this.text.charAt(this.pos) !== c) return false;
     this.pos++;
     return true;
   }
 
-  /** Steps over digits, at least one. */
+  /** Skips one or more digits. */
   private digits(): void {
     const start = this.pos;
     while (isDigit(this.text.charAt(this.pos))) this.pos++;
@@ -165,14 +161,14 @@ class Parser {
 }
 
 function isDigit(c: string): boolean {
-  return c >= "0" && c <= "9"; // never "", which the end of the text is
+  return c >= "0" && c <= "9"; // false for "", the end of the input
 }
 
-/** Reads a string and returns its characters. */
+/** Parses a JSON string and returns it unescaped. */
 function readString(p: Parser): string {
   p.pos++;
   let out = "";
-  let start = p.pos; // of what stands for itself
+  let start = p.pos; // where the current run without escapes starts
   for (;;) {
     const c = p.peek();
     if (c === quoteUnit || c === backslash) {
@@ -189,7 +185,7 @@ function readString(p: Parser): string {
     } else if (c >= 0x20) {
       p.pos++;
     } else {
-      throw p.fail("SYNTAX"); // at the end of the text too
+      throw p.fail("SYNTAX"); // a control character or the end of the input
     }
   }
 }
@@ -204,7 +200,7 @@ function isPair(high: number, low: number): boolean {
   return high <= 0xdbff && low >= 0xdc00 && low <= 0xdfff;
 }
 
-/** Reads an escape, two of them where they are a surrogate pair. */
+/** Parses one escape sequence, or two that form a surrogate pair. */
 function readEscape(p: Parser): string {
   const character = shortEscapes.get(p.text.charAt(p.pos + 1));
   if (character !== undefined) {
@@ -226,7 +222,7 @@ function readEscape(p: Parser): string {
 const escapeLength = "\\uXXXX".length;
 const unitFormat = /\\u([0-9a-fA-F]{4})/y;
 
-/** The code unit that is escaped as four digits at `at`. */
+/** Decodes the \uXXXX escape at `pos`, if there is one. */
 function unitAt(p: Parser, pos: number): number | undefined {
   unitFormat.lastIndex = pos;
   const digits = unitFormat.exec(p.text)?.[1];

@@ -11,11 +11,11 @@ import { fromValue } from "./value.js";
 const schemePrefix = "jcs-sha256/";
 /** The name of the scheme that {@link raw} uses. */
 export const schemeRaw = "raw-sha256";
-/** The contract's bound for the name of a scheme. */
+/** The server's limit for a scheme name. */
 const schemeBytesMax = 64;
-/** The contract's bound for the digests of one event. */
+/** The server's limit for the digests of one event. */
 const schemesMax = 8;
-/** As in Go: what one language takes, all do. */
+/** The same limit as in the Go SDK. */
 const versionMax = 2 ** 31 - 1;
 
 /**
@@ -198,8 +198,7 @@ export async function value(schema: string, version: number, v: unknown): Promis
  */
 export async function raw(content: Uint8Array | string): Promise<Digest> {
   if (typeof content !== "string") {
-    // Said by JavaScript's callers, and where frameworks type bodies as any: the bytes of
-    // every other object are none, and all of them would have one digest.
+    // Frameworks often type a parsed body as `any`. Such objects convert to zero bytes, so all would share a digest.
     if (!isBytes(content)) throw new TypeError("digest: raw: content must be a Uint8Array or a string");
     return digestOf(schemeRaw, new Uint8Array(content));
   }

@@ -2,7 +2,7 @@ import { wellFormed } from "../encoding/text.js";
 import { DigestError, quote } from "./error.js";
 import { isArray, isObject, type Node } from "./node.js";
 
-/** How many pointers one scheme has at most. */
+/** Bounds the pointers of one scheme. */
 const pointersMax = 256;
 
 /** Selects the parts of a document that the digest covers. */
@@ -15,29 +15,29 @@ export interface Selection {
   readonly exclude?: readonly string[];
 }
 
-/** A JSON pointer of a scheme. */
+/** A parsed JSON pointer. */
 interface Pointer {
   readonly text: string;
   readonly names: readonly string[];
   readonly optional: boolean;
 }
 
-/** Where pointers lead: an end of one, or on. */
+/** Indexes pointers by their member names. `end` marks a node at which a pointer ends. */
 interface Trie {
   end: boolean;
   readonly next: Map<string, Trie>;
 }
 
-/** A selection that was checked. */
+/** Extracts the parts of a document that a digest covers. */
 export class Selector {
   private constructor(
     private readonly include: readonly Pointer[],
     private readonly exclude: readonly Pointer[],
-    private readonly included: Trie | undefined = buildTrie(include), // undefined: everything
-    private readonly excluded: Trie | undefined = buildTrie(exclude), // undefined: nothing
+    private readonly included: Trie | undefined = buildTrie(include), // undefined includes the whole document
+    private readonly excluded: Trie | undefined = buildTrie(exclude),
   ) {}
 
-  /** Reads a selection; what is wrong with it is added to `faults`. */
+  /** Parses a selection, and appends any validation messages to `errors`. */
   static of(s: Selection, errors: string[]): Selector {
     const [include = [], optional = [], exclude = []] = [s.include, s.optional, s.exclude];
     if (include.length + optional.length + exclude.length > pointersMax) {
@@ -56,20 +56,20 @@ export class Selector {
     return new Selector(pointers, excluded);
   }
 
-  /** The part of the document that counts. */
+  /** Returns the selected part of a document. */
   apply(root: Node): Node {
     for (const p of this.include) {
       if (!lookup(p, root) && !p.optional) throw new DigestError({ kind: "MISSING", pointer: p.text });
     }
     for (const p of this.exclude) lookup(p, root);
     const selected = prune(root, this.included, this.excluded);
-    // All documents without anything would have one digest.
+    // Otherwise all documents without a selected value would share a digest.
     if (selected === undefined) throw new DigestError({ kind: "MISSING", pointer: "" });
     return selected;
   }
 }
 
-/** The names that a pointer leads through. */
+/** Returns the unescaped member names of a JSON pointer. */
 function splitPointer(text: string, errors: string[]): string[] {
   if (!text.startsWith("/") || !wellFormed(text)) {
     errors.push(`pointer ${quote(text)}: must start with / and be UTF-8; leave Include empty for the whole document`);
@@ -82,7 +82,7 @@ function splitPointer(text: string, errors: string[]): string[] {
   return names.map((name) => name.replace(/~[01]/g, (escape) => (escape === "~1" ? "/" : "~")));
 }
 
-/** Whether what `q` points to is `p`'s, or within it. */
+/** Whether `p` equals `q` or is an ancestor of `q`. */
 function covers(p: Pointer, q: Pointer): boolean {
   return p.names.length <= q.names.length && p.names.every((name, i) => name === q.names[i]);
 }
@@ -127,7 +127,7 @@ function buildTrie(pointers: readonly Pointer[]): Trie | undefined {
   return root;
 }
 
-/** Whether there is anything where the pointer leads. */
+/** Whether the document has a value at `p`. */
 function lookup(p: Pointer, root: Node): boolean {
   let at: Node | undefined = root;
   for (const name of p.names) {
@@ -139,8 +139,8 @@ function lookup(p: Pointer, root: Node): boolean {
 }
 
 /**
- * What of a node is included and not excluded; undefined when that is nothing. An object
- * that is only on the way stays for what is within it.
+ * Returns the part of a node that is included and not excluded, or undefined if there is none. An enclosing object is
+ * kept only if it contains an included value.
  */
 function prune(node: Node, included: Trie | undefined, excluded: Trie | undefined): Node | undefined {
   const all = included === undefined || included.end;

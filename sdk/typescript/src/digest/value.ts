@@ -2,10 +2,7 @@ import { wellFormed } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
 import { depthMax, type Node } from "./node.js";
 
-/**
- * Reads a JavaScript value as the document that `JSON.stringify` makes of it, and
- * refuses what that changes or leaves out in silence.
- */
+/** Converts a value as `JSON.stringify` would, but rejects anything that it would silently change or omit. */
 export function fromValue(value: unknown): Node {
   return read(value, "", []);
 }
@@ -29,20 +26,20 @@ function read(value: unknown, key: string, path: (string | number)[]): Node {
 }
 
 function readObject(value: object, key: string, path: (string | number)[]): Node {
-  // Bytes are refused before their toJSON is asked: a document in bytes goes to json(),
-  // and there is more than one way to write others as text.
+  // Reject bytes even if they have `toJSON`, as a Buffer does. An encoded document belongs in `json()`, and other bytes
+  // have no single JSON form.
   if (ArrayBuffer.isView(value) || isInvalidDate(value)) throw errorAt("UNENCODABLE", path);
   if (hasToJSON(value)) return readDocument(callToJSON(value, key, path), path);
   return readDocument(value, path);
 }
 
-/** Reads what is an array or an object, or became something else by `toJSON`. */
+/** Converts an array, a plain object or the result of `toJSON`. */
 function readDocument(value: unknown, path: (string | number)[]): Node {
   if (typeof value !== "object" || value === null) return read(value, "", path);
   if (!Array.isArray(value) && !isPlain(value)) throw errorAt("UNENCODABLE", path);
-  if (path.length >= depthMax) throw errorAt("DEPTH", path); // circles end here too
+  if (path.length >= depthMax) throw errorAt("DEPTH", path); // also stops at a circular reference
   if (Array.isArray(value)) {
-    return Array.from(value, (item: unknown, i) => readChild(item, i, path)); // holes are undefined
+    return Array.from(value, (item: unknown, i) => readChild(item, i, path)); // a hole is rejected as undefined
   }
   const members = new Map<string, Node>();
   for (const [name, member] of Object.entries(value)) {
@@ -67,7 +64,7 @@ function checkString(text: string, path: readonly (string | number)[]): string {
   return text;
 }
 
-/** `toJSON` of an invalid date is null, and so would be all of them. */
+/** `toJSON` returns null for every invalid date, so they would all share a digest. */
 function isInvalidDate(value: object): boolean {
   return value instanceof Date && Number.isNaN(value.getTime());
 }
@@ -89,9 +86,8 @@ function callToJSON(value: HasToJSON, key: string, path: readonly (string | numb
 }
 
 /**
- * Whether an object is nothing but its members, of whichever realm. Of a Map, a Set or an
- * instance with private fields JSON.stringify writes an empty object, or half of it: such
- * classes say with `toJSON` what counts.
+ * Whether `value` is a plain object from any realm. `JSON.stringify` loses the contents of a Map, a Set or private
+ * fields, so class instances must define `toJSON`.
  */
 function isPlain(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);

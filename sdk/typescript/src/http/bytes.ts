@@ -1,16 +1,14 @@
-/** Bytes, texts, and their hashes. */
+/** Byte array helpers. */
 
 import { utf8 } from "../encoding/text.js";
 
-/** Bytes in memory of their own, as WebCrypto and fetch want them. */
+/** Bytes that are not backed by a SharedArrayBuffer, as WebCrypto and fetch require. */
 export type Bytes = Uint8Array<ArrayBuffer>;
 
-/** A copy, which stays when the original is written over. */
 export function copyOf(bytes: Uint8Array): Bytes {
   return new Uint8Array(bytes);
 }
 
-/** Puts parts behind each other. */
 export function concat(parts: readonly Uint8Array[]): Bytes {
   const all = new Uint8Array(parts.reduce((n, part) => n + part.length, 0));
   let at = 0;
@@ -21,7 +19,7 @@ export function concat(parts: readonly Uint8Array[]): Bytes {
   return all;
 }
 
-/** The bytes that the characters of a text stand for. */
+/** Encodes a string that holds one byte per character. */
 export function latin1(text: string): Bytes {
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
@@ -35,7 +33,7 @@ export function latin1Text(bytes: Uint8Array): string {
   return text;
 }
 
-/** Joins parts as `key` of `@warifu/client/digest` does, of any bytes. */
+/** Joins parts with length prefixes, like `key` in `@warifu/client/digest`, but also accepts bytes. */
 export function joinKey(...parts: readonly (string | Uint8Array)[]): Bytes {
   return concat(
     parts.flatMap((part) => {

@@ -34,7 +34,10 @@ function withLengths(parts: readonly string[]): string {
   return parts.map((part) => `${String(part.length)}:${part}`).join("");
 }
 
-/** Keeps the order within one list: the same name, or the same prefix before "[]", which Rails and PHP read by position. */
+/**
+ * Sorts by name, but keeps the order of fields that form one list. Those have the same name, or the same prefix before
+ * "[]", which Rails and PHP read by position.
+ */
 function sorted(fields: readonly Field[]): Field[] {
   const keyed = fields.map(({ name, content }) => ({ name: name.split("[]", 1)[0] ?? "", content }));
   return keyed.sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name));

@@ -1,4 +1,4 @@
-/** Content codings: a replay must be readable by a client that accepts other ones than the first. */
+/** Keeps a compressed response replayable to a retry that has a different Accept-Encoding. */
 
 import { joined } from "./headers.js";
 import { readStream } from "./read-stream.js";

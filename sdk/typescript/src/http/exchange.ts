@@ -1,4 +1,4 @@
-/** One request and its response, whatever the framework. */
+/** The framework-independent handling of one request: identify it, claim its key, then run the handler or replay. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { reject, retryable, findMark } from "../do/handler-error.js";
@@ -17,10 +17,10 @@ import { problemForError, type Problem, problemReply, problems, problemForDecisi
 import { requestDigest, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
 import { completionOf, readStored, replayReply, type CapturedResponse } from "./stored.js";
 
-/** How long a handler is held up by a policy that is not known yet, in milliseconds. */
+/** Bounds how long fetching an uncached policy delays the handler. */
 const policyTimeoutMs = 1000;
 
-/** The last run of the handler, and what came of it. */
+/** The handler's latest run and its results. */
 interface LastRun {
   readonly run: RunState;
   action: KeyAction;
@@ -29,7 +29,7 @@ interface LastRun {
 }
 
 export class Exchange<R> {
-  /** Undefined as long as it was not read. */
+  /** Undefined until the body has been read. */
   private body: Uint8Array | undefined;
   private event: WarifuEvent = { consumer: "", id: "" };
   private expires: Date | undefined;
@@ -39,20 +39,19 @@ export class Exchange<R> {
     private readonly settings: RequestSettings<R>,
     private readonly view: RequestView,
     private readonly request: R,
-    /** What stands in the response's head before the handler has begun. */
+    /** The response headers that outer middleware has set. */
     private readonly outerHeaders: HeaderLines,
   ) {}
 
   /**
-   * Finds out whose request it is, and which. What needs no body comes first: who is
-   * refused for it, or needs no key, has none taken into memory. `known` are the objects
-   * that handlers know the request by.
+   * Extracts the principal and the key, and builds the event. Checks that need no body come first, so that a rejected
+   * or keyless request is not read into memory. `requests` are the framework's objects for this request.
    */
   async identify(readBody: (max: number) => Promise<BodyRead>, ...requests: readonly object[]): Promise<Identified> {
     const { key: source, optional, requestBytesMax } = this.settings;
     if (!this.settings.methods.includes(this.view.method)) return { found: "PASS" };
     const inBody = source.needsBody;
-    const deferPrincipal = inBody && optional; // whose it is matters only where there is a key
+    const deferPrincipal = inBody && optional; // a request without a key needs no principal
     let key = inBody ? undefined : await source.extract(this.view, this.request, new Uint8Array());
     if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
     let principal = deferPrincipal ? "" : await this.principal();
@@ -85,7 +84,7 @@ export class Exchange<R> {
     return { found: "REFUSED", reply: this.#problemReply(p, detail) };
   }
 
-  /** Empty when nobody knows. */
+  /** Returns "" if the caller cannot be identified. */
   private async principal(): Promise<string> {
     let error: unknown;
     try {
@@ -98,7 +97,6 @@ export class Exchange<R> {
     return "";
   }
 
-  /** Makes the event of the key. */
   async #buildEvent(principal: string, key: string, body: Uint8Array, requests: readonly object[]): Promise<Identified> {
     const { settings, view } = this;
     const path = this.path();
@@ -130,10 +128,9 @@ export class Exchange<R> {
     return requests.some((request) => alreadyClaimed(request, this.event));
   }
 
-  /** Asks the backend, and says what is to be sent. */
+  /** Claims the key, runs the handler if the claim is granted, and returns what the adapter must send. */
   async serve(adapter: Adapter): Promise<SendAction> {
-    // The client's leaving ends the call only until the handler has begun: from then on
-    // only the loss of the lease does, which the backend adds.
+    // A client disconnect aborts the call only until the handler starts. After that, only a lost lease does.
     const call = new AbortController();
     const onDisconnect = (): void => {
       call.abort(adapter.client.reason);
@@ -156,10 +153,10 @@ export class Exchange<R> {
     }
   }
 
-  /** Runs the handler, and judges. */
+  /** The backend's callback. It runs the handler, and converts the response to a completion or an error. */
   private async handle(adapter: Adapter, begin: () => boolean, grant: Grant, signal: AbortSignal): Promise<Completion> {
     if (this.last !== undefined) {
-      // A response that has been sent already cannot be taken back.
+      // The backend is retrying its transaction. A response that was streamed cannot be replaced.
       if (!adapter.canRerun || this.last.response?.streaming !== false) throw outcomeUnknownError(undefined);
     } else if (!begin()) {
       throw retryable(adapter.client.reason ?? new Error("client disconnected"));
@@ -167,7 +164,7 @@ export class Exchange<R> {
     const run = new RunState(grant, signal);
     const last: LastRun = { run, action: "LEFT" };
     this.last = last;
-    this.expires = grant.unprotected ? undefined : await this.#expiry(); // else nothing is remembered yet
+    this.expires = grant.unprotected ? undefined : await this.#expiry(); // an unprotected run has no record yet
     let response: CapturedResponse;
     try {
       response = await adapter.run(run);
@@ -189,7 +186,7 @@ export class Exchange<R> {
     return completion;
   }
 
-  /** Until when a request that is granted now is remembered at least; undefined when the backend does not know. */
+  /** The earliest expiry of a record that is created now, or undefined if the retention is unknown. */
   async #expiry(): Promise<Date | undefined> {
     try {
       const policy = await this.settings.backend.policy?.(this.settings.consumer, { timeoutMs: policyTimeoutMs });
@@ -204,7 +201,7 @@ export class Exchange<R> {
       const { problem, afterMs } = problemForDecision(result);
       return { send: "REPLY", reply: this.#problemReply(problem, "", afterMs) };
     }
-    // What is not to be stored was thrown, and a backend that swallows that has stored something else.
+    // The outcomes differ if a custom backend swallowed the error from `handle` and stored something else.
     const outcome = this.last?.action === "STORED" ? "SUCCEEDED" : this.last?.action === "REJECTED" ? "REJECTED" : "";
     if (result.stored.outcome === outcome) return { send: "CAPTURED" };
     return this.#outcomeUnknown(undefined);
@@ -214,7 +211,7 @@ export class Exchange<R> {
     const { last } = this;
     if (last === undefined) {
       const { problem, afterMs } = problemForError(error);
-      if (!disconnected) this.log(problem, error); // else it is the client that ended it
+      if (!disconnected) this.log(problem, error); // a client disconnect is not worth logging
       return { send: "REPLY", reply: this.#problemReply(problem, "", afterMs) };
     }
     if (last.thrown !== undefined) return { send: "THROW", error: last.thrown.error };
@@ -223,29 +220,29 @@ export class Exchange<R> {
     return sendsAsIs ? { send: "CAPTURED" } : this.#outcomeUnknown(error);
   }
 
-  /** No success is told that is not stored. */
+  /** Replaces a response that was not stored, so that the client does not take it for a success. */
   #outcomeUnknown(error: unknown): SendAction {
     this.log(problems.outcomeUnknown, error);
     if (this.last?.response?.streaming === true) return { send: "ABORT" };
     return { send: "REPLY", reply: this.#problemReply(problems.outcomeUnknown, "", problemForError(error).afterMs) };
   }
 
-  /** What an earlier try left. */
+  /** Builds the reply from an earlier request's stored response. */
   private async replay(stored: Parameters<typeof readStored>[1]): Promise<SendAction> {
-    if (this.last?.response?.streaming === true) return { send: "ABORT" }; // it cannot be put behind this one's head
+    if (this.last?.response?.streaming === true) return { send: "ABORT" }; // this run's headers are already sent
     const headers = this.baseHeaders();
     set(headers, this.settings.replayedHeader, "true");
     let p = readStored(this.settings, stored);
     if (p.error !== "") this.log(problems.internal, new Error(p.error));
     if (p.status === 0) {
-      // Done, without a word of how it was answered.
+      // The event is completed, but has no usable HTTP response.
       if (stored.outcome !== "SUCCEEDED" || p.error !== "" || stored.omitted === "UNPROTECTED") {
         return { send: "REPLY", reply: this.#problemReply(problems.responseGone, "", 0, headers) };
       }
       const type: HeaderLines = new Map(stored.contentType === "" ? [] : [["Content-Type", [stored.contentType]]]);
       p = { ...p, status: 200, headers: type };
     }
-    if (this.settings.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // it would be the same again
+    if (this.settings.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // a retry gets the same replay
     const reply = replayReply(await decodeFor(this.view, p), headers, (h) => {
       this.#addCommonHeaders(h);
       setExpires(h, p.expires);
@@ -264,13 +261,13 @@ export class Exchange<R> {
 
   /** Adds the middleware's headers to a handler's response. */
   addHandlerHeaders(headers: HeaderLines, status: number): void {
-    headers.delete(this.settings.replayedHeader); // on replays only, whoever set it
+    headers.delete(this.settings.replayedHeader); // only replays may have this header
     this.#addCommonHeaders(headers);
     const action = this.last?.run.keyAction(status, this.settings) ?? keyAction(status, this.settings);
     if (action === "STORED" || action === "REJECTED") setExpires(headers, this.expires);
   }
 
-  /** Adds what every response has: which key it is for, and that scripts of other origins may read the headers. */
+  /** Echoes the idempotency key and exposes the middleware's headers to cross-origin scripts. */
   #addCommonHeaders(headers: HeaderLines): void {
     const { header } = this.settings.key;
     const [line, ...more] = header === "" ? [] : this.view.lines(header);
@@ -288,7 +285,10 @@ export class Exchange<R> {
   }
 }
 
-/** The error for the backend of a handler that does not say what happened. A verdict within it would be another event's. */
+/**
+ * Makes the backend neither store nor release the key. A cause marked by `reject` or `retryable` is dropped, because
+ * that mark is about another event.
+ */
 function outcomeUnknownError(cause: unknown): Error {
   const options = cause === undefined || findMark(cause) !== undefined ? {} : { cause };
   return new Error("warifu: the handler's outcome is unknown", options);

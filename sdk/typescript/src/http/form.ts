@@ -1,8 +1,8 @@
-/** Header lines as one text, form-encoded as Go's url.Values are: any byte survives. */
+/** Form encoding for stored headers. It matches Go's url.Values and preserves any bytes. */
 
 import type { HeaderLines } from "./headers.js";
 
-/** Writes lines, sorted by name. Their characters stand for bytes. */
+/** Encodes headers in name order. Each character represents one byte. */
 export function encodeForm(lines: HeaderLines): string {
   const pairs: string[] = [];
   for (const name of [...lines.keys()].sort()) {
@@ -11,7 +11,7 @@ export function encodeForm(lines: HeaderLines): string {
   return pairs.join("&");
 }
 
-/** Reads what `encodeForm` wrote; undefined when it is something else. */
+/** The reverse of `encodeForm`. Returns undefined for malformed text. */
 export function decodeForm(text: string): HeaderLines | undefined {
   const lines: HeaderLines = new Map();
   for (const pair of text.split("&")) {
@@ -33,7 +33,7 @@ export function unescape(text: string): string {
   return text.replace(/\+/g, " ").replace(/%(..)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
 }
 
-/** A byte's escape. */
+/** Percent-encodes one byte. */
 export function percent(byte: string): string {
   return `%${byte.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
 }

@@ -1,40 +1,37 @@
-/** Header lines, the same for every framework. */
+/** A framework-independent representation of HTTP headers. */
 
-/**
- * Lines by canonical name ("Content-Type"). The characters of a line stand for its bytes
- * (ISO 8859-1), as in Node and in fetch.
- */
+/** Header values by canonical name ("Content-Type"). Each character is one byte (ISO 8859-1), as in Node and fetch. */
 export type HeaderLines = Map<string, readonly string[]>;
 
 const token = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 
-/** The text may be a header's name, or a method. */
+/** Whether `text` is a valid header name or method. */
 export function isToken(text: string): boolean {
   return token.test(text);
 }
 
-/** A name as the stored form has it. One that is no name stays what it is. */
+/** Capitalizes a name like Go's http.CanonicalHeaderKey. An invalid name is returned unchanged. */
 export function canonicalName(name: string): string {
   if (!isToken(name)) return name;
   return name.toLowerCase().replace(/(^|-)[a-z]/g, (start) => start.toUpperCase());
 }
 
-/** Sets one line. */
+/** Replaces a header with a single value. */
 export function set(lines: HeaderLines, name: string, line: string): void {
   lines.set(name, [line]);
 }
 
-/** The lines, as one. */
+/** A header's values, joined with commas. */
 export function joined(lines: HeaderLines, name: string): string {
   return (lines.get(name) ?? []).join(", ");
 }
 
-/** The names in a list such as that of Connection. */
+/** Parses a list of header names, such as the value of Connection. */
 export function headerNamesIn(list: string): string[] {
   return list.split(",").map((name) => canonicalName(name.trim()));
 }
 
-/** What is in `now` and was not so before: others' headers are made anew for every response. */
+/** The headers that the handler added or changed. Outer middleware sets the others again on a replay. */
 export function changedHeaders(before: HeaderLines, now: HeaderLines): HeaderLines {
   const result: HeaderLines = new Map();
   for (const [name, values] of now) {
@@ -44,7 +41,7 @@ export function changedHeaders(before: HeaderLines, now: HeaderLines): HeaderLin
   return result;
 }
 
-/** Lets scripts of other origins read headers, beside those it is set for. */
+/** Adds the missing names to Access-Control-Expose-Headers. */
 export function exposeHeaders(lines: HeaderLines, names: readonly string[]): void {
   const header = "Access-Control-Expose-Headers";
   const have = joined(lines, header);
@@ -53,16 +50,14 @@ export function exposeHeaders(lines: HeaderLines, names: readonly string[]): voi
   set(lines, header, all.filter((name) => name !== "").join(", "));
 }
 
-/** The headers of a fetch message. */
 export function fromFetch(headers: Headers): HeaderLines {
   const lines: HeaderLines = new Map();
   for (const [name, line] of headers) lines.set(canonicalName(name), [line]);
-  const cookies = headers.getSetCookie(); // the only ones that must not be joined
+  const cookies = headers.getSetCookie(); // the only header whose values must not be joined
   if (cookies.length > 0) lines.set("Set-Cookie", cookies);
   return lines;
 }
 
-/** The reverse of `fromFetch`. */
 export function toFetch(lines: HeaderLines): Headers {
   const headers = new Headers();
   for (const [name, values] of lines) {
@@ -71,7 +66,6 @@ export function toFetch(lines: HeaderLines): Headers {
   return headers;
 }
 
-/** Headers as Node keeps them. */
 export function fromNode(headers: Readonly<Record<string, string | number | readonly string[] | undefined>>): HeaderLines {
   const lines: HeaderLines = new Map();
   for (const [name, value] of Object.entries(headers)) {

@@ -1,38 +1,34 @@
 /**
- * A response that is held back until it is stored. When it grows over its limit, or the
- * handler wants it sent, what there is goes out and what follows is passed on, except the
- * end: with it the client would have the whole response before it is stored.
+ * Buffers a response body until it is stored. A body that exceeds the limit or is flushed is streamed instead. Its end
+ * is still withheld, so that the client cannot have a complete response before it is stored.
  */
 
 import { Sha256 } from "../encoding/sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
 import type { CapturedResponse } from "./stored.js";
 
-/** What came of a part of the body. */
 export type AppendResult =
-  /** It is held. */
   | "BUFFERED"
-  /** There is more now than may be held: call `stream`. */
+  /** The buffer is over its limit. Call `stream`. */
   | "FULL"
-  /** It is longer than what was declared, and is not sent. */
+  /** The chunk exceeds the declared Content-Length, and was dropped. */
   | "EXCESS"
-  /** These bytes may be sent. */
+  /** The body is being streamed. Send these bytes. */
   | Uint8Array;
 
 export class BodyBuffer {
   #parts: Bytes[] = [];
   private size = 0;
   #sum: Sha256 | undefined;
-  /** The length that was declared to the client, or -1. */
+  /** The Content-Length that was sent, or -1. */
   private declared = -1;
-  /** The last byte of a declared length. */
+  /** The withheld end of a streamed body that has a Content-Length. */
   lastByte: Bytes | undefined;
   streaming = false;
   #interrupted = false;
 
   constructor(private readonly max: number) {}
 
-  /** Takes a part of the body. */
   append(part: Uint8Array): AppendResult {
     if (this.declared >= 0 && this.size + part.length > this.declared) return "EXCESS";
     this.size += part.length;
@@ -43,21 +39,21 @@ export class BodyBuffer {
     return this.#withholdLastByte(part);
   }
 
-  /** Begins to stream, with the length that the head declares or -1, and returns what is to be sent first. */
+  /** Switches to streaming and returns the buffered bytes to send. `declared` is the Content-Length, or -1. */
   stream(declared: number): { readonly first: Uint8Array; readonly declared: number } {
     const first = concat(this.#parts);
-    this.declared = declared < this.size ? -1 : declared; // a lie already
+    this.declared = declared < this.size ? -1 : declared; // ignore a length that is already exceeded
     this.streaming = true;
     this.#dropIfUnstorable();
     return { first: this.#withholdLastByte(first), declared: this.declared };
   }
 
-  /** The body that was declared is all there, or none was declared. */
+  /** False if the body is shorter than its declared length. */
   get complete(): boolean {
     return this.declared < 0 || this.size === this.declared;
   }
 
-  /** The response, when the handler has ended it. */
+  /** Call it after the handler has ended the response. */
   response(status: number, headers: CapturedResponse["headers"]): CapturedResponse {
     const tooLarge = this.#sum === undefined ? undefined : { size: this.size, sha256: this.#sum.end() };
     return { status, headers, body: concat(this.#parts), tooLarge, streaming: this.streaming, interrupted: this.#interrupted };
@@ -69,7 +65,7 @@ export class BodyBuffer {
     this.#dropIfUnstorable();
   }
 
-  /** Only the hash remains of what is too large to be kept. */
+  /** Replaces an oversized or interrupted body with its running hash. */
   #dropIfUnstorable(): void {
     if (this.#sum !== undefined || (this.size <= this.max && !this.#interrupted)) return;
     this.#sum = new Sha256();
@@ -77,7 +73,6 @@ export class BodyBuffer {
     this.#parts = [];
   }
 
-  /** Keeps the last byte of a declared length. */
   #withholdLastByte(part: Uint8Array): Uint8Array {
     if (this.declared < 0 || this.size !== this.declared || part.length === 0) return part;
     this.lastByte = copyOf(part.subarray(-1));
@@ -85,7 +80,7 @@ export class BodyBuffer {
   }
 }
 
-/** The length that a header declares, or -1. */
+/** Parses a Content-Length value. Returns -1 if it is missing or invalid. */
 export function declaredLength(line: string): number {
   return /^\d{1,15}$/.test(line) ? Number(line) : -1;
 }
@@ -95,5 +90,5 @@ export function isStreamType(contentType: string): boolean {
   return /^(text\/event-stream|application\/(x-)?(ndjson|jsonl|jsonlines|json-seq|stream\+json))\s*(;|$)/i.test(contentType);
 }
 
-/** Any other body without a declared length is streamed if it has not ended this long after its first bytes. */
+/** A body without Content-Length is streamed if it has not ended this long after its first bytes. */
 export const streamAfterMs = 250;

@@ -4,30 +4,29 @@ import type { RunState } from "./judge.js";
 import type { Reply } from "./problem.js";
 import type { CapturedResponse } from "./stored.js";
 
-/** What is to be done with a request. */
+/** The result of `Exchange.identify`. After EVENT, the adapter calls `Exchange.serve`. */
 export type Identified =
-  /** It needs no key, or runs under it already. */
+  /** Call the handler directly. The request needs no key, or an outer middleware has claimed it. */
   | { readonly found: "PASS" }
   | { readonly found: "REFUSED"; readonly reply: Reply }
   | { readonly found: "EVENT" };
 
-/** What is to be sent. */
+/** The result of `Exchange.serve`. */
 export type SendAction =
-  /** This, and nothing of the handler's. */
+  /** Send this replay or problem response, and discard the handler's. */
   | { readonly send: "REPLY"; readonly reply: Reply }
-  /** The handler's own response. */
+  /** Send the handler's response. */
   | { readonly send: "CAPTURED" }
-  /** Nothing more: the client must not take what it has for whole. */
+  /** Abort the connection, so that the client cannot take a partial response for a complete one. */
   | { readonly send: "ABORT" }
-  /** What the handler threw is its framework's to answer. */
+  /** Pass the handler's error to the framework. */
   | { readonly send: "THROW"; readonly error: unknown };
 
-/** What a framework does for an exchange. */
 export interface Adapter {
-  /** Aborted when the client leaves. */
+  /** Aborts when the client disconnects. */
   readonly client: AbortSignal;
-  /** The handler can be run once more, as long as nothing of its response has been sent. */
+  /** Whether the handler can run again, provided that none of its response has been sent. */
   readonly canRerun: boolean;
-  /** Runs the handler and holds its response back; throws what the handler throws. */
+  /** Runs the handler and captures its response. Rejects if the handler throws. */
   run(run: RunState): Promise<CapturedResponse>;
 }

@@ -8,7 +8,7 @@ import { sleep } from "../runtime/clock.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
 import { RejectError, retryable, findMark } from "../do/handler-error.js";
 
-/** How long such a handler blocks retries, counted from the first one. After that it is presumed to hang. */
+/** How long such a handler blocks retries, counted from the first retry. After that it is presumed to hang. */
 const overdueMaxMs = 15 * 60_000;
 
 const inProgress = { decision: "IN_PROGRESS", accepted: false, local: true, expiresAt: undefined, retryAfterMs: 0 } as const;
@@ -32,7 +32,7 @@ export function guardInFlight(backend: Doer): Doer {
     async do(event, handler, options) {
       const running = keys.get(event.id)?.last;
       if (running?.signal.aborted === false && sharesDigest(running.event, event)) {
-        // The retry waits here. A frozen server could grant its claim after we had given up on it.
+        // Wait locally. A stalled server could grant the retry's claim after this process had stopped waiting for it.
         const endMs = performance.now() + (options?.waitMs ?? 0);
         if (await sleep(options?.waitMs ?? 0, running.returned)) return inProgress;
         options = { ...options, waitMs: Math.max(0, Math.floor(endMs - performance.now())) };
@@ -46,7 +46,7 @@ export function guardInFlight(backend: Doer): Doer {
         if (grant.unprotected || grant.fence === 0n) {
           call.refused = previous !== undefined && (blocksMs(previous) > 0 || previous.completion !== undefined);
           if (call.refused) throw retryable(new Error("in progress"));
-          return handler(grant, signal); // it has no lease to lose
+          return handler(grant, signal); // a transaction or an unprotected run, which has no lease
         }
         const outcome = (async () => {
           // If the lease expired while this claim was in flight, only this grant can store the result.
@@ -73,7 +73,7 @@ export function guardInFlight(backend: Doer): Doer {
   };
 }
 
-/** False for other content, which the server rejects as a mismatch. */
+/** Whether both events have the same content. The server rejects other content as a mismatch. */
 function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
   const given = retry.digests?.[0];
   if (given === undefined) return true;

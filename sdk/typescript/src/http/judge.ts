@@ -1,4 +1,4 @@
-/** What a response means for its key, and what a handler may say of it. */
+/** Decides what happens to a key after the handler has responded, and lets the handler override that. */
 
 import { sharedMap } from "../runtime/dual-package.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
@@ -14,20 +14,23 @@ import type { Grant, WarifuEvent } from "../api/event.js";
  */
 export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
 
-/** Nobody knows; nothing happened; it happened; it is refused for good. The last two are replayed. */
+/**
+ * - LEFT: the outcome is unknown, so the lease is left to expire.
+ * - RELEASED: the handler had no effect, so a retry may run.
+ * - STORED, REJECTED: the response is stored for replay, as a success or as a permanent failure.
+ */
 export type KeyAction = "LEFT" | "RELEASED" | "STORED" | "REJECTED";
 
-/** The settings that say what a status means. */
+/** The settings that map a response status to a `KeyAction`. */
 export interface StatusRules {
   readonly serverErrors: ServerErrors;
   readonly finalStatuses: readonly number[];
   readonly retryStatuses: readonly number[];
 }
 
-/** These depend on the caller or the moment, not on the request. */
+/** These statuses release the key by default, because the same request may succeed later. */
 const transientStatuses: ReadonlySet<number> = new Set([401, 403, 408, 409, 425, 429]);
 
-/** Decides by the status alone. */
 export function keyAction(status: number, { serverErrors, finalStatuses, retryStatuses }: StatusRules): KeyAction {
   const final = finalStatuses.includes(status);
   if (!final && (transientStatuses.has(status) || retryStatuses.includes(status))) return "RELEASED";
@@ -36,11 +39,11 @@ export function keyAction(status: number, { serverErrors, finalStatuses, retrySt
   return serverErrors === "REPLAY" ? "REJECTED" : serverErrors === "RELEASE" ? "RELEASED" : "LEFT";
 }
 
-/** One run under a key, as its handler may speak of it. */
+/** The state through which a handler reads its grant and reports its outcome. */
 export class RunState {
   released = false;
   failed: { readonly error: unknown } | undefined;
-  /** The run of another middleware around this one. */
+  /** The state of an enclosing middleware. */
   outer: RunState | undefined;
 
   constructor(
@@ -56,18 +59,17 @@ export class RunState {
 
 const runs = sharedMap<RunState>("runs");
 
-/** Lets the handler of these objects speak of its run. */
+/** Associates a run with the request objects that its handler may pass to `release`, `fail` or `grantOf`. */
 export function attachRun(run: RunState, ...requests: readonly object[]): void {
   run.outer = requests.map((request) => runs.get(request)).find((outer) => outer !== undefined);
   for (const request of requests) runs.set(request, run);
 }
 
-/** The run that a request is in. */
 export function runOf(request: object): RunState | undefined {
   return runs.get(request);
 }
 
-/** Whether the request already runs under this event, so that claiming it again would conflict. */
+/** Whether an outer middleware has claimed this event for the request, so that a second claim would conflict. */
 export function alreadyClaimed(request: object, event: WarifuEvent): boolean {
   for (let run = runs.get(request); run !== undefined; run = run.outer) {
     if (run.grant.consumer === event.consumer && run.grant.eventId === event.id) return true;

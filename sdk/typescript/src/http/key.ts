@@ -1,4 +1,4 @@
-/** Where a request's key is. */
+/** Extracts the idempotency key from a request. */
 
 import { key as joinParts } from "../digest/key.js";
 import { messageOf, utf8, wellFormed } from "../encoding/text.js";
@@ -107,13 +107,13 @@ export function pointerKey(pointer: string): KeySource<unknown> {
   };
 }
 
-/** What a JSON value must be to stand for a key; empty when it is. */
+/** Returns "" if a JSON value is a valid key. Otherwise the text completes the sentence "the value must be ...". */
 function unmetRequirement(value: unknown, text: string): string {
   if (typeof value === "number") {
     return /^(?!-0$)-?\d{1,254}$|^\d{255}$/.test(text) ? "" : "a string or an integer written with digits only";
   }
   if (typeof value !== "string") return "a string or an integer";
-  // U+FFFD stands for any half of a surrogate pair, and so for more than one key.
+  // Go decodes every lone surrogate as U+FFFD, which would merge different keys, so both SDKs reject both.
   const good = /^[^\p{Cc}\p{Surrogate}\uFFFD]+$/u.test(value) && utf8(value).length <= keyBytesMax;
   return good ? "" : `1-${String(keyBytesMax)} bytes of text without control characters`;
 }
@@ -153,7 +153,7 @@ export function customKey<R>(
     extract: async (_view, request, body) => {
       try {
         const key = await find(request, body);
-        if (key === undefined || key === "") return missing(""); // never a key that all share
+        if (key === undefined || key === "") return missing(""); // otherwise all such requests would share a key
         // JSON.parse returns `any`, and has already rounded a 64-bit ID.
         if (typeof key === "number") return invalid(": the key function returned a number; use pointerKey");
         return wellFormed(key) ? { found: "KEY", key } : invalid(": it has an unpaired surrogate");

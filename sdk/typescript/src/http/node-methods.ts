@@ -1,11 +1,11 @@
-/** The methods of Node's response, and their arguments. */
+/** Helpers for patching the methods of Node's ServerResponse and parsing their overloaded arguments. */
 
 import type { EventEmitter } from "node:events";
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 
 export type Callback = (error?: Error | null) => void;
 
-/** Methods as they were, of the response or of what others put over them. */
+/** A response's methods before this middleware patches them, including any patches of outer middleware. */
 export interface Methods {
   readonly write: Method<boolean>;
   readonly end: Method<ServerResponse>;
@@ -17,17 +17,16 @@ export interface Methods {
   readonly emit: Method<boolean>;
 }
 
-/** A method with the arguments that it is given, and the result that Node documents. */
 type Method<T> = (...args: readonly unknown[]) => T;
 
 export function methodsOf(response: ServerResponse): Methods {
   const method = (name: string): Method<unknown> => {
     const f: unknown = Reflect.get(response, name);
     if (typeof f !== "function") throw new TypeError(`response has no ${name} method`);
-    return (...args) => Reflect.apply(f, response, args) as unknown; // cast: of any
+    return (...args) => Reflect.apply(f, response, args) as unknown; // narrows `any`
   };
   return {
-    // Casts: these are what Node documents.
+    // The casts give the return types that Node documents.
     write: method("write") as Method<boolean>,
     end: method("end") as Method<ServerResponse>, // cast: as above
     writeHead: method("writeHead") as Method<ServerResponse>,
@@ -39,7 +38,7 @@ export function methodsOf(response: ServerResponse): Methods {
   };
 }
 
-/** Headers as `writeHead` takes them. */
+/** Iterates over the headers argument of `writeHead`, which is an object or an array. */
 export function* headerPairs(headers: unknown): Generator<readonly [string, OutgoingHttpHeader]> {
   if (headers === undefined || headers === null) return;
   if (!Array.isArray(headers)) {
@@ -58,7 +57,7 @@ export function* headerPairs(headers: unknown): Generator<readonly [string, Outg
 
 export function callbackIn(rest: readonly unknown[]): Callback | undefined {
   const done = rest.find((arg) => typeof arg === "function");
-  return done === undefined ? undefined : (done as Callback); // cast: the only function that these methods take
+  return done === undefined ? undefined : (done as Callback); // the only function argument is the callback
 }
 
 export function encodingIn(rest: readonly unknown[]): BufferEncoding | undefined {

@@ -1,4 +1,4 @@
-/** A request of Node's server, and its body. */
+/** Reads the headers and body of a Node.js request, and leaves the body readable for later middleware. */
 
 import type { IncomingMessage } from "node:http";
 import type { Readable } from "node:stream";
@@ -6,20 +6,20 @@ import { concat, copyOf } from "./bytes.js";
 import type { BodyRead } from "./unread.js";
 import type { RequestView } from "./key.js";
 
-/** What body parsers leave on a request. */
+/** The properties that body parsers add to a request. */
 export interface ParsedMessage extends IncomingMessage {
   readonly body?: unknown;
-  /** Set by who keeps the bytes: `express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } })`. */
+  /** Set by the app, as in `express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } })`. */
   readonly rawBody?: unknown;
 }
 
-/** The view of a request; `target` is the request line's, which routers rewrite. */
+/** `target` is the original request target, because routers rewrite `request.url`. */
 export function nodeView(request: IncomingMessage, target: string): RequestView {
   const raw = request.rawHeaders;
   return {
     method: request.method ?? "",
     target,
-    joinsLines: raw.length === 0 || !("complete" in request), // not from a socket
+    joinsLines: raw.length === 0 || !("complete" in request), // a synthetic request, not read from a socket
     lines: (name) => {
       const lower = name.toLowerCase();
       const lines: string[] = [];
@@ -32,13 +32,12 @@ export function nodeView(request: IncomingMessage, target: string): RequestView 
   };
 }
 
-/** Bodies that were read here, so that a second middleware around the same handler has them. */
+/** Caches each body, in case the middleware is mounted twice. */
 const bodies = new WeakMap<IncomingMessage, Uint8Array>();
 
 /**
- * Reads a body that is not too long, and puts it back for whoever reads next. What a
- * parser kept as bytes (`rawBody`, or a `body` of bytes) is taken as it is; what was read
- * without a trace is READ_BEFORE. `source` is the stream that the parser will read.
+ * Reads a body of at most `max` bytes, and puts it back into `source` for a later parser. If an earlier parser kept the
+ * bytes in `rawBody` or `body`, it uses those. If one consumed them, it returns READ_BEFORE.
  */
 export async function readNodeBody(request: ParsedMessage, max: number, source: Readable = request): Promise<BodyRead> {
   const kept = [bodies.get(request), request.rawBody, request.body].find((b): b is Uint8Array => b instanceof Uint8Array);
@@ -46,7 +45,7 @@ export async function readNodeBody(request: ParsedMessage, max: number, source: 
   if (declared > max || (kept !== undefined && kept.length > max)) return { read: "TOO_LARGE" };
   if (kept !== undefined) return { read: "BODY", body: copyOf(kept) };
   const none = declared === 0 || (Number.isNaN(declared) && request.headers["transfer-encoding"] === undefined);
-  // Only HTTP/1 on a socket announces every body. An injected request has no `complete`.
+  // Only HTTP/1 on a socket always declares a body in its headers. An injected request has no `complete`.
   const announced = request.httpVersionMajor < 2 && "complete" in request;
   if (none && announced) return { read: "BODY", body: new Uint8Array() };
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
@@ -67,15 +66,12 @@ export function keepReadable(request: IncomingMessage): () => void {
   };
 }
 
-/** The body was put back. */
+/** Whether `readNodeBody` read a non-empty body and put it back. */
 export function hasBody(request: IncomingMessage): boolean {
   return (bodies.get(request)?.length ?? 0) > 0;
 }
 
-/**
- * Keeps the body for a handler that reads it when the client is gone: Node destroys the
- * request then, and what was put back with it.
- */
+/** Keeps the body readable after a client disconnect, when Node would destroy the request and its buffer. */
 function deferRequestDestroy(request: IncomingMessage): void {
   const destroy = request.destroy.bind(request);
   request.destroy = (error) => {
@@ -84,10 +80,7 @@ function deferRequestDestroy(request: IncomingMessage): void {
   };
 }
 
-/**
- * Reads all, and puts it back before the stream says that it has ended: a parser behind
- * this one finds it as if it had just come.
- */
+/** Reads the whole stream, and unshifts the data before "end" is emitted, so that a later parser can read it. */
 function readAll(request: Readable, max: number): Promise<BodyRead> {
   return new Promise((resolve) => {
     const parts: Uint8Array[] = [];
@@ -108,7 +101,7 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
         size += part.length;
         if (size > max) {
           finish({ read: "TOO_LARGE" });
-          request.resume(); // as Node does with a body that nobody reads: the connection can be used again
+          request.resume(); // discards the rest, so that the connection can be reused
           return;
         }
       }

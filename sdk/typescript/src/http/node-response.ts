@@ -1,4 +1,4 @@
-/** A response of Node's server, held back until it is stored. */
+/** Captures a Node.js response and withholds it until it is stored. */
 
 import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
@@ -15,12 +15,11 @@ import { abandonedStreamMs } from "./slow-client.js";
 import type { CapturedResponse } from "./stored.js";
 
 /**
- * Stands between a handler and its response from the moment it is made. A client that is
- * gone stops nothing, because its response is stored for when it comes back: "close" is
- * told to the handler's side when the response is settled.
+ * Patches a ServerResponse to intercept the handler's writes. A client disconnect does not stop the handler, because
+ * the response is stored for the client's retry. "close" is deferred until `send`, `sendInstead` or `abort`.
  */
 export class NodeCapture {
-  /** What the handler made; rejected when it breaks the connection off. */
+  /** Resolves when the handler ends the response, and rejects if it destroys the connection. */
   readonly captured: Promise<CapturedResponse>;
   private resolve: (captured: CapturedResponse) => void = () => undefined;
   private reject: (error: Error) => void = () => undefined;
@@ -29,13 +28,12 @@ export class NodeCapture {
   private started = false;
   private ended = false;
   private settled = false;
-  /** The client is. */
   disconnected = false;
   private trailers = false;
-  /** Something that was piped here has no end. */
+  /** A stream that was piped to the response closed before its end. */
   private sourceLost = false;
   private endCallback: Callback | undefined;
-  /** The head as it was when the handler ended its response: what is set behind that was not stored. */
+  /** The status and headers at `end`. Later changes are not stored, so they are not sent either. */
   private head: Head | undefined;
   /** The headers when streaming began, before outer middleware such as compression changed them. */
   private streamed: HeaderLines | undefined;
@@ -46,7 +44,7 @@ export class NodeCapture {
   private readonly showDisconnect: () => void;
   private restoreSocket: () => void = () => undefined;
 
-  /** `outer` are headers that others set; `own` adds the middleware's. */
+  /** `outer` has the headers of outer middleware. `addHeaders` adds those of this middleware. */
   constructor(
     private readonly response: ServerResponse,
     requests: readonly object[],
@@ -64,10 +62,10 @@ export class NodeCapture {
     this.patchResponse();
   }
 
-  /** Takes the place of the response's methods. What others put over them later calls these. */
+  /** Replaces the response's methods. Patches that inner middleware applies later wrap these. */
   private patchResponse(): void {
     const { response, original } = this;
-    // Casts: the methods have overloads for their optional arguments, which these read themselves.
+    // The casts are needed because the methods are overloaded. The replacements parse the optional arguments.
     response.write = ((chunk: unknown, ...rest: unknown[]) =>
       this.settled ? original.write(chunk, ...rest) : this.write(chunk, encodingIn(rest), callbackIn(rest))) as ServerResponse["write"];
     response.end = ((...all: unknown[]) => // cast: as above
@@ -91,14 +89,15 @@ export class NodeCapture {
       if (event === "finish" && response.req.httpVersionMajor >= 2) return (this.finishDeferred = true);
       return event === "close" ? this.onClose() : original.emit(event, ...args);
     };
-    // What is piped by something that gives up when the client is gone never ends otherwise.
+    // A piped source may close early on a disconnect. It would then never end the response.
     response.on("pipe", (source: Readable) => {
       source.once("close", () => {
         this.sourceLost ||= !source.readableEnded;
         if (this.disconnected) this.failIfSourceLost();
       });
     });
-    // The handler sees what it has done. Outer middleware, which sends in its turn, sees what was sent.
+    // While the response is withheld, these flags reflect the handler's calls. Afterwards outer middleware needs the
+    // real values.
     const unsent = (): boolean => !this.settled || this.disconnected;
     shadow(response, "headersSent", (actual) => actual || (unsent() && this.started));
     shadow(response, "writableEnded", (actual) => actual || (unsent() && this.ended));
@@ -108,7 +107,7 @@ export class NodeCapture {
   private writeHead(status: number, rest: unknown[]): ServerResponse {
     const { response } = this;
     if (!Number.isInteger(status) || status < 100 || status > 999) throw new RangeError(`invalid status code ${String(status)}`);
-    if (this.ended || status < 200) return response; // there is no connection to switch
+    if (this.ended || status < 200) return response; // a 1xx status is not a response to store
     const [first, second] = rest;
     if (typeof first === "string") response.statusMessage = first;
     const headers = typeof first === "string" ? second : (second ?? first);
@@ -123,7 +122,7 @@ export class NodeCapture {
       deferCallback(done, new Error("write after end"));
       return false;
     }
-    this.status(); // or it throws, before anything counts as sent
+    this.status(); // throws for an invalid status before the response counts as started
     this.started = true;
     const { response, buffer } = this;
     if (!bodyAllowed(response.statusCode)) return deferCallback(done);
@@ -156,7 +155,7 @@ export class NodeCapture {
     return open;
   }
 
-  /** Sends the head, and what was held back of the body. */
+  /** Sends the headers and the buffered body. */
   private startStreaming(): void {
     const { response, buffer, original } = this;
     this.status();
@@ -167,7 +166,7 @@ export class NodeCapture {
     this.started = true;
     this.addHeaders(headers, response.statusCode);
     replaceHeaders(response, headers);
-    original.flushHeaders(); // without a client too, because outer compression attaches "drain" listeners only then
+    original.flushHeaders(); // even after a disconnect: outer compression attaches "drain" listeners only now
     this.sender = new NodeSender(response, original, this.limits.slowClientTimeoutMs);
     if (this.disconnected) this.continueWithoutClient();
     this.forward(first, undefined);
@@ -209,14 +208,14 @@ export class NodeCapture {
     return response;
   }
 
-  /** The status, which nobody could replay if it were none. */
+  /** Returns the status code, or throws if it could not be replayed. */
   private status(): number {
-    const status = Math.trunc(this.response.statusCode); // as Node reads it
+    const status = Math.trunc(this.response.statusCode); // Node truncates it too
     if (status >= 200 && status <= 999) return status;
     throw new RangeError(`invalid status code ${String(this.response.statusCode)}`);
   }
 
-  /** The client is gone, or the server's side has ended the connection: then the handler's response is too. */
+  /** Handles a closed connection. If the server closed it, the capture fails. Otherwise the handler continues. */
   private onClose(): boolean {
     this.disconnected = true;
     this.failIfSourceLost();
@@ -251,13 +250,13 @@ export class NodeCapture {
     return fromNode(this.response.getHeaders());
   }
 
-  /** Sends the handler's response, or what is left of it. */
+  /** Sends the buffered response, or the withheld end of a streamed one. */
   send(): void {
     this.settled = true;
     const { response, buffer, original } = this;
     if (this.emitDeferred()) return;
     if (buffer.streaming) {
-      if (!buffer.complete) original.destroy(); // shorter than declared: it is not whole
+      if (!buffer.complete) original.destroy(); // shorter than its Content-Length
       else original.end(buffer.lastByte, this.endCallback);
       return;
     }
@@ -267,7 +266,7 @@ export class NodeCapture {
     if (message !== undefined) response.statusMessage = message;
     this.addHeaders(headers, status);
     headers.delete("Content-Length");
-    // Trailers come behind a body without a declared length, and no other body has two.
+    // Trailers need chunked encoding. Any other body gets Content-Length, which excludes Transfer-Encoding.
     if (bodyAllowed(status) && !this.trailers && !headers.has("Trailer")) {
       headers.delete("Transfer-Encoding");
       set(headers, "Content-Length", String(body.length));
@@ -276,7 +275,7 @@ export class NodeCapture {
     original.end(body, this.endCallback);
   }
 
-  /** Sends something else in place of the handler's response. */
+  /** Sends `reply` and discards the handler's response. */
   sendInstead(reply: Reply): void {
     this.settled = true;
     if (this.emitDeferred()) return;
@@ -287,13 +286,13 @@ export class NodeCapture {
     this.original.end(reply.body, this.endCallback);
   }
 
-  /** Ends the connection, so that nobody takes what was sent for whole. */
+  /** Destroys the connection, so that the client cannot take a partial response for a complete one. */
   abort(): void {
     this.settled = true;
     if (!this.emitDeferred()) this.original.destroy();
   }
 
-  /** Tells what was held back of a client that is gone. */
+  /** Stops hiding a disconnect and emits the deferred events. Returns whether the client has disconnected. */
   private emitDeferred(): boolean {
     this.restoreSocket();
     this.showDisconnect();
@@ -306,7 +305,6 @@ export class NodeCapture {
   }
 }
 
-/** What comes before the body. */
 interface Head {
   readonly status: number;
   readonly message: string | undefined;

@@ -29,7 +29,7 @@ export class NodeSender {
       this.full = false;
       this.stop();
     };
-    // It must run before a listener that writes again. `response.on` could be that of inner compression.
+    // `drained` must run before any listener that writes again. Inner compression may have replaced `response.on`.
     this.drains = original.on("drain", drained).off("drain", drained).prependListener("drain", drained);
   }
 

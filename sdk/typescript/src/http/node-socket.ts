@@ -34,13 +34,13 @@ export function onLateDestroy(socket: Socket, listener: () => void): void {
   };
 }
 
-/** Aborted when the client leaves before its response is made, or something else has answered it. */
+/** Returns a signal that aborts when the client disconnects, or when other middleware ends the response. */
 export function disconnectSignal(response: ServerResponse): AbortSignal {
   const client = new AbortController();
   const abort = (): void => {
     client.abort(new Error("client disconnected"));
   };
-  response.once("close", abort); // also behind its end
+  response.once("close", abort); // also emitted after a normal end
   const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
   if (response.destroyed || request.socket?.destroyed === true) abort();
   return client.signal;

@@ -1,4 +1,4 @@
-/** What the adapters for Node's server share. */
+/** The code shared by the Express and Fastify adapters, whose handlers write to a Node.js response. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { restrictEncodings } from "./encoding.js";
@@ -16,31 +16,31 @@ import type { Reply } from "./problem.js";
 /** The largest status that Node sends. */
 export const nodeStatusMax = 999;
 
-/** What a framework adds to Node's server. */
+/** The framework-specific inputs of `serveNode`. */
 export interface NodeAdapter {
   readonly response: ServerResponse;
-  /** What handlers know the request by. */
+  /** The framework's objects for this request, any of which a handler may pass to `release` or `fail`. */
   readonly requests: readonly object[];
-  /** Headers that others set before the handler, sent or not. */
+  /** The response headers that outer middleware has set. */
   readonly outerHeaders: HeaderLines;
   readonly limits: ResponseLimits;
-  /** Runs the handler; its response comes by Node's. */
+  /** Starts the handler, which writes to `response`. */
   readonly begin: () => void;
-  /** Sends a reply where the handler did not run. Default: as it is. */
+  /** Sends a reply if the handler did not run. Default: `sendReply`. */
   readonly reply?: (reply: Reply) => void;
 }
 
 const bodyLostMessage = "client disconnected before the body was read";
 
 /**
- * Parsers take no body of a client that is gone, and handlers refuse a request without
- * it: that is not to be replayed to the client's next try, which has its body.
+ * Whether a 4xx may be due to an unread body. Parsers skip the body after a client disconnect, and the handler then
+ * rejects the request. That response must not be replayed to a retry.
  */
 function bodyLost(request: IncomingMessage, status: number): boolean {
   return status >= 400 && status < 500 && hasBody(request) && !request.readableEnded;
 }
 
-/** Serves an exchange over Node's response. It settles when all is sent, or the error is the framework's. */
+/** Runs the exchange, and sends its result through the Node.js response. */
 export async function serveNode<R>(exchange: Exchange<R>, adapter: NodeAdapter): Promise<void> {
   if (exchange.alreadyClaimed(adapter.requests)) {
     adapter.begin();
@@ -80,7 +80,7 @@ function send(action: SendAction, capture: NodeCapture | undefined, adapter: Nod
       else if (adapter.reply !== undefined) adapter.reply(action.reply);
       else sendReply(adapter.response, action.reply);
       break;
-    case "THROW": // the handler itself broke the connection off
+    case "THROW": // the handler destroyed the connection
     case "ABORT":
       capture?.abort();
   }

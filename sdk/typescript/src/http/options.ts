@@ -1,4 +1,4 @@
-/** What the middleware is made with. */
+/** The middleware's options, their defaults and their validation. */
 
 import type { ClaimOptions, Doer } from "../api/call.js";
 import type { Logger } from "../api/options.js";
@@ -11,15 +11,15 @@ import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
 import { type Fingerprint, validateFingerprint, rawContent } from "./scope.js";
 
-/** The most that any consumer keeps. */
+/** The largest result limit that a consumer can have. */
 export const responseBytesMax = 512 << 10;
 
-/** Says that the body is not there, and why. */
+/** Gives the reason why a replay has no body. */
 export const headerOmitted = "Idempotent-Body-Omitted";
 
 /**
- * The headers that are of one connection, one credential or one moment. Those that
- * Connection and Trailer name, and the middleware's own, are treated likewise.
+ * These are specific to one connection, credential or response. The middleware's headers, and any header listed in
+ * Connection or Trailer, are not stored either.
  */
 export const neverStoredHeaders: readonly string[] = [
   "Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
@@ -126,10 +126,10 @@ export interface IdempotencyOptions<R> {
   readonly logger?: Logger;
 }
 
-/** The options with their defaults, as far as they do not depend on the framework. */
+/** The framework-independent options, with their defaults applied. */
 export interface Settings extends StatusRules {
   readonly backend: Backend;
-  /** Runs handlers on `backend`. */
+  /** `backend`, wrapped by `guardInFlight`. */
   readonly guarded: Doer;
   readonly consumer: string;
   readonly methods: readonly string[];
@@ -145,17 +145,16 @@ export interface Settings extends StatusRules {
   readonly replayedHeader: string;
   readonly problemBase: string;
   readonly logger: Logger;
-  /** Gets what only the developer can fix. */
+  /** Receives setup errors. */
   readonly errorLogger: Pick<Logger, "warn">;
   readonly defaultFingerprint: boolean;
   /** The largest status that the framework can send. */
   readonly statusMax: number;
 }
 
-/** What a capture of a response needs. */
 export type ResponseLimits = Pick<Settings, "responseBytesMax" | "slowClientTimeoutMs">;
 
-/** Settings with what reads a request. */
+/** Adds the options that depend on the framework's request type `R`. */
 export interface RequestSettings<R> extends Settings {
   readonly principal: (request: R) => string | Promise<string>;
   readonly key: KeySource<R>;
@@ -171,7 +170,7 @@ const waitMaxMs = 30_000;
 const leaseMinMs = 1000;
 const leaseMaxMs = 24 * 3_600_000;
 
-/** Fills in the defaults, and throws one TypeError that names all faults. */
+/** Applies the defaults. Throws a TypeError that lists every invalid option. */
 export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, component = "http"): RequestSettings<R> {
   const stripe = o.stripe ?? false;
   const replayedHeader = o.replayedHeader ?? "Idempotent-Replayed";
@@ -189,7 +188,7 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, compo
     time: o.time,
     claim: { ...(o.waitMs ? { waitMs: o.waitMs } : {}), ...(o.leaseMs ? { leaseMs: o.leaseMs } : {}) },
     requestBytesMax: o.requestBytesMax ?? 1 << 20,
-    responseBytesMax: o.responseBytesMax ?? 256 << 10, // as many as a consumer keeps by default
+    responseBytesMax: o.responseBytesMax ?? 256 << 10, // a consumer's default result limit
     slowClientTimeoutMs: o.slowClientTimeoutMs ?? 150_000,
     serverErrors: o.serverErrors ?? (stripe ? "REPLAY" : "LEAVE"),
     finalStatuses: o.finalStatuses ?? [],
@@ -244,11 +243,11 @@ function validate<R>(o: IdempotencyOptions<R>, s: RequestSettings<R>): string[] 
   return rules.flatMap(([bad, message]) => (bad ? [message] : []));
 }
 
-/** Plain JavaScript may pass anything. */
+/** A run-time check, because JavaScript callers can pass any value. */
 export function hasMethod(value: unknown, name: string): boolean {
   return typeof value === "object" && value !== null && typeof Reflect.get(value, name) === "function";
 }
 
 function within(n: number, min: number, max: number): boolean {
-  return n >= min && n <= max; // NaN is neither
+  return n >= min && n <= max; // false for NaN
 }

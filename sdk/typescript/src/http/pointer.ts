@@ -1,12 +1,12 @@
-/** What a JSON pointer finds in a body, without trust in the body. */
+/** Looks up a JSON pointer in an untrusted body. */
 
-/** What stands there, or why nothing can be said. */
+/** FAULT means that the body is invalid or ambiguous JSON. */
 export type LookupResult =
   | { readonly found: "VALUE"; readonly text: string; readonly value: unknown }
   | { readonly found: "NOTHING" }
   | { readonly found: "FAULT"; readonly fault: string };
 
-/** Reads a JSON pointer (RFC 6901); a text says what is wrong with it. */
+/** Parses a JSON pointer (RFC 6901) into member names, or returns an error message. */
 export function parsePointer(pointer: string): readonly string[] | string {
   const quoted = JSON.stringify(pointer);
   if (!pointer.startsWith("/")) return `JSON pointer ${quoted} must start with a slash`;
@@ -15,15 +15,14 @@ export function parsePointer(pointer: string): readonly string[] | string {
 }
 
 /**
- * Finds what `path` points to in a JSON text. Names are compared as they are, and those
- * on the way may occur once only: each reader would make something else of the request.
- * A number's `text` is as it was written, which its value may not be.
+ * Finds the value at `path`. Names must match exactly. A duplicate member on the path is an error, because parsers
+ * disagree on which value applies. The result's `text` preserves a number that `value` may have rounded.
  */
 export function lookUp(body: Uint8Array, path: readonly string[]): LookupResult {
   let text: string;
   try {
     text = new TextDecoder("utf-8", { fatal: true }).decode(body); // drops a byte order mark
-    JSON.parse(text); // so that what follows need not look for faults
+    JSON.parse(text); // validates the text, so the scanner below need not
   } catch {
     return { found: "FAULT", fault: "the body is not valid JSON" };
   }
@@ -36,7 +35,7 @@ export function lookUp(body: Uint8Array, path: readonly string[]): LookupResult 
   return { found: "VALUE", text: text.trim(), value };
 }
 
-/** What an object or array has under a name. */
+/** Returns the JSON text of an object's member or an array's element. */
 function member(text: string, name: string): string | LookupResult {
   let value: string | undefined;
   for (const [memberName, json] of members(text)) {
@@ -58,11 +57,11 @@ export function* members(text: string): Generator<[name: string, json: string]> 
     if (!list) {
       const end = afterValue(text, at);
       memberName = String(JSON.parse(text.slice(at, end)));
-      at = afterSpace(text, afterSpace(text, end) + 1); // behind the colon
+      at = afterSpace(text, afterSpace(text, end) + 1); // skips the colon
     }
     const end = afterValue(text, at);
     yield [memberName, text.slice(at, end)];
-    at = afterSpace(text, end) + 1; // behind the comma, or the end
+    at = afterSpace(text, end) + 1; // skips the comma or closing bracket
   }
 }
 
@@ -71,7 +70,7 @@ function afterSpace(text: string, at: number): number {
   return at;
 }
 
-/** The end of the value that begins here, in a text that is known to be valid. */
+/** Returns the position after the value that starts at `at`. `text` must be valid JSON. */
 function afterValue(text: string, at: number): number {
   let depth = 0;
   do {

@@ -21,7 +21,7 @@ export interface WebhookPreset {
   readonly fingerprint: Fingerprint<unknown>;
 }
 
-/** What a request claims about its signature. */
+/** The unverified signature fields of a request. */
 interface SignedHeaders {
   /** Signed before the body. */
   readonly prefix?: string;

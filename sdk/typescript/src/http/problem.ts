@@ -1,4 +1,4 @@
-/** The answers that do not come from the service's own handler. They are described in PROBLEMS.md of the Go package. */
+/** The error responses that the middleware generates. sdk/go/idemhttp/PROBLEMS.md documents them. */
 
 import { WarifuError } from "../api/error.js";
 import type { ErrorKind } from "../api/error.js";
@@ -10,20 +10,19 @@ import { bodyAllowed, type HeaderLines, set } from "./headers.js";
 /** The page that describes the types; the default of `problemBase`. */
 export const problemPage = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#";
 
-/** What is told to those that are to come again when nobody said when, in milliseconds. */
+/** Minimum values of Retry-After. */
 const retryAfterDefaultMs = 1000;
-/** When somebody has found out what happened. */
+/** Longer, because an operator must resolve the event first. */
 const retryAfterInDoubtMs = 60_000;
 
-/** One way in which a request is answered without its handler's response. */
 export interface Problem {
-  /** Of its type. */
+  /** The end of the type URI. */
   readonly slug: string;
   readonly status: number;
   readonly title: string;
-  /** Unless 0 the same request may succeed later, and Retry-After is at least this. */
+  /** The minimum Retry-After, or 0 if a retry cannot succeed. */
   readonly retryAfterMinMs: number;
-  /** Stripe's words for it. */
+  /** The error type and code in Stripe mode. */
   readonly stripeType: string;
   readonly stripeCode: string;
 }
@@ -42,7 +41,7 @@ const request = "invalid_request_error";
 const idempotency = "idempotency_error";
 const api = "api_error";
 
-/** The problems. Their slugs and statuses are an interface. */
+/** The slugs and statuses are public API. */
 export const problems = {
   keyMissing: problem("key-missing", 400, "The request needs an idempotency key.", [request, "idempotency_key_missing"]),
   keyInvalid: problem("key-invalid", 400, "The idempotency key is not valid.", [request, "idempotency_key_invalid"]),
@@ -95,7 +94,7 @@ export const problems = {
   ]),
 } as const satisfies Readonly<Record<string, Problem>>;
 
-/** A problem, and when to come again; 0 when nobody said. */
+/** `afterMs` is the retry delay that the backend requested, or 0. */
 export interface ProblemWithDelay {
   readonly problem: Problem;
   readonly afterMs: number;
@@ -108,13 +107,12 @@ const decisions: Readonly<Record<Refusal["decision"], Problem>> = {
   TOO_OLD: problems.tooOld,
 };
 
-/** The problem that a decision is. */
 export function problemForDecision(result: Refusal): ProblemWithDelay {
   const afterMs = "retryAfterMs" in result ? result.retryAfterMs : 0;
   return { problem: decisions[result.decision], afterMs };
 }
 
-/** The service's own faults, which coming again does not mend. */
+/** Server-side bugs and misconfiguration, which a retry cannot fix. */
 const internalKinds: ReadonlySet<ErrorKind> = new Set([
   "INVALID",
   "UNAUTHENTICATED",
@@ -124,25 +122,21 @@ const internalKinds: ReadonlySet<ErrorKind> = new Set([
   "INTERNAL",
 ]);
 
-/**
- * The problem that an error of the backend is. What is none of the above is unavailable:
- * the service cannot be asked, has too much to do, is over its own quota or going down; a
- * database says no in its own words.
- */
+/** Any error outside `internalKinds`, such as an outage, overload or a database error, maps to `unavailable`. */
 export function problemForError(error: unknown): ProblemWithDelay {
   const callError = error instanceof WarifuError ? error : undefined;
   const isInternal = callError !== undefined && internalKinds.has(callError.kind);
   return { problem: isInternal ? problems.internal : problems.unavailable, afterMs: callError?.retryAfterMs ?? 0 };
 }
 
-/** A response that is all there. */
+/** A complete, buffered response. */
 export interface Reply {
   readonly status: number;
   readonly headers: HeaderLines;
   readonly body: Bytes;
 }
 
-/** A reply whose length is told. */
+/** Builds a reply with the correct Content-Length. */
 export function completeReply(status: number, headers: HeaderLines, body: Bytes): Reply {
   headers.delete("Content-Length");
   if (!bodyAllowed(status)) return { status, headers, body: new Uint8Array() };
@@ -150,17 +144,16 @@ export function completeReply(status: number, headers: HeaderLines, body: Bytes)
   return { status, headers, body };
 }
 
-/** How a problem is told. */
 export interface ProblemOptions {
   readonly base: string;
   readonly stripe: boolean;
   readonly detail?: string;
   readonly afterMs?: number;
-  /** Of a webhook receiver: the delivery that was not accepted. */
+  /** Set by a webhook receiver to the delivery that it did not accept. */
   readonly delivery?: { readonly id: string };
 }
 
-/** Writes a problem (RFC 9457) behind the headers that are there. */
+/** Builds an RFC 9457 response, adding to the given headers. */
 export function problemReply(p: Problem, options: ProblemOptions, headers: HeaderLines): Reply {
   const status = options.stripe && p === problems.keyReused ? 400 : p.status;
   const type = options.base + p.slug;
@@ -180,7 +173,7 @@ export function problemReply(p: Problem, options: ProblemOptions, headers: Heade
   return completeReply(status, headers, utf8(JSON.stringify(document)));
 }
 
-/** Rounds up: who comes too early comes twice. */
+/** Rounds up, so that the client does not retry too early. */
 function ceilSeconds(ms: number): string {
   return String(Math.ceil(ms / 1000));
 }

@@ -1,7 +1,7 @@
 import { BodyBuffer } from "./held.js";
 import type { BodyRead } from "./unread.js";
 
-/** Reads all, unless it is too long. */
+/** Reads a whole stream of at most `max` bytes. */
 export async function readStream(body: ReadableStream<Uint8Array> | null, max: number): Promise<BodyRead> {
   if (body === null) return { read: "BODY", body: new Uint8Array() };
   const buffer = new BodyBuffer(max);

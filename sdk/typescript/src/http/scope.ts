@@ -1,4 +1,4 @@
-/** What a key belongs to, and what must be the same in every try. */
+/** Derives a request's event ID and content digests. */
 
 import type { Scheme } from "../digest/index.js";
 import type { Digest, Result, WarifuEvent } from "../api/event.js";
@@ -64,7 +64,7 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
   };
 }
 
-/** What is wrong with a fingerprint. */
+/** Returns the error messages for an invalid fingerprint. */
 export function validateFingerprint<R>(f: Fingerprint<R>): string[] {
   const length = utf8(f.scheme).length;
   if (length > 0 && length <= schemeBytesMax && typeof f.content === "function") return [];
@@ -82,15 +82,14 @@ export async function eventId(principal: string, method: string, path: string, k
   return `http/v1/${hex(await sha256(joinKey(principal, method, path, key)))}`;
 }
 
-/** The fingerprint of one request. */
 export async function requestDigest(scheme: string, method: string, path: string, content: Uint8Array): Promise<Digest> {
   return { scheme, value: await sha256(concat([joinKey(method, path), content])) };
 }
 
 /**
- * Claims an event whose digests are the raw one and, optionally, a relaxed one. Records keep
- * the raw digest because earlier releases know no other. A difference in any shared scheme is
- * a mismatch, so after one this claims again with the relaxed digest alone.
+ * Claims an event with a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
+ * Records keep the exact digest because earlier releases know no other. A difference in any shared scheme is a
+ * mismatch, so after a mismatch it claims again with only the relaxed digest.
  */
 export async function doRelaxed(
   event: WarifuEvent,
@@ -108,13 +107,10 @@ export function queryOf(view: RequestView): Bytes {
   return latin1(at < 0 ? "" : view.target.slice(at + 1));
 }
 
-/**
- * The path as the client wrote it. What may not stand in a path is escaped, as Go does
- * with what it was sent, so that replicas of both languages mean one path.
- */
+/** The path that the client sent. Invalid characters are escaped as in Go, so both SDKs derive the same event ID. */
 export function pathOf(view: RequestView): string {
   const [target = ""] = view.target.split("?", 1);
-  const path = target.replace(/^[A-Za-z][A-Za-z0-9+.-]*:\/\/[^/]*/, ""); // of a request to a proxy
+  const path = target.replace(/^[A-Za-z][A-Za-z0-9+.-]*:\/\/[^/]*/, ""); // strips the origin of an absolute URL
   if (/^[A-Za-z0-9\-_.~!$&'()*+,;=:@[\]/%]*$/.test(path) || /%(?![0-9A-Fa-f]{2})/.test(path)) return path;
   const decoded = path.replace(/%(..)/g, (_, code: string) => String.fromCharCode(Number.parseInt(code, 16)));
   return decoded.replace(/[^A-Za-z0-9\-_.~$&+,/:;=@]/g, percent);

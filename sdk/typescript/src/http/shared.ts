@@ -1,4 +1,4 @@
-/** What every adapter gives its users. */
+/** The public API that every framework entry point re-exports. */
 
 export type { Backend, IdempotencyOptions } from "./options.js";
 export { fail, grantOf, release, type ServerErrors, signalOf } from "./judge.js";

@@ -17,7 +17,7 @@ export class SlowClientTimer {
     this.#drop = drop;
   }
 
-  /** The handler waits until the client has read `bytes`. */
+  /** Call it when the handler starts waiting for the client to read `bytes`. */
   start(bytes: number): void {
     this.stop();
     this.#sinceMs = performance.now();
@@ -32,7 +32,7 @@ export class SlowClientTimer {
   }
 }
 
-/** How long a stream may continue without its client. It may be endless. */
+/** How long a stream may continue without its client. An endless stream would otherwise hold its key forever. */
 export function abandonedStreamMs(slowClientTimeoutMs: number): number {
   return 2 * slowClientTimeoutMs;
 }

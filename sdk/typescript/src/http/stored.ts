@@ -1,8 +1,7 @@
 /**
- * How a response is stored, the same as in Go, so that replicas of both languages replay
- * each other's: its body is the result's body, so that whoever looks at the event reads
- * what the client read; the rest is metadata, which stays when a body is omitted. Header
- * lines are form-encoded, which takes any bytes.
+ * The stored format of a response. It matches Go's idemhttp, so each SDK can replay the other's responses. The body is
+ * stored unchanged as the result's body, so an operator sees what the client received. Everything else is metadata,
+ * which is kept even if the body is omitted. Headers are form-encoded, because they can contain any bytes.
  */
 
 import type { Completion, Omission, Stored } from "../api/event.js";
@@ -16,30 +15,30 @@ const metaStatus = "http-status";
 const metaHeader = "http-header";
 /** RFC 3339. */
 const metaExpires = "http-expires";
-/** With `metaSum`: of a body that is not kept. */
+/** This and `metaSum` are set only for an omitted body. */
 const metaLength = "http-length";
 const metaSum = "http-sha256";
 
-/** Bounds the encoded header lines, so that all metadata stays below the contract's 4 KiB. */
+/** Bounds the encoded headers, so that the metadata stays below the server's 4 KiB limit. */
 const headerBytesMax = 3 << 10;
-/** The contract's bound, in bytes. */
+/** The server's limit, in bytes. */
 const contentTypeMax = 255;
 
-/** What a handler made, whole. */
+/** The handler's finished response. */
 export interface CapturedResponse {
   readonly status: number;
-  /** What the handler changed. */
+  /** Only the headers that the handler added or changed. */
   readonly headers: HeaderLines;
   readonly body: Bytes;
-  /** Of a body that was too large to be held. */
+  /** Set if the body was dropped because it was too large or interrupted. */
   readonly tooLarge: { readonly size: number; readonly sha256: string } | undefined;
-  /** Its head has been sent. */
+  /** Whether the headers have already been sent. */
   readonly streaming: boolean;
   /** It was stopped, because it did not end after its client had gone. */
   readonly interrupted?: boolean;
 }
 
-/** The stored form of a response, and which headers found no room. */
+/** Returns the stored form of a response, and the names of the headers that did not fit. */
 export function completionOf(
   s: Settings,
   r: CapturedResponse,
@@ -50,9 +49,8 @@ export function completionOf(
   if (expires !== undefined) metadata[metaExpires] = `${expires.toISOString().slice(0, 19)}Z`;
   let body = r.body;
   if (r.tooLarge !== undefined) {
-    // Longer than any result may be, it makes the client complete with TOO_LARGE. What is
-    // sent in its place is its digest; the digest of the true body is in the metadata, so
-    // that another result is still told apart.
+    // This placeholder exceeds every result limit, so the SDK completes with TOO_LARGE and sends only its digest. The
+    // real body's digest is in the metadata, so different responses stay distinguishable.
     body = new Uint8Array(responseBytesMax + 1);
     metadata[metaLength] = String(r.tooLarge.size);
     metadata[metaSum] = r.tooLarge.sha256;
@@ -61,10 +59,7 @@ export function completionOf(
   return { completion: { body, metadata, ...(contentType === "" ? {} : { contentType }) }, dropped };
 }
 
-/**
- * A content type as the contract takes it; empty when it does not: that would cost the
- * completion. It stays in the header lines.
- */
+/** Returns "" for a content type that would fail the completion. It is then stored only among the headers. */
 function storableType(line: string): string {
   if (line.length > contentTypeMax || /[\x00-\x1f\x7f]/.test(line)) return "";
   try {
@@ -74,7 +69,6 @@ function storableType(line: string): string {
   }
 }
 
-/** The headers that may be stored, and replayed. */
 function storableHeaders(s: Settings, headers: HeaderLines): HeaderLines {
   const deny = new Set([...neverStoredHeaders, ...s.deny, ...headerNamesIn(joined(headers, "Connection")), ...headerNamesIn(joined(headers, "Trailer"))]);
   const lines: HeaderLines = new Map();
@@ -85,10 +79,7 @@ function storableHeaders(s: Settings, headers: HeaderLines): HeaderLines {
   return lines;
 }
 
-/**
- * Writes header lines, as many as have room: those that say what the body is before the
- * others, and short ones first.
- */
+/** Encodes as many headers as fit. Content-*, Location and Etag have priority, followed by the shortest headers. */
 function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly dropped: readonly string[] } {
   const all = [...headers].map(([name, values]) => {
     const size = encodeForm(new Map([[name, values]])).length + 1;
@@ -112,20 +103,17 @@ function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly 
 
 /** A stored response. */
 export interface Replay {
-  /** 0: it is not known any more. */
+  /** 0 if no valid status was stored. */
   readonly status: number;
   readonly headers: HeaderLines;
   readonly body: Bytes;
   readonly omitted: Omission;
   readonly expires: Date | undefined;
-  /** What was stored is broken. */
+  /** Why the stored response is corrupt, or "". */
   readonly error: string;
 }
 
-/**
- * Reads a stored response back. What another program stored for the event, such as an
- * operator who resolved it, has a body at most.
- */
+/** Decodes a stored response. A result from another source, such as an operator, has no status or headers. */
 export function readStored(s: Settings, stored: Stored): Replay {
   const { [metaStatus]: status, [metaHeader]: lines = "", [metaExpires]: at } = stored.metadata;
   const omitted = stored.omitted === "NONE" && metaSum in stored.metadata ? "TOO_LARGE" : stored.omitted;
@@ -138,19 +126,18 @@ export function readStored(s: Settings, stored: Stored): Replay {
   if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, error: "invalid stored status" };
   const expires = at === undefined ? undefined : new Date(at);
   if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, error: "invalid stored expiry" };
-  return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // also what was stored before a name was denied
+  return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // a header may be newly denied
 }
 
-/** Headers that describe a body, and go when it does. */
+/** These describe the body, so a replay without its body omits them. */
 const bodyHeaders = [
   "Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Content-Range", "Content-Location",
   "Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag",
 ]; // prettier-ignore
 
 /**
- * Puts a replay behind the headers that are there. Without its body it has the status
- * that the client is to know, so that it does not try again under another key, and a
- * header that says what is missing.
+ * Builds the reply for a replay, adding to the given headers. If the body was omitted, a header gives the reason. The
+ * status stays the original one, so that the client does not repeat the request with a new key.
  */
 export function replayReply(p: Replay, headers: HeaderLines, addHeaders: (headers: HeaderLines) => void): Reply {
   for (const [name, values] of p.headers) headers.set(name, values);

@@ -15,7 +15,7 @@ export interface TransactionalOptions<T> {
    */
   readonly apply: (
     event: WarifuEvent,
-    // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- as a handler's
+    // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
     run: (tx: T, signal: AbortSignal) => Completion | void | Promise<Completion | void>,
     options: { readonly signal?: AbortSignal },
   ) => Promise<Result>;
@@ -56,7 +56,7 @@ export function transactional<T>(options: TransactionalOptions<T>): Transactiona
             fence: 0n,
             attempt: 1,
             takeover: "NONE",
-            leaseUntilMs: Infinity, // as long as the transaction
+            leaseUntilMs: Infinity, // the grant lasts as long as the transaction
             recorded: false,
           };
           transactions.set(grant, tx);

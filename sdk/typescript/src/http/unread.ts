@@ -1,4 +1,4 @@
-/** Bodies that cannot be had. */
+/** The result of reading a request body, and the problem response for each failure. */
 
 import type { Settings } from "./options.js";
 import { type Problem, problems } from "./problem.js";
@@ -10,20 +10,20 @@ export type BodyRead =
 
 export type ReadFailure = "TOO_LARGE" | "BROKEN" | "READ_BEFORE";
 
-/** The body was read before: its fingerprint would be the same for every request. */
+/** Such a request must fail. Otherwise all requests without their bodies would have the same fingerprint. */
 const bodyReadBefore =
   "warifu: a body parser consumed the request before the idempotency middleware. Mount the middleware first, or keep " +
   "the bytes: NestFactory.create(AppModule, { rawBody: true }) in NestJS, or " +
   "express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } }) in Express.";
 
-/** Reports what is not the client's doing. */
+/** Logs server-side problems and ignores client errors. */
 export function logFailure(s: Settings, p: Problem, error: unknown): void {
   if (p !== problems.internal && p !== problems.unavailable && p !== problems.outcomeUnknown) return;
   const logger = p === problems.internal ? s.errorLogger : s.logger;
   logger.warn("warifu: request failed", { problem: p.slug, consumer: s.consumer, error });
 }
 
-/** What a request is told whose body cannot be had; who does not know why finds it in the log. */
+/** READ_BEFORE is a setup error, so its explanation goes to the log instead of the client. */
 export function problemForBody(s: Settings, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
   if (failure === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
   if (failure === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };

@@ -1,4 +1,4 @@
-/** A response of a fetch handler, held back until it is stored. */
+/** The code shared by the fetch and Hono adapters, whose handlers return a web `Response`. */
 
 import { copyOf } from "./bytes.js";
 import { restrictEncodings } from "./encoding.js";
@@ -18,7 +18,7 @@ import type { CapturedResponse } from "./stored.js";
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
 
-/** The view of a request; `target` where the runtime knows the request line better than its URL does. */
+/** Pass `target` if the runtime exposes the original request target, because `request.url` is normalized. */
 export function webView(request: Request, target?: string): RequestView {
   return {
     method: request.method,
@@ -40,7 +40,7 @@ export async function readWebBody(request: Request, max: number): Promise<BodyRe
   return read.read === "BODY" && declared >= 0 && declared !== read.body.length ? { read: "READ_BEFORE" } : read;
 }
 
-/** The request with its body from memory, if it is there, and the signal of its run. */
+/** Returns a copy of the request with the buffered body and `signal`, or the original if its body was not read. */
 export function requestWith<R>(request: Request, exchange: Exchange<R>, signal?: AbortSignal): Request {
   const body = exchange.bodyCopy();
   if (body === undefined) return request;
@@ -59,23 +59,22 @@ function copyRequest(request: Request, init: RequestInit): Request {
   }
 }
 
-/** A reply as a fetch handler returns it. */
 export function toResponse(reply: Reply): Response {
-  // Runtimes guess the type of a body, but of none.
+  // An empty body becomes null, so that the runtime does not add a default Content-Type.
   return new Response(reply.body.length > 0 ? reply.body : null, { status: reply.status, headers: toFetch(reply.headers) });
 }
 
-/** What a framework adds to fetch. */
+/** The framework-specific inputs of `serveWeb`. */
 export interface WebAdapter {
   readonly client: AbortSignal;
-  /** Headers that others set before the handler, and that are in its response all the same. */
+  /** The headers that outer middleware has set. The framework merges them into the handler's response. */
   readonly outerHeaders: HeaderLines;
   readonly limits: ResponseLimits;
   readonly canRerun: boolean;
   readonly handle: (run: RunState) => Response | Promise<Response>;
 }
 
-/** Serves an exchange. It settles when a response can be sent: when it is stored, or its first part is more than is held. */
+/** Runs the exchange. It resolves once the outcome is decided, or earlier if the response is streamed. */
 export function serveWeb<R>(exchange: Exchange<R>, adapter: WebAdapter): Promise<Response> {
   return new Promise((resolve, reject) => {
     let capture: WebCapture | undefined;
@@ -124,7 +123,7 @@ class WebCapture {
   private readonly headers: HeaderLines;
   private out: ReadableStreamDefaultController<Uint8Array> | undefined;
   readonly #slowClient: SlowClientTimer;
-  /** The runtime may still be sending an earlier part. */
+  /** Scales the slow-client timeout, because the runtime may still be sending an earlier, larger chunk. */
   #largestPart = 0;
   readonly #pacer = new Pacer();
   #reading = true;
@@ -145,7 +144,7 @@ class WebCapture {
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
   }
 
-  /** Reads the response to its end. Where that is more than is held, `send` gets what goes out meanwhile. */
+  /** Reads the handler's response to its end. If streaming starts, it calls `send` with the outgoing response. */
   async capture(send: (response: Response) => void): Promise<CapturedResponse> {
     const { reader, buffer } = this;
     if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.#startStreaming());
@@ -157,7 +156,7 @@ class WebCapture {
       for (;;) {
         const part = await reader?.read();
         if (part === undefined || part.done) break;
-        const value: unknown = part.value; // whatever a stream's source puts there
+        const value: unknown = part.value; // a stream can yield any value, despite its type
         if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
         this.#largestPart = Math.max(this.#largestPart, value.length);
         const appended = buffer.append(value);
@@ -173,7 +172,7 @@ class WebCapture {
     return buffer.response(this.response.status, changedHeaders(this.adapter.outerHeaders, this.headers));
   }
 
-  /** The response that goes out while it is made. Its end comes with `send`. */
+  /** Returns the outgoing streamed response. Its body stays open until `send` is called. */
   #startStreaming(): Response {
     const headers: HeaderLines = new Map(this.headers);
     const { first, declared } = this.buffer.stream(declaredLength(joined(headers, "Content-Length")));
@@ -194,7 +193,7 @@ class WebCapture {
       },
       { highWaterMark: 1 },
     );
-    if (this.adapter.client.aborted) this.abort(this.adapter.client.reason); // the runtime may neither read nor cancel the body
+    if (this.adapter.client.aborted) this.abort(this.adapter.client.reason); // the runtime may never read or cancel it
     return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
@@ -209,7 +208,7 @@ class WebCapture {
     }, abandonedStreamMs(this.adapter.limits.slowClientTimeoutMs));
   }
 
-  /** Passes a part on, and waits until the client has room. */
+  /** Enqueues a chunk for the client, and waits while there is backpressure. */
   async #forward(part: Uint8Array): Promise<void> {
     if (part.length > 0) this.out?.enqueue(copyOf(part));
     if (this.out === undefined && this.#pacer.due(part.length)) await new Promise((resolve) => setTimeout(resolve));
@@ -222,14 +221,14 @@ class WebCapture {
     }
   }
 
-  /** The handler's response, or the end of what is being sent. */
+  /** Returns the buffered response, or ends a streamed one. */
   send(): Response {
     const { buffer, out } = this;
     if (buffer.streaming) {
       if (buffer.lastByte !== undefined) out?.enqueue(buffer.lastByte);
       if (buffer.complete) out?.close();
       else out?.error(new Error("response is shorter than its Content-Length"));
-      return new Response(null); // the other one was returned long ago
+      return new Response(null); // unused: the streamed response was already returned
     }
     const headers: HeaderLines = new Map(this.headers);
     const { body } = buffer.response(0, headers);
@@ -241,7 +240,7 @@ class WebCapture {
     return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
-  /** Breaks off what is being sent, so that nobody takes it for whole. */
+  /** Fails the outgoing stream, so that the client cannot take a partial response for a complete one. */
   abort(error: unknown): void {
     this.out?.error(error);
     this.#continueWithoutClient();

@@ -1,4 +1,4 @@
-/** One event in one open transaction. */
+/** Applies an event inside an open transaction. */
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
 import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
@@ -44,16 +44,16 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
 
-/** What one application needs beside its event. */
+/** The inputs of `applyEvent`. */
 export interface ApplyCall<C> {
   readonly settings: Settings;
   readonly tenant: string;
   readonly tx: C & TransactionClient;
-  /** Runs a statement in the transaction, and throws when the caller is gone. */
+  /** Runs a statement in the transaction. Throws if the caller's signal has aborted. */
   readonly query: QueryFn;
-  /** The driver says that there is no transaction any more. */
+  /** Whether the driver reports that the transaction has ended. */
   readonly ended: () => boolean;
-  /** Makes sure that nothing of what was done can be committed. */
+  /** Prevents the event's writes from being committed. */
   readonly undo: () => Promise<void>;
   /** Called when the database turns out to have a synchronous standby. */
   readonly onStandby?: () => void;
@@ -62,16 +62,16 @@ export interface ApplyCall<C> {
   readonly signal: AbortSignal;
 }
 
-/** Bounds how often a record is looked for that comes and goes. */
+/** Bounds the tries when a record is deleted between the insert and the read. */
 const insertTries = 3;
 
-/** What is wrong with a call before anything is asked. */
+/** Validates the arguments before any statement runs. */
 export function checkCall(event: WarifuEvent, handler: unknown): void {
   checkEvent(event);
-  if (typeof handler !== "function") throw invalid("handler", "a function"); // said by JavaScript's callers
+  if (typeof handler !== "function") throw invalid("handler", "a function"); // JavaScript callers can pass any value
 }
 
-/** Statements outside of a transaction would be committed one by one. */
+/** Throws unless a transaction is open. Otherwise each statement would commit separately. */
 export async function checkTransaction(tx: TransactionClient, query: QueryFn): Promise<void> {
   if (await isInTransaction(tx, query)) return;
   throw new TypeError("inbox: apply requires a connection with an open transaction, not a pool or an idle connection");
@@ -94,14 +94,14 @@ async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<b
   }
 }
 
-/** Reports whether the row came from a database with a synchronous standby, and tells the committer. */
+/** Returns whether the row reports a synchronous standby, and calls `onStandby` if so. */
 function noteStandby<C>(a: ApplyCall<C>, row: unknown): boolean {
   const synchronous = rowReader(row)("synchronous") === "true";
   if (synchronous) a.onStandby?.();
   return synchronous;
 }
 
-/** Runs the handler when the event is new, and answers with what is known otherwise. */
+/** Runs the handler if the event is new, and otherwise returns the decision for its record. */
 export async function applyEvent<C>(a: ApplyCall<C>): Promise<InboxResult> {
   const key = await keyHash(a.tenant, a.event);
   for (let i = 0; i < insertTries; i++) {
@@ -113,11 +113,11 @@ export async function applyEvent<C>(a: ApplyCall<C>): Promise<InboxResult> {
     if (noteStandby(a, rows[0]) && (await a.query(a.settings.statements.lock, [key])).rows.length === 0) continue;
     return replay(rows[0], a.event);
   }
-  // The database's own code for it, so that everybody's rules for running transactions again know it.
+  // The SQLSTATE of a serialization failure, so that the caller's retry logic recognizes the error.
   throw Object.assign(new Error("inbox: the record was deleted concurrently; retry the transaction"), { code: "40001" });
 }
 
-/** Whatever ends it early leaves nothing to be committed; undefined when the event is not new. */
+/** Inserts the record and runs the handler, or returns undefined if the record exists. An error undoes the writes. */
 async function runIfNew<C>(a: ApplyCall<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
   try {
     const { settings, event } = a;
@@ -151,7 +151,7 @@ function insert<C>({ settings, tenant, event }: ApplyCall<C>, key: Uint8Array, q
   return query(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
 }
 
-/** Puts the event in doubt if its handler ended the transaction without `tx.query`, for example below a wrapper. */
+/** Puts the event in doubt if the handler ended the transaction unnoticed, such as on the connection that `tx` wraps. */
 async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
   const query: QueryFn = (text, values) => withTimeout(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
   if (!a.ended()) {
@@ -180,7 +180,7 @@ async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promi
   }
   const stored = storedOf(done, maxBody, now);
   const { rowCount } = await a.query(statements.complete, [key, ...completionValues(stored)]);
-  check(); // a query that the handler did not await has ended by now, and may have led to another
+  check(); // a query that the handler did not await may have used `tx` again by now
   if (rowCount !== 1) {
     throw new Error(
       "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
@@ -189,7 +189,10 @@ async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promi
   return { decision: "GRANTED", accepted: true, stored, expiresAt: undefined };
 }
 
-/** What the handler says of the event. Its own error says nothing of this event's calls, whatever it is. */
+/**
+ * Returns the handler's completion or rejection. Any other error is rethrown after `consumeMark`, so that a Warifu
+ * error inside it is not read as a decision about this event.
+ */
 async function callHandler<C>(a: ApplyCall<C>, tx: C): Promise<Completion> {
   try {
     return (await a.handler(tx, a.signal)) ?? {};

@@ -19,9 +19,9 @@ export interface CountsAttempts {
 }
 
 /**
- * Adds `delta` to an event's count in a transaction of its own, and returns the new count. At 0 or below it deletes
- * the row and returns 0. After an error, `delta` was added at most once. An inbox that does not come from
- * `createInbox` has no counter, and its count is always 0.
+ * Adds `delta` to an event's count in a separate transaction, and returns the new count. At 0 or below it deletes the
+ * row and returns 0. After an error, `delta` was added at most once. An inbox that does not come from `createInbox` has
+ * no counter, and its count is always 0.
  */
 export async function addAttempts(
   inbox: object,

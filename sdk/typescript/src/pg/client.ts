@@ -1,4 +1,4 @@
-/** What the inbox needs of a driver: node-postgres, or what has its shape. */
+/** The driver interfaces that the inbox needs. node-postgres implements them. */
 
 import { onAbort } from "../runtime/abort.js";
 import { sleep } from "../runtime/clock.js";
@@ -64,33 +64,28 @@ export type ClientOf<P extends ConnectionPool> = P extends {
     : C
   : PooledClient;
 
-/** One statement of ours. */
 export type QueryFn = (text: string, values?: unknown[]) => Promise<Answer>;
 
-/** The driver knows that there is no transaction any more. Drivers that cannot tell are believed to be in one. */
+/** Whether the driver reports that no transaction is open. False if it does not report a status. */
 export function isTxEnded(tx: TransactionClient): boolean {
   return tx.getTransactionStatus?.() === "I";
 }
 
-/** Throws when the caller does not wait any more. Nothing was changed. */
+/** Call it only before the commit, because the error states that nothing was applied. */
 export function throwIfAborted(signal: AbortSignal | undefined): void {
   if (signal?.aborted === true) throw abortError(signal, true);
 }
 
-/**
- * The caller's signal was aborted. As for calls of a client, only a deadline leaves the
- * question open; a caller that cancels does not want it answered.
- */
+/** The error for an aborted signal. As in the Warifu client, a timeout is UNAVAILABLE and any other abort is CANCELED. */
 export function abortError(signal: AbortSignal, notApplied: boolean): WarifuError {
   const cause: unknown = signal.reason;
   const timedOut = cause instanceof Error && cause.name === "TimeoutError";
   return new WarifuError({ op: "inbox", kind: timedOut ? "UNAVAILABLE" : "CANCELED", notApplied, cause });
 }
 
-/** What `bounded` throws. */
 export class DeadlineError extends Error {}
 
-/** Waits for `work` for at most `ms`, then throws a `Late`; what becomes of it later is dropped. */
+/** Waits up to `ms` for `work`, then throws a `DeadlineError` and ignores the eventual result. */
 export async function withTimeout<T>(work: Promise<T>, ms: number, operation: string): Promise<T> {
   const timer = new AbortController();
   const timedOut = sleep(ms, timer.signal).then((slept) => {
@@ -101,11 +96,11 @@ export async function withTimeout<T>(work: Promise<T>, ms: number, operation: st
     return await Promise.race([work, timedOut]);
   } finally {
     timer.abort();
-    timedOut.catch(() => undefined); // of who lost the race nobody asks
+    timedOut.catch(() => undefined); // prevents an unhandled rejection
   }
 }
 
-/** Waits for `work`, or until the signal is aborted, and calls `left` then. */
+/** Waits for `work`. If the signal aborts first, it calls `onAborted` and throws. */
 export async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined, onAborted: () => void): Promise<T> {
   if (signal === undefined) return work;
   let removeListener: (() => void) | undefined;

@@ -3,12 +3,13 @@
 import { WarifuError } from "../api/error.js";
 import { ageOf, isTooOld } from "./event.js";
 
-/** How far the two clocks can differ before the local one counts. */
+/** The largest difference between the clocks at which the inbox relies on the database's clock alone. */
 export const clockToleranceMs = 60_000;
 
 /**
- * Like `isTooOld`, but throws UNAVAILABLE if only one clock refuses the event, because a refusal dead-letters it.
- * An event that is in the future only by the local clock cannot have lost its record, so it runs.
+ * Like `isTooOld`, but throws UNAVAILABLE if only one clock rejects the event, so that the message is redelivered
+ * instead of dead-lettered. An event that is in the future only by the local clock cannot have lost its record, so it
+ * runs.
  */
 export function isTooOldByBoth(eventTime: Date | undefined, database: Date, local: Date, retentionMs: number): boolean {
   const localAge = ageOf(eventTime, local.getTime(), retentionMs);

@@ -1,4 +1,4 @@
-/** What an inbox is made with. */
+/** The inbox's configuration, its defaults and its validation. */
 
 import type { Logger } from "../api/options.js";
 import { durationText } from "../encoding/text.js";
@@ -63,12 +63,12 @@ const maxBodyMax = 16 << 20;
 const attemptsMax = 100;
 export const sweepBatchMax = 10_000;
 /**
- * How long expired records stay at least: more than a transaction takes that reads the
- * clock at its beginning, and than clocks are off.
+ * The minimum time for which an expired record is kept. It covers clock skew, and long transactions that read the clock
+ * at their start.
  */
 export const sweepGraceMs = 3_600_000;
 
-/** Fills in the defaults, and throws one TypeError that names all faults. */
+/** Applies the defaults. Throws a TypeError that lists every invalid setting. */
 export function settingsOf(c: InboxConfig): Settings {
   const table = c.table ?? defaultTable;
   const s: Settings = {
@@ -111,12 +111,11 @@ function validate(s: Settings): string[] {
   return rules.flatMap(([good, message]) => (good ? [] : [message]));
 }
 
-/** A duration as a parameter of INT8. */
+/** Formats a duration as an INT8 parameter. */
 export function microseconds(ms: number): string {
   return String(Math.floor(ms * 1000));
 }
 
-/** A count, from 1 on. */
 export function isCountUpTo(n: number, max: number): boolean {
   return Number.isInteger(n) && n >= 1 && n <= max;
 }

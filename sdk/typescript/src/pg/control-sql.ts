@@ -1,4 +1,4 @@
-/** Finds transaction control in PostgreSQL text. */
+/** Finds transaction control statements, such as COMMIT, in SQL text. */
 
 const control = /^(BEGIN|START TRANSACTION|COMMIT|END|ABORT|PREPARE TRANSACTION|ROLLBACK(?!( WORK| TRANSACTION)? TO( |$)))(?= |$)/;
 const headWords = 3;

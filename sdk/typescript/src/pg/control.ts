@@ -31,8 +31,8 @@ export class TransactionControlError extends Error {
 }
 
 /**
- * Runs a handler. A violation fails it even if it catches the error, because a part of its work would be missing.
- * `check` throws if there has been a violation since.
+ * Runs a handler, and fails it if it tries to end the transaction. That holds even if the handler catches the error,
+ * because part of its work would be missing. The returned `check` throws if there has been a violation since.
  */
 export async function withoutTransactionControl<C extends Queryable, T>(
   tx: C,
@@ -54,7 +54,7 @@ export async function withoutTransactionControl<C extends Queryable, T>(
   return { result, check };
 }
 
-/** Gives each handler its own proxy, because the connection cannot tell a late caller from its next user. */
+/** Creates a proxy for one handler run, to distinguish that handler's late queries from the connection's next user. */
 function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => boolean): C {
   const call = (name: PropertyKey, args: unknown[], forward: () => unknown): unknown => {
     if (name === "release") return undefined; // the transaction's owner releases the connection
@@ -112,7 +112,7 @@ function intercept(tx: Queryable): Interception {
     }
     return Reflect.apply(query, undefined, args);
   };
-  if (!Reflect.defineProperty(tx, "query", { value, configurable: true, writable: true })) return state; // frozen
+  if (!Reflect.defineProperty(tx, "query", { value, configurable: true, writable: true })) return state; // `tx` is frozen
   interceptions.set(tx, state);
   return state;
 }

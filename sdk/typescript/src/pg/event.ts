@@ -1,7 +1,4 @@
-/**
- * What an event may be, and how a row keeps it. The limits of the service hold here too,
- * so that an event can move from one to the other.
- */
+/** Validates events and completions. The limits match the server's, so a consumer can switch between the two. */
 
 import { WarifuError } from "../api/error.js";
 import type { Completion, Digest, WarifuEvent } from "../api/event.js";
@@ -14,15 +11,15 @@ const digestBytesMax = 64;
 const contentTypeCharsMax = 255;
 const metadataEntriesMax = 16;
 const metadataBytesMax = 4 << 10;
-/** How far the clock of whoever makes events may be off. */
+/** The clock error allowed for the producer of an event. */
 const eventTimeSkewMaxMs = 5 * 60_000;
 
-/** An error of the caller's, in the words of the service. */
+/** A validation error, worded like the server's. */
 export function invalid(field: string, limit: string): WarifuError {
   return new WarifuError({ op: "inbox", kind: "INVALID", field, limit, notApplied: true });
 }
 
-/** Throws INVALID. */
+/** Throws INVALID if the event breaks a limit. */
 export function checkEvent(e: WarifuEvent): void {
   if (!isName(e.consumer)) throw invalid("consumer", nameLimit);
   if (!isEventId(e.id)) throw invalid("event_id", eventIdLimit);
@@ -40,15 +37,12 @@ export function checkEvent(e: WarifuEvent): void {
   }
 }
 
-/** As the service counts them, not as JavaScript does. */
+/** The server counts code points, but `length` counts UTF-16 code units. */
 function codePointCount(text: string): number {
   return Array.from(text).length;
 }
 
-/**
- * Whether an event that nothing is known of may count as new, as records are kept for as
- * long as `keptMs`; throws INVALID for one from the future.
- */
+/** Whether an event is so old that its record may have expired. Throws INVALID if its time is in the future. */
 export function isTooOld(eventTime: Date | undefined, nowMs: number, retentionMs: number): boolean {
   const age = ageOf(eventTime, nowMs, retentionMs);
   if (age === "future") throw invalid("event_time", "at most 5 minutes in the future");
@@ -62,7 +56,7 @@ export function ageOf(eventTime: Date | undefined, nowMs: number, retentionMs: n
   return eventTime.getTime() <= nowMs - retentionMs + eventTimeSkewMaxMs ? "old" : "current";
 }
 
-/** Throws INVALID. */
+/** Throws INVALID if the completion breaks a limit. */
 export function checkCompletion(c: Completion): void {
   const entries = Object.entries(c.metadata ?? {});
   const contentType = c.contentType ?? "";
@@ -72,15 +66,15 @@ export function checkCompletion(c: Completion): void {
   let size = 0;
   for (const [key, value] of entries) size += utf8(key).length + utf8(value).length;
   if (entries.length > metadataEntriesMax || size > metadataBytesMax) throw invalid("metadata", "at most 16 entries and 4 KiB in total");
-  // What would be stored as something else must not be replayed.
+  // A lone surrogate would be stored as U+FFFD, so the replay would differ from the original.
   if (!wellFormed(contentType)) throw invalid("content_type", "valid UTF-8");
   if (!entries.flat().every(wellFormed)) throw invalid("metadata", "valid UTF-8");
-  const body: unknown = c.body ?? ""; // whatever JavaScript's callers return: nothing would be stored of it
+  const body: unknown = c.body ?? ""; // a JavaScript handler can return any value
   if (typeof body !== "string" && !isBytes(body)) throw invalid("result", "a Uint8Array or a string");
   if (typeof body === "string" && !wellFormed(body)) throw invalid("result", "valid UTF-8");
 }
 
-/** The primary key. Each part comes after its length, so that no two keys are the same bytes one after the other. */
+/** The primary key. The parts are length-prefixed, so different keys never hash the same bytes. */
 export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Array> {
   const parts = [tenant, e.consumer, e.id].map(utf8);
   const joined = new Uint8Array(parts.reduce((n, part) => n + 4 + part.length, 0));
@@ -94,12 +88,12 @@ export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Arra
   return new Uint8Array(await crypto.subtle.digest("SHA-256", joined));
 }
 
-/** A JSON object from scheme to hex, which people can read. */
+/** A JSON object that maps each scheme to its hex digest, so that operators can read the column. */
 export function encodeDigests(digests: readonly Digest[]): string {
   return encodeMap(digests.map(({ scheme, value }) => [scheme, hex(value)]));
 }
 
-/** A JSON object as Go writes it: in the order of the keys' bytes, and fit for HTML. */
+/** Encodes a JSON object as Go's encoding/json does: keys sorted by bytes, and HTML characters escaped. */
 export function encodeMap(entries: readonly (readonly [key: string, value: string])[]): string {
   const sorted = [...entries].sort(([a], [b]) => compareBytes(utf8(a), utf8(b)));
   return `{${sorted.map((pair) => pair.map(quoted).join(":")).join(",")}}`;
@@ -118,7 +112,7 @@ function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length;
 }
 
-/** Reads what `encodeMap` wrote, and throws where it is something else. */
+/** The reverse of `encodeMap`. Throws for malformed text. */
 export function decodeMap(text: string): ReadonlyMap<string, string> {
   const value: unknown = JSON.parse(text);
   if (typeof value !== "object" || value === null || Array.isArray(value)) throw new Error("not a JSON object");
@@ -131,8 +125,8 @@ export function decodeMap(text: string): ReadonlyMap<string, string> {
 }
 
 /**
- * Whether an event is the one that was stored: some common scheme agrees and none differs,
- * or neither side has any.
+ * Whether a delivery has the stored event's content. The two must share at least one scheme and agree on every shared
+ * scheme, unless neither has any digests.
  */
 export function digestsMatch(stored: string, given: readonly Digest[]): boolean {
   const byScheme = decodeMap(stored);

@@ -1,4 +1,4 @@
-/** The inbox's surface. */
+/** The inbox's public API. */
 
 import type { WarifuEvent } from "../api/event.js";
 import { isName, nameLimit } from "../validate.js";
@@ -138,7 +138,7 @@ function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
         settings,
         tenant,
         event,
-        // The pool's own clients, which the types lose on their way through `run`.
+        // The cast is safe, because `runEvent` passes the handler a client from this pool.
         handler: handler as InboxHandler<PooledClient>,
         signal: options?.signal,
       }),

@@ -1,10 +1,10 @@
-/** A row of the table, and what it says. */
+/** Converts between inbox rows and results. */
 
 import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
 import { isBytes, utf8 } from "../encoding/text.js";
 import { digestsMatch, decodeMap, encodeMap } from "./event.js";
 
-/** By their numbers, as the Go SDK writes them; 0 is a record without an outcome. */
+/** Indexed by the stored number, which matches the Go SDK's. 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
 const omissions: readonly Omission[] = [
   "NONE",
@@ -16,12 +16,12 @@ const omissions: readonly Omission[] = [
   "UNPROTECTED",
 ];
 
-/** What a refusal of this inbox has in common. */
+/** The fields that MISMATCH, TOO_OLD and IN_DOUBT results share. */
 export const notAccepted = { accepted: false, local: false, expiresAt: undefined } as const;
 
 /**
- * The answer to a duplicate. Content comes first: whoever has other content learns nothing
- * else. What cannot be read is never taken for absent.
+ * Returns the result for a duplicate. It compares the digests first, so a delivery with different content learns
+ * nothing about the record. A corrupt record throws and is never treated as absent.
  */
 export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch | InDoubt {
   const read = rowReader(row);
@@ -56,7 +56,7 @@ function known<T>(value: T | undefined, field: string): T {
   return value;
 }
 
-/** Reads columns that the statements have made texts of. */
+/** Returns an accessor for a row's TEXT columns. Its `raw` method reads a column of any type. */
 export function rowReader(row: unknown): { (column: string): string; raw(column: string): unknown } {
   const columns = new Map<string, unknown>(typeof row === "object" && row !== null ? Object.entries(row) : []);
   const read = (column: string): string => {
@@ -69,19 +69,19 @@ export function rowReader(row: unknown): { (column: string): string; raw(column:
 
 function bytesOf(body: unknown): Uint8Array {
   if (body === null) return new Uint8Array();
-  // A copy: what drivers give out may be a view of a buffer they share.
+  // Copy it, because the driver may return a view of a shared buffer.
   if (isBytes(body)) return new Uint8Array(body);
   throw new Error("inbox: the body is not a byte array; check the driver's type parser for bytea");
 }
 
-/** The database's time: milliseconds in digits. */
+/** Parses Unix milliseconds. */
 export function dateOf(text: string): Date {
   const date = new Date(Number(text));
   if (Number.isNaN(date.getTime())) throw new Error(`inbox: "${text}" is not a valid time`);
   return date;
 }
 
-/** What will be stored of a completion. */
+/** The stored form of a completion. A body above `maxBody` is omitted. */
 export function storedOf(c: Completion, maxBody: number, completedAt: Date): Stored {
   const body = typeof c.body === "string" ? utf8(c.body) : (c.body ?? new Uint8Array());
   const omitted = body.length > maxBody ? "TOO_LARGE" : "NONE";

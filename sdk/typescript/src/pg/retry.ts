@@ -1,12 +1,11 @@
-/** Which errors mean: run the whole transaction again. */
+/** Classifies errors by whether the whole transaction can be retried. */
 
 import { sharedMap } from "../runtime/dual-package.js";
 import { WarifuError } from "../api/error.js";
 
 /**
- * The SQLSTATEs after which the same transaction may succeed when it is run again as a
- * whole; two characters are a class. Some leave open whether a COMMIT was done: running it
- * again is how one finds out, because the record tells.
+ * The SQLSTATEs, or two-character classes, after which a retry of the whole transaction may succeed. Some leave the
+ * outcome of a COMMIT unknown. A retry is still safe, because it finds the record if the commit succeeded.
  */
 const retryStates = [
   "40001", // serialization failure; on CockroachDB every conflict
@@ -17,11 +16,11 @@ const retryStates = [
   "57P02", // another process of the server crashed
   "57P03", // the server is starting
   "53300", // too many connections
-  "08", // the connection
-  "CR000", // CockroachDB's retry code of old
+  "08", // connection exception
+  "CR000", // CockroachDB's legacy retry code
 ];
 
-/** How deep causes are followed. */
+/** Bounds the search through an error's causes. */
 const depthMax = 16;
 
 /**
@@ -42,20 +41,24 @@ export function isRetryable(error: unknown): boolean {
 /** Whether each handler error allows retrying the transaction in which it was last thrown. */
 const handlerErrors = sharedMap<boolean>("inboxHandlerErrors");
 
-/** Decides `isRetryable` for a handler's error, which may come from another connection. `probe` uses the inbox's. */
+/**
+ * Records `isRetryable` for a handler's error, which may come from another connection. `probe` runs a statement on the
+ * inbox's connection, to check whether that one has failed.
+ */
 export async function classifyHandlerError(error: unknown, probe: () => Promise<unknown>): Promise<void> {
   if (!(error instanceof Object)) return;
   const all = causes(error);
   // A nested call has used its own retries.
   let retry = isTransient(all) && !all.some((e) => e instanceof WarifuError);
-  // A conflict inside a savepoint leaves the transaction usable, so a probe cannot tell whose it is.
+  // Always retry a conflict. One inside a savepoint leaves the transaction usable, so the probe cannot show which
+  // connection it came from.
   if (retry && !all.some((e) => /^(40|55|CR)/.test(sqlState(e) ?? ""))) {
     retry = await probe().then(() => false, (failure: unknown) => sqlState(failure) !== "25P02");
   }
   handlerErrors.set(error, retry);
 }
 
-/** Whether the transaction's content failed its COMMIT, as with a deferred constraint, and not the server's state. */
+/** Whether the database rejected a COMMIT because of the transaction's content, as with a deferred constraint. */
 export function isRejectedCommit(error: unknown): boolean {
   const state = causes(error).map(sqlState).find((s) => s !== undefined);
   return state !== undefined && !/^(08|25|40|5[3578]|CR|XX)/.test(state);
@@ -64,18 +67,17 @@ export function isRejectedCommit(error: unknown): boolean {
 function isTransient(all: readonly unknown[]): boolean {
   const state = all.map(sqlState).find((s) => s !== undefined);
   if (state !== undefined) return retryStates.some((s) => state.startsWith(s));
-  // Signals that are aborted look like trouble with the network too, and are no reason to go on.
+  // An aborted signal can look like a network failure, but must not be retried.
   if (all.some((e) => e instanceof Error && (e.name === "AbortError" || e.name === "TimeoutError"))) return false;
   return all.some(isConnectionLost);
 }
 
-/** What PostgreSQL or CockroachDB answered, if they did. Codes of the system ("EPIPE") have no digits there. */
+/** The SQLSTATE of a database error. Requiring a digit excludes system error codes such as "EPIPE". */
 export function sqlState(error: unknown): string | undefined {
   const code = codeOf(error);
   return /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }
 
-/** The connection broke, as Node and node-postgres say so. */
 export function isConnectionLost(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   return lostCodes.has(codeOf(error)) || lostMessage.test(error.message);
@@ -95,7 +97,7 @@ const lostCodes: ReadonlySet<string> = new Set([
   "ETIMEDOUT",
 ]);
 
-/** node-postgres has no codes of its own. */
+/** These node-postgres errors have no code. */
 const lostMessage =
   /^(Connection terminated( unexpectedly)?|Client has encountered a connection error and is not queryable|Client was closed and is not queryable)$/;
 
@@ -104,11 +106,11 @@ function codeOf(error: unknown): string {
   return typeof error.code === "string" ? error.code : "";
 }
 
-/** An error with all that it holds, itself first. */
+/** The error, followed by all of its nested causes. */
 function causes(error: unknown, depth = 0): readonly unknown[] {
   if (!(error instanceof Error) || depth > depthMax) return [error];
   const inner: unknown[] = [];
-  // Whatever somebody has put there.
+  // The cast narrows `any[]`.
   if (error instanceof AggregateError) inner.push(...(error.errors as readonly unknown[]));
   if (error.cause !== undefined) inner.push(error.cause);
   return [error, ...inner.flatMap((e) => causes(e, depth + 1))];

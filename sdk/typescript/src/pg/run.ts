@@ -1,4 +1,4 @@
-/** Whole transactions, run again where the database asks for that. */
+/** Runs an event in a new transaction, and retries after transient database errors. */
 
 import { onAbort } from "../runtime/abort.js";
 import { backoff, sleep } from "../runtime/clock.js";
@@ -15,21 +15,14 @@ import { rowReader } from "./record.js";
 import { isRejectedCommit, isRetryable } from "./retry.js";
 import { messageOf } from "../encoding/text.js";
 
-/**
- * The pause before transaction n is run again is a random part of 2ⁿ times this, at most
- * the maximum. Nothing is locked meanwhile.
- */
+/** Bounds of the exponential backoff between transactions, which has full jitter. */
 const retryDelayBaseMs = 4;
 const retryDelayMaxMs = 500;
-/**
- * Bounds a COMMIT or ROLLBACK. Neither ends with the caller's signal: one that goes away
- * must not leave it open whether its work was committed.
- */
+/** Bounds a COMMIT or ROLLBACK. Both ignore the caller's signal, because an interrupted commit has an unknown outcome. */
 const endTimeoutMs = 10_000;
 /** How long a cancelled handler has to return before it loses its connection. */
 const abandonAfterMs = 250;
 
-/** Whom a run is for. */
 export interface RunCall {
   readonly settings: Settings;
   readonly tenant: string;
@@ -38,14 +31,14 @@ export interface RunCall {
   readonly signal: AbortSignal | undefined;
 }
 
-/** The one failure after which it is open what was done. */
+/** A failed COMMIT, the only failure whose outcome can be unknown. */
 class CommitError extends Error {
   constructor(readonly reason: unknown) {
     super("inbox: commit failed", { cause: reason });
   }
 }
 
-/** Runs transactions until one has ended as it should. */
+/** Implements `Inbox.run`. */
 export async function runEvent(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
   checkCall(run.event, run.handler);
   return retry(run, true, () => runOnce(pool, run));
@@ -70,7 +63,7 @@ export async function countAttempt(pool: ConnectionPool, run: Omit<RunCall, "han
 
 /** Only an idempotent transaction runs again after a commit whose outcome is unknown. */
 async function retry<T>(run: Pick<RunCall, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
-  let maybeCommitted = false; // an earlier commit may have been done
+  let maybeCommitted = false;
   for (let attempt = 1; ; attempt++) {
     try {
       return await transaction();
@@ -92,7 +85,7 @@ function gaveUpError(transactions: number, maybeCommitted: boolean, cause: unkno
   return new WarifuError({ op: "inbox", kind: "UNAVAILABLE", detail, notApplied: !maybeCommitted, cause });
 }
 
-/** Runs one transaction, which is over when it returns or throws. */
+/** Runs `work` in a transaction, and rolls back unless `work` commits. */
 async function transact<T>(
   pool: ConnectionPool,
   signal: AbortSignal | undefined,
@@ -115,7 +108,7 @@ function runOnce(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
       tx: connection.client,
       query: (text, values) => connection.query(text, values),
       ended: () => isTxEnded(connection.client),
-      undo: () => Promise.resolve(), // it is rolled back below, or its connection is closed
+      undo: () => Promise.resolve(), // `transact` rolls back or closes the connection
       onStandby: () => {
         connection.synchronous = true;
       },
@@ -126,7 +119,7 @@ function runOnce(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
   });
 }
 
-/** A connection that comes after its caller has gone is given back. */
+/** Acquires a connection. One that arrives after the signal has aborted is released. */
 function connect(pool: ConnectionPool, signal: AbortSignal | undefined): Promise<PooledClient> {
   throwIfAborted(signal);
   const connecting = pool.connect();
@@ -140,15 +133,15 @@ function connect(pool: ConnectionPool, signal: AbortSignal | undefined): Promise
   });
 }
 
-/** The events of a node-postgres client, of which `PooledClient` names only one. */
+/** Adds node-postgres's "notice" event, which `PooledClient` does not declare. */
 interface Notices {
   on?(event: string, listener: (notice: object) => void): unknown;
   off?(event: string, listener: (notice: object) => void): unknown;
 }
 
-/** A connection of a pool as long as one transaction takes. */
+/** A pooled connection for the duration of one transaction. */
 class Connection {
-  /** A statement is under way that nobody waits for any more. */
+  /** A statement or handler may still be running, so the connection cannot be reused. */
   private abandoned = false;
   private state: "open" | "committing" | "committed" = "open";
   /** The database has a synchronous standby. */
@@ -158,8 +151,7 @@ class Connection {
     readonly client: PooledClient,
     private readonly signal: AbortSignal | undefined,
   ) {
-    // A connection that breaks between two statements says so by an event, which ends
-    // the process where nobody listens. The next statement fails either way.
+    // A connection that breaks between statements emits "error", which crashes the process if there is no listener.
     client.on?.("error", ignore);
   }
 
@@ -218,12 +210,12 @@ class Connection {
     if (warnings.length > 0) {
       throw new CommitError(new Error("inbox: the synchronous standby has not confirmed the commit", { cause: warnings[0] }));
     }
-    // So the database ends a transaction in which a statement has failed: without an error.
+    // A COMMIT of an aborted transaction returns the tag ROLLBACK instead of an error.
     if (result.command !== "COMMIT") throw new CommitError(new Error("inbox: the database rolled back instead of committing"));
     this.state = "committed";
   }
 
-  /** Closes what may be in a transaction still. */
+  /** Rolls back if needed and returns the connection to the pool. Closes it if a transaction may still be open. */
   async release(): Promise<void> {
     let clean = this.state === "committed";
     if (!clean && !this.abandoned) {
@@ -242,5 +234,5 @@ class Connection {
 }
 
 function ignore(): void {
-  // The statement that fails because of it says so.
+  // A broken connection also fails its next statement, which reports the error.
 }

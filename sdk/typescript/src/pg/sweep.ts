@@ -1,4 +1,4 @@
-/** Forgets what has been kept for long enough. */
+/** Deletes expired inbox records. */
 
 import { sleep } from "../runtime/clock.js";
 import type { Queryable } from "./client.js";
@@ -8,10 +8,7 @@ import { sweepGraceMs, microseconds, sweepBatchMax, isCountUpTo } from "./config
 import { invalid } from "./event.js";
 import { dateOf, rowReader } from "./record.js";
 
-/**
- * How much faster than this process the database's clock may run between two looks; more
- * is a jump. Sweeping waits for `steadyForMs` then.
- */
+/** If the database's clock gains more than this on the local one between batches, sweeping stops for `pauseAfterJumpMs`. */
 const clockJumpMaxMs = 3_600_000;
 const pauseAfterJumpMs = 600_000;
 /** A batch that is faster than this may grow. */
@@ -31,7 +28,7 @@ async function databaseMs(s: Settings, db: Queryable): Promise<number> {
   return dateOf(rowReader(rows[0])("now_ms")).getTime();
 }
 
-/** Deletes by the earlier clock. `aheadMs` is how far the database's is ahead of this process's. */
+/** Deletes records that have expired by both clocks. `aheadMs` is how far the database's clock is ahead. */
 async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
   const age = microseconds(sweepGraceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
@@ -62,7 +59,7 @@ interface Swept {
 /** Deletes one batch. */
 type Sweep = (limit: number) => Promise<Swept>;
 
-/** Runs until the backlog is gone, or another sweeper is ahead of this one. */
+/** Runs until the backlog is empty, or a concurrent sweeper deletes a whole batch first. */
 async function sweepBacklog(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<void> {
   for (let limit = s.sweepBatch; ; ) {
     throwIfAborted(signal);
@@ -77,8 +74,8 @@ async function sweepBacklog(s: Settings, sweep: Sweep, signal: AbortSignal): Pro
 }
 
 /**
- * Waits for the last one where that was left under way: it has a connection of the pool,
- * and each round would take another one while the table is locked.
+ * Waits for a batch that timed out but is still running, instead of starting another. Otherwise every round would take
+ * one more pool connection while the table is locked.
  */
 function oneAtATime(sweep: Sweep): Sweep {
   let last: Promise<Swept> | undefined;
@@ -94,7 +91,7 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
   const jumps = new ClockJumpDetector();
   return async (limit) => {
     const nowMs = await databaseMs(s, db);
-    // Not leaseClock, which follows the wall clock when that jumps, as the database's may with it.
+    // Not leaseClock: it follows jumps of the wall clock, and would hide a jump that the database shares.
     const waitMs = jumps.observe(nowMs, performance.now());
     if (waitMs > 0) {
       throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);
@@ -105,12 +102,12 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
   };
 }
 
-/** Compares the database's clock with this process's, which does not jump. */
+/** Compares the database's clock with this process's monotonic clock. */
 class ClockJumpDetector {
   private last: { readonly database: number; readonly local: number } | undefined;
-  private pausedUntil = 0; // when sweeping may go on, on this process's clock
+  private pausedUntil = 0; // on the local clock
 
-  /** How long the database's clock is not to be trusted, in milliseconds. */
+  /** Records a reading of both clocks, and returns how many more milliseconds sweeping must pause. */
   observe(database: number, local: number): number {
     if (this.last !== undefined && database - this.last.database - (local - this.last.local) > clockJumpMaxMs) {
       this.pausedUntil = local + pauseAfterJumpMs;

@@ -1,4 +1,4 @@
-/** The table's name, in all statements. */
+/** Validates the table name, and substitutes it into the schema and the queries. */
 
 import { clock } from "./sql/clock.js";
 import { complete } from "./sql/complete.js";
@@ -20,10 +20,10 @@ export type Dialect = "postgres" | "cockroach";
 
 const schemaVersion = 1;
 const suffix = "_expiry";
-/** How much PostgreSQL keeps of a name. */
+/** The length at which PostgreSQL truncates identifiers. */
 const identifierBytesMax = 63;
 
-/** What is wrong with a table's name: those that would have to be quoted, or be cut, are refused. */
+/** Returns an error message for a name that would need quoting or that PostgreSQL would truncate. */
 export function tableNameError(name: string): string | undefined {
   const baseMax = identifierBytesMax - suffix.length;
   const [namespace, base] = split(name);
@@ -38,7 +38,7 @@ function split(name: string): readonly [namespace: string, base: string] {
   return [name.slice(0, Math.max(dot, 0)), name.slice(dot + 1)];
 }
 
-/** An index is in the schema of its table and named without it. */
+/** The index name gets no schema prefix, because an index is always in its table's schema. */
 function renamed(text: string, name: string): string {
   return text.replace(/warifu_inbox(_expiry)?/g, (_, index?: string) => (index === undefined ? name : split(name)[1] + index));
 }
@@ -50,7 +50,7 @@ function renamed(text: string, name: string): string {
  * @throws TypeError if the name is too long or would need quoting.
  */
 export function ddl(dialect: Dialect = "postgres", name: string = defaultTable): string {
-  // JavaScript's callers may say anything.
+  // JavaScript callers can pass any value.
   if (!Object.hasOwn(expiry, dialect)) throw new TypeError(`inbox: dialect "${dialect}": must be postgres or cockroach`);
   const error = tableNameError(name);
   if (error !== undefined) throw new TypeError(`inbox: ${error}`);

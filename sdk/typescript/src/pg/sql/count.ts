@@ -1,4 +1,4 @@
-/** `metadata` holds the count. The row has an outcome so that the sweep deletes it. */
+/** Adds to an attempt count, which is kept in `metadata`. The row has an outcome so that the sweep deletes it. */
 export const countAdd = `\
 INSERT INTO warifu_inbox AS i (
   key_hash, tenant, consumer, event_id, digests,

@@ -1,4 +1,4 @@
-/** The index that the sweep reads, byte for byte as the Go SDK has it. */
+/** The index that the sweep reads. */
 export const expiry = {
   postgres: `\
 -- Finds expired records for the sweep, oldest first.

@@ -1,6 +1,3 @@
-/**
- * Takes back the record of an event that turned out to be too old, so that the caller's
- * transaction can go on.
- */
+/** Removes the new record of an event that is too old, and leaves the caller's transaction usable. */
 export const forget = `\
 DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA AND outcome = 0`;

@@ -1,4 +1,4 @@
-/** The record that was there first. Expired ones count until the sweep has them. */
+/** Reads the existing record. An expired record still applies until a sweep deletes it. */
 export const get = `\
 SELECT digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type, metadata, body,
   floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,

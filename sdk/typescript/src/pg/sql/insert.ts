@@ -1,9 +1,6 @@
 /**
- * Who is first is decided here: another transaction with the same key makes this one
- * wait until it has ended. No row comes back when the other one has committed. The time
- * comes as text: what a timestamp becomes depends on settings of the driver and of the
- * session, and milliseconds rounded down decide as the microseconds would.
- * $7 is the application's time, so that a database clock that is behind cannot shorten the retention.
+ * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits. $7
+ * is the application's time, so that a database clock that is behind cannot shorten the retention.
  */
 export const insert = `\
 INSERT INTO warifu_inbox (

@@ -1,6 +1,3 @@
-/**
- * Meant to fail: afterwards the database makes a rollback of every COMMIT, so that
- * neither half of what a failed handler did can stay behind.
- */
+/** Fails on purpose. That aborts the transaction, so a later COMMIT rolls back the record and the handler's writes. */
 export const poison = `\
 SELECT CAST('the handler of an event failed: roll this transaction back' AS INT8)`;

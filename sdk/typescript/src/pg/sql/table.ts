@@ -1,4 +1,3 @@
-/** The table, byte for byte as the Go SDK and `warifu inbox ddl` have it. */
 export const table = `\
 -- One row per processed event. key_hash is a 32-byte hash of tenant, consumer and
 -- event_id, so index entries have a fixed size, do not depend on the collation and
