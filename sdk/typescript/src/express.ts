@@ -31,12 +31,12 @@
 import type { Request, RequestHandler } from "express";
 import { Exchange } from "./http/exchange.js";
 import { fromNode } from "./http/headers.js";
-import { nodeStatusMax, serveNode } from "./http/node.js";
+import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
 import { keepReadable, nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 
-export * from "./http/shared.js";
+export * from "./http/public-api.js";
 
 /**
  * Creates the middleware.

@@ -25,15 +25,15 @@
 import type { Readable } from "node:stream";
 import type { FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
 import { Exchange } from "./http/exchange.js";
-import type { Identified } from "./http/host.js";
+import type { Identified } from "./http/adapter.js";
 import { fromNode } from "./http/headers.js";
-import { nodeStatusMax, serveNode } from "./http/node.js";
+import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
 import type { Reply } from "./http/problem.js";
 
-export * from "./http/shared.js";
+export * from "./http/public-api.js";
 
 /** A request that has been looked at. */
 interface Begun {

@@ -17,11 +17,11 @@
  */
 
 import { Exchange } from "./http/exchange.js";
-import { attachRun } from "./http/judge.js";
+import { attachRun } from "./http/key-action.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
-import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web.js";
+import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web-adapter.js";
 
-export * from "./http/shared.js";
+export * from "./http/public-api.js";
 
 /**
  * Wraps a handler with idempotency keys. The handler receives the request with a buffered body and a signal that

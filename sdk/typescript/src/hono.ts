@@ -20,15 +20,15 @@
 
 import type { Context, Env, MiddlewareHandler } from "hono";
 import { Exchange } from "./http/exchange.js";
-import type { BodyRead } from "./http/unread.js";
+import type { BodyRead } from "./http/request-body.js";
 import { fromFetch } from "./http/headers.js";
-import { attachRun } from "./http/judge.js";
+import { attachRun } from "./http/key-action.js";
 import type { RequestView } from "./http/key.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
 import { nodeView } from "./http/node-request.js";
-import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web.js";
+import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web-adapter.js";
 
-export * from "./http/shared.js";
+export * from "./http/public-api.js";
 
 /**
  * Creates the middleware. In handlers, pass the Hono context to `release`, `fail`, `grantOf` and `signalOf`.

@@ -29,10 +29,10 @@
  */
 
 export type { InboxHandler, InboxResult } from "./pg/apply.js";
-export type { Answer, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./pg/client.js";
+export type { Answer, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./pg/driver.js";
 export type { InboxConfig } from "./pg/config.js";
 export type { DeliveryOptions, Inbox } from "./pg/inbox.js";
 export { createInbox } from "./pg/inbox.js";
 export { isRetryable } from "./pg/retry.js";
-export type { Dialect } from "./pg/table.js";
-export { ddl } from "./pg/table.js";
+export type { Dialect } from "./pg/statements.js";
+export { ddl } from "./pg/statements.js";

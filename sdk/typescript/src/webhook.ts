@@ -7,25 +7,25 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Grant, Result } from "./api/event.js";
-import { type BodyRead, problemForBody } from "./http/unread.js";
+import { type BodyRead, problemForBody } from "./http/request-body.js";
 import { type HeaderLines, set } from "./http/headers.js";
 import type { KeySource, RequestView } from "./http/key.js";
 import { sendReply } from "./http/node-reply.js";
 import { disconnectSignal } from "./http/node-socket.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { hasMethod, type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
-import { lookUp } from "./http/pointer.js";
+import { lookUp } from "./http/json-pointer.js";
 import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply, completeReply } from "./http/problem.js";
-import { requestDigest, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/scope.js";
+import { requestDigest, doRelaxed, eventId, queryOf, schemeIdOnly } from "./http/fingerprint.js";
 import { readStream } from "./http/read-stream.js";
-import { readWebBody, toResponse, webStatusMax, webView } from "./http/web.js";
+import { readWebBody, toResponse, webStatusMax, webView } from "./http/web-adapter.js";
 import { messageOf, utf8, wellFormed } from "./encoding/text.js";
 import { traceIdOf } from "./tracing/traceparent.js";
 import { isRetryable, retryable } from "./do/handler-error.js";
 
 export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, pointerKey, type RequestView } from "./http/key.js";
-export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/scope.js";
-export { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/presets.js";
+export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/fingerprint.js";
+export { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/webhook-presets.js";
 
 /** Marks a delivery that was accepted with another body than its first attempt had. Later attempts will differ too. */
 const metaBodyVaries = "http-body-varies";

@@ -7,7 +7,7 @@ import { deadline } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { addAttempts } from "../pg/attempts.js";
-import type { ClientOf, ConnectionPool } from "../pg/client.js";
+import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
 import { found, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";

@@ -1,7 +1,7 @@
 /** The sources of event IDs. */
 
-import { lookUp, parsePointer } from "../http/pointer.js";
-import { eventIdLimit, isEventId } from "../validate.js";
+import { lookUp, parsePointer } from "../http/json-pointer.js";
+import { eventIdLimit, isEventId } from "../api/validate.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**

@@ -5,7 +5,7 @@
 
 import type { Digest } from "../api/event.js";
 import { hex, messageOf } from "../encoding/text.js";
-import { isEventId } from "../validate.js";
+import { isEventId } from "../api/validate.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
 import { IdentityLostError } from "./handler.js";
 import { checkId, headerOf, type IdSource } from "./id.js";

@@ -3,7 +3,7 @@
 import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
 import type { Logger } from "../api/options.js";
-import { isName, nameLimit } from "../validate.js";
+import { isName, nameLimit } from "../api/validate.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
 import type { IdSource } from "./id.js";

@@ -1,10 +1,10 @@
 /** Parses the envelopes of SNS, EventBridge and CloudEvents. */
 
 import { key } from "../digest/key.js";
-import { lookUp, members } from "../http/pointer.js";
+import { lookUp, members } from "../http/json-pointer.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { base64Decode, utf8, wellFormed } from "../encoding/text.js";
-import { isEventId } from "../validate.js";
+import { isEventId } from "../api/validate.js";
 import type { Message } from "./broker.js";
 import { headerOf } from "./id.js";
 

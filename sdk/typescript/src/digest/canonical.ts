@@ -1,5 +1,5 @@
 import { DigestError, pointerTo } from "./error.js";
-import { isArray, isObject, type Node } from "./node.js";
+import { isArray, isObject, type Node } from "./json-tree.js";
 
 /** Serializes a document as RFC 8785 specifies. Its string and number formats and its name order are JavaScript's own. */
 export function canonicalText(root: Node, lossless = false): string {

@@ -35,7 +35,7 @@
 export type { Digest } from "../api/event.js";
 export { DigestError, type DigestErrorFacts, type DigestErrorKind } from "./error.js";
 export { key } from "./key.js";
-export { depthMax } from "./node.js";
+export { depthMax } from "./json-tree.js";
 export {
   canonical,
   createScheme,

@@ -1,6 +1,6 @@
 import { utf8 } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
-import { depthMax, type Node, type NumberText } from "./node.js";
+import { depthMax, type Node, type NumberText } from "./json-tree.js";
 
 /** Parses one JSON text. Unlike `JSON.parse`, it rejects duplicate names and lone surrogates, and rounds no numbers. */
 export function parse(document: Uint8Array | string): Node {

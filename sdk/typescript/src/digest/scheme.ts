@@ -2,7 +2,7 @@ import type { Digest } from "../api/event.js";
 import { isBytes, utf8, wellFormed } from "../encoding/text.js";
 import { canonicalText } from "./canonical.js";
 import { DigestError } from "./error.js";
-import type { Node } from "./node.js";
+import type { Node } from "./json-tree.js";
 import { parse } from "./parse.js";
 import { Selector, type Selection } from "./selection.js";
 import { fromValue } from "./value.js";

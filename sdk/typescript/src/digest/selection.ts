@@ -1,6 +1,6 @@
 import { wellFormed } from "../encoding/text.js";
 import { DigestError, quote } from "./error.js";
-import { isArray, isObject, type Node } from "./node.js";
+import { isArray, isObject, type Node } from "./json-tree.js";
 
 /** Bounds the pointers of one scheme. */
 const pointersMax = 256;

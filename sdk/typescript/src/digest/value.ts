@@ -1,6 +1,6 @@
 import { wellFormed } from "../encoding/text.js";
 import { DigestError, type DigestErrorKind, pointerTo } from "./error.js";
-import { depthMax, type Node } from "./node.js";
+import { depthMax, type Node } from "./json-tree.js";
 
 /** Converts a value as `JSON.stringify` would, but rejects anything that it would silently change or omit. */
 export function fromValue(value: unknown): Node {

@@ -4,9 +4,9 @@
  */
 
 import { type Bytes, latin1, latin1Text } from "./bytes.js";
-import { unescape } from "./form.js";
+import { unescape } from "./form-encoding.js";
 import type { RequestView } from "./key.js";
-import { queryOf } from "./scope.js";
+import { queryOf } from "./fingerprint.js";
 
 /** Bounds the memory that a form of tiny fields can take. */
 const fieldsMax = 10_000;

@@ -6,16 +6,16 @@ import { messageOf, wellFormed } from "../encoding/text.js";
 import { traceIdOf } from "../tracing/traceparent.js";
 import { type Bytes, copyOf } from "./bytes.js";
 import { canonicalForm } from "./canonical-form.js";
-import { decodeFor } from "./encoding.js";
+import { decodeFor } from "./content-encoding.js";
 import { exposeHeaders, type HeaderLines, set } from "./headers.js";
 import type { SendAction, Identified, Adapter } from "./adapter.js";
-import { alreadyClaimed, type KeyAction, keyAction, RunState } from "./judge.js";
+import { alreadyClaimed, type KeyAction, keyAction, RunState } from "./key-action.js";
 import type { KeyFound, RequestView } from "./key.js";
-import { type BodyRead, logFailure, problemForBody, type ReadFailure } from "./unread.js";
+import { type BodyRead, logFailure, problemForBody, type ReadFailure } from "./request-body.js";
 import { headerExpires, type RequestSettings } from "./options.js";
 import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply } from "./problem.js";
-import { requestDigest, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./scope.js";
-import { completionOf, readStored, replayReply, type CapturedResponse } from "./stored.js";
+import { requestDigest, doRelaxed, eventId, pathOf, queryOf, schemeForm } from "./fingerprint.js";
+import { completionOf, readStored, replayReply, type CapturedResponse } from "./stored-response.js";
 
 /** Bounds how long fetching an uncached policy delays the handler. */
 const policyTimeoutMs = 1000;

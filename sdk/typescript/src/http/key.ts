@@ -3,7 +3,7 @@
 import { key as joinParts } from "../digest/key.js";
 import { messageOf, utf8, wellFormed } from "../encoding/text.js";
 import { canonicalName, isToken } from "./headers.js";
-import { lookUp, parsePointer } from "./pointer.js";
+import { lookUp, parsePointer } from "./json-pointer.js";
 
 /** Bounds a key, and each part of a composite one, in bytes. */
 const keyBytesMax = 255;

@@ -3,7 +3,7 @@
 import type { IncomingMessage } from "node:http";
 import type { Readable } from "node:stream";
 import { concat, copyOf } from "./bytes.js";
-import type { BodyRead } from "./unread.js";
+import type { BodyRead } from "./request-body.js";
 import type { RequestView } from "./key.js";
 
 /** The properties that body parsers add to a request. */

@@ -3,13 +3,13 @@
 import type { ClaimOptions, Doer } from "../api/call.js";
 import type { Logger } from "../api/options.js";
 import type { Policy } from "../api/policy.js";
-import { isName, nameLimit } from "../validate.js";
+import { isName, nameLimit } from "../api/validate.js";
 import { canonicalName, isToken } from "./headers.js";
 import { guardInFlight } from "./in-flight.js";
-import type { ServerErrors, StatusRules } from "./judge.js";
+import type { ServerErrors, StatusRules } from "./key-action.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
-import { type Fingerprint, validateFingerprint, rawContent } from "./scope.js";
+import { type Fingerprint, validateFingerprint, rawContent } from "./fingerprint.js";
 
 /** The largest result limit that a consumer can have. */
 export const responseBytesMax = 512 << 10;

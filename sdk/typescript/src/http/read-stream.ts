@@ -1,5 +1,5 @@
-import { BodyBuffer } from "./held.js";
-import type { BodyRead } from "./unread.js";
+import { BodyBuffer } from "./body-buffer.js";
+import type { BodyRead } from "./request-body.js";
 
 /** Reads a whole stream of at most `max` bytes. */
 export async function readStream(body: ReadableStream<Uint8Array> | null, max: number): Promise<BodyRead> {

@@ -1,7 +1,7 @@
 /** Responses that are stored in the handler's own transaction. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
-import { runOf } from "./judge.js";
+import { runOf } from "./key-action.js";
 import type { Backend } from "./options.js";
 
 /** The options of `transactional`. `T` is the transaction type. */

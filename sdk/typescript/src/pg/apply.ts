@@ -2,17 +2,18 @@
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
 import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
-import type { Answer, QueryFn, TransactionClient } from "./client.js";
-import { withTimeout } from "./client.js";
-import { clockToleranceMs, isTooOldByBoth } from "./clocks.js";
+import type { Answer, QueryFn, TransactionClient } from "./driver.js";
+import { withTimeout } from "./deadline.js";
+import { clockToleranceMs, isTooOldByBoth } from "./clock.js";
 import type { Settings } from "./config.js";
 import { sweepGraceMs, microseconds } from "./config.js";
-import { TransactionControlError, withoutTransactionControl } from "./control.js";
-import { checkCompletion, checkEvent, encodeDigests, invalid, keyHash } from "./event.js";
-import { undoTimeoutMs } from "./guard.js";
+import { TransactionControlError, withoutTransactionControl } from "./transaction-control.js";
+import { encodeDigests, keyHash } from "./columns.js";
+import { checkCompletion, checkEvent, invalid } from "./validate.js";
+import { undoTimeoutMs } from "./commit-guard.js";
 import { completionValues, dateOf, rowReader, notAccepted, replay, storedOf } from "./record.js";
 import { classifyHandlerError, sqlState } from "./retry.js";
-import { savepoint } from "./sql/savepoint.js";
+import { savepoint } from "./queries.js";
 
 /**
  * The result of applying an event. Switch on `decision`, and acknowledge the message if `accepted` is true.
@@ -168,7 +169,8 @@ async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: 
 async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.query(savepoint.set);
-  const { result: done, check } = await withoutTransactionControl(a.tx, (tx) => callHandler(a, tx)).catch(async (error: unknown) => {
+  const handling = withoutTransactionControl(a.tx, (tx) => callHandler(a, tx));
+  const { result: done, check } = await handling.catch(async (error: unknown) => {
     await classifyHandlerError(error, () => withTimeout(a.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
     throw error;
   });

@@ -3,7 +3,7 @@
  * count is a separate row. This file imports none of the inbox's code, so the loop does not bundle it.
  */
 
-import type { ConnectionPool } from "./client.js";
+import type { ConnectionPool } from "./driver.js";
 
 /** A registered symbol, so that it works across copies of the package and survives `{ ...inbox }`. */
 export const attemptCounter: unique symbol = Symbol.for("warifu.attemptCounter");

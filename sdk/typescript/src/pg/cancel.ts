@@ -1,6 +1,6 @@
 /** PostgreSQL notices a closed connection only between statements, so a running one must be cancelled. */
 
-import { withTimeout } from "./client.js";
+import { withTimeout } from "./deadline.js";
 
 /** The parts of node-postgres's `Connection` that its own `Client.cancel` uses. */
 interface Wire {

@@ -2,8 +2,8 @@
 
 import type { Logger } from "../api/options.js";
 import { durationText } from "../encoding/text.js";
-import type { Statements } from "./table.js";
-import { defaultTable, tableNameError, statementsOf } from "./table.js";
+import type { Statements } from "./statements.js";
+import { defaultTable, tableNameError, statementsOf } from "./statements.js";
 
 /** Configures an inbox. */
 export interface InboxConfig {

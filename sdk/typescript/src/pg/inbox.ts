@@ -1,20 +1,21 @@
 /** The inbox's public API. */
 
 import type { WarifuEvent } from "../api/event.js";
-import { isName, nameLimit } from "../validate.js";
+import { isName, nameLimit } from "../api/validate.js";
 import type { ApplyCall, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall, checkTransaction } from "./apply.js";
 import { attemptCounter, type CountsAttempts } from "./attempts.js";
-import type { QueryFn, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./client.js";
-import { isTxEnded, throwIfAborted } from "./client.js";
+import type { QueryFn, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./driver.js";
+import { throwIfAborted } from "./deadline.js";
+import { isTxEnded } from "./driver.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
-import { invalid } from "./event.js";
-import { abortTransaction } from "./guard.js";
+import { invalid } from "./validate.js";
+import { abortTransaction } from "./commit-guard.js";
 import { countAttempt, runEvent } from "./run.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
-import type { Dialect } from "./table.js";
-import { ddl } from "./table.js";
+import type { Dialect } from "./statements.js";
+import { ddl } from "./statements.js";
 
 /** Options for one delivery. */
 export interface DeliveryOptions {

@@ -2,7 +2,7 @@
 
 import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
 import { isBytes, utf8 } from "../encoding/text.js";
-import { digestsMatch, decodeMap, encodeMap } from "./event.js";
+import { digestsMatch, decodeMap, encodeMap } from "./columns.js";
 
 /** Indexed by the stored number, which matches the Go SDK's. 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];

@@ -1,11 +1,11 @@
 /** Deletes expired inbox records. */
 
 import { sleep } from "../runtime/clock.js";
-import type { Queryable } from "./client.js";
-import { withTimeout, throwIfAborted, unlessAborted } from "./client.js";
+import type { Queryable } from "./driver.js";
+import { withTimeout, throwIfAborted, unlessAborted } from "./deadline.js";
 import type { Settings } from "./config.js";
 import { sweepGraceMs, microseconds, sweepBatchMax, isCountUpTo } from "./config.js";
-import { invalid } from "./event.js";
+import { invalid } from "./validate.js";
 import { dateOf, rowReader } from "./record.js";
 
 /** If the database's clock gains more than this on the local one between batches, sweeping stops for `pauseAfterJumpMs`. */

@@ -1,6 +1,6 @@
 import { expect, it, vi } from "vitest";
 import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
-import { RunState, attachRun } from "../../src/http/judge.js";
+import { RunState, attachRun } from "../../src/http/key-action.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
 import { settle, findMark } from "../../src/do/handler-error.js";
 import { grantFor } from "../http/memory.js";
@@ -11,7 +11,7 @@ const other = {
   ...(await import("../../src/index.js")),
   ...(await import("../../src/do/handler-error.js")),
   ...(await import("../../src/consumer/handler.js")),
-  ...(await import("../../src/http/judge.js")),
+  ...(await import("../../src/http/key-action.js")),
 };
 
 it("recognizes the errors of another copy of the package", () => {

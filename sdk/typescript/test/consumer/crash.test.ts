@@ -3,7 +3,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { withInbox, withService } from "../../src/consumer.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
-import type { ConnectionPool } from "../../src/pg/client.js";
+import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
 import { elapse, failing, never, numbered, rig } from "./rig.js";
 

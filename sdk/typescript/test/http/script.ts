@@ -4,7 +4,7 @@ import { gzipSync } from "node:zlib";
 import type { Client } from "../../src/client.js";
 import { createScheme } from "../../src/digest/index.js";
 import type { IdempotencyOptions } from "../../src/http/options.js";
-import { compositeKey, headerKey, idOnly, jsonContent, pointerKey, rawContent, type RequestView } from "../../src/http/shared.js";
+import { compositeKey, headerKey, idOnly, jsonContent, pointerKey, rawContent, type RequestView } from "../../src/http/public-api.js";
 import { reject, retryable } from "../../src/do/handler-error.js";
 import { createReceiver, githubWebhook, type Receiver, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
 import { secrets } from "./senders.js";

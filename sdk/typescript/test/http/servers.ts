@@ -15,7 +15,7 @@ import { idempotent as expressIdempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { idempotent as fetchIdempotent } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
-import { fail, release } from "../../src/http/shared.js";
+import { fail, release } from "../../src/http/public-api.js";
 import { apiGateway } from "./api-gateway.js";
 import { mounts, type Plan, receivers, Script, text } from "./script.js";
 

@@ -3,8 +3,8 @@ import type pg from "pg";
 import { expect, expectTypeOf, test } from "vitest";
 import { createInbox, ddl } from "../../src/pg.js";
 import type { ClientOf, Dialect, Inbox, InboxConfig, PooledClient, Queryable, TransactionClient } from "../../src/pg.js";
-import { savepoint } from "../../src/pg/sql/savepoint.js";
-import { statementsOf } from "../../src/pg/table.js";
+import { savepoint } from "../../src/pg/queries.js";
+import { statementsOf } from "../../src/pg/statements.js";
 
 const day = 86_400_000;
 const hour = 3_600_000;

@@ -1,7 +1,8 @@
 import { describe, expect, test } from "vitest";
 import { WarifuError } from "../../src/api/error.js";
 import type { Completion, Digest, WarifuEvent } from "../../src/api/event.js";
-import { digestsMatch, checkCompletion, checkEvent, encodeDigests, encodeMap, isTooOld, keyHash } from "../../src/pg/event.js";
+import { digestsMatch, encodeDigests, encodeMap, keyHash } from "../../src/pg/columns.js";
+import { checkCompletion, checkEvent, isTooOld } from "../../src/pg/validate.js";
 import { replay } from "../../src/pg/record.js";
 import { utf8 } from "../../src/encoding/text.js";
 

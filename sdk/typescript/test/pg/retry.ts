@@ -3,7 +3,7 @@ import { disposition, dispositionOf } from "../../src/api/disposition.js";
 import { WarifuError } from "../../src/api/error.js";
 import type { InboxResult } from "../../src/pg.js";
 import { isRetryable } from "../../src/pg.js";
-import { invalid } from "../../src/pg/event.js";
+import { invalid } from "../../src/pg/validate.js";
 import { consumeMark } from "../../src/do/handler-error.js";
 
 const coded = (code: string): Error => Object.assign(new Error("coded"), { code });

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { controlStatement } from "../../src/pg/control-sql.js";
+import { controlStatement } from "../../src/pg/transaction-control-sql.js";
 
 test.each([
   "begin", " Begin isolation level serializable", "START\nTRANSACTION", "commit and chain", "END;", "abort", "ROLLBACK WORK",

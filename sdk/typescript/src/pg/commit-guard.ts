@@ -1,7 +1,7 @@
 /** Ensures that nothing of a failed event is stored, even if the caller commits. */
 
-import type { TransactionClient } from "./client.js";
-import { withTimeout } from "./client.js";
+import type { TransactionClient } from "./driver.js";
+import { withTimeout } from "./deadline.js";
 import { isConnectionLost, sqlState } from "./retry.js";
 
 /** Bounds each cleanup statement after a handler failure. */

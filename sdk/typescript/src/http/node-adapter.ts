@@ -1,14 +1,14 @@
 /** The code shared by the Express and Fastify adapters, whose handlers write to a Node.js response. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { restrictEncodings } from "./encoding.js";
+import { restrictEncodings } from "./content-encoding.js";
 import type { Exchange } from "./exchange.js";
-import type { SendAction } from "./host.js";
+import type { SendAction } from "./adapter.js";
 import type { HeaderLines } from "./headers.js";
-import { attachRun } from "./judge.js";
+import { attachRun } from "./key-action.js";
 import { hasBody } from "./node-request.js";
 import { sendReply } from "./node-reply.js";
-import { NodeCapture } from "./node-response.js";
+import { NodeCapture } from "./node-capture.js";
 import { disconnectSignal } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
@@ -62,7 +62,9 @@ export async function serveNode<R>(exchange: Exchange<R>, adapter: NodeAdapter):
       adapter.begin();
       return captured.then((response) => {
         if (offered !== undefined) headers["accept-encoding"] = offered; // for outer compression
-        if (capture?.disconnected === true && bodyLost(adapter.response.req, response.status)) run.failed ??= { error: new Error(bodyLostMessage) };
+        if (capture?.disconnected === true && bodyLost(adapter.response.req, response.status)) {
+          run.failed ??= { error: new Error(bodyLostMessage) };
+        }
         return response;
       });
     },

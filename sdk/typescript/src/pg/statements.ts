@@ -1,16 +1,7 @@
 /** Validates the table name, and substitutes it into the schema and the queries. */
 
-import { clock } from "./sql/clock.js";
-import { complete } from "./sql/complete.js";
-import { countAdd, countDelete } from "./sql/count.js";
-import { expiry } from "./sql/expiry.js";
-import { forget } from "./sql/forget.js";
-import { get } from "./sql/get.js";
-import { insert } from "./sql/insert.js";
-import { lock } from "./sql/lock.js";
-import { poison } from "./sql/poison.js";
-import { sweep, sweepScan } from "./sql/sweep.js";
-import { table } from "./sql/table.js";
+import { clock, complete, countAdd, countDelete, forget, get, insert, lock, poison, sweep, sweepScan } from "./queries.js";
+import { expiry, table } from "./schema.js";
 
 /** The table's name when none is given. */
 export const defaultTable = "warifu_inbox";

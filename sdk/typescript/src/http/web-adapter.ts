@@ -1,19 +1,19 @@
 /** The code shared by the fetch and Hono adapters, whose handlers return a web `Response`. */
 
 import { copyOf } from "./bytes.js";
-import { restrictEncodings } from "./encoding.js";
+import { restrictEncodings } from "./content-encoding.js";
 import type { Exchange } from "./exchange.js";
-import type { SendAction } from "./host.js";
-import type { BodyRead } from "./unread.js";
+import type { SendAction } from "./adapter.js";
+import type { BodyRead } from "./request-body.js";
 import { changedHeaders, fromFetch, type HeaderLines, joined, set, toFetch, bodyAllowed } from "./headers.js";
-import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./held.js";
-import type { RunState } from "./judge.js";
+import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./body-buffer.js";
+import type { RunState } from "./key-action.js";
 import type { RequestView } from "./key.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { readStream } from "./read-stream.js";
 import { abandonedStreamMs, Pacer, SlowClientTimer } from "./slow-client.js";
-import type { CapturedResponse } from "./stored.js";
+import type { CapturedResponse } from "./stored-response.js";
 
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;

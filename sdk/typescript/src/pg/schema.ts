@@ -1,3 +1,5 @@
+/** The inbox's DDL. It must match the Go SDK's and `warifu inbox ddl` byte for byte. */
+
 export const table = `\
 -- One row per processed event. key_hash is a 32-byte hash of tenant, consumer and
 -- event_id, so index entries have a fixed size, do not depend on the collation and
@@ -20,3 +22,14 @@ CREATE TABLE IF NOT EXISTS warifu_inbox (
   expires_at   TIMESTAMPTZ NOT NULL,
   PRIMARY KEY (key_hash)
 )`;
+
+/** The index that the sweep reads. */
+export const expiry = {
+  postgres: `\
+-- Finds expired records for the sweep, oldest first.
+CREATE INDEX IF NOT EXISTS warifu_inbox_expiry ON warifu_inbox (expires_at)`,
+  cockroach: `\
+-- Finds expired records for the sweep. The index is hash-sharded because increasing
+-- timestamps would send every write to one range.
+CREATE INDEX IF NOT EXISTS warifu_inbox_expiry ON warifu_inbox (expires_at) USING HASH`,
+} as const;

@@ -1,8 +1,8 @@
 /** The contract between an exchange and a framework adapter. */
 
-import type { RunState } from "./judge.js";
+import type { RunState } from "./key-action.js";
 import type { Reply } from "./problem.js";
-import type { CapturedResponse } from "./stored.js";
+import type { CapturedResponse } from "./stored-response.js";
 
 /** The result of `Exchange.identify`. After EVENT, the adapter calls `Exchange.serve`. */
 export type Identified =

@@ -5,7 +5,7 @@
 
 import { Sha256 } from "../encoding/sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
-import type { CapturedResponse } from "./stored.js";
+import type { CapturedResponse } from "./stored-response.js";
 
 export type AppendResult =
   | "BUFFERED"

@@ -4,7 +4,7 @@ import type { Scheme } from "../digest/index.js";
 import type { Digest, Result, WarifuEvent } from "../api/event.js";
 import { hex, messageOf, utf8 } from "../encoding/text.js";
 import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
-import { percent } from "./form.js";
+import { percent } from "./form-encoding.js";
 import type { RequestView } from "./key.js";
 
 // Scheme names are stored. Change a name's version when the content it covers changes.

@@ -1,6 +1,6 @@
 /** The server's limits on names and event IDs, shared by the consumer loop, the inbox and the HTTP middleware. */
 
-import { utf8, wellFormed } from "./encoding/text.js";
+import { utf8, wellFormed } from "../encoding/text.js";
 
 // The limits, as error messages state them.
 export const nameLimit = "1-128 characters of [A-Za-z0-9._/-]";

@@ -3,7 +3,7 @@
 import { base64Decode, hex, utf8 } from "../encoding/text.js";
 import { type Bytes, concat, copyOf, latin1, latin1Text } from "./bytes.js";
 import { headerKey, type KeySource, pointerKey, type RequestView } from "./key.js";
-import { type Fingerprint, idOnly } from "./scope.js";
+import { type Fingerprint, idOnly } from "./fingerprint.js";
 
 /** How far a signed timestamp may be from the local clock. */
 const toleranceMs = 5 * 60_000;

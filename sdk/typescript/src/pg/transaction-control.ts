@@ -3,8 +3,8 @@
  * record at every delivery, or join the transaction of the connection's next user.
  */
 
-import type { Queryable } from "./client.js";
-import { controlStatement } from "./control-sql.js";
+import type { Queryable } from "./driver.js";
+import { controlStatement } from "./transaction-control-sql.js";
 
 /** Shared by the handlers that run on one connection. */
 interface Interception {

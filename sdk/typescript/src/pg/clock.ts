@@ -1,7 +1,7 @@
 /** Compares the database's clock with this process's. Either can be wrong. */
 
 import { WarifuError } from "../api/error.js";
-import { ageOf, isTooOld } from "./event.js";
+import { ageOf, isTooOld } from "./validate.js";
 
 /** The largest difference between the clocks at which the inbox relies on the database's clock alone. */
 export const clockToleranceMs = 60_000;

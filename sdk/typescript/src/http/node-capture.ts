@@ -3,7 +3,7 @@
 import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
 import { bodyAllowed, changedHeaders, fromNode, type HeaderLines, joined, set } from "./headers.js";
-import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./held.js";
+import { declaredLength, BodyBuffer, streamAfterMs, isStreamType } from "./body-buffer.js";
 import { hideDisconnect, shadow } from "./node-disconnect.js";
 import { type Callback, callbackIn, encodingIn, headerPairs, deferCallback, type Methods, methodsOf } from "./node-methods.js";
 import { reasonOf, replaceHeaders } from "./node-reply.js";
@@ -12,7 +12,7 @@ import { deferDestroy, onLateDestroy } from "./node-socket.js";
 import type { ResponseLimits } from "./options.js";
 import type { Reply } from "./problem.js";
 import { abandonedStreamMs } from "./slow-client.js";
-import type { CapturedResponse } from "./stored.js";
+import type { CapturedResponse } from "./stored-response.js";
 
 /**
  * Patches a ServerResponse to intercept the handler's writes. A client disconnect does not stop the handler, because
@@ -260,7 +260,8 @@ export class NodeCapture {
       else original.end(buffer.lastByte, this.endCallback);
       return;
     }
-    const { status, message, headers } = this.head ?? { status: response.statusCode, message: undefined, headers: this.headers() };
+    const { status, message, headers } =
+      this.head ?? { status: response.statusCode, message: undefined, headers: this.headers() };
     const body = buffer.response(0, headers).body;
     response.statusCode = status;
     if (message !== undefined) response.statusMessage = message;

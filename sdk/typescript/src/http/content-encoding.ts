@@ -3,7 +3,7 @@
 import { joined } from "./headers.js";
 import { readStream } from "./read-stream.js";
 import type { RequestView } from "./key.js";
-import type { Replay } from "./stored.js";
+import type { Replay } from "./stored-response.js";
 
 /** Bounds a replay that is decompressed. A larger one is sent as stored. */
 const decodedBytesMax = 16 << 20;

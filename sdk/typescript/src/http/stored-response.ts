@@ -6,7 +6,7 @@
 
 import type { Completion, Omission, Stored } from "../api/event.js";
 import { type Bytes, copyOf, latin1 } from "./bytes.js";
-import { decodeForm, encodeForm } from "./form.js";
+import { decodeForm, encodeForm } from "./form-encoding.js";
 import { canonicalName, type HeaderLines, joined, headerNamesIn, set } from "./headers.js";
 import { headerOmitted, neverStoredHeaders, responseBytesMax, type Settings } from "./options.js";
 import { type Reply, completeReply } from "./problem.js";

@@ -1,0 +1,54 @@
+/** Timeouts and cancellation for database calls. */
+
+import { onAbort } from "../runtime/abort.js";
+import { sleep } from "../runtime/clock.js";
+import { WarifuError } from "../api/error.js";
+
+/** Call it only before the commit, because the error states that nothing was applied. */
+export function throwIfAborted(signal: AbortSignal | undefined): void {
+  if (signal?.aborted === true) throw abortError(signal, true);
+}
+
+/** The error for an aborted signal. As in the Warifu client, a timeout is UNAVAILABLE and any other abort is CANCELED. */
+export function abortError(signal: AbortSignal, notApplied: boolean): WarifuError {
+  const cause: unknown = signal.reason;
+  const timedOut = cause instanceof Error && cause.name === "TimeoutError";
+  return new WarifuError({ op: "inbox", kind: timedOut ? "UNAVAILABLE" : "CANCELED", notApplied, cause });
+}
+
+export class DeadlineError extends Error {}
+
+/** Waits up to `ms` for `work`, then throws a `DeadlineError` and ignores the eventual result. */
+export async function withTimeout<T>(work: Promise<T>, ms: number, operation: string): Promise<T> {
+  const timer = new AbortController();
+  const timedOut = sleep(ms, timer.signal).then((slept) => {
+    if (slept) throw new DeadlineError(`inbox: ${operation}: no response within ${String(ms)} ms`);
+    return work;
+  });
+  try {
+    return await Promise.race([work, timedOut]);
+  } finally {
+    timer.abort();
+    timedOut.catch(() => undefined); // prevents an unhandled rejection
+  }
+}
+
+/** Waits for `work`. If the signal aborts first, it calls `onAborted` and throws. */
+export async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined, onAborted: () => void): Promise<T> {
+  if (signal === undefined) return work;
+  let removeListener: (() => void) | undefined;
+  const aborted = new Promise<never>((_, reject) => {
+    const abort = (): void => {
+      onAborted();
+      reject(abortError(signal, true));
+    };
+    if (signal.aborted) abort();
+    else removeListener = onAbort(signal, abort);
+  });
+  work.catch(() => undefined);
+  try {
+    return await Promise.race([work, aborted]);
+  } finally {
+    removeListener?.();
+  }
+}

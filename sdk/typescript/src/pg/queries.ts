@@ -1,0 +1,93 @@
+/**
+ * The inbox's queries, which mirror sdk/go/inbox/sql. Times are returned as Unix milliseconds in text, because the
+ * decoding of a timestamp depends on driver and session settings. Rounding down changes no comparison with a `Date`.
+ */
+
+/**
+ * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits. $7
+ * is the application's time, so that a database clock that is behind cannot shorten the retention.
+ */
+export const insert = `\
+INSERT INTO warifu_inbox (
+  key_hash, tenant, consumer, event_id, digests,
+  outcome, omitted, content_type, metadata, recorded_at, expires_at)
+VALUES (
+  $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
+  0, 0, '', '', now(), greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
+ON CONFLICT (key_hash) DO NOTHING
+RETURNING floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
+  (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous`;
+
+/** Reads the existing record. An expired record still applies until a sweep deletes it. */
+export const get = `\
+SELECT digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type, metadata, body,
+  floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
+  (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous
+FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
+
+/**
+ * A row lock writes WAL, so the commit waits until the synchronous standby has the record.
+ * This lock mode conflicts only with deletion.
+ */
+export const lock = `\
+SELECT 1 FROM warifu_inbox WHERE key_hash = $1::BYTEA FOR KEY SHARE`;
+
+/** Stores the outcome. It matches no row if the record was rolled back, swept, or completed by another transaction. */
+export const complete = `\
+UPDATE warifu_inbox SET
+  outcome = $2::INT2, omitted = $3::INT2, content_type = $4::TEXT, metadata = $5::TEXT, body = $6::BYTEA
+WHERE key_hash = $1::BYTEA AND outcome = 0`;
+
+/** Removes the new record of an event that is too old, and leaves the caller's transaction usable. */
+export const forget = `\
+DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA AND outcome = 0`;
+
+/** Fails on purpose. That aborts the transaction, so a later COMMIT rolls back the record and the handler's writes. */
+export const poison = `\
+SELECT CAST('the handler of an event failed: roll this transaction back' AS INT8)`;
+
+/** The savepoint between the record's insert and the handler. A nested `apply` shadows it until that call returns. */
+export const savepoint = {
+  set: "SAVEPOINT warifu_inbox_effect",
+  undo: "ROLLBACK TO SAVEPOINT warifu_inbox_effect",
+  /** Keeps savepoints from accumulating in a transaction with many events. */
+  release: "RELEASE SAVEPOINT warifu_inbox_effect",
+  /** Fails outside of a transaction on PostgreSQL. CockroachDB may only warn. */
+  check: "SAVEPOINT warifu_check",
+  checked: "RELEASE SAVEPOINT warifu_check",
+} as const;
+
+/** The database's time. */
+export const clock = `\
+SELECT floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms`;
+
+/**
+ * The oldest expired records. Records without an outcome are kept for an operator. A separate
+ * statement, because CockroachDB does not constrain a scan by a subquery's result.
+ */
+export const sweepScan = `\
+SELECT encode(i.key_hash, 'hex') AS key_hex FROM warifu_inbox AS i
+WHERE i.expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND i.outcome > 0
+ORDER BY i.expires_at
+LIMIT $2::INT8`;
+
+/** Repeats the scan's condition, because a key may have a new record by now. */
+export const sweep = `\
+DELETE FROM warifu_inbox
+WHERE key_hash = ANY ($2::BYTEA[])
+  AND expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND outcome > 0`;
+
+/** Adds to an attempt count, which is kept in `metadata`. The row has an outcome so that the sweep deletes it. */
+export const countAdd = `\
+INSERT INTO warifu_inbox AS i (
+  key_hash, tenant, consumer, event_id, digests,
+  outcome, omitted, content_type, metadata, recorded_at, expires_at)
+VALUES (
+  $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, '{}',
+  2, 0, '', $5::TEXT, now(), now() + $6::INT8 * INTERVAL '1 microsecond')
+ON CONFLICT (key_hash) DO UPDATE SET
+  metadata = (i.metadata::INT8 + excluded.metadata::INT8)::TEXT, expires_at = excluded.expires_at
+RETURNING metadata`;
+
+export const countDelete = `\
+DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
