@@ -267,7 +267,7 @@ func (y *syncer) enqueue(c *commit, tryInline bool) (inline bool) {
 		return true
 	}
 	if y.mu.queue = append(y.mu.queue, c); !y.mu.busy {
-		y.signal()
+		notify(y.wake)
 	}
 	return false
 }
@@ -282,14 +282,7 @@ func (y *syncer) release() {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if y.mu.busy = false; len(y.mu.queue) > 0 || y.mu.stopped {
-		y.signal()
-	}
-}
-
-func (y *syncer) signal() {
-	select {
-	case y.wake <- struct{}{}:
-	default:
+		notify(y.wake)
 	}
 }
 
@@ -351,7 +344,7 @@ func (y *syncer) stop() error {
 	y.mu.Lock()
 	y.mu.stopped = true
 	y.mu.Unlock()
-	y.signal()
+	notify(y.wake)
 	<-y.ended
 	return y.wal.close()
 }

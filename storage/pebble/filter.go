@@ -110,10 +110,7 @@ func (f *filter) add(hash uint64) {
 
 func (f *filter) added() {
 	if f.count.Add(1) == f.full && f.current.cap() < f.bitsMax {
-		select {
-		case f.grow <- struct{}{}:
-		default:
-		}
+		notify(f.grow)
 	}
 }
 
@@ -152,10 +149,7 @@ func (s *Store) auditFailed(ks *keyset) error {
 	s.filter.current = nil
 	s.filter.isReady.Store(false)
 	s.cfg.Logger.Error("the filter missed a stored key and is being rebuilt; keys may have been granted twice since the last rebuild")
-	select {
-	case s.filter.grow <- struct{}{}:
-	default:
-	}
+	notify(s.filter.grow)
 	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 

@@ -53,7 +53,7 @@ func (s *Store) freeze() {
 	f.frozen = append(f.frozen, f.active)
 	s.pace.filled(len(f.frozen), s.cfg.Clock())
 	f.active = newMemtable(s.seed)
-	s.flusher.signal()
+	notify(s.flusher.wake)
 }
 
 // flusher is the goroutine that hands memtables over to the engine.
@@ -69,27 +69,13 @@ func (f *flusher) init() {
 	f.quit, f.ended = make(chan struct{}), make(chan struct{})
 }
 
-func (f *flusher) signal() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
-}
-
 // stop ends the flusher. What it has not written out is in the log.
 func (f *flusher) stop() {
 	close(f.quit)
 	<-f.ended
 }
 
-func (f *flusher) quits() bool {
-	select {
-	case <-f.quit:
-		return true
-	default:
-		return false
-	}
-}
+func (f *flusher) quits() bool { return isClosed(f.quit) }
 
 // sleep reports whether to go on after the flusher was idle for d.
 func (f *flusher) sleep(d time.Duration) bool {
@@ -107,8 +93,8 @@ func (s *Store) runFlusher() {
 	defer close(s.flusher.ended)
 	look := time.NewTicker(idleLook)
 	defer look.Stop()
-	var seen memory    // at the last look
-	s.flusher.signal() // the index may need a rebuild
+	var seen memory        // at the last look
+	notify(s.flusher.wake) // the index may need a rebuild
 	for {
 		select {
 		case <-s.flusher.quit:
@@ -136,7 +122,7 @@ func (s *Store) continueBackfill() {
 		s.cfg.Logger.Warn("cannot build the index of unfinished claims; will retry", "cause", err)
 		return
 	}
-	s.flusher.signal()
+	notify(s.flusher.wake)
 }
 
 // memory is how much is in which memtable.

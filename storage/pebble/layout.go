@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 
@@ -43,20 +44,15 @@ func appendRecordKey(dst []byte, k *claim.Key) []byte {
 
 // parseRecordKey is the inverse of appendRecordKey.
 func parseRecordKey(key []byte) (claim.Key, error) {
-	if len(key) < 1+8+1 {
+	if len(key) < recordKeyHead {
 		return claim.Key{}, errBadKey
 	}
-	rest := key[9:]
-	for i, c := range rest {
-		if c == 0 {
-			return claim.Key{
-				Tenant:   claim.TenantID(binary.BigEndian.Uint64(key[1:9])),
-				Consumer: string(rest[:i]),
-				EventID:  string(rest[i+1:]),
-			}, nil
-		}
+	consumer, eventID, ok := bytes.Cut(key[recordKeyHead:], []byte{0})
+	if !ok {
+		return claim.Key{}, errBadKey
 	}
-	return claim.Key{}, errBadKey
+	tenant := claim.TenantID(binary.BigEndian.Uint64(key[1:]))
+	return claim.Key{Tenant: tenant, Consumer: string(consumer), EventID: string(eventID)}, nil
 }
 
 // appendBodyKey returns the key of the body that belongs to a record key.

@@ -196,14 +196,9 @@ func (s *Store) openDB(mustExist bool) error {
 	opts.ApplyCompressionSettings(compression)
 	opts.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { s.cfg.Logger.Error("engine: background work failed", "cause", err) },
+		CompactionEnd:   func(pebble.CompactionInfo) { notify(s.flusher.compacted) },
 		// The engine's own answer to damage is to end the process at once. The
 		// caller whose read met it is told first, and Run ends with it.
-		CompactionEnd: func(pebble.CompactionInfo) {
-			select {
-			case s.flusher.compacted <- struct{}{}:
-			default:
-			}
-		},
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			_ = s.damaged(fmt.Errorf("%w: %s: %w", storage.ErrDamaged, info.Path, info.Details))
 		},

@@ -9,6 +9,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,25 +110,19 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	setDefault(&c.SweepGrace, claim.SweepGrace)
-	setDefault(&c.CacheBytes, CacheBytesDefault)
-	setDefault(&c.MemTableBytes, MemTableBytesDefault)
-	setDefault(&c.StallMax, StallMaxDefault)
-	setDefault(&c.FreeClaimsMin, FreeClaimsMinDefault)
-	setDefault(&c.FreeBodiesMin, FreeBodiesMinDefault)
-	setDefault(&c.LogSegmentBytes, LogSegmentBytesDefault)
-	setDefault(&c.FilterKeysMin, FilterKeysMinDefault)
-	setDefault(&c.FilterBytesMax, FilterBytesMaxDefault)
+	c.SweepGrace = cmp.Or(c.SweepGrace, claim.SweepGrace)
+	c.CacheBytes = cmp.Or(c.CacheBytes, CacheBytesDefault)
+	c.MemTableBytes = cmp.Or(c.MemTableBytes, MemTableBytesDefault)
+	c.StallMax = cmp.Or(c.StallMax, StallMaxDefault)
+	c.FreeClaimsMin = cmp.Or(c.FreeClaimsMin, FreeClaimsMinDefault)
+	c.FreeBodiesMin = cmp.Or(c.FreeBodiesMin, FreeBodiesMinDefault)
+	c.LogSegmentBytes = cmp.Or(c.LogSegmentBytes, LogSegmentBytesDefault)
+	c.FilterKeysMin = cmp.Or(c.FilterKeysMin, FilterKeysMinDefault)
+	c.FilterBytesMax = cmp.Or(c.FilterBytesMax, FilterBytesMaxDefault)
 	if c.Fatal == nil {
 		c.Fatal = func(message string) { panic("fatal store error: " + message) }
 	}
 	return c
-}
-
-func setDefault[T int | int64 | uint64 | time.Duration](v *T, def T) {
-	if *v == 0 {
-		*v = def
-	}
 }
 
 func (c Config) validate() error {
@@ -234,14 +229,7 @@ func (s *Store) Ready(context.Context) error {
 	return nil
 }
 
-func (s *Store) isClosing() bool {
-	select {
-	case <-s.closing:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Store) isClosing() bool { return isClosed(s.closing) }
 
 // usable reports why the store cannot be asked at all, if so.
 func (s *Store) usable() error {
@@ -332,4 +320,21 @@ func (s *Store) stop() error {
 	err := s.syncer.stop()
 	s.flusher.stop()
 	return errors.Join(err, s.db.Close())
+}
+
+// notify sends a wake-up on ch, unless one is already pending.
+func notify(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
 }

@@ -13,7 +13,6 @@ import (
 // view walks a range of keys in order: what is in memory over what is in
 // the engine, as of the moment it was made.
 type view struct {
-	s      *Store
 	chunks [][]byte
 	memory []op     // a window of the newest operations in chunks, sorted
 	window int      // the size of the next window
@@ -59,7 +58,7 @@ func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bo
 	if err != nil {
 		return nil, err
 	}
-	v := &view{s: s, chunks: chunks, window: windowMin, rest: keyRange{lower, upper, reverse}, more: true, it: it}
+	v := &view{chunks: chunks, window: windowMin, rest: keyRange{lower, upper, reverse}, more: true, it: it}
 	if reverse {
 		v.valid = it.Last()
 	} else {
