@@ -13,13 +13,13 @@ import (
 
 // Activity rows are checksummed like the registry's and sort after them, so older
 // binaries keep and verify them.
-var activityLower = named(adminActivity, "")
+var activityLower = namedKey(tagActivity, "")
 
-// activityKeyHead is the length of an activity key's prefix and tenant.
-const activityKeyHead = 2 + 8
+// activityKeyPrefixLen is the length of an activity key's prefix and tenant.
+const activityKeyPrefixLen = 2 + 8
 
 func activityKey(tenant claim.TenantID, key string) []byte {
-	return append(binary.BigEndian.AppendUint64(adminKey(adminActivity, 8+len(key)), uint64(tenant)), key...)
+	return append(binary.BigEndian.AppendUint64(registryKey(tagActivity, 8+len(key)), uint64(tenant)), key...)
 }
 
 // activityStore shares the log with claims, and no lock with the registry.
@@ -31,7 +31,7 @@ func (s *Store) Activity() activity.Store { return activityStore{s} }
 // exclusive runs do while no other call changes activity rows. It then waits until
 // everything that do saw or wrote is durable.
 func (s activityStore) exclusive(ctx context.Context, do func() error) error {
-	end, err := s.acquire(ctx, s.activity)
+	end, err := s.acquire(ctx, s.activityLock)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (s activityStore) exclusive(ctx context.Context, do func() error) error {
 	if err != nil {
 		return err
 	}
-	return s.durable(ctx, s.latest(nil))
+	return s.waitDurable(ctx, s.latestCommit(nil))
 }
 
 // Get implements activity.Store.
@@ -51,7 +51,7 @@ func (s activityStore) Get(ctx context.Context, tenant claim.TenantID, keys []st
 	values := make([][]byte, len(keys))
 	err := s.exclusive(ctx, func() error {
 		for i, key := range keys {
-			value, err := adminStore(s).read(activityKey(tenant, key))
+			value, err := registryStore(s).read(activityKey(tenant, key))
 			if err != nil {
 				return err
 			}
@@ -81,15 +81,15 @@ func (s activityStore) Range(ctx context.Context, r activity.Range) (rows []acti
 }
 
 func (s activityStore) rows(ctx context.Context, lower, upper []byte, limit int, reverse bool) (rows []activity.Row, err error) {
-	defer func() { err = s.failed("read activity", err) }()
+	defer func() { err = s.wrapError("read activity", err) }()
 	v, err := s.orderedView(ctx, lower, upper, reverse)
 	if err != nil {
 		return nil, err
 	}
 	for err == nil && len(rows) < limit && v.next() {
 		var value []byte
-		value, err = unsealed(v.key, v.value)
-		rows = append(rows, activity.Row{Key: string(v.key[activityKeyHead:]), Value: bytes.Clone(value)})
+		value, err = checkedPayload(v.key, v.value)
+		rows = append(rows, activity.Row{Key: string(v.key[activityKeyPrefixLen:]), Value: bytes.Clone(value)})
 	}
 	return rows, errors.Join(err, v.close())
 }
@@ -99,12 +99,12 @@ func (s activityStore) Write(ctx context.Context, batch activity.Batch) (applied
 	if err := batch.Check(); err != nil {
 		return false, err
 	}
-	if len(batch.Puts) > 0 && s.gate.refusesClaims() {
+	if len(batch.Puts) > 0 && s.disk.rejectsClaims() {
 		return false, storage.ErrFull
 	}
 	err = s.exclusive(ctx, func() error {
 		guard := activityKey(batch.Tenant, batch.Guard.Key)
-		was, err := adminStore(s).read(guard)
+		was, err := registryStore(s).read(guard)
 		if applied = bytes.Equal(was, batch.Was); err != nil || !applied {
 			return err
 		}
@@ -144,7 +144,7 @@ func (s activityStore) Purge(ctx context.Context, tenant claim.TenantID) (delete
 // commitBuilt queues operations that were encoded outside Store.mu, which claims need.
 func (s activityStore) commitBuilt(ctx context.Context, b *builder) error {
 	if err := s.lockToWrite(ctx); err != nil {
-		b.drop()
+		b.discard()
 		return err
 	}
 	defer s.mu.Unlock()

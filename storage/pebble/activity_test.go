@@ -59,7 +59,7 @@ func TestFullDiskAcceptsOnlyActivityDeletions(t *testing.T) {
 	if _, err := s.Activity().Write(t.Context(), firstBatch); err != nil {
 		t.Fatal(err)
 	}
-	s.gate.free.Store(0)
+	s.disk.free.Store(0)
 	next := activity.Batch{Tenant: 1, Guard: activity.Row{Key: "guard", Value: []byte("2")}, Was: []byte("1"), Puts: firstBatch.Puts}
 	if _, err := s.Activity().Write(t.Context(), next); !errors.Is(err, storage.ErrFull) {
 		t.Errorf("a put: %v", err)

@@ -80,7 +80,7 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	fs := s.cfg.FS
 	switch _, err := fs.Stat(dir); {
 	case err == nil:
@@ -88,7 +88,7 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 	case !errors.Is(err, os.ErrNotExist):
 		return nil, fmt.Errorf("back up: %w", err)
 	}
-	of, err := s.flushAll(ctx)
+	asOf, err := s.flushAll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("back up: %w", err)
 	}
@@ -98,8 +98,8 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 	if err := s.db.Checkpoint(fs.PathJoin(dir, backupDB)); err != nil {
 		return nil, fmt.Errorf("back up: %w", err)
 	}
-	m := &Manifest{Format: manifestFormat, Store: s.format(), Of: of}
-	if m.Files, err = sumFiles(ctx, fs, fs.PathJoin(dir, backupDB), rate); err != nil {
+	m := &Manifest{Format: manifestFormat, Store: s.format(), Of: asOf}
+	if m.Files, err = checksumFiles(ctx, fs, fs.PathJoin(dir, backupDB), rate); err != nil {
 		return nil, fmt.Errorf("back up: %w", err)
 	}
 	m.Sum = m.sum()
@@ -111,14 +111,14 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 
 // flushAll waits until the engine has all that was written before the call, and returns
 // the store's time of the call.
-func (s *Store) flushAll(ctx context.Context) (of claim.Time, err error) {
+func (s *Store) flushAll(ctx context.Context) (asOf claim.Time, err error) {
 	s.mu.Lock()
-	of = s.mu.last.hwm
-	last := s.mu.front.active
+	asOf = s.mu.last.hwm
+	last := s.mu.memtables.active
 	s.mu.Unlock()
 	for {
 		s.mu.Lock()
-		f := &s.mu.front
+		f := &s.mu.memtables
 		if f.active == last {
 			s.freeze() // unless it is empty, or too many wait
 		}
@@ -126,7 +126,7 @@ func (s *Store) flushAll(ctx context.Context) (of claim.Time, err error) {
 		if f.active == last {
 			if len(f.frozen) == 0 {
 				s.mu.Unlock()
-				return of, nil
+				return asOf, nil
 			}
 			wait = f.frozen[0]
 		}
@@ -139,13 +139,13 @@ func (s *Store) flushAll(ctx context.Context) (of claim.Time, err error) {
 			return 0, fmt.Errorf("flush the memtable: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
 		}
 		if wait == last {
-			return of, nil
+			return asOf, nil
 		}
 	}
 }
 
-// sumFiles makes the files of a directory durable and sums them.
-func sumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]ManifestFile, error) {
+// checksumFiles makes the files of a directory durable and sums them.
+func checksumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]ManifestFile, error) {
 	names, err := fs.List(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list the files: %w", err)
@@ -156,7 +156,7 @@ func sumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]Manifes
 		if err := context.Cause(ctx); err != nil {
 			return nil, err
 		}
-		f, err := sumFile(ctx, fs, fs.PathJoin(dir, name), rate)
+		f, err := checksumFile(ctx, fs, fs.PathJoin(dir, name), rate)
 		if err != nil {
 			return nil, fmt.Errorf("read %s: %w", name, err)
 		}
@@ -166,36 +166,36 @@ func sumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]Manifes
 	return files, syncDir(fs, dir)
 }
 
-func sumFile(ctx context.Context, fs vfs.FS, path string, rate int64) (of ManifestFile, err error) {
+func checksumFile(ctx context.Context, fs vfs.FS, path string, rate int64) (file ManifestFile, err error) {
 	f, err := fs.Open(path)
 	if err != nil {
-		return of, err
+		return file, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	h := sha256.New()
 	wait := func(d time.Duration) error { return backoff.Sleep(ctx, d) }
-	if of.Bytes, err = io.CopyBuffer(h, &slowly{from: f, rate: rate, wait: wait}, make([]byte, sumBuffer)); err != nil {
-		return of, err
+	if file.Bytes, err = io.CopyBuffer(h, &throttledReader{from: f, rate: rate, wait: wait}, make([]byte, checksumBufferBytes)); err != nil {
+		return file, err
 	}
-	of.SHA256 = hex.EncodeToString(h.Sum(nil))
-	return of, f.Sync()
+	file.SHA256 = hex.EncodeToString(h.Sum(nil))
+	return file, f.Sync()
 }
 
-// sumBuffer is read at a time: a pause behind it is longer than a timer is inexact.
-const sumBuffer = 1 << 20
+// checksumBufferBytes is read at a time: a pause behind it is longer than a timer is inexact.
+const checksumBufferBytes = 1 << 20
 
-// slowly reads no more than rate bytes a second; 0: as fast as it can.
-type slowly struct {
+// throttledReader reads no more than rate bytes a second; 0: as fast as it can.
+type throttledReader struct {
 	from io.Reader
 	rate int64
 	wait func(time.Duration) error // an error ends it
 }
 
-func (r *slowly) Read(p []byte) (int, error) {
+func (r *throttledReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	if r.rate > 0 && n > 0 {
-		if ended := r.wait(time.Duration(n) * time.Second / time.Duration(r.rate)); ended != nil {
-			return n, ended
+		if waitErr := r.wait(time.Duration(n) * time.Second / time.Duration(r.rate)); waitErr != nil {
+			return n, waitErr
 		}
 	}
 	return n, err
@@ -206,7 +206,7 @@ func writeManifest(fs vfs.FS, dir string, m *Manifest) error {
 	if err != nil {
 		return fmt.Errorf("write the manifest: %w", err)
 	}
-	if err := writeWhole(fs, dir, ManifestName, text); err != nil {
+	if err := writeFileAtomic(fs, dir, ManifestName, text); err != nil {
 		return fmt.Errorf("write the manifest: %w", err)
 	}
 	return nil

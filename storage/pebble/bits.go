@@ -14,50 +14,50 @@ const (
 	blockShift = 9
 )
 
-// keyBits is a Bloom filter in blocks. An ordinary one of some MiB costs a claim
+// blockedBloom is a Bloom filter in blocks. An ordinary one of some MiB costs a claim
 // as many misses of the cache as there are hashes, which was a fourteenth of all
 // that the server does. In blocks it has 0.96 % false positives, where an ordinary
 // one has 0.84 %, at 10 bits a key and 6 hashes.
-type keyBits struct{ blocks [][blockWords]uint64 }
+type blockedBloom struct{ blocks [][blockWords]uint64 }
 
-func newKeyBits(n uint64) *keyBits {
-	return &keyBits{blocks: make([][blockWords]uint64, max(1, n/blockBits))}
+func newBlockedBloom(n uint64) *blockedBloom {
+	return &blockedBloom{blocks: make([][blockWords]uint64, max(1, n/blockBits))}
 }
 
-// cap is the number of bits.
-func (b *keyBits) cap() uint64 { return uint64(len(b.blocks)) * blockBits }
+// bitCount is the number of bits.
+func (b *blockedBloom) bitCount() uint64 { return uint64(len(b.blocks)) * blockBits }
 
-// of returns the block of a hash, and what says which bits of it are set.
-func (b *keyBits) of(hash uint64) (block *[blockWords]uint64, picks uint64) {
+// locate returns the block of a hash, and what says which bits of it are set.
+func (b *blockedBloom) locate(hash uint64) (block *[blockWords]uint64, probes uint64) {
 	at, _ := bits.Mul64(hash, uint64(len(b.blocks)))
 	// The block is chosen by the upper bits of the hash: those that pick bits in
 	// it must not be the same for all keys of a block.
-	picks = hash ^ hash>>32
-	picks *= 0x9e3779b97f4a7c15
-	return &b.blocks[at], picks ^ picks>>32
+	probes = hash ^ hash>>32
+	probes *= 0x9e3779b97f4a7c15
+	return &b.blocks[at], probes ^ probes>>32
 }
 
 // prefetch reads the blocks of a batch. These reads overlap their cache misses,
 // which the branches after each test would prevent.
-func (b *keyBits) prefetch(hashes []uint64) {
+func (b *blockedBloom) prefetch(hashes []uint64) {
 	var sum uint64
 	for _, hash := range hashes {
-		block, _ := b.of(hash)
+		block, _ := b.locate(hash)
 		sum += block[0]
 	}
 	runtime.KeepAlive(sum)
 }
 
 // add enters a hash and reports whether all its bits were set before.
-func (b *keyBits) add(hash uint64) (seen bool) {
-	block, picks := b.of(hash)
+func (b *blockedBloom) add(hash uint64) (seen bool) {
+	block, probes := b.locate(hash)
 	missing := uint64(0)
 	for range filterHashes {
-		bit := uint64(1) << (picks & 63)
-		word := &block[picks>>6&(blockWords-1)]
+		bit := uint64(1) << (probes & 63)
+		word := &block[probes>>6&(blockWords-1)]
 		missing |= bit &^ *word
 		*word |= bit
-		picks >>= blockShift
+		probes >>= blockShift
 	}
 	return missing == 0
 }

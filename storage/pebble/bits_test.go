@@ -14,8 +14,8 @@ func TestKeyBits(t *testing.T) {
 	seed := testseed.New(t)
 	for _, size := range []uint64{0, 1, blockBits - 1, blockBits, 3*blockBits + 5, 1 << 20} {
 		rng := rand.New(rand.NewPCG(seed, size))
-		b := newKeyBits(size)
-		if got, want := b.cap(), max(1, size/blockBits)*blockBits; got != want {
+		b := newBlockedBloom(size)
+		if got, want := b.bitCount(), max(1, size/blockBits)*blockBits; got != want {
 			t.Errorf("%d bits of %d asked for, want %d", got, size, want)
 		}
 		hashes := []uint64{0, 1, 1<<64 - 1, 1 << 63}
@@ -45,7 +45,7 @@ func TestKeysOfABlockDiffer(t *testing.T) {
 	const pairs = 2000
 	mistaken := 0
 	for range pairs {
-		b, h := newKeyBits(1<<16), rng.Uint64()
+		b, h := newBlockedBloom(1<<16), rng.Uint64()
 		b.add(h)
 		if b.has(h ^ 1<<rng.IntN(48)) { // one of the lower bits differs
 			mistaken++
@@ -57,8 +57,8 @@ func TestKeysOfABlockDiffer(t *testing.T) {
 }
 
 // has reports whether all bits of a hash are set.
-func (b *keyBits) has(hash uint64) bool {
-	block, picks := b.of(hash)
+func (b *blockedBloom) has(hash uint64) bool {
+	block, picks := b.locate(hash)
 	for range filterHashes {
 		if block[picks>>6&(blockWords-1)]>>(picks&63)&1 == 0 {
 			return false

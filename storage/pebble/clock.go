@@ -94,7 +94,7 @@ func (s *Store) acceptClock(ctx context.Context, back bool) error {
 		s.clock.stopped.Store(0)
 	}
 	s.mu.Unlock()
-	if err := s.beat(ctx); err != nil {
+	if err := s.heartbeat(ctx); err != nil {
 		return errors.Join(storage.ErrUnknown, err)
 	}
 	return nil
@@ -104,7 +104,7 @@ func (s *Store) acceptClock(ctx context.Context, back bool) error {
 // have open. It changes nothing.
 func StoredTime(dir string) (last claim.Time, err error) {
 	s := &Store{cfg: Config{Dir: dir, readOnly: true}.withDefaults()}
-	s.cfg.FS = unlocked{s.cfg.FS}
+	s.cfg.FS = noLockFS{s.cfg.FS}
 	if err := s.openDB(true); err != nil {
 		return 0, err
 	}

@@ -32,7 +32,7 @@ func (s *Store) saveJumpMarker() {
 	case jumped == m.exists:
 		return
 	case jumped:
-		err = writeWhole(s.cfg.FS, s.cfg.Dir, jumpMarkerName, nil)
+		err = writeFileAtomic(s.cfg.FS, s.cfg.Dir, jumpMarkerName, nil)
 	default:
 		err = s.cfg.FS.Remove(s.cfg.FS.PathJoin(s.cfg.Dir, jumpMarkerName))
 	}

@@ -19,16 +19,16 @@ var errBadRecord = errors.New("a stored record cannot be decoded")
 const (
 	flagHold = 1 << iota
 	flagCompletion
-	flagBodyAside // the body is stored under the body key
-	flagHistory   // since store format 3
+	flagBodySeparate // the body is stored under the body key
+	flagHistory      // since store format 3
 )
 
-// stateAt is where a record's state is, so that it can be told without decoding.
-const stateAt = 2
+// stateOffset is where a record's state is, so that it can be told without decoding.
+const stateOffset = 2
 
 // appendRecord encodes r without its key, and without its body where that is
 // stored aside. Times are written as differences, which are mostly small.
-func appendRecord(dst []byte, r *claim.Record, bodyAside bool) []byte {
+func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	var flags byte
 	if r.Policy.Hold {
 		flags |= flagHold
@@ -36,8 +36,8 @@ func appendRecord(dst []byte, r *claim.Record, bodyAside bool) []byte {
 	if r.Completion != nil {
 		flags |= flagCompletion
 	}
-	if bodyAside {
-		flags |= flagBodyAside
+	if separateBody {
+		flags |= flagBodySeparate
 	}
 	if len(r.History) > 0 {
 		flags |= flagHistory
@@ -53,7 +53,7 @@ func appendRecord(dst []byte, r *claim.Record, bodyAside bool) []byte {
 		dst = codec.AppendBytes(dst, r.History)
 	}
 	if r.Completion != nil {
-		dst = appendCompletion(dst, r.Completion, bodyAside)
+		dst = appendCompletion(dst, r.Completion, separateBody)
 	}
 	return dst
 }
@@ -77,12 +77,12 @@ func appendPolicy(dst []byte, p *claim.Policy) []byte {
 	return binary.AppendVarint(dst, int64(p.ResultBytesMax))
 }
 
-func appendCompletion(dst []byte, c *claim.Completion, bodyAside bool) []byte {
+func appendCompletion(dst []byte, c *claim.Completion, separateBody bool) []byte {
 	dst = append(dst, byte(c.Outcome), byte(c.Omitted))
 	dst = append(dst, c.Sum[:]...)
 	dst = codec.AppendBytes(dst, c.ContentType)
 	dst = codec.AppendMetadata(dst, c.Metadata)
-	if bodyAside {
+	if separateBody {
 		return dst
 	}
 	return codec.AppendBytes(dst, c.Body)
@@ -90,11 +90,11 @@ func appendCompletion(dst []byte, c *claim.Completion, bodyAside bool) []byte {
 
 // decodeRecord decodes a stored value of key. It copies what it keeps. With
 // bodyAside true the completion's body has to be loaded by the caller.
-func decodeRecord(r *claim.Record, key claim.Key, value []byte) (bodyAside bool, err error) {
-	if len(value) < versionAt || value[0] != recordFormat {
+func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bool, err error) {
+	if len(value) < versionOffset || value[0] != recordFormat {
 		return false, errBadRecord
 	}
-	d := decoder{codec.NewReader(value[versionAt:])}
+	d := decoder{codec.NewReader(value[versionOffset:])}
 	flags := value[1]
 	r.Key = key
 	d.head(r, value)
@@ -103,37 +103,37 @@ func decodeRecord(r *claim.Record, key claim.Key, value []byte) (bodyAside bool,
 		r.History = codec.Clone(d.Bytes())
 	}
 	if flags&flagCompletion != 0 {
-		r.Completion = d.completion(flags&flagBodyAside != 0)
+		r.Completion = d.completion(flags&flagBodySeparate != 0)
 	}
 	if !d.Done() || r.State == claim.Absent || r.State > claim.Forgotten {
 		return false, errBadRecord
 	}
-	return flags&flagBodyAside != 0, nil
+	return flags&flagBodySeparate != 0, nil
 }
 
-// versionAt is where a record's variable-length fields begin, with its version.
-const versionAt = 20
+// versionOffset is where a record's variable-length fields begin, with its version.
+const versionOffset = 20
 
 // isUnfinished reports whether value is a record that is not COMPLETED.
 func isUnfinished(value []byte) bool {
-	return len(value) > stateAt && claim.State(value[stateAt]) != claim.Completed
+	return len(value) > stateOffset && claim.State(value[stateOffset]) != claim.Completed
 }
 
-// hasBodyAside reports whether value is a record whose body has a key of its own.
-func hasBodyAside(value []byte) bool { return len(value) > 1 && value[1]&flagBodyAside != 0 }
+// hasSeparateBody reports whether value is a record whose body has a key of its own.
+func hasSeparateBody(value []byte) bool { return len(value) > 1 && value[1]&flagBodySeparate != 0 }
 
 // isFirstVersion reports whether value is a record that replaced no other.
 func isFirstVersion(value []byte) bool {
-	version, _ := binary.Varint(value[min(versionAt, len(value)):])
+	version, _ := binary.Varint(value[min(versionOffset, len(value)):])
 	return version == 1
 }
 
 // summarize decodes a record up to its policy, without allocating.
 func summarize(r *claim.Record, value []byte) error {
-	if len(value) < versionAt || value[0] != recordFormat {
+	if len(value) < versionOffset || value[0] != recordFormat {
 		return errBadRecord
 	}
-	d := decoder{codec.NewReader(value[versionAt:])}
+	d := decoder{codec.NewReader(value[versionOffset:])}
 	d.head(r, value)
 	if r.State == claim.Absent || r.State > claim.Forgotten {
 		return errBadRecord
@@ -146,8 +146,8 @@ type decoder struct{ codec.Reader }
 
 // head reads everything before the digests.
 func (d *decoder) head(r *claim.Record, value []byte) {
-	r.State, r.Takeover = claim.State(value[stateAt]), claim.Takeover(value[3])
-	copy(r.AttemptID[:], value[4:versionAt])
+	r.State, r.Takeover = claim.State(value[stateOffset]), claim.Takeover(value[3])
+	copy(r.AttemptID[:], value[4:versionOffset])
 	r.Version = d.Varint()
 	r.Attempt = uint32(d.Uvarint())
 	d.times(r)
@@ -175,7 +175,7 @@ func (d *decoder) policy(p *claim.Policy) {
 	p.ResultBytesMax = int32(d.Varint())
 }
 
-func (d *decoder) completion(bodyAside bool) *claim.Completion {
+func (d *decoder) completion(separateBody bool) *claim.Completion {
 	c := &claim.Completion{}
 	if head := d.Fixed(2 + len(c.Sum)); head != nil {
 		c.Outcome, c.Omitted = claim.Outcome(head[0]), claim.Omission(head[1])
@@ -183,7 +183,7 @@ func (d *decoder) completion(bodyAside bool) *claim.Completion {
 	}
 	c.ContentType = string(d.Bytes())
 	c.Metadata = d.Metadata()
-	if !bodyAside {
+	if !separateBody {
 		c.Body = codec.Clone(d.Bytes())
 	}
 	return c

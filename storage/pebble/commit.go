@@ -21,8 +21,8 @@ const fenceReserve = time.Minute
 // frameOpsMax bounds the operations of several commits in one frame.
 const frameOpsMax = 4 << 20
 
-// opsKept is the largest buffer of operations that is used again.
-const opsKept = 4 << 20
+// pooledOpsBytesMax is the largest buffer of operations that is used again.
+const pooledOpsBytesMax = 4 << 20
 
 // commit is what one call wrote, on its way to the disk.
 type commit struct {
@@ -34,51 +34,51 @@ type commit struct {
 
 // builder collects the writes of one call; it is used under Store.mu only.
 type builder struct {
-	ops []byte
-	now claim.Time
-	top claim.Fence // largest fence written
+	ops      []byte
+	now      claim.Time
+	fenceMax claim.Fence // largest fence written
 	// forced: commit even when nothing was written.
-	forced bool
-	body   []byte
-	leases []leaseChange
+	forced  bool
+	bodyKey []byte
+	leases  []leaseChange
 }
 
 var builders = sync.Pool{New: func() any { return new(builder) }}
 
 func newBuilder(now claim.Time) *builder {
 	b := builders.Get().(*builder)
-	b.ops, b.now, b.top, b.forced, b.leases = b.ops[:0], now, 0, false, b.leases[:0]
+	b.ops, b.now, b.fenceMax, b.forced, b.leases = b.ops[:0], now, 0, false, b.leases[:0]
 	return b
 }
 
-// drop gives up what was built.
-func (b *builder) drop() { builders.Put(b) }
+// discard gives up what was built.
+func (b *builder) discard() { builders.Put(b) }
 
 // put writes a record over what is stored under key. old is nil for a new key. A
 // body that lies aside and whose completion stays is left where it is.
-func (b *builder) put(key []byte, rec, old *claim.Record, oldBodyAside bool) {
-	stays := oldBodyAside && rec.Completion == old.Completion
-	aside := stays || rec.Completion != nil && len(rec.Completion.Body) > inlineBodyMax
+func (b *builder) put(key []byte, rec, old *claim.Record, oldSeparateBody bool) {
+	keepBody := oldSeparateBody && rec.Completion == old.Completion
+	separateBody := keepBody || rec.Completion != nil && len(rec.Completion.Body) > inlineBodyMax
 	switch {
-	case stays:
-	case aside:
-		b.body = appendBodyKey(b.body[:0], key)
+	case keepBody:
+	case separateBody:
+		b.bodyKey = appendBodyKey(b.bodyKey[:0], key)
 		start := len(b.ops)
-		b.ops = append(beginOp(b.ops, opBody, 0, b.body), rec.Completion.Body...)
+		b.ops = append(beginOp(b.ops, opBody, 0, b.bodyKey), rec.Completion.Body...)
 		endOp(b.ops, start)
-	case oldBodyAside:
-		b.body = appendBodyKey(b.body[:0], key)
-		b.delete(b.body)
+	case oldSeparateBody:
+		b.bodyKey = appendBodyKey(b.bodyKey[:0], key)
+		b.delete(b.bodyKey)
 	}
 	kind, bucket := byte(opRecord), bucketOf(rec.ExpiresAt)
 	if old == nil || bucketOf(old.ExpiresAt) != bucket {
 		kind = opRecordDue
 	}
 	start := len(b.ops)
-	b.ops = appendRecord(beginOp(b.ops, kind, bucket, key), rec, aside)
+	b.ops = appendRecord(beginOp(b.ops, kind, bucket, key), rec, separateBody)
 	endOp(b.ops, start)
-	b.top = max(b.top, rec.Fence)
-	b.leaseMoves(key, rec, old)
+	b.fenceMax = max(b.fenceMax, rec.Fence)
+	b.trackLease(key, rec, old)
 }
 
 func (b *builder) delete(key []byte) { b.ops = beginOp(b.ops, opDelete, 0, key) }
@@ -92,7 +92,7 @@ func (b *builder) deleteRange(from, to []byte) {
 // lockToWrite takes Store.mu once there is room for more writes.
 func (s *Store) lockToWrite(ctx context.Context) error {
 	s.mu.Lock()
-	full := func() bool { return s.mu.front.active.bytes >= int64(s.cfg.MemTableBytes) }
+	full := func() bool { return s.mu.memtables.active.bytes >= int64(s.cfg.MemTableBytes) }
 	if full() || s.wal.wantsFlush.Load() {
 		s.freeze()
 	}
@@ -102,7 +102,7 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 	wake := context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.room.Broadcast()
+		s.flushDone.Broadcast()
 	})
 	defer wake()
 	for full() {
@@ -112,12 +112,12 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 		}
 		if err := errors.Join(s.mu.flushFailed, context.Cause(ctx)); err != nil {
 			s.mu.Unlock()
-			if errors.Is(err, syscall.ENOSPC) || s.gate.refusesClaims() {
+			if errors.Is(err, syscall.ENOSPC) || s.disk.rejectsClaims() {
 				err = errors.Join(storage.ErrFull, err)
 			}
 			return fmt.Errorf("the memtable is full and has not been flushed: %w: %w", storage.ErrUnavailable, err)
 		}
-		s.room.Wait()
+		s.flushDone.Wait()
 		s.freeze()
 	}
 	return nil
@@ -139,7 +139,7 @@ func (s *Store) apply(b *builder) *commit {
 func (s *Store) unlockAndCommit(ctx context.Context, b *builder) *commit {
 	c := s.publish(b)
 	inline := c != nil && s.syncer.enqueue(c, s.cfg.hooks.inline || storage.InlineAllowed(ctx))
-	c = s.latest(c)
+	c = s.latestCommit(c)
 	s.mu.Unlock()
 	if inline {
 		s.syncer.syncInline(c)
@@ -153,31 +153,31 @@ func (s *Store) publish(b *builder) *commit {
 	if len(b.ops) == 0 && !b.forced {
 		return nil
 	}
-	m := meta{seq: s.mu.last.seq + 1, hwm: b.now, ceil: s.reserve(b)}
+	m := meta{seq: s.mu.last.seq + 1, hwm: b.now, ceil: s.reserveFences(b)}
 	c := &commit{meta: m, ops: b.ops, done: make(chan struct{})}
 	b.ops = s.syncer.buffer()
 	s.mu.last = m
-	if !s.mu.front.active.add(c.ops) {
+	if !s.mu.memtables.active.add(c.ops) {
 		s.cfg.Fatal("cannot decode a newly built commit")
 	}
-	s.mu.front.active.meta = m
-	s.mu.leases.move(b.leases)
+	s.mu.memtables.active.meta = m
+	s.mu.leases.apply(b.leases)
 	s.syncer.last.Store(c)
 	return c
 }
 
-// reserve returns a ceiling above every fence of this commit and before.
-func (s *Store) reserve(b *builder) claim.Fence {
+// reserveFences returns a ceiling above every fence of this commit and before.
+func (s *Store) reserveFences(b *builder) claim.Fence {
 	ceil := s.mu.last.ceil
-	if top := max(b.top, claim.Fence(b.now)); top >= ceil {
+	if top := max(b.fenceMax, claim.Fence(b.now)); top >= ceil {
 		ceil = max(top, s.mu.floor) + claim.Fence(fenceReserve/time.Microsecond)
 	}
 	return ceil
 }
 
-// durable waits until c, or all that was visible when nothing was written, is
+// waitDurable waits until c, or all that was visible when nothing was written, is
 // on disk. An answer may depend on nothing less.
-func (s *Store) durable(ctx context.Context, c *commit) error {
+func (s *Store) waitDurable(ctx context.Context, c *commit) error {
 	if c == nil {
 		if c = s.syncer.last.Load(); c == nil {
 			return nil
@@ -194,20 +194,20 @@ func (s *Store) durable(ctx context.Context, c *commit) error {
 	}
 }
 
-// latest is the commit that an answer made of reads has to wait for.
-func (s *Store) latest(c *commit) *commit {
+// latestCommit is the commit that an answer made of reads has to wait for.
+func (s *Store) latestCommit(c *commit) *commit {
 	if last := s.syncer.last.Load(); last != nil && last.seq > s.syncer.synced.Load() {
 		return last
 	}
 	return c
 }
 
-// beat commits nothing but clock and sequence: it shows that the disk still
+// heartbeat commits nothing but clock and sequence: it shows that the disk still
 // answers and carries the clock's high-water mark.
-func (s *Store) beat(ctx context.Context) error {
-	s.life.RLock()
-	defer s.life.RUnlock()
-	if err := s.usable(); err != nil {
+func (s *Store) heartbeat(ctx context.Context) error {
+	s.closeMu.RLock()
+	defer s.closeMu.RUnlock()
+	if err := s.checkUsable(); err != nil {
 		return err
 	}
 	if err := s.lockToWrite(ctx); err != nil {
@@ -232,7 +232,7 @@ type syncer struct {
 	fatal   func(string)
 	buffers sync.Pool
 	wake    chan struct{}
-	ended   chan struct{}
+	done    chan struct{}
 
 	mu struct {
 		sync.Mutex
@@ -244,7 +244,7 @@ type syncer struct {
 
 func (y *syncer) start(s *Store) {
 	y.wal, y.fatal = s.wal, s.cfg.Fatal
-	y.wake, y.ended = make(chan struct{}, 1), make(chan struct{})
+	y.wake, y.done = make(chan struct{}, 1), make(chan struct{})
 	y.synced.Store(s.mu.last.seq)
 	go y.run()
 }
@@ -287,7 +287,7 @@ func (y *syncer) release() {
 }
 
 func (y *syncer) run() {
-	defer close(y.ended)
+	defer close(y.done)
 	var group []*commit
 	for range y.wake {
 		y.mu.Lock()
@@ -331,7 +331,7 @@ func (y *syncer) syncFrame(group []*commit) {
 		if c.err = err; err == nil {
 			y.synced.Store(c.seq)
 		}
-		if ops := c.ops; cap(ops) <= opsKept {
+		if ops := c.ops; cap(ops) <= pooledOpsBytesMax {
 			y.buffers.Put(&ops)
 		}
 		c.ops = nil
@@ -345,6 +345,6 @@ func (y *syncer) stop() error {
 	y.mu.stopped = true
 	y.mu.Unlock()
 	notify(y.wake)
-	<-y.ended
+	<-y.done
 	return y.wal.close()
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// recordKeyHead is the length of a record key's prefix and tenant.
-const recordKeyHead = 1 + 8
+// recordKeyPrefixLen is the length of a record key's prefix and tenant.
+const recordKeyPrefixLen = 1 + 8
 
 // consumerCounts is how many records each consumer has in one memtable, which has
 // no key order to skip through.
@@ -28,11 +28,11 @@ type consumerCounts struct {
 
 func (c *consumerCounts) add(recordKey []byte, delta int) {
 	if c.count == nil || !bytes.HasPrefix(recordKey, c.prefix) {
-		if len(recordKey) < recordKeyHead {
+		if len(recordKey) < recordKeyPrefixLen {
 			return // whoever reads the record reports the damage
 		}
-		name, _, _ := bytes.Cut(recordKey[recordKeyHead:], []byte{0})
-		c.prefix = append(append(c.prefix[:0], recordKey[:recordKeyHead+len(name)]...), 0)
+		name, _, _ := bytes.Cut(recordKey[recordKeyPrefixLen:], []byte{0})
+		c.prefix = append(append(c.prefix[:0], recordKey[:recordKeyPrefixLen+len(name)]...), 0)
 		c.count = c.counter(claim.TenantID(binary.BigEndian.Uint64(recordKey[1:])), name)
 	}
 	*c.count += delta
@@ -64,11 +64,11 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) ([]strin
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	names := s.memoryConsumers(q) // first: what leaves memory later is in the engine
 	flushed, err := s.engineConsumers(ctx, q)
 	if err != nil {
-		return nil, s.failed("list consumers", err)
+		return nil, s.wrapError("list consumers", err)
 	}
 	names = slices.Compact(slices.Sorted(slices.Values(append(names, flushed...))))
 	return names[:min(len(names), q.Limit)], nil
@@ -77,7 +77,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) ([]strin
 func (s *Store) memoryConsumers(q storage.ConsumerQuery) (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, m := range s.mu.front.all() {
+	for _, m := range s.mu.memtables.all() {
 		for name, count := range m.consumers.tenants[q.Tenant] {
 			if *count > 0 && name >= q.From {
 				names = append(names, name)
@@ -129,6 +129,6 @@ func (s *Store) hasRecord(it *pebble.Iterator, prefix []byte) bool {
 func (s *Store) deletedInMemory(key []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	o, inMemory := s.mu.front.get(maphash.Bytes(s.seed, key), key)
+	o, inMemory := s.mu.memtables.get(maphash.Bytes(s.seed, key), key)
 	return inMemory && o.kind == opDelete
 }

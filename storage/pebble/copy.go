@@ -12,7 +12,7 @@ import (
 )
 
 // copyStore implements transfer.Store.
-type copyStore struct{ adminStore }
+type copyStore struct{ registryStore }
 
 // OpenCopy opens or creates a store as one side of a copy, even if it is locked.
 func OpenCopy(cfg Config) (transfer.Store, error) {
@@ -21,12 +21,12 @@ func OpenCopy(cfg Config) (transfer.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return copyStore{adminStore{s}}, nil
+	return copyStore{registryStore{s}}, nil
 }
 
 // Import implements transfer.Store with one commit.
 func (s copyStore) Import(ctx context.Context, batch *transfer.Batch, was, next []byte) error {
-	if s.measureSpace(); s.gate.refusesClaims() {
+	if s.measureSpace(); s.disk.rejectsClaims() {
 		return storage.ErrFull
 	}
 	end, err := s.begin(ctx)
@@ -58,7 +58,7 @@ func (s copyStore) Import(ctx context.Context, batch *transfer.Batch, was, next 
 }
 
 // importRegistry writes a batch's registry items with their index entries.
-func importRegistry(b *builder, batch *transfer.Batch, state adminState) {
+func importRegistry(b *builder, batch *transfer.Batch, state registryState) {
 	before := state
 	if batch.Revision != nil {
 		state.last = *batch.Revision
@@ -70,21 +70,21 @@ func importRegistry(b *builder, batch *transfer.Batch, state adminState) {
 		putRow(b, &registry.Next{Stored: row})
 	}
 	if state != before {
-		b.set(adminKey(adminMeta, 0), state.payload())
+		b.set(registryKey(tagState, 0), state.payload())
 	}
 	for _, a := range batch.Audit {
 		e := &registry.AuditEntry{Tenant: a.Tenant, At: a.At, Revision: a.Revision, N: a.N}
 		b.set(auditKey(e), append(a.Change[:], a.Doc...))
-		b.set(allKey(e), newest(nil, a.Tenant))
+		b.set(auditTimeKey(e), appendDescending(nil, a.Tenant))
 		if a.N == 0 {
-			b.set(named(adminProof, string(a.Change[:])), appliedPayload(registry.Applied{Revision: a.Revision, At: a.At}))
+			b.set(namedKey(tagProof, string(a.Change[:])), appliedPayload(registry.Applied{Revision: a.Revision, At: a.At}))
 		}
 	}
 	for _, u := range batch.KeyUses {
-		b.set(named(adminSeen, u.Key), binary.AppendVarint(nil, int64(u.At)))
+		b.set(namedKey(tagKeyUsed, u.Key), binary.AppendVarint(nil, int64(u.At)))
 	}
 	for i := range batch.Notes {
-		b.set(named(adminNote, batch.Notes[i].Name), notePayload(&batch.Notes[i]))
+		b.set(namedKey(tagNote, batch.Notes[i].Name), notePayload(&batch.Notes[i]))
 	}
 }
 
@@ -126,13 +126,13 @@ func (s copyStore) SetMark(ctx context.Context, was, next []byte, locked bool) e
 }
 
 func (s copyStore) readMark() ([]byte, error) {
-	key := named(adminNote, transfer.MarkNote)
+	key := namedKey(tagNote, transfer.MarkNote)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return nil, err
 	}
 	note, err := readNote(key, payload)
-	return note.Doc, s.failed("read the mark", err)
+	return note.Doc, s.wrapError("read the mark", err)
 }
 
 func (s copyStore) expectMark(was []byte) error {
@@ -147,7 +147,7 @@ func (s copyStore) expectMark(was []byte) error {
 func (s copyStore) commitMark(ctx context.Context, mark []byte, fill func(*builder)) error {
 	wait, err := s.write(ctx, func(b *builder) {
 		fill(b)
-		b.set(named(adminNote, transfer.MarkNote), notePayload(&registry.Note{Doc: mark, Until: b.now.Add(transfer.NoteTTL)}))
+		b.set(namedKey(tagNote, transfer.MarkNote), notePayload(&registry.Note{Doc: mark, Until: b.now.Add(transfer.NoteTTL)}))
 	})
 	if err != nil {
 		return err
@@ -181,7 +181,7 @@ func (s copyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	}
 	defer end()
 	s.clock.Raise(c.Now)
-	wait, err := s.write(ctx, func(b *builder) { b.forced, b.top = true, c.Fence })
+	wait, err := s.write(ctx, func(b *builder) { b.forced, b.fenceMax = true, c.Fence })
 	if err != nil {
 		return err
 	}

@@ -17,8 +17,8 @@ func (s copyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
-	defer s.life.RUnlock()
-	for _, prefix := range []byte{adminPrefix, recordPrefix} {
+	defer s.closeMu.RUnlock()
+	for _, prefix := range []byte{registryPrefix, recordPrefix} {
 		lower, upper := []byte{prefix}, []byte{prefix + 1}
 		if bytes.Compare(cursor, upper) >= 0 {
 			continue
@@ -36,9 +36,9 @@ func (s copyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, each func(*transfer.Batch) error) (err error) {
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
-		return s.failed("export", err)
+		return s.wrapError("export", err)
 	}
-	defer func() { err = errors.Join(err, s.failed("export", v.close())) }()
+	defer func() { err = errors.Join(err, s.wrapError("export", v.close())) }()
 	for {
 		b, err := s.nextBatch(v)
 		if err = errors.Join(err, context.Cause(ctx)); err != nil || b.Len() == 0 {
@@ -55,9 +55,9 @@ func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, each fu
 func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 	b := &transfer.Batch{}
 	for size := 0; size < transfer.BatchBytes && b.Len() < transfer.BatchItems && v.next(); size += len(v.value) {
-		if v.key[0] == adminPrefix {
+		if v.key[0] == registryPrefix {
 			if err := exportRegistry(b, v.key, v.value); err != nil {
-				return nil, s.failed("export", err)
+				return nil, s.wrapError("export", err)
 			}
 			continue
 		}
@@ -65,11 +65,11 @@ func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 			b.Records = make([]claim.Record, 0, transfer.BatchItems)
 		}
 		b.Records = append(b.Records, claim.Record{})
-		aside, err := s.exportRecord(&b.Records[len(b.Records)-1], v.key, v.value)
+		separateBytes, err := s.exportRecord(&b.Records[len(b.Records)-1], v.key, v.value)
 		if err != nil {
 			return nil, err
 		}
-		size += aside
+		size += separateBytes
 	}
 	return b, nil
 }
@@ -78,11 +78,11 @@ func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, error) {
 	key, err := parseRecordKey(encoded)
 	if err != nil {
-		return 0, s.failed("export", err)
+		return 0, s.wrapError("export", err)
 	}
-	aside, err := decodeRecord(rec, key, value)
-	if err != nil || !aside {
-		return 0, s.failed("export", err)
+	separateBody, err := decodeRecord(rec, key, value)
+	if err != nil || !separateBody {
+		return 0, s.wrapError("export", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,42 +92,42 @@ func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, 
 
 // exportRegistry adds the item under a registry key to b.
 func exportRegistry(b *transfer.Batch, key, value []byte) error {
-	payload, err := unsealed(key, value)
+	payload, err := checkedPayload(key, value)
 	if err != nil {
 		return err
 	}
 	switch key[1] {
-	case adminMeta:
+	case tagState:
 		r := codec.NewReader(payload)
 		b.Revision = new(readApplied(&r))
-	case adminRow:
+	case tagRow:
 		row, err := readRow(key, payload)
 		b.Rows = append(b.Rows, row)
 		return err
-	case adminAudit:
-		e, err := adminStore{}.auditEntry(key, payload, false)
+	case tagAudit:
+		e, err := registryStore{}.auditEntry(key, payload, false)
 		if err != nil {
 			return err
 		}
 		b.Audit = append(b.Audit, transfer.AuditEntry{
 			Change: e.Change, N: e.N, Tenant: e.Tenant, Revision: e.Revision, At: e.At, Doc: codec.Clone(payload[len(e.Change):]),
 		})
-	case adminSeen:
+	case tagKeyUsed:
 		at, _ := binary.Varint(payload)
 		b.KeyUses = append(b.KeyUses, transfer.KeyUse{Key: string(key[2:]), At: claim.Time(at)})
-	case adminNote:
+	case tagNote:
 		note, err := readNote(key, payload)
 		b.Notes = append(b.Notes, note)
 		return err
-	case adminActivity:
-		if len(key) <= activityKeyHead {
-			return badAdmin(key)
+	case tagActivity:
+		if len(key) <= activityKeyPrefixLen {
+			return badRegistryValue(key)
 		}
 		b.Activity = append(b.Activity, transfer.ActivityRow{
-			Tenant: claim.TenantID(binary.BigEndian.Uint64(key[len(activityLower):])), Key: string(key[activityKeyHead:]), Value: bytes.Clone(payload),
+			Tenant: claim.TenantID(binary.BigEndian.Uint64(key[len(activityLower):])), Key: string(key[activityKeyPrefixLen:]), Value: bytes.Clone(payload),
 		})
-	case adminLabel, adminByOwner, adminByTime, adminAll, adminProof: // indexes, which Import rebuilds
-	case adminLease: // not transferred
+	case tagLabel, tagByOwner, tagByTime, tagAuditByTime, tagProof: // indexes, which Import rebuilds
+	case tagLease: // not transferred
 	default:
 		return fmt.Errorf("this version cannot copy registry keys of kind %q", key[1])
 	}

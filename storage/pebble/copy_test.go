@@ -68,7 +68,7 @@ func openCopy(t *testing.T, fs vfs.FS) copyStore {
 func TestExportRefusesUnknownRegistryKeys(t *testing.T) {
 	t.Parallel()
 	s := openCopy(t, vfs.NewMem())
-	if err := s.commitMark(t.Context(), []byte("mark"), func(b *builder) { b.set(named('?', "name"), nil) }); err != nil {
+	if err := s.commitMark(t.Context(), []byte("mark"), func(b *builder) { b.set(namedKey('?', "name"), nil) }); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Export(t.Context(), nil, func(*transfer.Batch) error { return nil }); err == nil {

@@ -37,17 +37,17 @@ type filter struct {
 	bitsMax uint64
 
 	// Guarded by Store.mu.
-	current *keyBits // nil: not ready
-	next    *keyBits // being built; writes enter it too
-	full    int64    // keys at which the generation in use is full
+	current  *blockedBloom // nil: not ready
+	next     *blockedBloom // being built; writes enter it too
+	capacity int64         // keys at which the generation in use is full
 
 	isReady        atomic.Bool
 	count          atomic.Int64 // keys in the filter; deleted ones too
 	records        atomic.Int64 // stored, once ready; deleted ones are not among them
 	size           atomic.Int64 // bytes
-	grow           chan struct{}
+	rebuild        chan struct{}
 	skipped        atomic.Int64
-	maybe          atomic.Int64
+	positives      atomic.Int64
 	falsePositives atomic.Int64
 	audited        atomic.Int64
 	auditHit       atomic.Int64
@@ -60,38 +60,38 @@ func (f *filter) init(cfg Config, empty bool) {
 	f.off = cfg.NoFilter
 	f.keysMin = cfg.FilterKeysMin
 	f.bitsMax = uint64(cfg.FilterBytesMax) * 8
-	f.grow = make(chan struct{}, 1)
+	f.rebuild = make(chan struct{}, 1)
 	if empty && !f.off {
 		f.install(f.newGeneration(f.keysMin), f.keysMin, 0, 0)
 	}
 }
 
-func (f *filter) newGeneration(keys int64) *keyBits {
-	return newKeyBits(min(uint64(keys)*filterBitsPerKey, f.bitsMax))
+func (f *filter) newGeneration(keys int64) *blockedBloom {
+	return newBlockedBloom(min(uint64(keys)*filterBitsPerKey, f.bitsMax))
 }
 
 // install replaces the generation in use, made of a scan that found count records,
 // and since whose beginning records have grown by more. Store.mu is held.
-func (f *filter) install(b *keyBits, capacity, count, more int64) {
-	f.current, f.full = b, capacity
+func (f *filter) install(b *blockedBloom, capacity, count, delta int64) {
+	f.current, f.capacity = b, capacity
 	f.count.Store(count)
-	f.records.Store(count + more)
-	f.size.Store(int64(b.cap() / 8))
+	f.records.Store(count + delta)
+	f.size.Store(int64(b.bitCount() / 8))
 	f.isReady.Store(true)
 }
 
 func (f *filter) ready() bool { return f.current != nil }
 
-// test adds a key by its hash and reports whether it may have been there before,
+// testAndAdd adds a key by its hash and reports whether it may have been there before,
 // and whether a negative is due for an audit.
-func (f *filter) test(hash uint64) (seen, audit bool) {
+func (f *filter) testAndAdd(hash uint64) (seen, audit bool) {
 	if seen = f.current.add(hash); seen {
 		return true, false
 	}
 	if f.next != nil {
 		f.next.add(hash)
 	}
-	f.added()
+	f.countKey()
 	return false, f.skipped.Add(1)%auditEvery == 0
 }
 
@@ -101,27 +101,27 @@ func (f *filter) add(hash uint64) {
 		return
 	}
 	if f.current != nil && !f.current.add(hash) {
-		f.added()
+		f.countKey()
 	}
 	if f.next != nil {
 		f.next.add(hash)
 	}
 }
 
-func (f *filter) added() {
-	if f.count.Add(1) == f.full && f.current.cap() < f.bitsMax {
-		notify(f.grow)
+func (f *filter) countKey() {
+	if f.count.Add(1) == f.capacity && f.current.bitCount() < f.bitsMax {
+		notify(f.rebuild)
 	}
 }
 
-func (f *filter) passed(maybe, absent int) {
-	f.maybe.Add(int64(maybe))
+func (f *filter) countPositives(positives, absent int) {
+	f.positives.Add(int64(positives))
 	f.falsePositives.Add(int64(absent))
 }
 
-// stored is about how many records there are; -1 while nobody has counted them. The
+// recordCount is about how many records there are; -1 while nobody has counted them. The
 // filter's own count falls with its next generation only.
-func (f *filter) stored() int64 {
+func (f *filter) recordCount() int64 {
 	if !f.isReady.Load() {
 		return -1
 	}
@@ -137,7 +137,7 @@ func (f *filter) stats() storage.FilterStats {
 	}
 	return storage.FilterStats{
 		Ready: f.isReady.Load(), Keys: keys, Bytes: size, Fill: fill,
-		Skipped: f.skipped.Load(), Passed: f.maybe.Load(), FalsePositives: f.falsePositives.Load(),
+		Skipped: f.skipped.Load(), Passed: f.positives.Load(), FalsePositives: f.falsePositives.Load(),
 		Audited: f.audited.Load(), AuditHits: f.auditHit.Load(), Rebuilds: f.rebuilds.Load(),
 	}
 }
@@ -149,7 +149,7 @@ func (s *Store) auditFailed(ks *keyset) error {
 	s.filter.current = nil
 	s.filter.isReady.Store(false)
 	s.cfg.Logger.Error("the filter missed a stored key and is being rebuilt; keys may have been granted twice since the last rebuild")
-	notify(s.filter.grow)
+	notify(s.filter.rebuild)
 	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 
@@ -165,7 +165,7 @@ func (s *Store) runFilter(ctx context.Context) error {
 			return nil
 		case <-s.closing:
 			return nil
-		case <-s.filter.grow:
+		case <-s.filter.rebuild:
 		case <-retry.C:
 			if s.isScanned() && !failed {
 				continue
@@ -189,7 +189,7 @@ func (s *Store) runFilter(ctx context.Context) error {
 func (s *Store) isScanned() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.leases.known && (s.filter.off || s.filter.ready())
+	return s.mu.leases.loaded && (s.filter.off || s.filter.ready())
 }
 
 // RebuildFilter builds the filter anew from a full scan while writes enter both
@@ -223,7 +223,7 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	f.rebuilds.Add(1)
 	if count > capacity { // it outgrew its room while it was built
 		f.count.Store(capacity - 1)
-		f.added()
+		f.countKey()
 		f.count.Store(count)
 	}
 	return nil

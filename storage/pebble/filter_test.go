@@ -118,13 +118,13 @@ func TestFilterGrows(t *testing.T) {
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, FilterKeysMin: 128})
 	insertMany(t, s, "a", 100)
 	select {
-	case <-s.filter.grow:
+	case <-s.filter.rebuild:
 		t.Fatal("asked to grow before it was full")
 	default:
 	}
 	insertMany(t, s, "b", 100)
 	select {
-	case <-s.filter.grow:
+	case <-s.filter.rebuild:
 	default:
 		t.Fatal("full and did not ask to grow")
 	}
@@ -179,7 +179,7 @@ func TestFilterFalsePositiveRate(t *testing.T) {
 	var hits int
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range n {
-		s.filter.test(rng.Uint64())
+		s.filter.testAndAdd(rng.Uint64())
 	}
 	for range n {
 		if s.filter.current.has(rng.Uint64()) {
@@ -207,7 +207,7 @@ func TestFilterIsSizedBeforeItsScan(t *testing.T) {
 		t.Fatal(err)
 	}
 	select {
-	case <-s.filter.grow:
+	case <-s.filter.rebuild:
 		t.Fatalf("full as soon as it was built: %+v", filterStats(t, s))
 	default:
 	}

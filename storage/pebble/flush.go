@@ -29,14 +29,14 @@ const (
 	compactionWait = 2 * time.Second
 	// flushRetry is how long to wait after a flush that failed.
 	flushRetry = time.Second
-	// idleLook is how often to look whether claims are written still. If not, what
+	// idleInterval is how often to look whether claims are written still. If not, what
 	// is in memory is written out: a store that rests starts again at once, and
 	// takes on the disk what its records take. Less than idleShare of a memtable is
 	// not worth a table of its own. A server that rests still writes a little, its
 	// own leases for one: less than idleGrowth of a memtable.
-	idleLook   = 2 * time.Second
-	idleShare  = 64
-	idleGrowth = 4096
+	idleInterval      = 2 * time.Second
+	idleSizeDivisor   = 64
+	idleGrowthDivisor = 4096
 )
 
 // flushName is the table under way; the engine takes it over.
@@ -45,13 +45,13 @@ const flushName = "flush.sst"
 // freeze begins a new memtable and hands the old one to the flusher, unless
 // there is nothing in it or too many are waiting. Store.mu is held.
 func (s *Store) freeze() {
-	f := &s.mu.front
+	f := &s.mu.memtables
 	if f.active.meta.seq == 0 || len(f.frozen) >= frozenMax {
 		return
 	}
 	s.wal.wantsFlush.Store(false)
 	f.frozen = append(f.frozen, f.active)
-	s.pace.filled(len(f.frozen), s.cfg.Clock())
+	s.pacer.onFreeze(len(f.frozen), s.cfg.Clock())
 	f.active = newMemtable(s.seed)
 	notify(s.flusher.wake)
 }
@@ -61,21 +61,21 @@ type flusher struct {
 	wake      chan struct{}
 	compacted chan struct{} // a compaction ended
 	quit      chan struct{}
-	ended     chan struct{}
+	done      chan struct{}
 }
 
 func (f *flusher) init() {
 	f.wake, f.compacted = make(chan struct{}, 1), make(chan struct{}, 1)
-	f.quit, f.ended = make(chan struct{}), make(chan struct{})
+	f.quit, f.done = make(chan struct{}), make(chan struct{})
 }
 
 // stop ends the flusher. What it has not written out is in the log.
 func (f *flusher) stop() {
 	close(f.quit)
-	<-f.ended
+	<-f.done
 }
 
-func (f *flusher) quits() bool { return isClosed(f.quit) }
+func (f *flusher) stopping() bool { return isClosed(f.quit) }
 
 // sleep reports whether to go on after the flusher was idle for d.
 func (f *flusher) sleep(d time.Duration) bool {
@@ -90,20 +90,20 @@ func (f *flusher) sleep(d time.Duration) bool {
 }
 
 func (s *Store) runFlusher() {
-	defer close(s.flusher.ended)
-	look := time.NewTicker(idleLook)
-	defer look.Stop()
-	var seen memory        // at the last look
-	notify(s.flusher.wake) // the index may need a rebuild
+	defer close(s.flusher.done)
+	idleTicker := time.NewTicker(idleInterval)
+	defer idleTicker.Stop()
+	var previous memtableSize // at the last look
+	notify(s.flusher.wake)    // the index may need a rebuild
 	for {
 		select {
 		case <-s.flusher.quit:
 			return
-		case <-look.C:
-			seen = s.freezeIdle(seen)
+		case <-idleTicker.C:
+			previous = s.freezeIdle(previous)
 		case <-s.flusher.wake:
 		}
-		for m := s.oldestFrozen(); m != nil && !s.flusher.quits(); m = s.oldestFrozen() {
+		for m := s.oldestFrozen(); m != nil && !s.flusher.stopping(); m = s.oldestFrozen() {
 			if !s.flushFrozen(m) {
 				return
 			}
@@ -115,7 +115,7 @@ func (s *Store) runFlusher() {
 // continueBackfill runs one step of the index's rebuild, if there is one. After
 // a failure, the flusher's next wake-up retries it.
 func (s *Store) continueBackfill() {
-	if s.unfinished.ready.Load() || s.cfg.hooks.noBackfill || s.damage.Load() != nil || !s.waitForCompactions() {
+	if s.unfinished.ready.Load() || s.cfg.hooks.noBackfill || s.corruption.Load() != nil || !s.waitForCompactions() {
 		return
 	}
 	if err := s.backfill(); err != nil {
@@ -125,31 +125,31 @@ func (s *Store) continueBackfill() {
 	notify(s.flusher.wake)
 }
 
-// memory is how much is in which memtable.
-type memory struct {
-	of    *memtable
+// memtableSize is how much is in which memtable.
+type memtableSize struct {
+	table *memtable
 	bytes int64
 }
 
 // freezeIdle freezes what is worth it if next to nothing was written since it was
 // seen so, and returns what is in memory now.
-func (s *Store) freezeIdle(seen memory) memory {
+func (s *Store) freezeIdle(previous memtableSize) memtableSize {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	active, full := s.mu.front.active, int64(s.cfg.MemTableBytes)
-	if active == seen.of && (active.bytes-seen.bytes)*idleGrowth <= full && active.bytes*idleShare >= full {
+	active, full := s.mu.memtables.active, int64(s.cfg.MemTableBytes)
+	if active == previous.table && (active.bytes-previous.bytes)*idleGrowthDivisor <= full && active.bytes*idleSizeDivisor >= full {
 		s.freeze()
 	}
-	return memory{active, active.bytes}
+	return memtableSize{active, active.bytes}
 }
 
 func (s *Store) oldestFrozen() *memtable {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.mu.front.frozen) == 0 {
+	if len(s.mu.memtables.frozen) == 0 {
 		return nil
 	}
-	return s.mu.front.frozen[0]
+	return s.mu.memtables.frozen[0]
 }
 
 // flushFrozen writes m out, as often as it takes, and reports whether to go on.
@@ -158,7 +158,7 @@ func (s *Store) flushFrozen(m *memtable) bool {
 	if !s.waitForCompactions() {
 		return false
 	}
-	segment := s.wal.holding(m.meta.seq)
+	segment := s.wal.replayStart(m.meta.seq)
 	for {
 		err := s.flush(m, segment)
 		if err == nil {
@@ -167,21 +167,21 @@ func (s *Store) flushFrozen(m *memtable) bool {
 		s.cfg.Logger.Error("memtable flush failed; will retry", "cause", err)
 		s.mu.Lock()
 		s.mu.flushFailed = err
-		s.room.Broadcast()
+		s.flushDone.Broadcast()
 		s.mu.Unlock()
 		if !s.flusher.sleep(flushRetry) {
 			return false
 		}
 	}
 	s.mu.Lock()
-	s.mu.front.frozen = slices.Delete(s.mu.front.frozen, 0, 1)
+	s.mu.memtables.frozen = slices.Delete(s.mu.memtables.frozen, 0, 1)
 	s.mu.flushes++
-	s.pace.crowded.Store(len(s.mu.front.frozen) > 1)
+	s.pacer.backlogged.Store(len(s.mu.memtables.frozen) > 1)
 	s.mu.flushFailed = nil
-	s.room.Broadcast()
+	s.flushDone.Broadcast()
 	s.mu.Unlock()
 	close(m.flushed)
-	if err := s.wal.flushed(segment); err != nil {
+	if err := s.wal.releaseBefore(segment); err != nil {
 		s.cfg.Logger.Error("cannot delete an obsolete log segment; it will be deleted when the store is next opened", "cause", err)
 	}
 	return true
@@ -190,17 +190,17 @@ func (s *Store) flushFrozen(m *memtable) bool {
 // waitForCompactions holds a flush back while the engine's first level is too
 // high, and reports whether to go on.
 func (s *Store) waitForCompactions() bool {
-	enough := time.NewTimer(compactionWait)
-	defer enough.Stop()
+	timeout := time.NewTimer(compactionWait)
+	defer timeout.Stop()
 	for {
-		high := s.db.Metrics().Levels[0].Sublevels
-		s.pace.sublevels.Store(high)
-		if high < sublevelsMax {
+		sublevels := s.db.Metrics().Levels[0].Sublevels
+		s.pacer.sublevels.Store(sublevels)
+		if sublevels < sublevelsMax {
 			return true
 		}
 		select {
 		case <-s.flusher.compacted:
-		case <-enough.C:
+		case <-timeout.C:
 			return true
 		case <-s.flusher.quit:
 			return false
@@ -213,7 +213,7 @@ func (s *Store) waitForCompactions() bool {
 func (s *Store) flushDue(ctx context.Context, due int64) error {
 	for {
 		s.mu.Lock()
-		f := &s.mu.front
+		f := &s.mu.memtables
 		if f.dueMin() > due {
 			s.mu.Unlock()
 			return nil
@@ -244,7 +244,7 @@ func (s *Store) flush(m *memtable, segment uint64) error {
 // ingest writes one table and adds it to the engine atomically.
 func (s *Store) ingest(write func(*sstable.Writer) error) error {
 	path := s.cfg.FS.PathJoin(s.cfg.Dir, flushName)
-	f, err := s.pace.Create(path, backgroundWrites)
+	f, err := s.pacer.Create(path, backgroundWrites)
 	if err != nil {
 		return fmt.Errorf("flush: %w", err)
 	}
@@ -255,7 +255,7 @@ func (s *Store) ingest(write func(*sstable.Writer) error) error {
 		return fmt.Errorf("flush: %w", err)
 	}
 	if err := s.db.Ingest(context.Background(), []string{path}); err != nil {
-		return s.failed("flush", err)
+		return s.wrapError("flush", err)
 	}
 	return nil
 }

@@ -16,11 +16,11 @@ func TestIdleMemoryIsWrittenOut(t *testing.T) {
 	active := func() *memtable {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.mu.front.active
+		return s.mu.memtables.active
 	}
 	insertMany(t, s, "a", 10)
 	first := active()
-	seen := s.freezeIdle(memory{})
+	seen := s.freezeIdle(memtableSize{})
 	if s.freezeIdle(seen); active() != first {
 		t.Fatal("a little was written out")
 	}

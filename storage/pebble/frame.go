@@ -7,12 +7,12 @@ import (
 
 // What the log is made of; wal.go says why.
 const (
-	blockBytes   = 4096
-	frameMagic   = 0x57617266 // "Warf"
-	segmentMagic = 0x57617273 // "Wars"
-	frameHeader  = 32
-	frameSeals   = 1              // flag: the next segment goes on
-	framesFrom   = 2 * blockBytes // the segment's header stands there twice
+	blockBytes       = 4096
+	frameMagic       = 0x57617266 // "Warf"
+	segmentMagic     = 0x57617273 // "Wars"
+	frameHeader      = 32
+	frameSeals       = 1              // flag: the next segment goes on
+	firstFrameOffset = 2 * blockBytes // the segment's header stands there twice
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -70,11 +70,11 @@ func parseFrame(b []byte) (frame, bool) {
 	}, true
 }
 
-// header is what a segment says of itself. Its frames carry the nonce, which is
+// segmentHeader is what a segment says of itself. Its frames carry the nonce, which is
 // drawn when a segment is begun and never leaves the store: neither what a file
 // held before it was used again, nor what a caller puts into a result in the
 // shape of a frame, is taken for one.
-type header struct {
+type segmentHeader struct {
 	number uint64
 	size   int64
 	nonce  uint64
@@ -82,7 +82,7 @@ type header struct {
 
 const headerLen = 32
 
-func (h header) block() []byte {
+func (h segmentHeader) block() []byte {
 	b := make([]byte, blockBytes)
 	binary.LittleEndian.PutUint32(b, segmentMagic)
 	binary.LittleEndian.PutUint64(b[8:], h.number)
@@ -92,12 +92,12 @@ func (h header) block() []byte {
 	return b
 }
 
-func parseHeader(b []byte) (header, bool) {
+func parseHeader(b []byte) (segmentHeader, bool) {
 	if len(b) < headerLen || binary.LittleEndian.Uint32(b) != segmentMagic ||
 		crc32.Checksum(b[8:headerLen], castagnoli) != binary.LittleEndian.Uint32(b[4:]) {
-		return header{}, false
+		return segmentHeader{}, false
 	}
-	return header{
+	return segmentHeader{
 		number: binary.LittleEndian.Uint64(b[8:]),
 		size:   int64(binary.LittleEndian.Uint64(b[16:])),
 		nonce:  binary.LittleEndian.Uint64(b[24:]),

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// front is what has been written and is not in the engine yet: the memtable
+// memtables is what has been written and is not in the engine yet: the memtable
 // that takes writes and, oldest first, those on their way. Store.mu guards it.
-type front struct {
+type memtables struct {
 	active *memtable
 	frozen []*memtable
 }
 
 // get returns the newest operation on key that the engine may not have.
-func (f *front) get(hash uint64, key []byte) (op, bool) {
+func (f *memtables) get(hash uint64, key []byte) (op, bool) {
 	if o, ok := f.active.get(hash, key); ok {
 		return o, true
 	}
@@ -26,7 +26,7 @@ func (f *front) get(hash uint64, key []byte) (op, bool) {
 }
 
 // dueMin is the least bucket that the engine's expiry index does not know yet.
-func (f *front) dueMin() int64 {
+func (f *memtables) dueMin() int64 {
 	least := f.active.dueMin
 	for _, m := range f.frozen {
 		least = min(least, m.dueMin)
@@ -35,13 +35,13 @@ func (f *front) dueMin() int64 {
 }
 
 // all returns the memtables, oldest first.
-func (f *front) all() []*memtable { return append(slices.Clip(f.frozen), f.active) }
+func (f *memtables) all() []*memtable { return append(slices.Clip(f.frozen), f.active) }
 
 // snapshot returns the operations of all memtables as they are now, each key's
 // oldest first. It leaves out kinds of keys that the range cannot have.
-func (f *front) snapshot(lower, upper []byte) (chunks [][]byte) {
+func (f *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
 	for _, m := range f.all() {
-		if lower[0] != adminPrefix {
+		if lower[0] != registryPrefix {
 			chunks = append(chunks, m.chunks...)
 			continue
 		}

@@ -117,7 +117,7 @@ func TestSweptInMemory(t *testing.T) {
 		}
 		flushAll(t, s)
 	}
-	if n := countKeys(t, s, indexPrefix); n != 1 {
+	if n := countKeys(t, s, expiryPrefix); n != 1 {
 		t.Fatalf("%d index entries are left, want that of the 5", n)
 	}
 }
@@ -258,7 +258,7 @@ func fillMemory(t *testing.T, s *Store) (n int) {
 	t.Helper()
 	for {
 		s.mu.Lock()
-		full := len(s.mu.front.frozen) == frozenMax
+		full := len(s.mu.memtables.frozen) == frozenMax
 		s.mu.Unlock()
 		if full {
 			return n

@@ -45,7 +45,7 @@ func (s *Store) readIdentity() (known bool, err error) {
 	}
 	var id identity
 	if err := json.Unmarshal(data, &id); err != nil || id.Sum != id.sum() {
-		return false, s.refuse("its identity file cannot be read")
+		return false, s.corruptOnOpen("its identity file cannot be read")
 	}
 	// A copy locks a store by negating its format, which every release refuses.
 	if id.Format < 0 {
@@ -90,7 +90,7 @@ func (s *Store) storeIdentity(id identity) error {
 	id.Sum = id.sum()
 	data, err := json.Marshal(id)
 	if err == nil {
-		err = writeWhole(s.cfg.FS, s.cfg.Dir, identityName, data)
+		err = writeFileAtomic(s.cfg.FS, s.cfg.Dir, identityName, data)
 	}
 	if err != nil {
 		return fmt.Errorf("write the identity file: %w", err)

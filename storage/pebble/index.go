@@ -196,7 +196,7 @@ func (s *Store) backfill() error {
 	x := &s.unfinished
 	entries, next, err := s.readUnindexed(x.next)
 	if err != nil {
-		return s.failed("build the index", err)
+		return s.wrapError("build the index", err)
 	}
 	err = s.ingest(func(w *sstable.Writer) error {
 		if err := writeIndexState(w, x.seq, next); err != nil {
@@ -229,11 +229,11 @@ func (s *Store) readUnindexed(from []byte) (entries []op, next []byte, err error
 	defer func() { err = errors.Join(err, it.Close()) }()
 	var rec claim.Record
 	for n, ok := 1, it.First(); ok; n, ok = n+1, it.Next() {
-		if n%scanRest == 0 {
-			if n >= backfillStep || s.flusher.quits() || s.oldestFrozen() != nil {
+		if n%scanPauseEvery == 0 {
+			if n >= backfillStep || s.flusher.stopping() || s.oldestFrozen() != nil {
 				return entries, slices.Clone(it.Key()), nil
 			}
-			time.Sleep(restFor)
+			time.Sleep(pauseDuration)
 		}
 		value, err := it.ValueAndErr()
 		if err == nil {

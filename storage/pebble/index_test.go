@@ -150,7 +150,7 @@ func TestListOfUnfinishedSkipsCompleted(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{Dir: t.TempDir(), Clock: clock.Now, MemTableBytes: 16 << 20})
-	completeMany(t, s, "a", listLookedMax+1)
+	completeMany(t, s, "a", listScannedMax+1)
 	claimHeld(t, s, "z")
 	clock.Advance(time.Hour)
 	for _, where := range []string{"memory", "tables"} {
@@ -165,11 +165,11 @@ func TestListOfUnfinishedSkipsCompleted(t *testing.T) {
 func flushAsOlderBinary(t *testing.T, s *Store) {
 	t.Helper()
 	s.mu.Lock()
-	m := s.mu.front.active
+	m := s.mu.memtables.active
 	s.mu.Unlock()
 	ops, _, _ := newestOps(m.chunks, keyRange{lower: recordLower, upper: recordUpper}, m.used)
 	must(t, s.ingest(func(w *sstable.Writer) error {
-		must(t, w.Set(metaKey, binary.BigEndian.AppendUint64(m.meta.append(nil), s.wal.holding(m.meta.seq))))
+		must(t, w.Set(metaKey, binary.BigEndian.AppendUint64(m.meta.append(nil), s.wal.replayStart(m.meta.seq))))
 		for _, o := range ops {
 			must(t, w.Set(o.key, o.value))
 		}
@@ -192,7 +192,7 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	insertMany(t, s, "indexed", 20)
 	flushAll(t, s)
 	completeMany(t, s, "indexed", 10) // leaves stale entries
-	insertMany(t, s, "unindexed", scanRest+100)
+	insertMany(t, s, "unindexed", scanPauseEvery+100)
 	flushAsOlderBinary(t, s)
 
 	s = open()
@@ -201,11 +201,11 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	}
 	checkUnfinished(t, s)
 	s.mu.Lock()
-	s.mu.front.frozen = []*memtable{newMemtable(s.seed)} // a waiting flush ends the step early
+	s.mu.memtables.frozen = []*memtable{newMemtable(s.seed)} // a waiting flush ends the step early
 	s.mu.Unlock()
 	err := s.backfill()
 	s.mu.Lock()
-	s.mu.front.frozen = nil
+	s.mu.memtables.frozen = nil
 	s.mu.Unlock()
 	must(t, err)
 	completeMany(t, s, "unindexed", 200) // on both sides of the rebuild's position
@@ -223,9 +223,9 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	s = open()
 	defer func() { must(t, s.Close()) }()
 	for !s.unfinished.ready.Load() {
-		must(t, s.beat(t.Context()))
+		must(t, s.heartbeat(t.Context()))
 	}
-	if want := 10 + scanRest + 100 - 200 + 5; len(checkUnfinished(t, s)) != want || indexEntries(t, s) != want {
+	if want := 10 + scanPauseEvery + 100 - 200 + 5; len(checkUnfinished(t, s)) != want || indexEntries(t, s) != want {
 		t.Errorf("%d entries, want %d", indexEntries(t, s), want)
 	}
 }

@@ -32,26 +32,26 @@ func compareLeases(a, b lease) int {
 	return cmp.Or(cmp.Compare(a.until, b.until), cmp.Compare(a.key, b.key))
 }
 
-// leases are all of them, by their ends. Store.mu guards them.
-type leases struct {
-	byEnd *btreemap.BTreeMap[lease, struct{}]
-	known bool // those from before the store was opened are among them
+// leaseIndex are all of them, by their ends. Store.mu guards them.
+type leaseIndex struct {
+	byExpiry *btreemap.BTreeMap[lease, struct{}]
+	loaded   bool // those from before the store was opened are among them
 }
 
 const leasesDegree = 32
 
 // init: an empty store has none.
-func (l *leases) init(empty bool) {
-	l.byEnd, l.known = btreemap.New[lease, struct{}](leasesDegree, compareLeases), empty
+func (l *leaseIndex) init(empty bool) {
+	l.byExpiry, l.loaded = btreemap.New[lease, struct{}](leasesDegree, compareLeases), empty
 }
 
-func (l *leases) add(x lease)  { l.byEnd.ReplaceOrInsert(x, struct{}{}) }
-func (l *leases) drop(x lease) { l.byEnd.Delete(x) }
+func (l *leaseIndex) add(x lease)    { l.byExpiry.ReplaceOrInsert(x, struct{}{}) }
+func (l *leaseIndex) remove(x lease) { l.byExpiry.Delete(x) }
 
 // due returns up to limit of those that ended at now or before, from behind a
 // cursor, and whether there are more. The zero cursor is before all.
-func (l *leases) due(now claim.Time, behind lease, limit int) (found []lease, more bool) {
-	l.byEnd.AscendFunc(btreemap.GT(behind), btreemap.LT(lease{until: now + 1}), func(x lease, _ struct{}) bool {
+func (l *leaseIndex) due(now claim.Time, after lease, limit int) (found []lease, more bool) {
+	l.byExpiry.AscendFunc(btreemap.GT(after), btreemap.LT(lease{until: now + 1}), func(x lease, _ struct{}) bool {
 		if len(found) == limit {
 			more = true
 			return false
@@ -65,12 +65,12 @@ func (l *leases) due(now claim.Time, behind lease, limit int) (found []lease, mo
 // leaseChange is what a commit does to the index.
 type leaseChange struct {
 	lease
-	over bool
+	removed bool
 }
 
-// leaseMoves notes what a write means for the index. old is nil for a new key,
+// trackLease notes what a write means for the index. old is nil for a new key,
 // rec for one that is deleted.
-func (b *builder) leaseMoves(key []byte, rec, old *claim.Record) {
+func (b *builder) trackLease(key []byte, rec, old *claim.Record) {
 	was, is := old != nil && old.EndsInDoubt(), rec != nil && rec.EndsInDoubt()
 	if was && is && old.LeaseUntil == rec.LeaseUntil {
 		return
@@ -83,11 +83,11 @@ func (b *builder) leaseMoves(key []byte, rec, old *claim.Record) {
 	}
 }
 
-// move makes what a builder noted true. Store.mu is held.
-func (l *leases) move(changes []leaseChange) {
+// apply makes what a builder noted true. Store.mu is held.
+func (l *leaseIndex) apply(changes []leaseChange) {
 	for _, c := range changes {
-		if c.over {
-			l.drop(c.lease)
+		if c.removed {
+			l.remove(c.lease)
 		} else {
 			l.add(c.lease)
 		}
@@ -97,7 +97,7 @@ func (l *leases) move(changes []leaseChange) {
 // storedLease returns the lease of a stored record, if its end leaves it in
 // doubt. Most are not in progress, and not decoded.
 func storedLease(encoded, value []byte) (x lease, ok bool, err error) {
-	if len(value) > stateAt && claim.State(value[stateAt]) != claim.InProgress {
+	if len(value) > stateOffset && claim.State(value[stateOffset]) != claim.InProgress {
 		return lease{}, false, nil
 	}
 	var rec claim.Record
@@ -110,7 +110,7 @@ func storedLease(encoded, value []byte) (x lease, ok bool, err error) {
 // loadLeases adds the leases from before the store was opened, once.
 func (s *Store) loadLeases(ctx context.Context) error {
 	s.mu.Lock()
-	known := s.mu.leases.known
+	known := s.mu.leases.loaded
 	s.mu.Unlock()
 	if known {
 		return nil
@@ -118,8 +118,8 @@ func (s *Store) loadLeases(ctx context.Context) error {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
-	defer s.life.RUnlock()
-	for lower := recordLower; ; time.Sleep(leasesRest) {
+	defer s.closeMu.RUnlock()
+	for lower := recordLower; ; time.Sleep(leasesPause) {
 		cursor, err := s.walkUnfinished(ctx, lower, recordUpper, leasesStep, func(key []byte, rec *claim.Record) (bool, error) {
 			if rec.EndsInDoubt() {
 				s.mu.Lock()
@@ -138,14 +138,14 @@ func (s *Store) loadLeases(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.leases.known = true
+	s.mu.leases.loaded = true
 	return nil
 }
 
 // loadLeases pauses for leasesRest after each leasesStep keys.
 const (
-	leasesStep = 64 * scanRest
-	leasesRest = 64 * restFor
+	leasesStep  = 64 * scanPauseEvery
+	leasesPause = 64 * pauseDuration
 )
 
 // Lapsed implements storage.Store.
@@ -153,38 +153,38 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	if err := step.Check(1); err != nil {
 		return storage.Lapses{}, err
 	}
-	behind, err := parseLeaseCursor(step.Cursor)
+	after, err := parseLeaseCursor(step.Cursor)
 	if err != nil {
 		return storage.Lapses{}, err
 	}
-	if first := (lease{until: step.After}); compareLeases(behind, first) < 0 {
-		behind = first // no key is empty: all that ended at After are behind it
+	if first := (lease{until: step.After}); compareLeases(after, first) < 0 {
+		after = first // no key is empty: all that ended at After are behind it
 	}
 	if err := s.enter(ctx, 0); err != nil {
 		return storage.Lapses{}, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	now, suspect := s.clock.now()
 	if suspect {
 		return storage.Lapses{}, storage.ErrClockSuspect
 	}
-	out, err := s.lapsed(behind, step.Limit, now)
+	out, err := s.lapsed(after, step.Limit, now)
 	if err != nil {
 		return storage.Lapses{}, err
 	}
-	return out, s.durable(ctx, s.latest(nil))
+	return out, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
-func (s *Store) lapsed(behind lease, limit int, now claim.Time) (storage.Lapses, error) {
+func (s *Store) lapsed(after lease, limit int, now claim.Time) (storage.Lapses, error) {
 	s.mu.Lock()
-	if !s.mu.leases.known {
+	if !s.mu.leases.loaded {
 		s.mu.Unlock()
-		return storage.Lapses{}, errLeasesUnknown
+		return storage.Lapses{}, errLeasesLoading
 	}
-	found, more := s.mu.leases.due(now, behind, limit)
+	found, more := s.mu.leases.due(now, after, limit)
 	values := make([][]byte, len(found))
 	for i := range found {
-		values[i] = s.memory(maphash.String(s.seed, found[i].key), []byte(found[i].key))
+		values[i] = s.memtableValue(maphash.String(s.seed, found[i].key), []byte(found[i].key))
 	}
 	s.mu.Unlock()
 	if s.cfg.hooks.lapsedFound != nil {
@@ -196,7 +196,7 @@ func (s *Store) lapsed(behind lease, limit int, now claim.Time) (storage.Lapses,
 	}
 	var stale []lease
 	for i, x := range found {
-		rec, err := s.leaseHolder(x, values[i])
+		rec, err := s.leaseRecord(x, values[i])
 		switch {
 		case err != nil:
 			return storage.Lapses{}, err
@@ -210,11 +210,11 @@ func (s *Store) lapsed(behind lease, limit int, now claim.Time) (storage.Lapses,
 	return out, nil
 }
 
-// leaseHolder reads the record of a lease, from memory where that has it.
-func (s *Store) leaseHolder(x lease, value []byte) (rec claim.Record, err error) {
+// leaseRecord reads the record of a lease, from memory where that has it.
+func (s *Store) leaseRecord(x lease, value []byte) (rec claim.Record, err error) {
 	key, err := parseRecordKey([]byte(x.key))
 	if err != nil {
-		return rec, s.failed("lapsed", err)
+		return rec, s.wrapError("lapsed", err)
 	}
 	_, err = s.decode(value, []byte(x.key), key, &rec)
 	return rec, err
@@ -227,12 +227,12 @@ func (s *Store) forgetLeases(stale []lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range stale {
-		s.mu.leases.drop(x)
+		s.mu.leases.remove(x)
 	}
 }
 
 // errLeasesUnknown: Run is about to find out.
-var errLeasesUnknown = fmt.Errorf("find expired leases: the store is still loading leases after startup: %w", storage.ErrUnavailable)
+var errLeasesLoading = fmt.Errorf("find expired leases: the store is still loading leases after startup: %w", storage.ErrUnavailable)
 
 const leaseCursor = 'l'
 

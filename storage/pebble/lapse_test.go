@@ -38,7 +38,7 @@ func wantIndexed(t *testing.T, s *Store, want int) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if got := s.mu.leases.byEnd.Len(); got != want {
+	if got := s.mu.leases.byExpiry.Len(); got != want {
 		t.Errorf("%d leases are indexed, want %d", got, want)
 	}
 }
@@ -137,7 +137,7 @@ func TestLeasesOfACrash(t *testing.T) {
 		ran := make(chan error, 1)
 		go func() { ran <- s.Run(ctx) }()
 		for !s.isScanned() { // by Run, without a call that would wait for it
-			if err := s.beat(t.Context()); err != nil {
+			if err := s.heartbeat(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}

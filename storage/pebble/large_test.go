@@ -33,7 +33,7 @@ func TestLogGrows(t *testing.T) {
 		if w.mu.cur.number == 4 {
 			break
 		}
-		w.useful = want // it held operations
+		w.opsBytes = want // it held operations
 		if err := w.rotate(1, blockBytes); err != nil {
 			t.Fatal(err)
 		}

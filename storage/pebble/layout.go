@@ -10,11 +10,11 @@ import (
 
 // Every key begins with one byte that says what it is.
 const (
-	adminPrefix  = 'a' // → the registry and activity; see registry_keys.go
-	recordPrefix = 'r' // tenant, consumer, 0, event ID → record
-	bodyPrefix   = 'b' // as the record's → a result body too large to be stored inline
-	indexPrefix  = 'x' // bucket of expiry, sequence, part → record keys
-	metaPrefix   = 'm' // → how far the engine is, and where the log goes on; longer keys: see index.go
+	registryPrefix = 'a' // → the registry and activity; see registry_keys.go
+	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record
+	bodyPrefix     = 'b' // as the record's → a result body too large to be stored inline
+	expiryPrefix   = 'x' // bucket of expiry, sequence, part → record keys
+	metaPrefix     = 'm' // → how far the engine is, and where the log goes on; longer keys: see index.go
 )
 
 // inlineBodyMax is the largest result body kept in its record. Larger ones
@@ -25,7 +25,7 @@ var (
 	metaKey     = []byte{metaPrefix}
 	recordLower = []byte{recordPrefix}
 	recordUpper = []byte{recordPrefix + 1}
-	indexLower  = []byte{indexPrefix}
+	expiryLower = []byte{expiryPrefix}
 )
 
 var errBadKey = errors.New("a stored key has an unknown format")
@@ -44,10 +44,10 @@ func appendRecordKey(dst []byte, k *claim.Key) []byte {
 
 // parseRecordKey is the inverse of appendRecordKey.
 func parseRecordKey(key []byte) (claim.Key, error) {
-	if len(key) < recordKeyHead {
+	if len(key) < recordKeyPrefixLen {
 		return claim.Key{}, errBadKey
 	}
-	consumer, eventID, ok := bytes.Cut(key[recordKeyHead:], []byte{0})
+	consumer, eventID, ok := bytes.Cut(key[recordKeyPrefixLen:], []byte{0})
 	if !ok {
 		return claim.Key{}, errBadKey
 	}
@@ -68,34 +68,34 @@ const bucketWidth = 1_000_000
 
 func bucketOf(expires claim.Time) int64 { return int64(expires) / bucketWidth }
 
-const indexKeyLen = 1 + 8 + 8 + 4
+const expiryKeyLen = 1 + 8 + 8 + 4
 
-// indexKey is the key of an index entry: its bucket, the last sequence number
+// expiryKey is the key of an index entry: its bucket, the last sequence number
 // of the memtable it came from, and which part of the bucket's keys it holds.
-func indexKey(bucket int64, seq uint64, part uint32) []byte {
-	key := make([]byte, 0, indexKeyLen)
-	key = append(key, indexPrefix)
+func expiryKey(bucket int64, seq uint64, part uint32) []byte {
+	key := make([]byte, 0, expiryKeyLen)
+	key = append(key, expiryPrefix)
 	key = binary.BigEndian.AppendUint64(key, uint64(bucket))
 	key = binary.BigEndian.AppendUint64(key, seq)
 	return binary.BigEndian.AppendUint32(key, part)
 }
 
-// indexEntryKeys is how many record keys one index entry holds at most.
-const indexEntryKeys = 1000
+// expiryEntryKeysMax is how many record keys one index entry holds at most.
+const expiryEntryKeysMax = 1000
 
-// appendIndexed appends a record key to the data of an index entry. Keys come
+// appendToExpiryEntry appends a record key to the data of an index entry. Keys come
 // in sorted order and share long prefixes, so each is stored as what differs
 // from the last.
-func appendIndexed(data, last, key []byte) []byte {
+func appendToExpiryEntry(data, last, key []byte) []byte {
 	shared := commonPrefix(last, key)
 	data = binary.AppendUvarint(data, uint64(shared))
 	data = binary.AppendUvarint(data, uint64(len(key)-shared))
 	return append(data, key[shared:]...)
 }
 
-// eachIndexed calls fn with each record key of an index entry's data. The
+// eachInExpiryEntry calls fn with each record key of an index entry's data. The
 // slice is reused between calls.
-func eachIndexed(data []byte, fn func(key []byte) error) error {
+func eachInExpiryEntry(data []byte, fn func(key []byte) error) error {
 	var key []byte
 	for len(data) > 0 {
 		shared, n := binary.Uvarint(data)

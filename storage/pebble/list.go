@@ -13,15 +13,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// listLookedMax bounds what one page looks at when filters match little.
-const listLookedMax = 10_000
+// listScannedMax bounds what one page looks at when filters match little.
+const listScannedMax = 10_000
 
 // List implements storage.Store. The cursor is the last key looked at.
 func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return page, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	if l.Limit < 1 || l.Limit > storage.ListLimitMax {
 		return page, fmt.Errorf("list: limit %d must be between 1 and %d", l.Limit, storage.ListLimitMax)
 	}
@@ -35,28 +35,28 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 	}
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
-		return page, s.failed("list", err)
+		return page, s.wrapError("list", err)
 	}
-	defer func() { err = errors.Join(err, s.failed("list", v.close())) }()
-	looked := 0
+	defer func() { err = errors.Join(err, s.wrapError("list", v.close())) }()
+	scanned := 0
 	for v.next() {
-		if len(page.Records) == l.Limit || looked == listLookedMax {
-			return page, s.durable(ctx, s.latest(nil))
+		if len(page.Records) == l.Limit || scanned == listScannedMax {
+			return page, s.waitDurable(ctx, s.latestCommit(nil))
 		}
-		looked++
+		scanned++
 		if err := listOne(v, l.States, &page); err != nil {
-			return storage.Page{}, s.failed("list", err)
+			return storage.Page{}, s.wrapError("list", err)
 		}
 		page.Cursor = append(page.Cursor[:0], v.key...)
 	}
 	page.Cursor = nil
-	return page, s.durable(ctx, s.latest(nil))
+	return page, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
 // listUnfinished reads only the records whose index entries match.
 func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, upper []byte, now claim.Time) (storage.Page, error) {
 	page := storage.Page{Now: now}
-	cursor, err := s.walkUnfinished(ctx, lower, upper, listLookedMax, func(encoded []byte, summary *claim.Record) (bool, error) {
+	cursor, err := s.walkUnfinished(ctx, lower, upper, listScannedMax, func(encoded []byte, summary *claim.Record) (bool, error) {
 		if !slices.Contains(l.States, summary.Effective(now)) {
 			return false, nil
 		}
@@ -65,7 +65,7 @@ func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, uppe
 			return false, err
 		}
 		s.mu.Lock()
-		value := s.memory(maphash.Bytes(s.seed, encoded), encoded)
+		value := s.memtableValue(maphash.Bytes(s.seed, encoded), encoded)
 		s.mu.Unlock()
 		var rec claim.Record
 		if _, err := s.decode(value, encoded, key, &rec); err != nil {
@@ -80,7 +80,7 @@ func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, uppe
 		return storage.Page{}, err
 	}
 	page.Cursor = cursor
-	return page, s.durable(ctx, s.latest(nil))
+	return page, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
 func listOne(v *view, states []claim.State, page *storage.Page) error {

@@ -70,7 +70,7 @@ func (s *Store) lookUp(ks *keyset) {
 	ks.engine, ks.audits = ks.engine[:0], ks.audits[:0]
 	clear(ks.bodies)
 	for i := range ks.values {
-		if ks.values[i] = s.memory(ks.hashes[i], ks.key(i)); ks.values[i] == nil {
+		if ks.values[i] = s.memtableValue(ks.hashes[i], ks.key(i)); ks.values[i] == nil {
 			ks.engine = append(ks.engine, i)
 		}
 	}
@@ -79,12 +79,12 @@ func (s *Store) lookUp(ks *keyset) {
 // lookUpFiltered is lookUp for keys that are probably new.
 func (s *Store) lookUpFiltered(ks *keyset) error {
 	s.filter.current.prefetch(ks.hashes)
-	s.mu.front.active.prefetchSlots(ks.hashes)
+	s.mu.memtables.active.prefetchSlots(ks.hashes)
 	for i := range ks.values {
-		seen, audit := s.filter.test(ks.hashes[i])
+		seen, audit := s.filter.testAndAdd(ks.hashes[i])
 		switch {
 		case seen:
-			ks.maybe = append(ks.maybe, i)
+			ks.positives = append(ks.positives, i)
 		case audit:
 			s.filter.audited.Add(1)
 			ks.audits = append(ks.audits, i)
@@ -92,7 +92,7 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 			ks.values[i] = deleted
 			continue
 		}
-		if ks.values[i] = s.memory(ks.hashes[i], ks.key(i)); ks.values[i] == nil {
+		if ks.values[i] = s.memtableValue(ks.hashes[i], ks.key(i)); ks.values[i] == nil {
 			ks.engine = append(ks.engine, i)
 		} else if audit && len(ks.values[i]) > 0 {
 			return s.auditFailed(ks)
@@ -104,12 +104,12 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 // refresh replaces loaded values with those written since. Store.mu is held.
 func (s *Store) refresh(ks *keyset) error {
 	for _, i := range ks.audits {
-		if len(ks.values[i]) > 0 && s.memory(ks.hashes[i], ks.key(i)) == nil {
+		if len(ks.values[i]) > 0 && s.memtableValue(ks.hashes[i], ks.key(i)) == nil {
 			return s.auditFailed(ks)
 		}
 	}
 	for i := range ks.values {
-		if value := s.memory(ks.hashes[i], ks.key(i)); value != nil {
+		if value := s.memtableValue(ks.hashes[i], ks.key(i)); value != nil {
 			ks.values[i] = value
 		}
 	}
@@ -122,7 +122,7 @@ func (s *Store) fetch(ctx context.Context, ks *keyset) (err error) {
 		return err
 	}
 	for _, i := range ks.engine {
-		if !hasBodyAside(ks.values[i]) {
+		if !hasSeparateBody(ks.values[i]) {
 			continue
 		}
 		if ks.bodies[i], err = s.readValue(appendBodyKey(nil, ks.key(i))); err != nil {
@@ -141,11 +141,11 @@ func (s *Store) fetch(ctx context.Context, ks *keyset) (err error) {
 // rewritten in memory after its body was flushed. Store.mu is held.
 func (s *Store) loadBodies(ks *keyset) (err error) {
 	for i, value := range ks.values {
-		if !hasBodyAside(value) {
+		if !hasSeparateBody(value) {
 			continue
 		}
 		key := appendBodyKey(nil, ks.key(i))
-		if body := s.memory(maphash.Bytes(s.seed, key), key); body != nil {
+		if body := s.memtableValue(maphash.Bytes(s.seed, key), key); body != nil {
 			ks.bodies[i] = body
 		} else if len(ks.bodies[i]) == 0 {
 			if ks.bodies[i], err = s.readValue(key); err != nil {
@@ -161,17 +161,17 @@ func (s *Store) loadBodies(ks *keyset) (err error) {
 
 // decodeLoaded decodes item i, with its body if that was loaded. An absent
 // record leaves rec as it is.
-func (s *Store) decodeLoaded(ks *keyset, i int, key claim.Key, rec *claim.Record) (bodyAside bool, err error) {
+func (s *Store) decodeLoaded(ks *keyset, i int, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
 	if len(ks.values[i]) == 0 {
 		return false, nil
 	}
-	if bodyAside, err = decodeRecord(rec, key, ks.values[i]); err != nil {
-		return false, s.failed("read", err)
+	if separateBody, err = decodeRecord(rec, key, ks.values[i]); err != nil {
+		return false, s.wrapError("read", err)
 	}
-	if bodyAside && rec.Completion != nil {
+	if separateBody && rec.Completion != nil {
 		rec.Completion.Body = bytes.Clone(ks.bodies[i])
 	}
-	return bodyAside, nil
+	return separateBody, nil
 }
 
 // readValue returns a copy of the engine's value for key, or deleted if there is none.
@@ -181,15 +181,15 @@ func (s *Store) readValue(key []byte) ([]byte, error) {
 		return deleted, nil
 	}
 	if err != nil {
-		return nil, s.failed("read", err)
+		return nil, s.wrapError("read", err)
 	}
 	if len(value) == 0 { // it must not pass for an absent record
 		err = errBadRecord
 	}
 	value = bytes.Clone(value)
-	return value, s.failed("read", errors.Join(err, closer.Close()))
+	return value, s.wrapError("read", errors.Join(err, closer.Close()))
 }
 
 func (s *Store) bodyMissing() error {
-	return s.damaged(errors.Join(storage.ErrDamaged, errors.New("a result body is missing")))
+	return s.markCorrupt(errors.Join(storage.ErrDamaged, errors.New("a result body is missing")))
 }

@@ -63,7 +63,7 @@ func TestFlushesDoNotStarveAWrite(t *testing.T) {
 	tries := 0
 	s.cfg.hooks.fetched = func() {
 		tries++
-		must(t, s.beat(t.Context()))
+		must(t, s.heartbeat(t.Context()))
 		flushAll(t, s)
 	}
 	if rec := transition(t, s, claim.Release, old, nil); rec.State != claim.Released || tries != loadTries {

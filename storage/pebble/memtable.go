@@ -60,7 +60,7 @@ func (m *memtable) add(ops []byte) bool {
 		if !ok {
 			return false
 		}
-		r, kept := m.keep(ops[:o.size])
+		r, kept := m.appendOp(ops[:o.size])
 		switch {
 		case o.kind == opDeleteRange:
 			o, _ = parseOp(kept)
@@ -71,7 +71,7 @@ func (m *memtable) add(ops []byte) bool {
 			m.insert(o.key, r, kept)
 		}
 		switch {
-		case o.key[0] != adminPrefix:
+		case o.key[0] != registryPrefix:
 		case bytes.HasPrefix(o.key, activityLower):
 			m.activity = appendRun(m.activity, kept)
 		default:
@@ -81,7 +81,7 @@ func (m *memtable) add(ops []byte) bool {
 			m.dueMin = min(m.dueMin, o.bucket)
 		}
 		if o.key[0] == recordPrefix {
-			m.share(o.key)
+			m.narrowShared(o.key)
 		}
 		ops = ops[o.size:]
 	}
@@ -117,15 +117,15 @@ func (m *memtable) track(o *op, r ref, replaced byte) {
 	}
 }
 
-func (m *memtable) share(key []byte) {
+func (m *memtable) narrowShared(key []byte) {
 	if m.shared == nil {
 		m.shared = bytes.Clone(key)
 	}
 	m.shared = m.shared[:commonPrefix(m.shared, key)]
 }
 
-// keep copies one operation into a chunk.
-func (m *memtable) keep(raw []byte) (ref, []byte) {
+// appendOp copies one operation into a chunk.
+func (m *memtable) appendOp(raw []byte) (ref, []byte) {
 	n := len(m.chunks) - 1
 	if n < 0 || len(m.chunks[n])+len(raw) > cap(m.chunks[n]) {
 		m.chunks = append(m.chunks, make([]byte, 0, max(chunkBytes, len(raw))))
@@ -232,9 +232,9 @@ func (m *memtable) find(hash uint64, key []byte) (ref, op, bool) {
 	}
 }
 
-// newest calls each with the newest operation on each key, in the order in which
+// eachNewest calls each with the newest operation on each key, in the order in which
 // they lie in memory.
-func (m *memtable) newest(each func(r ref, o op)) {
+func (m *memtable) eachNewest(each func(r ref, o op)) {
 	slices.Sort(m.stale)
 	stale := m.stale
 	for n, chunk := range m.chunks {

@@ -84,7 +84,7 @@ func TestMemtable(t *testing.T) {
 		t.Fatal("a key that was never written is there")
 	}
 	seen := 0
-	m.newest(func(_ ref, o op) {
+	m.eachNewest(func(_ ref, o op) {
 		seen++
 		if (o.kind == opRecordDue) != due[string(o.key)] {
 			t.Errorf("%s is to be indexed: %v, want %v", o.key, o.kind == opRecordDue, due[string(o.key)])
@@ -120,7 +120,7 @@ func TestSort(t *testing.T) {
 		slices.Sort(want)
 		want = slices.Compact(want)
 		var items []sortItem
-		m.newest(func(r ref, o op) { items = append(items, sortItem{eightBytes(o.key[len(m.shared):]), r}) })
+		m.eachNewest(func(r ref, o op) { items = append(items, sortItem{eightBytes(o.key[len(m.shared):]), r}) })
 		m.sort(items, len(m.shared))
 		if len(items) != len(want) {
 			t.Fatalf("%s: %d items of %d keys", name, len(items), len(want))

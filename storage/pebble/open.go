@@ -38,9 +38,9 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open store: %s is in use by another process, or cannot be locked: %w", cfg.Dir, err)
 	}
 	s := &Store{cfg: cfg, lock: lock, closing: make(chan struct{}), seed: maphash.MakeSeed(), wal: newWAL(&cfg)}
-	s.room.L = &s.mu
-	s.admin, s.activity = make(chan struct{}, 1), make(chan struct{}, 1)
-	s.mu.front.active = newMemtable(s.seed)
+	s.flushDone.L = &s.mu
+	s.registryLock, s.activityLock = make(chan struct{}, 1), make(chan struct{}, 1)
+	s.mu.memtables.active = newMemtable(s.seed)
 	s.flusher.init()
 	s.clock = clock{wall: cfg.Clock, Clock: storetime.New(cfg.Monotonic)}
 	if err := s.open(); err != nil {
@@ -92,7 +92,7 @@ func (s *Store) open() error {
 	return s.create()
 }
 
-func (s *Store) refuse(why string) error {
+func (s *Store) corruptOnOpen(why string) error {
 	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, why)
 }
 
@@ -105,10 +105,10 @@ func (s *Store) create() error {
 	}
 	holds, err := s.holdsClaims()
 	if err = errors.Join(err, s.db.Close()); err != nil {
-		return s.openFailed(err)
+		return s.wrapOpenError(err)
 	}
 	if holds {
-		return s.refuse("it contains claims but its identity file is missing")
+		return s.corruptOnOpen("it contains claims but its identity file is missing")
 	}
 	if err := s.wal.begin(firstSegment); err != nil {
 		return fmt.Errorf("open store: %w", err)
@@ -134,7 +134,7 @@ func (s *Store) holdsClaims() (bool, error) {
 		holds = true
 		return nil
 	})
-	if errors.Is(err, errLog) {
+	if errors.Is(err, errCorruptLog) {
 		err = nil
 	}
 	return holds, err
@@ -148,10 +148,10 @@ func (s *Store) openExisting() error {
 	}
 	last, err := s.recover()
 	if err != nil {
-		return errors.Join(s.openFailed(err), s.db.Close())
+		return errors.Join(s.wrapOpenError(err), s.db.Close())
 	}
-	s.gate.claims, s.gate.bodies = s.cfg.FreeClaimsMin, s.cfg.FreeBodiesMin
-	s.gate.free.Store(s.freeBytes())
+	s.disk.freeClaimsMin, s.disk.freeBodiesMin = s.cfg.FreeClaimsMin, s.cfg.FreeBodiesMin
+	s.disk.free.Store(s.freeBytes())
 	s.resumeClock(last.hwm)
 	s.mu.last = last
 	s.mu.floor = last.ceil
@@ -159,20 +159,20 @@ func (s *Store) openExisting() error {
 	s.mu.leases.init(last.seq == 0)
 	s.syncer.start(s)
 	go s.runFlusher()
-	if err := s.beat(context.Background()); err != nil {
+	if err := s.heartbeat(context.Background()); err != nil {
 		return errors.Join(err, s.stop())
 	}
 	return nil
 }
 
-// openFailed tells damage from what may be gone at the next start: a full disk,
+// wrapOpenError tells damage from what may be gone at the next start: a full disk,
 // say.
-func (s *Store) openFailed(err error) error {
+func (s *Store) wrapOpenError(err error) error {
 	if errors.Is(err, storage.ErrDamaged) {
 		return err
 	}
-	if errors.Is(err, errLog) || errors.Is(err, errBadKey) || errors.Is(err, errBadRecord) || pebble.IsCorruptionError(err) {
-		return s.refuse(err.Error())
+	if errors.Is(err, errCorruptLog) || errors.Is(err, errBadKey) || errors.Is(err, errBadRecord) || pebble.IsCorruptionError(err) {
+		return s.corruptOnOpen(err.Error())
 	}
 	return fmt.Errorf("open store: %s: %w", s.cfg.Dir, err)
 }
@@ -182,9 +182,9 @@ func (s *Store) openFailed(err error) error {
 func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()
-	s.pace.FS = s.cfg.FS
+	s.pacer.FS = s.cfg.FS
 	opts := &pebble.Options{
-		FS: &s.pace, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,
+		FS: &s.pacer, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,
 		FormatMajorVersion: formatVersion, DisableWAL: true,
 		MemTableSize: engineMemTableBytes,
 		MaxOpenFiles: 4096,
@@ -200,13 +200,13 @@ func (s *Store) openDB(mustExist bool) error {
 		// The engine's own answer to damage is to end the process at once. The
 		// caller whose read met it is told first, and Run ends with it.
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
-			_ = s.damaged(fmt.Errorf("%w: %s: %w", storage.ErrDamaged, info.Path, info.Details))
+			_ = s.markCorrupt(fmt.Errorf("%w: %s: %w", storage.ErrDamaged, info.Path, info.Details))
 		},
 	}
 	opts.EnsureDefaults()
 	db, err := pebble.Open(s.cfg.FS.PathJoin(s.cfg.Dir, "db"), opts)
 	if err != nil {
-		return s.refuse(err.Error())
+		return s.corruptOnOpen(err.Error())
 	}
 	s.db, s.opts = db, opts
 	return nil
@@ -247,9 +247,9 @@ func (l engineLogger) Errorf(format string, args ...any) {
 
 func (l engineLogger) Fatalf(format string, args ...any) { l.fatal(fmt.Sprintf(format, args...)) }
 
-// writeWhole writes a file that is there whole or not at all, and makes it and its name
+// writeFileAtomic writes a file that is there whole or not at all, and makes it and its name
 // durable.
-func writeWhole(fs vfs.FS, dir, name string, data []byte) error {
+func writeFileAtomic(fs vfs.FS, dir, name string, data []byte) error {
 	path := fs.PathJoin(dir, name)
 	tmp := path + ".tmp"
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)

@@ -15,16 +15,16 @@ import (
 
 // keyset holds the encoded keys of one call and their hashes.
 type keyset struct {
-	buf     []byte
-	ends    []int
-	hashes  []uint64
-	values  [][]byte // by item: the stored record; deleted if there is none, nil if unknown
-	bodies  [][]byte // by item: the body, if it is stored aside
-	fetched []byte   // backs values that were read from the engine
-	maybe   []int    // items that the filter may know
-	audits  []int    // items that the filter denies and that are read anyway
-	engine  []int    // items that memory knows nothing of
-	table   []int32  // of repeated: item+1 by hash
+	buf       []byte
+	ends      []int
+	hashes    []uint64
+	values    [][]byte // by item: the stored record; deleted if there is none, nil if unknown
+	bodies    [][]byte // by item: the body, if it is stored aside
+	fetched   []byte   // backs values that were read from the engine
+	positives []int    // items that the filter may know
+	audits    []int    // items that the filter denies and that are read anyway
+	engine    []int    // items that memory knows nothing of
+	table     []int32  // of repeated: item+1 by hash
 }
 
 var keysets = sync.Pool{New: func() any { return new(keyset) }}
@@ -32,7 +32,7 @@ var keysets = sync.Pool{New: func() any { return new(keyset) }}
 // encodeKeys encodes n keys; a repeated one is refused.
 func (s *Store) encodeKeys(n int, key func(int) *claim.Key) (*keyset, error) {
 	ks := keysets.Get().(*keyset)
-	ks.buf, ks.ends, ks.hashes, ks.maybe = ks.buf[:0], ks.ends[:0], ks.hashes[:0], ks.maybe[:0]
+	ks.buf, ks.ends, ks.hashes, ks.positives = ks.buf[:0], ks.ends[:0], ks.hashes[:0], ks.positives[:0]
 	ks.engine, ks.audits = ks.engine[:0], ks.audits[:0]
 	ks.values, ks.bodies = slices.Grow(ks.values[:0], n)[:n], slices.Grow(ks.bodies[:0], n)[:n]
 	for i := range n {
@@ -41,7 +41,7 @@ func (s *Store) encodeKeys(n int, key func(int) *claim.Key) (*keyset, error) {
 		ks.ends = append(ks.ends, len(ks.buf))
 		ks.hashes = append(ks.hashes, maphash.Bytes(s.seed, ks.buf[from:]))
 	}
-	if ks.repeated() {
+	if ks.hasDuplicates() {
 		ks.free()
 		return nil, storage.ErrRepeatedKey
 	}
@@ -55,8 +55,8 @@ func (ks *keyset) key(i int) []byte {
 	return ks.buf[ks.ends[i-1]:ks.ends[i]]
 }
 
-// repeated reports whether two of the keys are the same.
-func (ks *keyset) repeated() bool {
+// hasDuplicates reports whether two of the keys are the same.
+func (ks *keyset) hasDuplicates() bool {
 	size := 1 << bits.Len(uint(2*len(ks.hashes)))
 	if cap(ks.table) < size {
 		ks.table = make([]int32, size)
@@ -86,7 +86,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	if err := s.enter(ctx, len(reqs)); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	if err := s.upgradeFormat(); err != nil {
 		return nil, err
 	}
@@ -111,16 +111,16 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		}
 	}
 	if err == nil {
-		err = s.durable(ctx, c)
+		err = s.waitDurable(ctx, c)
 	}
 	if err != nil {
 		return failedAfterReads(found, reqs, err)
 	}
-	return asOf(at, found), nil
+	return withTime(at, found), nil
 }
 
-// asOf sets the time of each item that has not failed.
-func asOf(at storetime.Reading, found []storage.Found) []storage.Found {
+// withTime sets the time of each item that has not failed.
+func withTime(at storetime.Reading, found []storage.Found) []storage.Found {
 	for i := range found {
 		if f := &found[i]; f.Err == nil {
 			f.Now = at.For(&f.Record)
@@ -140,12 +140,12 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 		s.insert(b, ks.key(i), &reqs[i], &found[i], at)
 	}
 	absent := 0
-	for _, i := range ks.maybe {
+	for _, i := range ks.positives {
 		if len(ks.values[i]) == 0 {
 			absent++
 		}
 	}
-	s.filter.passed(len(ks.maybe), absent)
+	s.filter.countPositives(len(ks.positives), absent)
 	return b
 }
 
@@ -155,20 +155,20 @@ func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Foun
 	case b.now >= r.InsertBefore && at.Suspect():
 		f.Err = storage.ErrClockSuspect
 	case b.now >= r.InsertBefore: // too old: it stays absent
-	case s.gate.refusesClaims():
+	case s.disk.rejectsClaims():
 		f.Err = storage.ErrFull
 	default:
 		f.Record = claim.FreshDated(r, at.Now, at.Latest(), s.mu.floor)
-		s.fit(&f.Record)
+		s.dropBodyIfFull(&f.Record)
 		b.put(key, &f.Record, nil, false)
 		s.filter.records.Add(1)
 	}
 }
 
-// fit drops the body of a completion when there is hardly any room left. The
+// dropBodyIfFull drops the body of a completion when there is hardly any room left. The
 // completion itself is always taken.
-func (s *Store) fit(r *claim.Record) {
-	if r.Completion != nil && len(r.Completion.Body) > 0 && s.gate.dropsBodies() {
+func (s *Store) dropBodyIfFull(r *claim.Record) {
+	if r.Completion != nil && len(r.Completion.Body) > 0 && s.disk.dropsBodies() {
 		r.Completion = r.Completion.Without(claim.StoreFull)
 	}
 }
@@ -178,7 +178,7 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	if err := s.enter(ctx, len(keys)); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	ks, err := s.encodeKeys(len(keys), func(i int) *claim.Key { return &keys[i] })
 	if err != nil {
 		return nil, err
@@ -192,10 +192,10 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	if err := s.readAll(ctx, ks, keys, found); err != nil {
 		return failedAfterReads(found, nil, err)
 	}
-	if err := s.durable(ctx, s.latest(nil)); err != nil {
+	if err := s.waitDurable(ctx, s.latestCommit(nil)); err != nil {
 		return failedAfterReads(found, nil, err)
 	}
-	return asOf(at, found), nil
+	return withTime(at, found), nil
 }
 
 // Transition implements storage.Store.
@@ -230,7 +230,7 @@ func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	if err := s.enter(ctx, n); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	if err := s.upgradeFormat(); err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	if err != nil {
 		return nil, err
 	}
-	if err := s.durable(ctx, c); err != nil {
+	if err := s.waitDurable(ctx, c); err != nil {
 		return nil, err
 	}
 	return found, nil
@@ -260,10 +260,10 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 	b := newBuilder(at.Now)
 	for i := range found {
 		f := &found[i]
-		aside, err := s.decodeLoaded(ks, i, *key(i), &f.Record)
+		separateBody, err := s.decodeLoaded(ks, i, *key(i), &f.Record)
 		if err != nil {
 			s.mu.Unlock()
-			b.drop()
+			b.discard()
 			return nil, err
 		}
 		switch next, changed, err := rule(i, &f.Record, at); {
@@ -271,12 +271,12 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 			*f = storage.Found{Err: err}
 		case changed:
 			if next.Completion != f.Record.Completion { // what was acknowledged with its body keeps it
-				s.fit(&next)
+				s.dropBodyIfFull(&next)
 			}
-			b.put(ks.key(i), &next, &f.Record, aside)
+			b.put(ks.key(i), &next, &f.Record, separateBody)
 			f.Record, f.Applied = next, true
 		}
 	}
-	asOf(at, found)
+	withTime(at, found)
 	return s.unlockAndCommit(ctx, b), nil
 }

@@ -12,64 +12,64 @@ import (
 )
 
 const (
-	// restFor is how long flushes and compactions rest for each restEvery bytes that
+	// pauseDuration is how long flushes and compactions rest for each restEvery bytes that
 	// they write, which is half a millisecond of work.
-	restFor   = time.Millisecond
-	restEvery = 128 << 10
+	pauseDuration = time.Millisecond
+	pauseEvery    = 128 << 10
 	// busySublevels is how high the engine's first level is when they rest for each
 	// busyEvery bytes, and hurrySublevels when they do not at all: well before
 	// flushes wait for compactions at sublevelsMax.
-	busySublevels  = 12
-	busyEvery      = 4 * restEvery
-	hurrySublevels = 18
-	// hurryWithin is the time between two full memtables under which there is no
+	busySublevels    = 12
+	busyPauseEvery   = 4 * pauseEvery
+	unpacedSublevels = 18
+	// fastFillInterval is the time between two full memtables under which there is no
 	// resting: at such a rate all cores have more to do than to answer.
-	hurryWithin = time.Second
+	fastFillInterval = time.Second
 	// backgroundWrites is what the engine calls the writes of compactions.
 	backgroundWrites vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// pace makes what writes tables in the background rest for a moment at each write,
+// pacer makes what writes tables in the background rest for a moment at each write,
 // unless it would fall behind. On a machine of few cores a goroutine that never waits
 // makes each hop of a call, between goroutines and from the network, wait for the end
 // of its slice of 10 ms, and calls take half a dozen hops.
-type pace struct {
+type pacer struct {
 	vfs.FS
-	fast      atomic.Bool  // memory fills too fast for rests
-	crowded   atomic.Bool  // memory waits for other memory to be written out
-	sublevels atomic.Int32 // of the engine's first level, at the last flush
-	last      time.Time    // when memory was full last; guarded by Store.mu
+	fillingFast atomic.Bool  // memory fills too fast for rests
+	backlogged  atomic.Bool  // memory waits for other memory to be written out
+	sublevels   atomic.Int32 // of the engine's first level, at the last flush
+	lastFreeze  time.Time    // when memory was full last; guarded by Store.mu
 }
 
-// filled notes that memory is full, and how many memtables wait to be written out
+// onFreeze notes that memory is full, and how many memtables wait to be written out
 // now. Store.mu is held.
-func (p *pace) filled(waiting int, now time.Time) {
-	p.fast.Store(now.Sub(p.last) < hurryWithin)
-	p.crowded.Store(waiting > 1)
-	p.last = now
+func (p *pacer) onFreeze(waiting int, now time.Time) {
+	p.fillingFast.Store(now.Sub(p.lastFreeze) < fastFillInterval)
+	p.backlogged.Store(waiting > 1)
+	p.lastFreeze = now
 }
 
-// every is how many bytes are written between two rests.
-func (p *pace) every() int {
-	high := p.sublevels.Load()
+// bytesPerPause is how many bytes are written between two rests.
+func (p *pacer) bytesPerPause() int {
+	sublevels := p.sublevels.Load()
 	switch {
-	case high >= hurrySublevels || p.fast.Load() || p.crowded.Load():
+	case sublevels >= unpacedSublevels || p.fillingFast.Load() || p.backlogged.Load():
 		return math.MaxInt
-	case high >= busySublevels:
-		return busyEvery
+	case sublevels >= busySublevels:
+		return busyPauseEvery
 	}
-	return restEvery
+	return pauseEvery
 }
 
 // Create is called by the engine, and by flushes in its manner.
-func (p *pace) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, category)
 	if err != nil || category != backgroundWrites {
 		return f, err
 	}
 	buf := tableBuffers.Get().(*bufio.Writer)
 	buf.Reset(f)
-	return &pacedFile{File: f, pace: p, buf: buf}, nil
+	return &pacedFile{File: f, pacer: p, buf: buf}, nil
 }
 
 // tableBuffers batch the engine's writes, which are of a block each. A system
@@ -81,15 +81,15 @@ const tableBufferBytes = 256 << 10
 // pacedFile is a table that one goroutine writes from start to end.
 type pacedFile struct {
 	vfs.File
-	pace    *pace
+	pacer   *pacer
 	buf     *bufio.Writer
 	written int // since the last rest
 }
 
 func (f *pacedFile) Write(b []byte) (int, error) {
-	if f.written += len(b); f.written >= f.pace.every() {
+	if f.written += len(b); f.written >= f.pacer.bytesPerPause() {
 		f.written = 0
-		time.Sleep(restFor)
+		time.Sleep(pauseDuration)
 	}
 	return f.buf.Write(b)
 }

@@ -18,27 +18,27 @@ func TestPace(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		category vfs.DiskWriteCategory
-		before   func(*pace)
+		before   func(*pacer)
 		rests    int
 	}{
-		{"in no hurry", backgroundWrites, func(*pace) {}, 4},
-		{"another file", vfs.WriteCategoryUnspecified, func(*pace) {}, 0},
-		{"memory was full a moment ago", backgroundWrites, func(p *pace) {
-			p.filled(1, time.Now())
-			p.filled(1, time.Now().Add(hurryWithin-1))
+		{"in no hurry", backgroundWrites, func(*pacer) {}, 4},
+		{"another file", vfs.WriteCategoryUnspecified, func(*pacer) {}, 0},
+		{"memory was full a moment ago", backgroundWrites, func(p *pacer) {
+			p.onFreeze(1, time.Now())
+			p.onFreeze(1, time.Now().Add(fastFillInterval-1))
 		}, 0},
-		{"memory was full a while ago", backgroundWrites, func(p *pace) {
-			p.filled(1, time.Now())
-			p.filled(1, time.Now().Add(hurryWithin))
+		{"memory was full a while ago", backgroundWrites, func(p *pacer) {
+			p.onFreeze(1, time.Now())
+			p.onFreeze(1, time.Now().Add(fastFillInterval))
 		}, 4},
-		{"memory waits", backgroundWrites, func(p *pace) { p.filled(2, time.Now()) }, 0},
-		{"compactions begin to be behind", backgroundWrites, func(p *pace) { p.sublevels.Store(busySublevels) }, 1},
-		{"compactions are behind", backgroundWrites, func(p *pace) { p.sublevels.Store(hurrySublevels) }, 0},
+		{"memory waits", backgroundWrites, func(p *pacer) { p.onFreeze(2, time.Now()) }, 0},
+		{"compactions begin to be behind", backgroundWrites, func(p *pacer) { p.sublevels.Store(busySublevels) }, 1},
+		{"compactions are behind", backgroundWrites, func(p *pacer) { p.sublevels.Store(unpacedSublevels) }, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				p := &pace{FS: vfs.NewMem()}
+				p := &pacer{FS: vfs.NewMem()}
 				row.before(p)
 				f, err := p.Create("table", row.category)
 				if err != nil {
@@ -46,12 +46,12 @@ func TestPace(t *testing.T) {
 				}
 				began := time.Now()
 				for range 8 {
-					if _, err := f.Write(make([]byte, restEvery/2)); err != nil {
+					if _, err := f.Write(make([]byte, pauseEvery/2)); err != nil {
 						t.Fatal(err)
 					}
 				}
-				if took := time.Since(began); took != time.Duration(row.rests)*restFor {
-					t.Errorf("it rested for %v, want %d rests of %v", took, row.rests, restFor)
+				if took := time.Since(began); took != time.Duration(row.rests)*pauseDuration {
+					t.Errorf("it rested for %v, want %d rests of %v", took, row.rests, pauseDuration)
 				}
 				if err := f.Close(); err != nil {
 					t.Error(err)
@@ -72,13 +72,13 @@ func TestPaceRestsAgain(t *testing.T) {
 		s.mu.Unlock()
 	}
 	flushAll(t, s)
-	if s.pace.crowded.Load() {
+	if s.pacer.backlogged.Load() {
 		t.Error("nothing waits, and flushes hurry")
 	}
-	if !s.pace.fast.Load() {
+	if !s.pacer.fillingFast.Load() {
 		t.Error("memory was full several times at once, and that is not fast")
 	}
-	if s.pace.last.IsZero() {
+	if s.pacer.lastFreeze.IsZero() {
 		t.Error("nobody told when memory was full")
 	}
 }

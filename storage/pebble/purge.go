@@ -23,25 +23,25 @@ import (
 
 // Purge implements storage.Store. The cursor is the last key deleted.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
-	var going purging
-	cursor, err := s.walkTenant(ctx, "purge", step, going.take, func() {})
+	var batch purgeBatch
+	cursor, err := s.walkTenant(ctx, "purge", step, batch.add, func() {})
 	if err != nil {
 		return storage.Purged{}, err
 	}
-	if err := s.purge(ctx, step, &going, cursor == nil); err != nil {
+	if err := s.purge(ctx, step, &batch, cursor == nil); err != nil {
 		return storage.Purged{}, err
 	}
-	return storage.Purged{Cursor: cursor, Looked: len(going.keys), Deleted: len(going.keys)}, nil
+	return storage.Purged{Cursor: cursor, Looked: len(batch.keys), Deleted: len(batch.keys)}, nil
 }
 
-// purging is what a step deletes: keys, which are sorted, and their leases.
-type purging struct {
+// purgeBatch is what a step deletes: keys, which are sorted, and their leases.
+type purgeBatch struct {
 	keys   [][]byte
 	leases []leaseChange
 }
 
-// take adds the record on which v stands.
-func (p *purging) take(v *view) (bool, error) {
+// add adds the record on which v stands.
+func (p *purgeBatch) add(v *view) (bool, error) {
 	x, ok, err := storedLease(v.key, v.value)
 	if ok {
 		p.leases = append(p.leases, leaseChange{x, true})
@@ -52,55 +52,55 @@ func (p *purging) take(v *view) (bool, error) {
 
 // purge deletes the keys of a step. The last step of several also waits for what
 // those before have written, and so does one that begins anew.
-func (s *Store) purge(ctx context.Context, step storage.TenantStep, going *purging, last bool) error {
+func (s *Store) purge(ctx context.Context, step storage.TenantStep, batch *purgeBatch, last bool) error {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
-	defer s.life.RUnlock()
-	if len(going.keys) > 0 {
+	defer s.closeMu.RUnlock()
+	if len(batch.keys) > 0 {
 		lower, _, err := tenantBounds("purge", step)
 		if err != nil {
 			return err
 		}
-		c, err := s.purgeKeys(ctx, lower, going)
+		c, err := s.purgeKeys(ctx, lower, batch)
 		if err != nil {
 			return err
 		}
-		if err := s.durable(ctx, c); err != nil {
+		if err := s.waitDurable(ctx, c); err != nil {
 			return err
 		}
 	}
-	if last && (len(going.keys) > 0 || step.Cursor != nil) {
+	if last && (len(batch.keys) > 0 || step.Cursor != nil) {
 		return s.flushNow(ctx)
 	}
 	return nil
 }
 
 // purgeKeys deletes records, their bodies and their leases.
-func (s *Store) purgeKeys(ctx context.Context, lower []byte, going *purging) (*commit, error) {
+func (s *Store) purgeKeys(ctx context.Context, lower []byte, batch *purgeBatch) (*commit, error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
 	}
 	defer s.mu.Unlock()
 	now, _ := s.clock.now()
 	b := newBuilder(now)
-	b.leases = append(b.leases, going.leases...)
+	b.leases = append(b.leases, batch.leases...)
 	var body []byte
-	for _, key := range going.keys {
+	for _, key := range batch.keys {
 		body = appendBodyKey(body[:0], key)
 		s.deleteInMemory(b, key)
 		s.deleteInMemory(b, body)
 	}
-	upper := append(bytes.Clone(going.keys[len(going.keys)-1]), 0)
+	upper := append(bytes.Clone(batch.keys[len(batch.keys)-1]), 0)
 	b.deleteRange(lower, upper)
-	s.filter.records.Add(-int64(len(going.keys)))
+	s.filter.records.Add(-int64(len(batch.keys)))
 	b.deleteRange(appendBodyKey(nil, lower), appendBodyKey(nil, upper))
 	return s.apply(b), nil
 }
 
 // deleteInMemory deletes a key of which memory has a value. Store.mu is held.
 func (s *Store) deleteInMemory(b *builder, key []byte) {
-	if len(s.memory(maphash.Bytes(s.seed, key), key)) > 0 {
+	if len(s.memtableValue(maphash.Bytes(s.seed, key), key)) > 0 {
 		b.delete(key)
 	}
 }
@@ -111,12 +111,12 @@ func (s *Store) flushNow(ctx context.Context) error {
 	target := s.newestMemtable()
 	for target != nil {
 		s.mu.Lock()
-		if s.mu.front.active == target {
+		if s.mu.memtables.active == target {
 			s.freeze()
 		}
 		next := target
-		if s.mu.front.active == target { // there is no room for it yet
-			next = s.mu.front.frozen[0]
+		if s.mu.memtables.active == target { // there is no room for it yet
+			next = s.mu.memtables.frozen[0]
 		}
 		s.mu.Unlock()
 		select {
@@ -137,7 +137,7 @@ func (s *Store) flushNow(ctx context.Context) error {
 func (s *Store) newestMemtable() *memtable {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := &s.mu.front
+	f := &s.mu.memtables
 	switch n := len(f.frozen); {
 	case f.active.meta.seq != 0:
 		return f.active

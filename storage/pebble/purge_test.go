@@ -132,7 +132,7 @@ func TestPurgeLeavesNothingBehind(t *testing.T) {
 				if n := sweepAll(t, s, 10); n != len(kept) {
 					t.Errorf("%d records swept, want %d", n, len(kept))
 				}
-				if n := countKeys(t, s, indexPrefix); n != 0 {
+				if n := countKeys(t, s, expiryPrefix); n != 0 {
 					t.Errorf("%d index entries are left", n)
 				}
 			})
@@ -262,11 +262,11 @@ func raceWithPurge(t *testing.T, s *Store, early, late bool, act func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := s.purgeKeys(ctx, lower, &purging{keys: keys})
+	c, err := s.purgeKeys(ctx, lower, &purgeBatch{keys: keys})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.durable(ctx, c); err != nil {
+	if err := s.waitDurable(ctx, c); err != nil {
 		t.Fatal(err)
 	}
 	if !early && late { // else there is nothing to act on any more

@@ -22,8 +22,8 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 	s.mu.Unlock()
 	failure := s.readEngine(ctx, ks) // what was read before a failure still counts as seen
 	for i := range found {
-		aside, err := s.decodeLoaded(ks, i, keys[i], &found[i].Record)
-		if err == nil && aside && failure == nil {
+		separateBody, err := s.decodeLoaded(ks, i, keys[i], &found[i].Record)
+		if err == nil && separateBody && failure == nil {
 			err = s.readBody(ks.key(i), &found[i].Record)
 		}
 		if err != nil {
@@ -33,14 +33,14 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 	return failure
 }
 
-// togetherMin is from how many records on they are read in one go: an iterator
+// iteratorReadsMin is from how many records on they are read in one go: an iterator
 // costs what a few single reads do.
-const togetherMin = 8
+const iteratorReadsMin = 8
 
 // readEngine fills ks.values for the items in ks.engine.
 func (s *Store) readEngine(ctx context.Context, ks *keyset) (err error) {
-	if len(ks.engine) >= togetherMin {
-		return s.failed("read", s.readTogether(ctx, ks))
+	if len(ks.engine) >= iteratorReadsMin {
+		return s.wrapError("read", s.readWithIterator(ctx, ks))
 	}
 	for _, i := range ks.engine {
 		if ks.values[i], err = s.readValue(ks.key(i)); err != nil {
@@ -50,16 +50,16 @@ func (s *Store) readEngine(ctx context.Context, ks *keyset) (err error) {
 	return nil
 }
 
-// readTogether reads in key order, so that each table is opened once.
-func (s *Store) readTogether(ctx context.Context, ks *keyset) (err error) {
+// readWithIterator reads in key order, so that each table is opened once.
+func (s *Store) readWithIterator(ctx context.Context, ks *keyset) (err error) {
 	slices.SortFunc(ks.engine, func(a, b int) int { return bytes.Compare(ks.key(a), ks.key(b)) })
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: recordLower, UpperBound: recordUpper})
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if closed := it.Close(); err == nil {
-			err = closed
+		if closeErr := it.Close(); err == nil {
+			err = closeErr
 		}
 	}()
 	ks.fetched = ks.fetched[:0]
@@ -87,10 +87,10 @@ func (s *Store) readTogether(ctx context.Context, ks *keyset) (err error) {
 // deleted is the value of a key that memory knows to be deleted.
 var deleted = []byte{}
 
-// memory returns what memory has under key: nil when it knows nothing of it.
+// memtableValue returns what memory has under key: nil when it knows nothing of it.
 // Store.mu is held; the value stays as it is afterwards.
-func (s *Store) memory(hash uint64, key []byte) []byte {
-	o, ok := s.mu.front.get(hash, key)
+func (s *Store) memtableValue(hash uint64, key []byte) []byte {
+	o, ok := s.mu.memtables.get(hash, key)
 	switch {
 	case !ok:
 		return nil
@@ -101,29 +101,29 @@ func (s *Store) memory(hash uint64, key []byte) []byte {
 }
 
 // readLocked reads a record under Store.mu, without the body.
-func (s *Store) readLocked(hash uint64, encoded []byte, key claim.Key, rec *claim.Record) (bodyAside bool, err error) {
-	return s.decode(s.memory(hash, encoded), encoded, key, rec)
+func (s *Store) readLocked(hash uint64, encoded []byte, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
+	return s.decode(s.memtableValue(hash, encoded), encoded, key, rec)
 }
 
 // decode decodes a record from memory, or from the engine where memory knows
 // nothing of it. It reports whether the body is stored aside.
-func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) (bodyAside bool, err error) {
+func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
 	if value == nil {
 		engine, closer, err := s.db.Get(encoded)
 		if errors.Is(err, pebble.ErrNotFound) {
 			return false, nil
 		}
 		if err != nil {
-			return false, s.failed("read", err)
+			return false, s.wrapError("read", err)
 		}
-		bodyAside, err = decodeRecord(rec, key, engine)
-		return bodyAside, s.failed("read", errors.Join(err, closer.Close()))
+		separateBody, err = decodeRecord(rec, key, engine)
+		return separateBody, s.wrapError("read", errors.Join(err, closer.Close()))
 	}
 	if len(value) == 0 {
 		return false, nil
 	}
-	bodyAside, err = decodeRecord(rec, key, value)
-	return bodyAside, s.failed("read", err)
+	separateBody, err = decodeRecord(rec, key, value)
+	return separateBody, s.wrapError("read", err)
 }
 
 // readBody loads a body stored aside, outside the lock. Between the two reads a
@@ -132,7 +132,7 @@ func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) 
 func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 	bodyKey := appendBodyKey(nil, encoded)
 	s.mu.Lock()
-	value := s.memory(maphash.Bytes(s.seed, bodyKey), bodyKey)
+	value := s.memtableValue(maphash.Bytes(s.seed, bodyKey), bodyKey)
 	s.mu.Unlock()
 	ok, err := s.loadBody(value, bodyKey, rec)
 	if err != nil || ok && sha256.Sum256(rec.Completion.Body) == rec.Completion.Sum {
@@ -141,11 +141,11 @@ func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var again claim.Record
-	aside, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, rec.Key, &again)
+	separateBody, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, rec.Key, &again)
 	if err != nil {
 		return err
 	}
-	if *rec = again; !aside {
+	if *rec = again; !separateBody {
 		return nil
 	}
 	return s.bodyLocked(encoded, rec)
@@ -154,7 +154,7 @@ func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 // bodyLocked loads a body stored aside, under Store.mu.
 func (s *Store) bodyLocked(encoded []byte, rec *claim.Record) error {
 	bodyKey := appendBodyKey(nil, encoded)
-	ok, err := s.loadBody(s.memory(maphash.Bytes(s.seed, bodyKey), bodyKey), bodyKey, rec)
+	ok, err := s.loadBody(s.memtableValue(maphash.Bytes(s.seed, bodyKey), bodyKey), bodyKey, rec)
 	if err == nil && !ok {
 		err = s.bodyMissing()
 	}

@@ -58,7 +58,7 @@ func (s *Store) recover() (meta, error) {
 		last.seq, last.hwm, last.ceil = c.seq, c.hwm, max(last.ceil, c.ceil)
 		mem.meta, segment = last, in
 		if !mem.add(ops) {
-			return fmt.Errorf("%w: commit %d cannot be read", errLog, c.seq)
+			return fmt.Errorf("%w: commit %d cannot be read", errCorruptLog, c.seq)
 		}
 		return nil
 	})

@@ -16,20 +16,20 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// adminStore is the registry of a Store. Its writes go where those of claims go,
+// registryStore is the registry of a Store. Its writes go where those of claims go,
 // to the log and to memory: the engine has no log of its own, and a registry
 // beside ours would lose its last changes, without a word, with the end of the
 // engine's manifest. Whoever writes holds Store.admin from the first read on.
-type adminStore struct{ *Store }
+type registryStore struct{ *Store }
 
-var _ registry.Registry = adminStore{}
+var _ registry.Registry = registryStore{}
 
 // Registry returns the store's registry. It lives as long as the store.
-func (s *Store) Registry() registry.Registry { return adminStore{s} }
+func (s *Store) Registry() registry.Registry { return registryStore{s} }
 
 // begin admits a call that has the registry for itself until it ends.
-func (s adminStore) begin(ctx context.Context) (end func(), err error) {
-	return s.acquire(ctx, s.admin)
+func (s registryStore) begin(ctx context.Context) (end func(), err error) {
+	return s.acquire(ctx, s.registryLock)
 }
 
 // acquire admits a call that holds lock until it ends.
@@ -39,20 +39,20 @@ func (s *Store) acquire(ctx context.Context, lock chan struct{}) (end func(), er
 	}
 	select {
 	case lock <- struct{}{}:
-		return func() { <-lock; s.life.RUnlock() }, nil
+		return func() { <-lock; s.closeMu.RUnlock() }, nil
 	case <-s.closing:
 		err = storage.ErrClosed
 	case <-ctx.Done():
 		err = fmt.Errorf("wait for the registry: %w: %w", storage.ErrUnavailable, context.Cause(ctx))
 	}
-	s.life.RUnlock()
+	s.closeMu.RUnlock()
 	return nil, err
 }
 
 // read returns the payload under key; nil where there is none.
-func (s adminStore) read(key []byte) ([]byte, error) {
+func (s registryStore) read(key []byte) ([]byte, error) {
 	s.mu.Lock()
-	value := s.memory(maphash.Bytes(s.seed, key), key)
+	value := s.memtableValue(maphash.Bytes(s.seed, key), key)
 	s.mu.Unlock()
 	if value == nil {
 		engine, closer, err := s.db.Get(key)
@@ -60,30 +60,30 @@ func (s adminStore) read(key []byte) ([]byte, error) {
 			return nil, nil
 		}
 		if err != nil {
-			return nil, s.failed("read the registry", err)
+			return nil, s.wrapError("read the registry", err)
 		}
 		value = bytes.Clone(engine)
 		if err := closer.Close(); err != nil {
-			return nil, s.failed("read the registry", err)
+			return nil, s.wrapError("read the registry", err)
 		}
 	}
 	if len(value) == 0 {
 		return nil, nil // deleted
 	}
-	payload, err := unsealed(key, value)
-	return payload, s.failed("read the registry", err)
+	payload, err := checkedPayload(key, value)
+	return payload, s.wrapError("read the registry", err)
 }
 
 // each calls do with the keys and payloads of a range in order, until it
 // returns false. The payload is valid during the call.
-func (s adminStore) each(ctx context.Context, lower, upper []byte, do func(key, payload []byte) (bool, error)) (err error) {
+func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(key, payload []byte) (bool, error)) (err error) {
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
-		return s.failed("read the registry", err)
+		return s.wrapError("read the registry", err)
 	}
-	defer func() { err = errors.Join(err, s.failed("read the registry", v.close())) }()
+	defer func() { err = errors.Join(err, s.wrapError("read the registry", v.close())) }()
 	for v.next() {
-		payload, err := unsealed(v.key, v.value)
+		payload, err := checkedPayload(v.key, v.value)
 		if err == nil {
 			var more bool
 			if more, err = do(v.key, payload); err == nil && !more {
@@ -91,7 +91,7 @@ func (s adminStore) each(ctx context.Context, lower, upper []byte, do func(key, 
 			}
 		}
 		if err != nil {
-			return s.failed("read the registry", err)
+			return s.wrapError("read the registry", err)
 		}
 	}
 	return nil
@@ -99,7 +99,7 @@ func (s adminStore) each(ctx context.Context, lower, upper []byte, do func(key, 
 
 // write commits what fill puts into the builder; nothing, if it puts nothing.
 // It is called with the registry held, and waits for the disk by wait.
-func (s adminStore) write(ctx context.Context, fill func(*builder)) (wait func() error, err error) {
+func (s registryStore) write(ctx context.Context, fill func(*builder)) (wait func() error, err error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
 	}
@@ -108,18 +108,18 @@ func (s adminStore) write(ctx context.Context, fill func(*builder)) (wait func()
 	fill(b)
 	c := s.apply(b)
 	s.Store.mu.Unlock()
-	return func() error { return s.durable(ctx, c) }, nil
+	return func() error { return s.waitDurable(ctx, c) }, nil
 }
 
 // set puts a registry value.
 func (b *builder) set(key, payload []byte) {
 	start := len(b.ops)
-	b.ops = append(beginOp(b.ops, opBody, 0, key), sealed(key, payload)...)
+	b.ops = append(beginOp(b.ops, opBody, 0, key), withChecksum(key, payload)...)
 	endOp(b.ops, start)
 }
 
-func (s adminStore) state() (a adminState, err error) {
-	key := adminKey(adminMeta, 0)
+func (s registryStore) state() (a registryState, err error) {
+	key := registryKey(tagState, 0)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return a, err
@@ -127,13 +127,13 @@ func (s adminStore) state() (a adminState, err error) {
 	r := codec.NewReader(payload)
 	a.last, a.lastTenant = readApplied(&r), claim.TenantID(r.Varint())
 	if !r.Done() {
-		return a, s.failed("read the registry", badAdmin(key))
+		return a, s.wrapError("read the registry", badRegistryValue(key))
 	}
 	return a, nil
 }
 
 // Load implements registry.Registry.
-func (s adminStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
+func (s registryStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
 	end, err := s.begin(ctx) // nothing is written while the view is made
 	if err != nil {
 		return registry.Changes{}, err
@@ -147,14 +147,14 @@ func (s adminStore) Load(ctx context.Context, since registry.Revision) (registry
 	if since <= 0 || since > c.Revision {
 		c.Full, since = true, 0
 	}
-	if s.cfg.hooks.adminRead != nil {
-		s.cfg.hooks.adminRead()
+	if s.cfg.hooks.registryRead != nil {
+		s.cfg.hooks.registryRead()
 	}
 	if since < c.Revision {
 		err = s.loadRows(ctx, &c, since)
 	}
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	if err != nil {
 		return registry.Changes{}, err
@@ -162,9 +162,9 @@ func (s adminStore) Load(ctx context.Context, since registry.Revision) (registry
 	return c, nil
 }
 
-func (s adminStore) loadRows(ctx context.Context, c *registry.Changes, since registry.Revision) error {
-	lower := adminKey(adminRow, 1)
-	upper := append(adminKey(adminRow, 1), byte(registry.KindKey)+1)
+func (s registryStore) loadRows(ctx context.Context, c *registry.Changes, since registry.Revision) error {
+	lower := registryKey(tagRow, 1)
+	upper := append(registryKey(tagRow, 1), byte(registry.KindKey)+1)
 	return s.each(ctx, lower, upper, func(key, payload []byte) (bool, error) {
 		row, err := readRow(key, payload)
 		if err == nil && row.Revision > since && !(c.Full && row.Deleted) {
@@ -175,30 +175,30 @@ func (s adminStore) loadRows(ctx context.Context, c *registry.Changes, since reg
 }
 
 // Apply implements registry.Registry.
-func (s adminStore) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	p, err := c.Prepare()
 	if err != nil {
 		return registry.Applied{}, err
 	}
-	answer, wait, err := s.applyHeld(ctx, p)
+	applied, wait, err := s.commitChange(ctx, p)
 	if err != nil {
 		return registry.Applied{}, err
 	}
 	if err := wait(); err != nil {
 		return registry.Applied{}, err
 	}
-	return answer, nil
+	return applied, nil
 }
 
-// applyHeld does what needs the registry for itself; the disk is waited for
+// commitChange does what needs the registry for itself; the disk is waited for
 // without it.
-func (s adminStore) applyHeld(ctx context.Context, p *registry.Prepared) (registry.Applied, func() error, error) {
+func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (registry.Applied, func() error, error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return registry.Applied{}, nil, err
 	}
 	defer end()
-	w, err := s.world(p)
+	w, err := s.readPlanInput(p)
 	if err != nil {
 		return registry.Applied{}, nil, err
 	}
@@ -206,16 +206,16 @@ func (s adminStore) applyHeld(ctx context.Context, p *registry.Prepared) (regist
 	switch {
 	case err != nil:
 		// What was refused depends on what was read.
-		return registry.Applied{}, nil, errors.Join(s.durable(ctx, s.latest(nil)), err)
+		return registry.Applied{}, nil, errors.Join(s.waitDurable(ctx, s.latestCommit(nil)), err)
 	case done != nil:
-		return *done, func() error { return s.durable(ctx, s.latest(nil)) }, nil
+		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
 	}
-	wait, err := s.write(ctx, func(b *builder) { put(b, p, w, next) })
+	wait, err := s.write(ctx, func(b *builder) { putChange(b, p, w, next) })
 	return w.Next, wait, err
 }
 
-// world reads what Plan has to see.
-func (s adminStore) world(p *registry.Prepared) (*registry.World, error) {
+// readPlanInput reads what Plan has to see.
+func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, error) {
 	a, err := s.state()
 	if err != nil {
 		return nil, err
@@ -248,18 +248,18 @@ func (s adminStore) world(p *registry.Prepared) (*registry.World, error) {
 	return w, err
 }
 
-func (s adminStore) row(ref registry.Ref) (row registry.Stored, ok bool, err error) {
+func (s registryStore) row(ref registry.Ref) (row registry.Stored, ok bool, err error) {
 	key := rowKey(ref)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return row, false, err
 	}
 	row, err = readRow(key, payload)
-	return row, true, s.failed("read the registry", err)
+	return row, true, s.wrapError("read the registry", err)
 }
 
-func (s adminStore) proof(id registry.ID) (*registry.Applied, error) {
-	key := append(adminKey(adminProof, len(id)), id[:]...)
+func (s registryStore) proof(id registry.ID) (*registry.Applied, error) {
+	key := append(registryKey(tagProof, len(id)), id[:]...)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return nil, err
@@ -267,14 +267,14 @@ func (s adminStore) proof(id registry.ID) (*registry.Applied, error) {
 	r := codec.NewReader(payload)
 	a := readApplied(&r)
 	if !r.Done() {
-		return nil, s.failed("read the registry", badAdmin(key))
+		return nil, s.wrapError("read the registry", badRegistryValue(key))
 	}
 	return &a, nil
 }
 
-// put writes a change as one commit.
-func put(b *builder, p *registry.Prepared, w *registry.World, next []registry.Next) {
-	a := adminState{last: w.Next, lastTenant: w.LastTenant}
+// putChange writes a change as one commit.
+func putChange(b *builder, p *registry.Prepared, w *registry.World, next []registry.Next) {
+	a := registryState{last: w.Next, lastTenant: w.LastTenant}
 	for i := range next {
 		if next[i].Ref.Kind == registry.KindTenant {
 			a.lastTenant = max(a.lastTenant, next[i].Tenant)
@@ -290,12 +290,12 @@ func put(b *builder, p *registry.Prepared, w *registry.World, next []registry.Ne
 		e := &p.Audit[i]
 		e.At, e.Revision = w.Next.At, w.Next.Revision
 		b.set(auditKey(e), append(e.Change[:], p.Docs[i]...))
-		b.set(allKey(e), newest(nil, e.Tenant))
+		b.set(auditTimeKey(e), appendDescending(nil, e.Tenant))
 	}
 	if len(p.Audit) > 0 {
-		b.set(append(adminKey(adminProof, len(p.ID)), p.ID[:]...), appliedPayload(w.Next))
+		b.set(append(registryKey(tagProof, len(p.ID)), p.ID[:]...), appliedPayload(w.Next))
 	}
-	key := adminKey(adminMeta, 0)
+	key := registryKey(tagState, 0)
 	b.set(key, a.payload())
 }
 

@@ -236,12 +236,12 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 	row := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k1"})
 	other := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k2"})
 	for name, spoil := range map[string]func(key, payload []byte) []byte{
-		"bit":       func(key, payload []byte) []byte { v := sealed(key, payload); v[len(v)-1] ^= 1; return v },
-		"other key": func(_, payload []byte) []byte { return sealed(other, payload) },
-		"format":    func(key, payload []byte) []byte { v := sealed(key, payload); v[0]++; return v },
-		"short":     func([]byte, []byte) []byte { return []byte{adminFormat} },
-		"no row":    func(key, _ []byte) []byte { return sealed(key, []byte("x")) },
-		"cut row":   func(key, payload []byte) []byte { return sealed(key, payload[:len(payload)-1]) },
+		"bit":       func(key, payload []byte) []byte { v := withChecksum(key, payload); v[len(v)-1] ^= 1; return v },
+		"other key": func(_, payload []byte) []byte { return withChecksum(other, payload) },
+		"format":    func(key, payload []byte) []byte { v := withChecksum(key, payload); v[0]++; return v },
+		"short":     func([]byte, []byte) []byte { return []byte{registryFormat} },
+		"no row":    func(key, _ []byte) []byte { return withChecksum(key, []byte("x")) },
+		"cut row":   func(key, payload []byte) []byte { return withChecksum(key, payload[:len(payload)-1]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -249,11 +249,11 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 			if err := administer(s, newPaper(), testRng(), 1, 2); err != nil {
 				t.Fatal(err)
 			}
-			payload, err := adminStore{s}.read(row)
+			payload, err := registryStore{s}.read(row)
 			if err != nil {
 				t.Fatal(err)
 			}
-			wait, err := adminStore{s}.write(t.Context(), func(b *builder) {
+			wait, err := registryStore{s}.write(t.Context(), func(b *builder) {
 				start := len(b.ops)
 				b.ops = append(beginOp(b.ops, opBody, 0, row), spoil(row, payload)...)
 				endOp(b.ops, start)
@@ -310,7 +310,7 @@ func TestRegistryThroughFlushes(t *testing.T) {
 func TestRegistryEnds(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
-	s.admin <- struct{}{} // somebody else is at it
+	s.registryLock <- struct{}{} // somebody else is at it
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
@@ -321,7 +321,7 @@ func TestRegistryEnds(t *testing.T) {
 	if err := <-done; !errors.Is(err, storage.ErrUnavailable) {
 		t.Errorf("Apply: %v, want %v", err, storage.ErrUnavailable)
 	}
-	<-s.admin
+	<-s.registryLock
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -343,10 +343,10 @@ func TestRegistryLoadsAreOfOneMoment(t *testing.T) {
 	const writers, each = 4, 40
 	cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now}
 	var s *Store
-	cfg.hooks.adminRead = func() {
+	cfg.hooks.registryRead = func() {
 		select {
-		case s.admin <- struct{}{}:
-			<-s.admin
+		case s.registryLock <- struct{}{}:
+			<-s.registryLock
 			t.Error("a change could be made between the revision and the rows of a load")
 		default:
 		}

@@ -15,48 +15,48 @@ import (
 // others, so that they are a run of their own in every table, and with one of
 // these. Numbers that lists are in the order of are inverted: newest first.
 const (
-	adminMeta    = 'm' // → last revision and its time, last tenant
-	adminRow     = 'r' // kind, name → row
-	adminLabel   = 'n' // kind, label → name
-	adminByOwner = 'o' // kind, tenant, created, name → nothing: findings and jobs
-	adminByTime  = 't' // kind, created, name → nothing
-	adminAudit   = 'u' // tenant, at, revision, n → audit entry
-	adminAll     = 'v' // at, revision, n → its tenant
-	adminProof   = 'p' // change → what an audited change was answered
-	adminLease   = 'l' // name → lease
-	adminSeen    = 's' // key ID → when it was last used
-	adminNote    = 'x' // name → note
+	tagState       = 'm' // → last revision and its time, last tenant
+	tagRow         = 'r' // kind, name → row
+	tagLabel       = 'n' // kind, label → name
+	tagByOwner     = 'o' // kind, tenant, created, name → nothing: findings and jobs
+	tagByTime      = 't' // kind, created, name → nothing
+	tagAudit       = 'u' // tenant, at, revision, n → audit entry
+	tagAuditByTime = 'v' // at, revision, n → its tenant
+	tagProof       = 'p' // change → what an audited change was answered
+	tagLease       = 'l' // name → lease
+	tagKeyUsed     = 's' // key ID → when it was last used
+	tagNote        = 'x' // name → note
 
-	adminActivity = 'y' // tenant, key → value; it must sort last, see front.snapshot
+	tagActivity = 'y' // tenant, key → value; it must sort last, see front.snapshot
 )
 
-// adminFormat is the first byte of every value.
-const adminFormat = 1
+// registryFormat is the first byte of every value.
+const registryFormat = 1
 
-const adminHead = 5 // format and checksum
+const registryHeaderLen = 5 // format and checksum
 
-func adminKey(of byte, size int) []byte {
-	return append(make([]byte, 0, 2+size), adminPrefix, of)
+func registryKey(tag byte, size int) []byte {
+	return append(make([]byte, 0, 2+size), registryPrefix, tag)
 }
 
-func named(of byte, name string) []byte { return append(adminKey(of, len(name)), name...) }
+func namedKey(tag byte, name string) []byte { return append(registryKey(tag, len(name)), name...) }
 
 func rowKey(r registry.Ref) []byte {
-	return append(append(adminKey(adminRow, 1+len(r.Name)), byte(r.Kind)), r.Name...)
+	return append(append(registryKey(tagRow, 1+len(r.Name)), byte(r.Kind)), r.Name...)
 }
 
 func labelKey(kind registry.Kind, label string) []byte {
-	return append(append(adminKey(adminLabel, 1+len(label)), byte(kind)), label...)
+	return append(append(registryKey(tagLabel, 1+len(label)), byte(kind)), label...)
 }
 
-// newest appends n so that larger numbers come first.
-func newest[T ~int64 | ~int](dst []byte, n T) []byte {
+// appendDescending appends n so that larger numbers come first.
+func appendDescending[T ~int64 | ~int](dst []byte, n T) []byte {
 	return binary.BigEndian.AppendUint64(dst, ^uint64(n))
 }
 
-// mirrored appends a name so that names come in the reverse of their order, if
+// appendInverted appends a name so that names come in the reverse of their order, if
 // they are of one length. Doing it twice gives the name.
-func mirrored[T string | []byte](dst []byte, name T) []byte {
+func appendInverted[T string | []byte](dst []byte, name T) []byte {
 	for i := range len(name) {
 		dst = append(dst, ^name[i])
 	}
@@ -65,66 +65,70 @@ func mirrored[T string | []byte](dst []byte, name T) []byte {
 
 // ownerKey and timeKey are the entries of a finding or a job in the lists.
 func ownerKey(s *registry.Stored) []byte {
-	return mirrored(newest(ownerPrefix(s.Ref.Kind, s.Tenant), s.Created), s.Ref.Name)
+	return appendInverted(appendDescending(ownerPrefix(s.Ref.Kind, s.Tenant), s.Created), s.Ref.Name)
 }
 
 func ownerPrefix(kind registry.Kind, tenant claim.TenantID) []byte {
-	return binary.BigEndian.AppendUint64(append(adminKey(adminByOwner, 64), byte(kind)), uint64(tenant))
+	return binary.BigEndian.AppendUint64(append(registryKey(tagByOwner, 64), byte(kind)), uint64(tenant))
 }
 
 func timeKey(s *registry.Stored) []byte {
-	return mirrored(newest(timePrefix(s.Ref.Kind), s.Created), s.Ref.Name)
+	return appendInverted(appendDescending(timePrefix(s.Ref.Kind), s.Created), s.Ref.Name)
 }
 
-func timePrefix(kind registry.Kind) []byte { return append(adminKey(adminByTime, 64), byte(kind)) }
+func timePrefix(kind registry.Kind) []byte { return append(registryKey(tagByTime, 64), byte(kind)) }
 
-func auditKey(e *registry.AuditEntry) []byte { return auditPlace(auditPrefix(e.Tenant), e) }
+func auditKey(e *registry.AuditEntry) []byte { return appendAuditPosition(auditPrefix(e.Tenant), e) }
 
 func auditPrefix(tenant claim.TenantID) []byte {
-	return binary.BigEndian.AppendUint64(adminKey(adminAudit, 32), uint64(tenant))
+	return binary.BigEndian.AppendUint64(registryKey(tagAudit, 32), uint64(tenant))
 }
 
-func allKey(e *registry.AuditEntry) []byte { return auditPlace(adminKey(adminAll, 24), e) }
-
-// auditPlaceLen is the length of what auditPlace appends.
-const auditPlaceLen = 24
-
-func auditPlace(dst []byte, e *registry.AuditEntry) []byte {
-	return newest(newest(newest(dst, e.At), e.Revision), e.N)
+func auditTimeKey(e *registry.AuditEntry) []byte {
+	return appendAuditPosition(registryKey(tagAuditByTime, 24), e)
 }
 
-// sealed is a value with its checksum, which is over the key too: a value that
+// auditPositionLen is the length of what auditPlace appends.
+const auditPositionLen = 24
+
+func appendAuditPosition(dst []byte, e *registry.AuditEntry) []byte {
+	return appendDescending(appendDescending(appendDescending(dst, e.At), e.Revision), e.N)
+}
+
+// withChecksum is a value with its checksum, which is over the key too: a value that
 // turns up under another one is damage.
-func sealed(key, payload []byte) []byte {
-	out := make([]byte, adminHead, adminHead+len(payload))
-	out[0] = adminFormat
-	binary.BigEndian.PutUint32(out[1:], adminSum(key, payload))
+func withChecksum(key, payload []byte) []byte {
+	out := make([]byte, registryHeaderLen, registryHeaderLen+len(payload))
+	out[0] = registryFormat
+	binary.BigEndian.PutUint32(out[1:], registryChecksum(key, payload))
 	return append(out, payload...)
 }
 
-func adminSum(key, payload []byte) uint32 {
+func registryChecksum(key, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, payload)
 }
 
-// unsealed returns the payload of a value.
-func unsealed(key, value []byte) ([]byte, error) {
-	if len(value) < adminHead || value[0] != adminFormat ||
-		binary.BigEndian.Uint32(value[1:]) != adminSum(key, value[adminHead:]) {
-		return nil, badAdmin(key)
+// checkedPayload returns the payload of a value.
+func checkedPayload(key, value []byte) ([]byte, error) {
+	if len(value) < registryHeaderLen || value[0] != registryFormat ||
+		binary.BigEndian.Uint32(value[1:]) != registryChecksum(key, value[registryHeaderLen:]) {
+		return nil, badRegistryValue(key)
 	}
-	return value[adminHead:], nil
+	return value[registryHeaderLen:], nil
 }
 
-// badAdmin says that what is stored under key cannot be read.
-func badAdmin(key []byte) error { return fmt.Errorf("%w: registry key %x", errBadRecord, key) }
+// badRegistryValue says that what is stored under key cannot be read.
+func badRegistryValue(key []byte) error {
+	return fmt.Errorf("%w: registry key %x", errBadRecord, key)
+}
 
-// adminState is the registry's row of its own.
-type adminState struct {
+// registryState is the registry's row of its own.
+type registryState struct {
 	last       registry.Applied
 	lastTenant claim.TenantID
 }
 
-func (a adminState) payload() []byte {
+func (a registryState) payload() []byte {
 	return binary.AppendVarint(appliedPayload(a.last), int64(a.lastTenant))
 }
 
@@ -153,7 +157,7 @@ func rowPayload(s *registry.Stored) []byte {
 func readRow(key, payload []byte) (registry.Stored, error) {
 	var s registry.Stored
 	if len(key) < 3 || len(payload) < 1+len(s.Change) {
-		return s, badAdmin(key)
+		return s, badRegistryValue(key)
 	}
 	s.Ref = registry.Ref{Kind: registry.Kind(key[2]), Name: string(key[3:])}
 	s.Deleted = payload[0] == 1
@@ -164,7 +168,7 @@ func readRow(key, payload []byte) (registry.Stored, error) {
 	s.Tenant, s.State = claim.TenantID(r.Varint()), int16(r.Varint())
 	s.Label, s.Doc = string(r.Bytes()), codec.Clone(r.Bytes())
 	if !r.Done() {
-		return s, badAdmin(key)
+		return s, badRegistryValue(key)
 	}
 	return s, nil
 }
@@ -179,7 +183,7 @@ func readLease(key, payload []byte) (registry.Lease, error) {
 	l := registry.Lease{Name: string(key[2:]), Fence: claim.Fence(r.Varint()), Until: claim.Time(r.Varint())}
 	l.Owner, l.Cursor = string(r.Bytes()), codec.Clone(r.Bytes())
 	if !r.Done() {
-		return l, badAdmin(key)
+		return l, badRegistryValue(key)
 	}
 	return l, nil
 }
@@ -192,13 +196,13 @@ func readNote(key, payload []byte) (registry.Note, error) {
 	r := codec.NewReader(payload)
 	n := registry.Note{Name: string(key[2:]), Until: claim.Time(r.Varint()), Doc: codec.Clone(r.Bytes())}
 	if !r.Done() {
-		return n, badAdmin(key)
+		return n, badRegistryValue(key)
 	}
 	return n, nil
 }
 
-// behind returns where a list goes on: behind the key that its cursor is.
-func behind(prefix, cursor []byte, length int) (lower []byte, err error) {
+// afterCursor returns where a list goes on: behind the key that its cursor is.
+func afterCursor(prefix, cursor []byte, length int) (lower []byte, err error) {
 	if len(cursor) == 0 {
 		return prefix, nil
 	}

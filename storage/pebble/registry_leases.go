@@ -12,7 +12,7 @@ import (
 )
 
 // Lease implements registry.Registry.
-func (s adminStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (registry.Lease, bool, error) {
+func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (registry.Lease, bool, error) {
 	if err := registry.CheckLease(name, owner, ttl); err != nil {
 		return registry.Lease{}, false, err
 	}
@@ -28,7 +28,7 @@ func (s adminStore) Lease(ctx context.Context, name, owner string, ttl time.Dura
 }
 
 // SaveCursor implements registry.Registry.
-func (s adminStore) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (saved bool, err error) {
+func (s registryStore) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (saved bool, err error) {
 	if err := registry.CheckCursor(name, cursor); err != nil {
 		return false, err
 	}
@@ -42,7 +42,7 @@ func (s adminStore) SaveCursor(ctx context.Context, name string, fence claim.Fen
 }
 
 // Unlease implements registry.Registry.
-func (s adminStore) Unlease(ctx context.Context, name string, fence claim.Fence) error {
+func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fence) error {
 	if err := registry.CheckLeaseName(name); err != nil {
 		return err
 	}
@@ -58,54 +58,54 @@ func (s adminStore) Unlease(ctx context.Context, name string, fence claim.Fence)
 
 // changeLease stores what change makes of a lease, if it says that there is
 // anything to store, and waits for the disk.
-func (s adminStore) changeLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (registry.Lease, error) {
-	l, wait, err := s.changeLeaseHeld(ctx, name, change)
+func (s registryStore) changeLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (registry.Lease, error) {
+	l, wait, err := s.commitLease(ctx, name, change)
 	if err == nil {
 		err = wait()
 	}
 	return l, err
 }
 
-func (s adminStore) changeLeaseHeld(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (l registry.Lease, wait func() error, err error) {
+func (s registryStore) commitLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (l registry.Lease, wait func() error, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return l, nil, err
 	}
 	defer end()
-	key := named(adminLease, name)
+	key := namedKey(tagLease, name)
 	payload, err := s.read(key)
 	if err != nil {
 		return l, nil, err
 	}
 	if payload != nil {
 		if l, err = readLease(key, payload); err != nil {
-			return l, nil, s.failed("read a lease", err)
+			return l, nil, s.wrapError("read a lease", err)
 		}
 	}
 	now, _ := s.clock.now()
 	if !change(&l, now) {
-		return l, func() error { return s.durable(ctx, s.latest(nil)) }, nil
+		return l, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
 	}
 	wait, err = s.write(ctx, func(b *builder) { b.set(key, leasePayload(&l)) })
 	return l, wait, err
 }
 
 // Leases implements registry.Registry.
-func (s adminStore) Leases(ctx context.Context) (out registry.Leases, err error) {
+func (s registryStore) Leases(ctx context.Context) (out registry.Leases, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return out, err
 	}
 	defer end()
 	out.Now, _ = s.clock.now()
-	prefix := adminKey(adminLease, 0)
+	prefix := registryKey(tagLease, 0)
 	err = s.each(ctx, prefix, successor(prefix), func(key, payload []byte) (bool, error) {
 		l, err := readLease(key, payload)
 		out.Leases = append(out.Leases, l)
 		return len(out.Leases) < registry.LeasesMax, err
 	})
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	if err != nil {
 		return registry.Leases{}, err
@@ -114,25 +114,25 @@ func (s adminStore) Leases(ctx context.Context) (out registry.Leases, err error)
 }
 
 // Seen implements registry.Registry.
-func (s adminStore) Seen(ctx context.Context, used map[string]claim.Time) error {
+func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) error {
 	if err := registry.CheckSeen(len(used)); err != nil {
 		return err
 	}
-	wait, err := s.seenHeld(ctx, used)
+	wait, err := s.commitKeyUses(ctx, used)
 	if err != nil || wait == nil {
 		return err
 	}
 	return wait()
 }
 
-func (s adminStore) seenHeld(ctx context.Context, used map[string]claim.Time) (wait func() error, err error) {
+func (s registryStore) commitKeyUses(ctx context.Context, used map[string]claim.Time) (wait func() error, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
 	now, _ := s.clock.now()
-	notes := map[string]claim.Time{}
+	updates := map[string]claim.Time{}
 	for id, at := range used {
 		row, ok, err := s.row(registry.Ref{Kind: registry.KindKey, Name: id})
 		if err != nil {
@@ -141,39 +141,39 @@ func (s adminStore) seenHeld(ctx context.Context, used map[string]claim.Time) (w
 		if !ok || row.Deleted {
 			continue
 		}
-		old, noted, err := s.seenAt(id)
+		old, recorded, err := s.lastUsed(id)
 		if err != nil {
 			return nil, err
 		}
-		if at = min(at, now); !noted || at >= old.Add(registry.SeenGrain) {
-			notes[id] = at
+		if at = min(at, now); !recorded || at >= old.Add(registry.SeenGrain) {
+			updates[id] = at
 		}
 	}
-	if len(notes) == 0 {
+	if len(updates) == 0 {
 		return nil, nil //nolint:nilnil // nothing was written, and there is nothing to wait for
 	}
 	return s.write(ctx, func(b *builder) {
-		for id, at := range notes {
-			b.set(named(adminSeen, id), binary.AppendVarint(nil, int64(at)))
+		for id, at := range updates {
+			b.set(namedKey(tagKeyUsed, id), binary.AppendVarint(nil, int64(at)))
 		}
 	})
 }
 
-func (s adminStore) seenAt(id string) (at claim.Time, noted bool, err error) {
-	key := named(adminSeen, id)
+func (s registryStore) lastUsed(id string) (at claim.Time, recorded bool, err error) {
+	key := namedKey(tagKeyUsed, id)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return 0, false, err
 	}
 	r := codec.NewReader(payload)
 	if at = claim.Time(r.Varint()); !r.Done() {
-		return 0, false, s.failed("read the registry", badAdmin(key))
+		return 0, false, s.wrapError("read the registry", badRegistryValue(key))
 	}
 	return at, true, nil
 }
 
 // Used implements registry.Registry.
-func (s adminStore) Used(ctx context.Context, keys []string) (map[string]claim.Time, error) {
+func (s registryStore) Used(ctx context.Context, keys []string) (map[string]claim.Time, error) {
 	if err := registry.CheckSeen(len(keys)); err != nil {
 		return nil, err
 	}
@@ -184,13 +184,13 @@ func (s adminStore) Used(ctx context.Context, keys []string) (map[string]claim.T
 	defer end()
 	out := map[string]claim.Time{}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(keys))) {
-		at, noted, err := s.seenAt(id)
+		at, recorded, err := s.lastUsed(id)
 		if err != nil {
 			return nil, err
 		}
-		if noted {
+		if recorded {
 			out[id] = at
 		}
 	}
-	return out, s.durable(ctx, s.latest(nil))
+	return out, s.waitDurable(ctx, s.latestCommit(nil))
 }

@@ -12,25 +12,25 @@ import (
 )
 
 // Audit implements registry.Registry. The cursor is the last key.
-func (s adminStore) Audit(ctx context.Context, q registry.AuditQuery) (page registry.AuditPage, err error) {
+func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page registry.AuditPage, err error) {
 	if err := q.Check(); err != nil {
 		return page, err
 	}
 	tenant, all := q.Scope.Tenant()
 	prefix := auditPrefix(tenant)
 	if all {
-		prefix = adminKey(adminAll, 0)
+		prefix = registryKey(tagAuditByTime, 0)
 	}
-	lower, err := behind(prefix, q.Cursor, auditPlaceLen)
-	if err != nil || len(q.Cursor) > 0 && len(q.Cursor) != len(prefix)+auditPlaceLen {
+	lower, err := afterCursor(prefix, q.Cursor, auditPositionLen)
+	if err != nil || len(q.Cursor) > 0 && len(q.Cursor) != len(prefix)+auditPositionLen {
 		return page, storage.ErrCursor
 	}
 	upper := successor(prefix)
 	if q.Until != 0 { // newest first: what is before Until comes behind it
-		lower = slices.MaxFunc([][]byte{lower, newest(slices.Clone(prefix), q.Until-1)}, bytes.Compare)
+		lower = slices.MaxFunc([][]byte{lower, appendDescending(slices.Clone(prefix), q.Until-1)}, bytes.Compare)
 	}
 	if q.From != 0 {
-		upper = newest(slices.Clone(prefix), q.From-1)
+		upper = appendDescending(slices.Clone(prefix), q.From-1)
 	}
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -49,7 +49,7 @@ func (s adminStore) Audit(ctx context.Context, q registry.AuditQuery) (page regi
 		return true, err
 	})
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	if err != nil {
 		return registry.AuditPage{}, err
@@ -58,13 +58,13 @@ func (s adminStore) Audit(ctx context.Context, q registry.AuditQuery) (page regi
 }
 
 // auditEntry reads the entry that a list stands at.
-func (s adminStore) auditEntry(key, payload []byte, all bool) (e registry.AuditEntry, err error) {
-	place := key[len(key)-auditPlaceLen:]
-	number := func(at int) int64 { return int64(^binary.BigEndian.Uint64(place[at:])) }
+func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.AuditEntry, err error) {
+	position := key[len(key)-auditPositionLen:]
+	number := func(at int) int64 { return int64(^binary.BigEndian.Uint64(position[at:])) }
 	e.At, e.Revision, e.N = claim.Time(number(0)), registry.Revision(number(8)), int(number(16))
 	if all {
 		if len(payload) != 8 {
-			return e, badAdmin(key)
+			return e, badRegistryValue(key)
 		}
 		e.Tenant = claim.TenantID(^binary.BigEndian.Uint64(payload))
 		key = auditKey(&e)
@@ -73,16 +73,16 @@ func (s adminStore) auditEntry(key, payload []byte, all bool) (e registry.AuditE
 		}
 	}
 	if len(payload) < len(e.Change) {
-		return e, badAdmin(key)
+		return e, badRegistryValue(key)
 	}
-	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPlaceLen-8:])) // of auditKey
+	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // of auditKey
 	copy(e.Change[:], payload)
 	registry.DecodeAudit(payload[len(e.Change):], &e)
 	return e, nil
 }
 
 // Findings implements registry.Registry.
-func (s adminStore) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
+func (s registryStore) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
 	l, err := q.List()
 	if err != nil {
 		return registry.FindingPage{}, err
@@ -96,7 +96,7 @@ func (s adminStore) Findings(ctx context.Context, q registry.FindingQuery) (regi
 }
 
 // Jobs implements registry.Registry.
-func (s adminStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
 	l, err := q.List()
 	if err != nil {
 		return registry.JobPage{}, err
@@ -111,14 +111,14 @@ func (s adminStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.Job
 
 // list calls take with the rows of one page. The cursor is the last key looked
 // at.
-func (s adminStore) list(ctx context.Context, l *registry.List, take func(*registry.Stored)) (cursor []byte, err error) {
+func (s registryStore) list(ctx context.Context, l *registry.List, take func(*registry.Stored)) (cursor []byte, err error) {
 	tenant, all := l.Scope.Tenant()
 	prefix := ownerPrefix(l.Kind, tenant)
 	if all {
 		prefix = timePrefix(l.Kind)
 	}
 	const created = 8
-	lower, err := behind(prefix, l.Cursor, created+1)
+	lower, err := afterCursor(prefix, l.Cursor, created+1)
 	if err != nil {
 		return nil, err
 	}
@@ -127,19 +127,19 @@ func (s adminStore) list(ctx context.Context, l *registry.List, take func(*regis
 		return nil, err
 	}
 	defer end()
-	taken, looked := 0, 0
+	taken, scanned := 0, 0
 	var last []byte
 	err = s.each(ctx, lower, successor(prefix), func(key, _ []byte) (bool, error) {
-		if taken == l.Limit || looked == listLookedMax {
+		if taken == l.Limit || scanned == listScannedMax {
 			cursor = last
 			return false, nil
 		}
-		looked++
+		scanned++
 		last = slices.Clone(key)
-		row, ok, err := s.row(registry.Ref{Kind: l.Kind, Name: string(mirrored(nil, key[len(prefix)+created:]))})
+		row, ok, err := s.row(registry.Ref{Kind: l.Kind, Name: string(appendInverted(nil, key[len(prefix)+created:]))})
 		if err != nil || !ok {
 			if err == nil {
-				err = badAdmin(key)
+				err = badRegistryValue(key)
 			}
 			return false, err
 		}
@@ -151,7 +151,7 @@ func (s adminStore) list(ctx context.Context, l *registry.List, take func(*regis
 		return true, nil
 	})
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	return cursor, err
 }

@@ -10,42 +10,42 @@ import (
 )
 
 // PutNote implements registry.Registry.
-func (s adminStore) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
+func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
 	if err := registry.CheckNote(name, doc, ttl); err != nil {
 		return err
 	}
-	wait, err := s.putNoteHeld(ctx, name, doc, ttl)
+	wait, err := s.commitNote(ctx, name, doc, ttl)
 	if err != nil {
 		return err
 	}
 	return wait()
 }
 
-func (s adminStore) putNoteHeld(ctx context.Context, name string, doc []byte, ttl time.Duration) (wait func() error, err error) {
+func (s registryStore) commitNote(ctx context.Context, name string, doc []byte, ttl time.Duration) (wait func() error, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	over, err := s.overNotes(ctx)
+	expired, err := s.expiredNotes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	n := registry.Note{Name: name, Doc: doc, Until: s.clock.read().Latest().Add(ttl)}
 	return s.write(ctx, func(b *builder) {
-		for _, key := range over {
+		for _, key := range expired {
 			b.delete(key)
 		}
-		b.set(named(adminNote, name), notePayload(&n))
+		b.set(namedKey(tagNote, name), notePayload(&n))
 	})
 }
 
-// overNotes are the keys of some that are over. There is no index of their ends, so each
+// expiredNotes are the keys of some that are over. There is no index of their ends, so each
 // call looks at some notes more, and begins anew behind the last one.
-func (s adminStore) overNotes(ctx context.Context) (keys [][]byte, err error) {
+func (s registryStore) expiredNotes(ctx context.Context) (keys [][]byte, err error) {
 	now, _ := s.clock.now()
-	from, seen := s.notesSwept, 0
-	s.notesSwept = nil
+	from, seen := s.noteSweepCursor, 0
+	s.noteSweepCursor = nil
 	err = s.eachNoteFrom(ctx, from, "", func(key []byte, n *registry.Note) bool {
 		if !n.Live(now) {
 			keys = append(keys, bytes.Clone(key))
@@ -53,19 +53,19 @@ func (s adminStore) overNotes(ctx context.Context) (keys [][]byte, err error) {
 		if seen++; seen < registry.NotesSwept {
 			return true
 		}
-		s.notesSwept = append(bytes.Clone(key), 0)
+		s.noteSweepCursor = append(bytes.Clone(key), 0)
 		return false
 	})
 	return keys, err
 }
 
-func (s adminStore) eachNote(ctx context.Context, prefix string, do func(key []byte, n *registry.Note) bool) error {
+func (s registryStore) eachNote(ctx context.Context, prefix string, do func(key []byte, n *registry.Note) bool) error {
 	return s.eachNoteFrom(ctx, nil, prefix, do)
 }
 
 // eachNoteFrom leaves out those whose keys are before from; nil: none.
-func (s adminStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, do func(key []byte, n *registry.Note) bool) error {
-	lower := named(adminNote, prefix)
+func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, do func(key []byte, n *registry.Note) bool) error {
+	lower := namedKey(tagNote, prefix)
 	upper := successor(lower)
 	if from != nil {
 		lower = from
@@ -77,7 +77,7 @@ func (s adminStore) eachNoteFrom(ctx context.Context, from []byte, prefix string
 }
 
 // RenewNote implements registry.Registry.
-func (s adminStore) RenewNote(ctx context.Context, name string, ttl time.Duration) (registry.Note, bool, error) {
+func (s registryStore) RenewNote(ctx context.Context, name string, ttl time.Duration) (registry.Note, bool, error) {
 	if err := registry.CheckNoteTTL(name, ttl); err != nil {
 		return registry.Note{}, false, err
 	}
@@ -88,7 +88,7 @@ func (s adminStore) RenewNote(ctx context.Context, name string, ttl time.Duratio
 }
 
 // SwapNote implements registry.Registry.
-func (s adminStore) SwapNote(ctx context.Context, name string, was, doc []byte, ttl time.Duration) (bool, error) {
+func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byte, ttl time.Duration) (bool, error) {
 	if err := registry.CheckNoteSwap(name, was, doc, ttl); err != nil {
 		return false, err
 	}
@@ -103,8 +103,8 @@ func (s adminStore) SwapNote(ctx context.Context, name string, was, doc []byte, 
 }
 
 // changeNote has change change a live note, and reports whether it did.
-func (s adminStore) changeNote(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (registry.Note, bool, error) {
-	n, changed, wait, err := s.changeNoteHeld(ctx, name, change)
+func (s registryStore) changeNote(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (registry.Note, bool, error) {
+	n, changed, wait, err := s.commitNoteChange(ctx, name, change)
 	if err == nil {
 		err = wait()
 	}
@@ -114,43 +114,43 @@ func (s adminStore) changeNote(ctx context.Context, name string, change func(*re
 	return n, true, nil
 }
 
-func (s adminStore) changeNoteHeld(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (n registry.Note, changed bool, wait func() error, err error) {
+func (s registryStore) commitNoteChange(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (n registry.Note, changed bool, wait func() error, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return n, false, nil, err
 	}
 	defer end()
-	key := named(adminNote, name)
+	key := namedKey(tagNote, name)
 	payload, err := s.read(key)
 	if err != nil {
 		return n, false, nil, err
 	}
 	if payload != nil {
 		if n, err = readNote(key, payload); err != nil {
-			return n, false, nil, s.failed("read a note", err)
+			return n, false, nil, s.wrapError("read a note", err)
 		}
 	}
 	at := s.clock.read()
 	if !n.Live(at.Now) || !change(&n, at.Latest()) {
-		return n, false, func() error { return s.durable(ctx, s.latest(nil)) }, nil
+		return n, false, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
 	}
 	wait, err = s.write(ctx, func(b *builder) { b.set(key, notePayload(&n)) })
 	return n, true, wait, err
 }
 
 // DropNote implements registry.Registry.
-func (s adminStore) DropNote(ctx context.Context, name string) error {
+func (s registryStore) DropNote(ctx context.Context, name string) error {
 	if err := registry.CheckNoteName(name); err != nil {
 		return err
 	}
-	wait, err := s.dropNoteHeld(ctx, named(adminNote, name))
+	wait, err := s.commitNoteDeletion(ctx, namedKey(tagNote, name))
 	if err != nil {
 		return err
 	}
 	return wait()
 }
 
-func (s adminStore) dropNoteHeld(ctx context.Context, key []byte) (wait func() error, err error) {
+func (s registryStore) commitNoteDeletion(ctx context.Context, key []byte) (wait func() error, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return nil, err
@@ -160,7 +160,7 @@ func (s adminStore) dropNoteHeld(ctx context.Context, key []byte) (wait func() e
 }
 
 // Notes implements registry.Registry.
-func (s adminStore) Notes(ctx context.Context, prefix string) (out registry.Notes, err error) {
+func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.Notes, err error) {
 	if err := registry.CheckNoteName(prefix); err != nil {
 		return out, err
 	}
@@ -177,7 +177,7 @@ func (s adminStore) Notes(ctx context.Context, prefix string) (out registry.Note
 		return len(out.Notes) < registry.NotesMax
 	})
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	if err != nil {
 		return registry.Notes{}, err

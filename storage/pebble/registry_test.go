@@ -47,7 +47,7 @@ func TestNotesAreSwept(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC))
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: clock.Now})
-	r := adminStore{s}
+	r := registryStore{s}
 	const share = registry.NotesSwept
 	for i := range 2 * share {
 		for name, ttl := range map[string]time.Duration{"long": time.Hour, "short": time.Minute} {

@@ -20,7 +20,7 @@ func TestRegistryUnreadable(t *testing.T) {
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 		scribble := func(t storagetest.T, key []byte, change func(payload []byte) []byte) {
 			t.Helper()
-			a := adminStore{s}
+			a := registryStore{s}
 			payload, err := a.read(key)
 			if err != nil || payload == nil {
 				t.Fatalf("read %x: %v", key, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// errLog is what is wrong with a log. A store with such a log is not opened.
-var errLog = errors.New("the write-ahead log is corrupt")
+// errCorruptLog is what is wrong with a log. A store with such a log is not opened.
+var errCorruptLog = errors.New("the write-ahead log is corrupt")
 
 // replay reads the log from segment number on and calls each with every commit
 // after seq, in order, and the segment it is in. It fails with errLog where
@@ -29,7 +29,7 @@ func replay(fs vfs.FS, dir string, number, seq uint64, each func(segment uint64,
 		}
 		number++
 		if !sealed {
-			return r.unused(fs, dir, number)
+			return r.checkUnused(fs, dir, number)
 		}
 	}
 }
@@ -39,25 +39,25 @@ func readSegment(fs vfs.FS, dir string, number uint64) ([]byte, uint64, error) {
 	name := segmentName(number)
 	data, err := readFile(fs, fs.PathJoin(dir, name))
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, 0, fmt.Errorf("%w: %s is missing", errLog, name)
+		return nil, 0, fmt.Errorf("%w: %s is missing", errCorruptLog, name)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("%w: read %s: %w", errLog, name, err)
+		return nil, 0, fmt.Errorf("%w: read %s: %w", errCorruptLog, name, err)
 	}
 	h, ok := readHeader(data)
 	switch {
 	case !ok:
-		return nil, 0, fmt.Errorf("%w: %s has no readable header", errLog, name)
+		return nil, 0, fmt.Errorf("%w: %s has no readable header", errCorruptLog, name)
 	case h.number != number:
-		return nil, 0, fmt.Errorf("%w: the header of %s has the wrong segment number %d", errLog, name, h.number)
+		return nil, 0, fmt.Errorf("%w: the header of %s has the wrong segment number %d", errCorruptLog, name, h.number)
 	case h.size != int64(len(data)):
-		return nil, 0, fmt.Errorf("%w: %s has %d bytes, expected %d", errLog, name, len(data), h.size)
+		return nil, 0, fmt.Errorf("%w: %s has %d bytes, expected %d", errCorruptLog, name, len(data), h.size)
 	}
 	return data, h.nonce, nil
 }
 
 // readHeader reads whichever copy of a segment's header is readable.
-func readHeader(data []byte) (h header, ok bool) {
+func readHeader(data []byte) (h segmentHeader, ok bool) {
 	for _, at := range [...]int{0, blockBytes} {
 		if at < len(data) {
 			if h, ok = parseHeader(data[at:]); ok {
@@ -65,7 +65,7 @@ func readHeader(data []byte) (h header, ok bool) {
 			}
 		}
 	}
-	return header{}, false
+	return segmentHeader{}, false
 }
 
 // replayer walks frames.
@@ -77,10 +77,10 @@ type replayer struct {
 
 // segment replays one segment and reports whether another follows.
 func (r *replayer) segment(number, nonce uint64, data []byte) (sealed bool, err error) {
-	for off := framesFrom; off < len(data); {
+	for off := firstFrameOffset; off < len(data); {
 		f, ok, err := r.find(nonce, data, off)
 		if err != nil {
-			return false, fmt.Errorf("%w: %s: %w", errLog, segmentName(number), err)
+			return false, fmt.Errorf("%w: %s: %w", errCorruptLog, segmentName(number), err)
 		}
 		if !ok || f.seals {
 			return f.seals, nil
@@ -93,23 +93,23 @@ func (r *replayer) segment(number, nonce uint64, data []byte) (sealed bool, err 
 	return false, nil
 }
 
-// unused makes sure that the log does not go on in a segment, which may have
+// checkUnused makes sure that the log does not go on in a segment, which may have
 // been prepared, though the one before it is not sealed.
-func (r *replayer) unused(fs vfs.FS, dir string, number uint64) error {
+func (r *replayer) checkUnused(fs vfs.FS, dir string, number uint64) error {
 	data, err := readFile(fs, fs.PathJoin(dir, segmentName(number)))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("%w: read %s: %w", errLog, segmentName(number), err)
+		return fmt.Errorf("%w: read %s: %w", errCorruptLog, segmentName(number), err)
 	}
 	h, ok := readHeader(data)
 	if !ok || h.number != number {
 		return nil // its preparation was interrupted
 	}
-	for off := framesFrom; off < len(data); off += blockBytes {
+	for off := firstFrameOffset; off < len(data); off += blockBytes {
 		if f, ok := parseFrame(data[off:]); ok && f.nonce == h.nonce {
-			return fmt.Errorf("%w: %s contains commits, but the previous segment was not closed", errLog, segmentName(number))
+			return fmt.Errorf("%w: %s contains commits, but the previous segment was not closed", errCorruptLog, segmentName(number))
 		}
 	}
 	return nil
@@ -141,13 +141,13 @@ func (r *replayer) frame(number uint64, f frame) error {
 	r.next = f.first
 	for body := f.body; len(body) > 0; {
 		if len(body) < metaLen+4 {
-			return fmt.Errorf("%w: a frame is truncated", errLog)
+			return fmt.Errorf("%w: a frame is truncated", errCorruptLog)
 		}
 		m, err := parseMeta(body[:metaLen])
 		n := int(binary.LittleEndian.Uint32(body[metaLen:]))
 		body = body[metaLen+4:]
 		if err != nil || n > len(body) || m.seq != r.next {
-			return fmt.Errorf("%w: a frame's contents do not match its header", errLog)
+			return fmt.Errorf("%w: a frame's contents do not match its header", errCorruptLog)
 		}
 		if m.seq > r.seq {
 			if err := r.each(number, m, body[:n]); err != nil {

@@ -58,19 +58,19 @@ func Restore(ctx context.Context, r RestoreConfig) (*Manifest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
-	if err := r.unused(); err != nil {
+	if err := r.checkDirEmpty(); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
 	if err := makeDir(r.FS, r.Dir); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
-	if err := writeWhole(r.FS, r.Dir, restoringName, []byte("a restore was begun here\n")); err != nil {
+	if err := writeFileAtomic(r.FS, r.Dir, restoringName, []byte("a restore was begun here\n")); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
 	if err := r.copyFiles(ctx, m); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
-	if err := r.begin(); err != nil {
+	if err := r.initStore(); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
 	if err := r.finish(ctx, m); err != nil {
@@ -79,8 +79,8 @@ func Restore(ctx context.Context, r RestoreConfig) (*Manifest, error) {
 	return m, nil
 }
 
-// unused reports what is in the way in Dir.
-func (r *RestoreConfig) unused() error {
+// checkDirEmpty reports what is in the way in Dir.
+func (r *RestoreConfig) checkDirEmpty() error {
 	names, err := r.FS.List(r.Dir)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
@@ -105,7 +105,7 @@ func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.readEverything(ctx)
+	_, err = s.verifyEngine(ctx)
 	if err == nil && r.Finish != nil {
 		err = r.Finish(ctx, s, m)
 	}
@@ -121,7 +121,7 @@ func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 // copyFiles copies all files, and no others, and checks each.
 func (r *RestoreConfig) copyFiles(ctx context.Context, m *Manifest) error {
 	from, to := r.FS.PathJoin(r.From, backupDB), r.FS.PathJoin(r.Dir, "db")
-	if err := m.complete(r.FS, from); err != nil {
+	if err := m.checkNoExtraFiles(r.FS, from); err != nil {
 		return err
 	}
 	if err := makeDir(r.FS, to); err != nil {
@@ -159,9 +159,9 @@ func (r *RestoreConfig) copyFile(from, to string, want *ManifestFile) (err error
 	return nil
 }
 
-// begin gives the copy a log that says that time has passed, and then the identity that
+// initStore gives the copy a log that says that time has passed, and then the identity that
 // makes it a store.
-func (r *RestoreConfig) begin() error {
+func (r *RestoreConfig) initStore() error {
 	s := &Store{cfg: Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock}.withDefaults()}
 	if err := s.openDB(true); err != nil {
 		return err

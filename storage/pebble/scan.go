@@ -14,11 +14,11 @@ import (
 // filter's bits need.
 const scanChunk = 256
 
-// scanRest is after how many keys a scan rests: about half a millisecond of work.
-const scanRest = 4 * scanChunk
+// scanPauseEvery is after how many keys a scan rests: about half a millisecond of work.
+const scanPauseEvery = 4 * scanChunk
 
 // readKeys adds every stored key to next and returns how many there are.
-func (s *Store) readKeys(ctx context.Context, next *keyBits) (count int64, err error) {
+func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, err error) {
 	hashes := make([]uint64, 0, scanChunk)
 	add := func() {
 		s.mu.Lock()
@@ -45,20 +45,20 @@ func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) er
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	v, err := s.view(ctx, recordLower, recordUpper)
 	if err != nil {
-		return s.failed("scan", err)
+		return s.wrapError("scan", err)
 	}
-	defer func() { err = errors.Join(err, s.failed("scan", v.close())) }()
+	defer func() { err = errors.Join(err, s.wrapError("scan", v.close())) }()
 	for n := 1; v.next(); n++ {
 		if n%scanChunk == 0 {
 			if err := s.interrupted(ctx); err != nil {
 				return err
 			}
 		}
-		if n%scanRest == 0 {
-			time.Sleep(restFor) // see pace
+		if n%scanPauseEvery == 0 {
+			time.Sleep(pauseDuration) // see pace
 		}
 		if err := each(v.key, v.value); err != nil {
 			return err
@@ -79,7 +79,7 @@ func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 	return s.scanRecords(ctx, func(encoded, _ []byte) error {
 		key, err := parseRecordKey(encoded)
 		if err != nil {
-			return s.failed("scan", err)
+			return s.wrapError("scan", err)
 		}
 		return each(key)
 	})

@@ -13,8 +13,8 @@ type sortItem struct {
 	r      ref
 }
 
-// sortPlain is the size under which whole keys are compared.
-const sortPlain = 16
+// plainSortMax is the size under which whole keys are compared.
+const plainSortMax = 16
 
 // sort sorts operations of a memtable by key. Keys begin alike (tenant,
 // consumer) and lie all over memory, so eight bytes of each, from where they
@@ -37,7 +37,7 @@ func (m *memtable) sort(items []sortItem, shared int) {
 // sortEqual sorts operations whose keys have more than shared bytes in common.
 func (m *memtable) sortEqual(items []sortItem, shared int) {
 	more := shared
-	if len(items) > sortPlain {
+	if len(items) > plainSortMax {
 		more = m.sharedPrefix(items)
 	}
 	if more == shared { // few, or keys that end before they differ

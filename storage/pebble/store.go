@@ -95,12 +95,12 @@ type Config struct {
 
 // hooks are called, where set, at the named places.
 type hooks struct {
-	inline      bool   // every caller allows inline syncs
-	sweepFound  func() // between finding candidates and deleting them
-	lapsedFound func() // between finding leases and reading their records
-	adminRead   func() // between the revision of the registry and its rows
-	fetched     func() // between a write's unlocked reads and its lock
-	noBackfill  bool   // the test runs the steps of the index's rebuild
+	inline       bool   // every caller allows inline syncs
+	sweepFound   func() // between finding candidates and deleting them
+	lapsedFound  func() // between finding leases and reading their records
+	registryRead func() // between the revision of the registry and its rows
+	fetched      func() // between a write's unlocked reads and its lock
+	noBackfill   bool   // the test runs the steps of the index's rebuild
 }
 
 func (c Config) withDefaults() Config {
@@ -165,30 +165,30 @@ type Store struct {
 	// the write is visible. Claims read the engine outside it; see load.go.
 	mu struct {
 		sync.Mutex
-		front       front
-		leases      leases
+		memtables   memtables
+		leases      leaseIndex
 		last        meta        // last commit
 		floor       claim.Fence // new fences are at least this
 		flushFailed error       // the last flush failed with it
 		flushes     uint64      // memtables that have left memory
 		swept       int         // keys of index entries that were used up since a sweep last ended
 	}
-	room       sync.Cond // a memtable was flushed, or could not be; on mu
-	filter     filter
-	unfinished unfinishedIndex
-	syncer     syncer
-	flusher    flusher
-	pace       pace
-	gate       gate
-	admin      chan struct{} // holds a token while somebody writes to the registry
-	activity   chan struct{} // the same for activity rows
-	// notesSwept is the key behind the last note that was looked at; nil: begin anew. The
+	flushDone    sync.Cond // a memtable was flushed, or could not be; on mu
+	filter       filter
+	unfinished   unfinishedIndex
+	syncer       syncer
+	flusher      flusher
+	pacer        pacer
+	disk         diskStatus
+	registryLock chan struct{} // holds a token while somebody writes to the registry
+	activityLock chan struct{} // the same for activity rows
+	// noteSweepCursor is the key behind the last note that was looked at; nil: begin anew. The
 	// token of admin guards it.
-	notesSwept []byte
-	damage     atomic.Pointer[error]
-	life       sync.RWMutex  // held for reading by every call; Close takes it
-	once       sync.Once     // Close happens once
-	closing    chan struct{} // closed when Close begins
+	noteSweepCursor []byte
+	corruption      atomic.Pointer[error]
+	closeMu         sync.RWMutex  // held for reading by every call; Close takes it
+	closeOnce       sync.Once     // Close happens once
+	closing         chan struct{} // closed when Close begins
 }
 
 var _ storage.Store = (*Store)(nil)
@@ -201,7 +201,7 @@ func (s *Store) Run(ctx context.Context) error {
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	fail := make(chan error, 2)
-	for _, work := range []func(context.Context) error{s.runFilter, s.runWatch} {
+	for _, work := range []func(context.Context) error{s.runFilter, s.runDiskMonitor} {
 		wg.Go(func() {
 			if err := work(ctx); err != nil {
 				fail <- err
@@ -220,10 +220,10 @@ func (s *Store) Run(ctx context.Context) error {
 
 // Ready reports whether the store would take a claim now.
 func (s *Store) Ready(context.Context) error {
-	if err := s.usable(); err != nil {
+	if err := s.checkUsable(); err != nil {
 		return err
 	}
-	if s.gate.refusesClaims() {
+	if s.disk.rejectsClaims() {
 		return storage.ErrFull
 	}
 	return nil
@@ -231,15 +231,15 @@ func (s *Store) Ready(context.Context) error {
 
 func (s *Store) isClosing() bool { return isClosed(s.closing) }
 
-// usable reports why the store cannot be asked at all, if so.
-func (s *Store) usable() error {
+// checkUsable reports why the store cannot be asked at all, if so.
+func (s *Store) checkUsable() error {
 	if s.isClosing() {
 		return storage.ErrClosed
 	}
-	if err := s.damage.Load(); err != nil {
+	if err := s.corruption.Load(); err != nil {
 		return *err
 	}
-	if s.gate.stalled.Load() {
+	if s.disk.stalled.Load() {
 		return fmt.Errorf("disk is stalled: %w", storage.ErrUnavailable)
 	}
 	return nil
@@ -254,30 +254,30 @@ func (s *Store) enter(ctx context.Context, items int) error {
 	if err := ctx.Err(); err != nil {
 		return errors.Join(storage.ErrUnavailable, err)
 	}
-	s.life.RLock()
-	if err := s.usable(); err != nil {
-		s.life.RUnlock()
+	s.closeMu.RLock()
+	if err := s.checkUsable(); err != nil {
+		s.closeMu.RUnlock()
 		return err
 	}
 	return nil
 }
 
-// failed translates an error of the engine. Damage is remembered: nothing is
+// wrapError translates an error of the engine. Damage is remembered: nothing is
 // answered from a damaged store.
-func (s *Store) failed(action string, err error) error {
+func (s *Store) wrapError(action string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, pebble.ErrClosed):
 		return storage.ErrClosed
 	case pebble.IsCorruptionError(err), errors.Is(err, errBadRecord), errors.Is(err, errBadKey):
-		return s.damaged(fmt.Errorf("%s: %w: %w", action, storage.ErrDamaged, err))
+		return s.markCorrupt(fmt.Errorf("%s: %w: %w", action, storage.ErrDamaged, err))
 	}
 	return fmt.Errorf("%s: %w: %w", action, storage.ErrUnavailable, err)
 }
 
-func (s *Store) damaged(err error) error {
-	if s.damage.CompareAndSwap(nil, &err) {
+func (s *Store) markCorrupt(err error) error {
+	if s.corruption.CompareAndSwap(nil, &err) {
 		s.cfg.Logger.Error("the store is corrupt and rejects all requests; restore it from a backup", "cause", err)
 	}
 	return err
@@ -285,8 +285,8 @@ func (s *Store) damaged(err error) error {
 
 // Stats returns counters that cost no scan.
 func (s *Store) Stats(context.Context) (storage.Stats, error) {
-	s.life.RLock()
-	defer s.life.RUnlock()
+	s.closeMu.RLock()
+	defer s.closeMu.RUnlock()
 	if s.isClosing() {
 		return storage.Stats{}, storage.ErrClosed
 	}
@@ -294,8 +294,8 @@ func (s *Store) Stats(context.Context) (storage.Stats, error) {
 	m, log := s.db.Metrics(), s.wal.bytes()
 	return storage.Stats{
 		Engine: "pebble", Shards: 1, SweepGrace: s.cfg.SweepGrace, ClockSuspect: at.Suspect(), ClockBehind: at.Behind(),
-		RecordsEstimate: s.filter.stored(), DiskBytes: int64(m.DiskSpaceUsage()) + log, LogBytes: log,
-		FreeBytes: s.gate.known(), Filter: s.filter.stats(),
+		RecordsEstimate: s.filter.recordCount(), DiskBytes: int64(m.DiskSpaceUsage()) + log, LogBytes: log,
+		FreeBytes: s.disk.freeBytes(), Filter: s.filter.stats(),
 	}, nil
 }
 
@@ -303,13 +303,13 @@ func (s *Store) Stats(context.Context) (storage.Stats, error) {
 // acknowledged is durable already; closing only frees it for the next process.
 func (s *Store) Close() error {
 	err := storage.ErrClosed
-	s.once.Do(func() {
+	s.closeOnce.Do(func() {
 		close(s.closing)
 		s.mu.Lock()
-		s.room.Broadcast()
+		s.flushDone.Broadcast()
 		s.mu.Unlock()
-		s.life.Lock()
-		defer s.life.Unlock()
+		s.closeMu.Lock()
+		defer s.closeMu.Unlock()
 		s.saveJumpMarker()
 		err = errors.Join(s.stop(), s.lock.Close())
 	})

@@ -24,11 +24,11 @@ import (
 
 // found is what one step of a sweep looks at.
 type candidates struct {
-	keys   [][]byte
-	cursor []byte // where the next step begins; nil at the end
-	used   []byte // entries before this key are used up; nil: none
-	from   []byte // first of them
-	dry    bool   // nothing is to be deleted
+	keys         [][]byte
+	cursor       []byte // where the next step begins; nil at the end
+	consumedTo   []byte // entries before this key are used up; nil: none
+	consumedFrom []byte // first of them
+	dryRun       bool   // nothing is to be deleted
 
 	// records are what the engine held for keys while oldest was the oldest memtable.
 	records []candidate
@@ -38,7 +38,7 @@ type candidates struct {
 // candidate is a stored record without a body that is stored aside.
 type candidate struct {
 	claim.Record
-	aside bool
+	separateBody bool
 }
 
 // Sweep implements storage.Store.
@@ -52,7 +52,7 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	if err := s.enter(ctx, 0); err != nil {
 		return storage.Swept{}, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	now, err := s.sweepTime()
 	if err != nil {
 		return storage.Swept{}, err
@@ -64,15 +64,15 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	if err != nil {
 		return storage.Swept{}, err
 	}
-	looked := len(cand.keys)
+	scanned := len(cand.keys)
 	if err := s.readCandidates(ctx, &cand); err != nil {
-		return storage.Swept{}, s.failed("sweep", err)
+		return storage.Swept{}, s.wrapError("sweep", err)
 	}
 	if s.cfg.hooks.sweepFound != nil {
 		s.cfg.hooks.sweepFound()
 	}
-	cand.dry = sw.DryRun
-	out := storage.Swept{Cursor: cand.cursor, Looked: looked}
+	cand.dryRun = sw.DryRun
+	out := storage.Swept{Cursor: cand.cursor, Looked: scanned}
 	c, err := s.sweepDelete(ctx, cand, &out)
 	if err != nil {
 		return storage.Swept{}, err
@@ -80,50 +80,50 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	if c == nil { // a dry run
 		return out, nil
 	}
-	return out, s.durable(ctx, c)
+	return out, s.waitDurable(ctx, c)
 }
 
 // sweepCandidates collects up to the limit of due keys. The cursor is an index
 // key and, after it, how many keys of that entry were dealt with.
 func (s *Store) sweepCandidates(sw storage.Sweep, now claim.Time) (cand candidates, err error) {
-	at := sweepCursor{entry: indexLower}
+	at := sweepCursor{entry: expiryLower}
 	if sw.Cursor != nil {
 		if at, err = parseSweepCursor(sw.Cursor); err != nil {
 			return cand, err
 		}
 	}
-	if first := indexKey(bucketOf(max(sw.After, 0)), 0, 0); bytes.Compare(at.entry, first) < 0 {
+	if first := expiryKey(bucketOf(max(sw.After, 0)), 0, 0); bytes.Compare(at.entry, first) < 0 {
 		at = sweepCursor{entry: first}
 	}
 	due := now.Add(-s.cfg.SweepGrace)
-	upper := indexKey(bucketOf(due)+1, 0, 0)
+	upper := expiryKey(bucketOf(due)+1, 0, 0)
 	if bytes.Compare(at.entry, upper) >= 0 {
 		return cand, nil
 	}
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: at.entry, UpperBound: upper})
 	if err != nil {
-		return cand, s.failed("sweep", err)
+		return cand, s.wrapError("sweep", err)
 	}
-	defer func() { err = errors.Join(err, s.failed("sweep", it.Close())) }()
-	whole := indexKey(bucketOf(due), 0, 0) // entries before it are due as a whole
+	defer func() { err = errors.Join(err, s.wrapError("sweep", it.Close())) }()
+	allDueBefore := expiryKey(bucketOf(due), 0, 0) // entries before it are due as a whole
 	for ok := it.First(); ok; ok = it.Next() {
 		entry := bytes.Clone(it.Key())
 		if at.done == 0 || !bytes.Equal(entry, at.entry) {
-			at = sweepCursor{entry: entry, whole: bytes.Compare(entry, whole) < 0}
+			at = sweepCursor{entry: entry, allDue: bytes.Compare(entry, allDueBefore) < 0}
 		}
-		if done, err := cand.take(it.Value(), &at, sw.Limit); err != nil || !done {
-			return cand, s.failed("sweep", err)
+		if done, err := cand.addEntry(it.Value(), &at, sw.Limit); err != nil || !done {
+			return cand, s.wrapError("sweep", err)
 		}
 		at.done = 0
 	}
-	return cand, s.failed("sweep", it.Error())
+	return cand, s.wrapError("sweep", it.Error())
 }
 
-// take adds the keys of one entry, from where at stands, and reports whether
+// addEntry adds the keys of one entry, from where at stands, and reports whether
 // there was room for all of them; otherwise at is where the next step begins.
-func (c *candidates) take(data []byte, at *sweepCursor, limit int) (done bool, err error) {
+func (c *candidates) addEntry(data []byte, at *sweepCursor, limit int) (done bool, err error) {
 	n := 0
-	err = eachIndexed(data, func(key []byte) error {
+	err = eachInExpiryEntry(data, func(key []byte) error {
 		if n++; n <= at.done {
 			return nil
 		}
@@ -138,11 +138,11 @@ func (c *candidates) take(data []byte, at *sweepCursor, limit int) (done bool, e
 		c.cursor = at.encode()
 		return false, nil
 	}
-	if err == nil && at.whole {
-		if c.used == nil {
-			c.from = at.entry
+	if err == nil && at.allDue {
+		if c.consumedTo == nil {
+			c.consumedFrom = at.entry
 		}
-		c.used = append(bytes.Clone(at.entry), 0)
+		c.consumedTo = append(bytes.Clone(at.entry), 0)
 	}
 	return true, err
 }
@@ -153,27 +153,27 @@ var errStop = errors.New("stop")
 // were looked at. whole: all of it was due when the first of them was. An entry
 // that became due in between is not used up: its first keys may have been left.
 type sweepCursor struct {
-	entry []byte
-	done  int
-	whole bool
+	entry  []byte
+	done   int
+	allDue bool
 }
 
-const cursorWhole = 1 << 31
+const cursorAllDue = 1 << 31
 
 func (c *sweepCursor) encode() []byte {
 	n := uint32(c.done)
-	if c.whole {
-		n |= cursorWhole
+	if c.allDue {
+		n |= cursorAllDue
 	}
 	return binary.BigEndian.AppendUint32(slices.Clone(c.entry), n)
 }
 
 func parseSweepCursor(b []byte) (sweepCursor, error) {
-	if len(b) != indexKeyLen+4 || b[0] != indexPrefix {
+	if len(b) != expiryKeyLen+4 || b[0] != expiryPrefix {
 		return sweepCursor{}, storage.ErrCursor
 	}
-	n := binary.BigEndian.Uint32(b[indexKeyLen:])
-	return sweepCursor{slices.Clone(b[:indexKeyLen]), int(n &^ cursorWhole), n&cursorWhole != 0}, nil
+	n := binary.BigEndian.Uint32(b[expiryKeyLen:])
+	return sweepCursor{slices.Clone(b[:expiryKeyLen]), int(n &^ cursorAllDue), n&cursorAllDue != 0}, nil
 }
 
 // readCandidates reads the candidates' records from the engine in key order. It
@@ -203,7 +203,7 @@ func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error
 			return err
 		}
 		c := &cand.records[i]
-		if c.aside, err = decodeRecord(&c.Record, claim.Key{}, value); err != nil {
+		if c.separateBody, err = decodeRecord(&c.Record, claim.Key{}, value); err != nil {
 			return err
 		}
 	}
@@ -213,10 +213,10 @@ func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error
 // oldestMemtable is the next to be flushed. As long as it stays the same, every
 // write since is still in memory. Store.mu is held.
 func (s *Store) oldestMemtable() *memtable {
-	if f := &s.mu.front; len(f.frozen) > 0 {
+	if f := &s.mu.memtables; len(f.frozen) > 0 {
 		return f.frozen[0]
 	}
-	return s.mu.front.active
+	return s.mu.memtables.active
 }
 
 // refreshCandidates reads again the records that may have changed since
@@ -225,12 +225,12 @@ func (s *Store) refreshCandidates(cand *candidates) (err error) {
 	flushed := s.oldestMemtable() != cand.oldest
 	for i, encoded := range cand.keys {
 		hash := maphash.Bytes(s.seed, encoded)
-		if !flushed && s.memory(hash, encoded) == nil {
+		if !flushed && s.memtableValue(hash, encoded) == nil {
 			continue
 		}
 		c := &cand.records[i]
 		*c = candidate{}
-		if c.aside, err = s.readLocked(hash, encoded, claim.Key{}, &c.Record); err != nil {
+		if c.separateBody, err = s.readLocked(hash, encoded, claim.Key{}, &c.Record); err != nil {
 			return err
 		}
 	}
@@ -254,20 +254,20 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 	out.Now = now
 	b := newBuilder(s.clock.read().Now)
 	for i, key := range cand.keys {
-		s.sweepOne(b, key, &cand.records[i], cand.dry, out)
+		s.sweepOne(b, key, &cand.records[i], cand.dryRun, out)
 	}
-	if cand.dry {
-		b.drop()
+	if cand.dryRun {
+		b.discard()
 		return nil, nil
 	}
 	// No entry comes to lie in the range later: what is still in memory expires
 	// after the time of this sweep.
-	if cand.used != nil {
-		b.deleteRange(cand.from, cand.used)
+	if cand.consumedTo != nil {
+		b.deleteRange(cand.consumedFrom, cand.consumedTo)
 	}
 	c := s.apply(b)
 	s.filter.records.Add(-int64(out.Deleted))
-	s.sweptTo(cand)
+	s.flushAfterSweep(cand)
 	return c, nil
 }
 
@@ -275,10 +275,10 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 // that are used up.
 const sweepFlushMin = 1000
 
-// sweptTo has what was deleted written out when a sweep is at its end: ranges take
+// flushAfterSweep has what was deleted written out when a sweep is at its end: ranges take
 // effect with that, and until then the next sweep meets all of their keys again.
 // Store.mu is held.
-func (s *Store) sweptTo(cand candidates) {
+func (s *Store) flushAfterSweep(cand candidates) {
 	if s.mu.swept += len(cand.keys); cand.cursor == nil && s.mu.swept >= sweepFlushMin {
 		s.mu.swept = 0
 		s.freeze()
@@ -304,8 +304,8 @@ func (s *Store) sweepOne(b *builder, encoded []byte, rec *candidate, dry bool, o
 	s.mu.floor = max(s.mu.floor, rec.Fence+1)
 	out.Deleted++
 	b.delete(encoded)
-	b.leaseMoves(encoded, nil, &rec.Record)
-	if rec.aside {
+	b.trackLease(encoded, nil, &rec.Record)
+	if rec.separateBody {
 		b.delete(appendBodyKey(nil, encoded))
 	}
 }

@@ -51,7 +51,7 @@ func TestSweepWritesOut(t *testing.T) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.front.active.meta.seq != 0 {
+	if s.mu.memtables.active.meta.seq != 0 {
 		t.Error("the deletions are left in memory")
 	}
 }

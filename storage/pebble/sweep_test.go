@@ -37,7 +37,7 @@ func flushAll(t *testing.T, s *Store) {
 	for {
 		s.mu.Lock()
 		s.freeze()
-		frozen := slices.Clone(s.mu.front.frozen)
+		frozen := slices.Clone(s.mu.memtables.frozen)
 		s.mu.Unlock()
 		if len(frozen) == 0 {
 			return
@@ -102,7 +102,7 @@ func TestSweepLeavesNothingBehind(t *testing.T) {
 			if n := sweepAll(t, s, limit); n != 110 {
 				t.Errorf("%d records deleted, want 110", n)
 			}
-			for _, prefix := range []byte{recordPrefix, bodyPrefix, indexPrefix} {
+			for _, prefix := range []byte{recordPrefix, bodyPrefix, expiryPrefix} {
 				if n := countKeys(t, s, prefix); n != 0 {
 					t.Errorf("%d keys of kind %q are left", n, prefix)
 				}
@@ -166,7 +166,7 @@ func TestSweepRaces(t *testing.T) {
 			s.cfg.hooks.sweepFound = nil
 			clock.Advance(2*claim.RetentionDefault + claim.SweepGrace + time.Second)
 			sweepAll(t, s, 10)
-			if n := countKeys(t, s, recordPrefix) + countKeys(t, s, indexPrefix); n != 0 {
+			if n := countKeys(t, s, recordPrefix) + countKeys(t, s, expiryPrefix); n != 0 {
 				t.Errorf("%d keys are never swept", n)
 			}
 		})

@@ -15,7 +15,7 @@ import (
 func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error {
 	var bodies []sortItem
 	records := make([]sortItem, 0, m.used)
-	m.newest(func(r ref, o op) {
+	m.eachNewest(func(r ref, o op) {
 		if o.key[0] != recordPrefix { // bodies and the registry, in one run of keys
 			bodies = append(bodies, sortItem{eightBytes(o.key), r})
 		} else {
@@ -102,11 +102,11 @@ func (x *expiryIndex) add(bucket int64, key []byte) {
 		e = &bucketEntries{}
 		x.buckets[bucket] = e
 	}
-	if e.keys == indexEntryKeys {
+	if e.keys == expiryEntryKeysMax {
 		e.full = append(e.full, e.data)
 		e.data, e.keys, e.last = nil, 0, nil
 	}
-	e.data = appendIndexed(e.data, e.last, key)
+	e.data = appendToExpiryEntry(e.data, e.last, key)
 	e.last = key
 	e.keys++
 }
@@ -115,7 +115,7 @@ func (x *expiryIndex) write(w *sstable.Writer) error {
 	for _, bucket := range slices.Sorted(maps.Keys(x.buckets)) {
 		e := x.buckets[bucket]
 		for part, data := range append(e.full, e.data) {
-			if err := w.Set(indexKey(bucket, x.seq, uint32(part)), data); err != nil {
+			if err := w.Set(expiryKey(bucket, x.seq, uint32(part)), data); err != nil {
 				return err
 			}
 		}

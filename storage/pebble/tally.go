@@ -26,9 +26,9 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	}
 	out := storage.Tallied{Counts: map[string]storage.Counts{}}
 	bodies := int64(0)
-	cursor, err := s.walkTenant(ctx, "tally", step, func(v *view) (enough bool, err error) {
-		aside, err := s.tallyOne(v, &out)
-		bodies += aside
+	cursor, err := s.walkTenant(ctx, "tally", step, func(v *view) (stop bool, err error) {
+		separateBytes, err := s.tallyOne(v, &out)
+		bodies += separateBytes
 		return bodies >= tallyBodyBytesMax, err
 	}, func() { out.Now, _ = s.clock.now() })
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 	if err := s.enter(ctx, 0); err != nil {
 		return storage.Tallied{}, err
 	}
-	defer s.life.RUnlock()
+	defer s.closeMu.RUnlock()
 	out := storage.Tallied{Counts: map[string]storage.Counts{}}
 	out.Now, _ = s.clock.now()
 	out.Cursor, err = s.walkUnfinished(ctx, lower, upper, step.Limit, func(key []byte, rec *claim.Record) (bool, error) {
@@ -56,7 +56,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 		return false, err
 	})
 	if err == nil {
-		err = s.durable(ctx, s.latest(nil))
+		err = s.waitDurable(ctx, s.latestCommit(nil))
 	}
 	if err != nil {
 		return storage.Tallied{}, err
@@ -66,27 +66,27 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 
 // tallyOne counts the record on which v stands and returns the size of a body
 // that is stored aside.
-func (s *Store) tallyOne(v *view, out *storage.Tallied) (aside int64, err error) {
+func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, err error) {
 	key, err := parseRecordKey(v.key)
 	if err != nil {
 		return 0, err
 	}
 	var rec claim.Record
-	isAside, err := decodeRecord(&rec, key, v.value)
+	separateBody, err := decodeRecord(&rec, key, v.value)
 	if err != nil {
 		return 0, err
 	}
 	inline := int64(0)
 	switch {
-	case isAside:
-		if aside, err = s.bodyBytes(v.key); err != nil {
+	case separateBody:
+		if separateBytes, err = s.bodyBytes(v.key); err != nil {
 			return 0, err
 		}
 	case rec.Completion != nil:
 		inline = int64(len(rec.Completion.Body))
 	}
-	out.Add(&rec, codec.RecordBytes(&rec, inline+aside))
-	return aside, nil
+	out.Add(&rec, codec.RecordBytes(&rec, inline+separateBytes))
+	return separateBytes, nil
 }
 
 // bodyBytes is the size of a body that is stored aside; 0 when it is gone by
@@ -94,7 +94,7 @@ func (s *Store) tallyOne(v *view, out *storage.Tallied) (aside int64, err error)
 func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	bodyKey := appendBodyKey(nil, recordKey)
 	s.mu.Lock()
-	value := s.memory(maphash.Bytes(s.seed, bodyKey), bodyKey)
+	value := s.memtableValue(maphash.Bytes(s.seed, bodyKey), bodyKey)
 	s.mu.Unlock()
 	if value != nil {
 		return int64(len(value)), nil
@@ -114,7 +114,7 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 // and returns where the next step begins; nil at the tenant's end. begins is
 // called before the records are looked at.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
-	each func(v *view) (enough bool, err error), begins func(),
+	each func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {
 	lower, upper, err := tenantBounds(action, step)
 	if err != nil {
@@ -123,24 +123,24 @@ func (s *Store) walkTenant(ctx context.Context, action string, step storage.Tena
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
 	}
-	defer s.life.RUnlock()
-	begins()
+	defer s.closeMu.RUnlock()
+	onStart()
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
-		return nil, s.failed(action, err)
+		return nil, s.wrapError(action, err)
 	}
-	defer func() { err = errors.Join(err, s.failed(action, v.close())) }()
-	enough := false
-	for looked := 0; v.next(); looked++ {
-		if enough || looked == step.Limit {
-			return cursor, s.durable(ctx, s.latest(nil))
+	defer func() { err = errors.Join(err, s.wrapError(action, v.close())) }()
+	stop := false
+	for scanned := 0; v.next(); scanned++ {
+		if stop || scanned == step.Limit {
+			return cursor, s.waitDurable(ctx, s.latestCommit(nil))
 		}
-		if enough, err = each(v); err != nil {
-			return nil, s.failed(action, err)
+		if stop, err = each(v); err != nil {
+			return nil, s.wrapError(action, err)
 		}
 		cursor = append(cursor[:0], v.key...)
 	}
-	return nil, s.durable(ctx, s.latest(nil))
+	return nil, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
 // tenantBounds is the range of record keys that a step looks at.

@@ -44,7 +44,7 @@ func TestReadTogether(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := inEngine(s, there); n < togetherMin || n == len(there) {
+	if n := inEngine(s, there); n < iteratorReadsMin || n == len(there) {
 		t.Fatalf("%d of %d are in tables: it is no mixture", n, len(there))
 	}
 	for i, key := range keys {
@@ -74,7 +74,7 @@ func inEngine(s *Store, keys []claim.Key) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range keys {
-		if s.memory(ks.hashes[i], ks.key(i)) == nil {
+		if s.memtableValue(ks.hashes[i], ks.key(i)) == nil {
 			n++
 		}
 	}
@@ -87,7 +87,7 @@ func TestReadTogetherOfADamagedRecord(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	var keys []claim.Key
-	for n := range 2 * togetherMin {
+	for n := range 2 * iteratorReadsMin {
 		keys = append(keys, testRequest(fmt.Sprint("event-", n), claim.AttemptID{}).Key)
 	}
 	if err := s.db.Set(appendRecordKey(nil, &keys[3]), []byte("no record"), pebble.NoSync); err != nil {

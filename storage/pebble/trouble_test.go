@@ -198,12 +198,12 @@ func TestNoncesDiffer(t *testing.T) {
 	seen := map[uint64]uint64{}
 	for range 60 {
 		l.write(1, 100)
-		cur := l.wal.mu.cur.header
+		cur := l.wal.mu.cur.segmentHeader
 		if number, known := seen[cur.nonce]; known && number != cur.number || cur.nonce == 0 {
 			t.Fatalf("segments %d and %d have nonce %d", number, cur.number, cur.nonce)
 		}
 		seen[cur.nonce] = cur.number
-		if err := l.wal.flushed(cur.number); err != nil {
+		if err := l.wal.releaseBefore(cur.number); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -268,7 +268,7 @@ func TestSweepOfAnEntryThatBecomesDue(t *testing.T) {
 	}
 	flushAll(t, s) // what is used up is gone now
 	sweepAll(t, s, 100)
-	if records, entries := listAll(t, s, 100), countKeys(t, s, indexPrefix); len(records) != 0 || entries != 0 {
+	if records, entries := listAll(t, s, 100), countKeys(t, s, expiryPrefix); len(records) != 0 || entries != 0 {
 		t.Fatalf("%d records and %d index entries are left", len(records), entries)
 	}
 }
@@ -282,13 +282,13 @@ func TestFullFilterIsRebuiltAfterAFailure(t *testing.T) {
 		go func() { ran <- s.runFilter(ctx) }()
 		synctest.Wait()
 		insertMany(t, s, "a", 50)
-		s.gate.stalled.Store(true)
+		s.disk.stalled.Store(true)
 		s.mu.Lock()
-		s.filter.count.Store(s.filter.full - 1)
-		s.filter.added()
+		s.filter.count.Store(s.filter.capacity - 1)
+		s.filter.countKey()
 		s.mu.Unlock()
 		synctest.Wait()
-		s.gate.stalled.Store(false)
+		s.disk.stalled.Store(false)
 		time.Sleep(rebuildRetry)
 		synctest.Wait()
 		if st := filterStats(t, s); st.Rebuilds == 0 {
@@ -324,7 +324,7 @@ func TestCloseBehindAFailingFlush(t *testing.T) {
 			ended <- err
 		}()
 		synctest.Wait()
-		go func() { ended <- s.beat(context.Background()) }()
+		go func() { ended <- s.heartbeat(context.Background()) }()
 		synctest.Wait()
 		closed := make(chan error, 1)
 		go func() { closed <- s.Close() }()

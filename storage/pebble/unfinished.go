@@ -15,7 +15,7 @@ import (
 
 // unfinishedFunc receives an encoded record key and the record's summary (see
 // appendSummary). Both are reused after it returns.
-type unfinishedFunc func(key []byte, summary *claim.Record) (enough bool, err error)
+type unfinishedFunc func(key []byte, summary *claim.Record) (stop bool, err error)
 
 // walkUnfinished calls each, in key order, with the records in a range of record
 // keys that are not COMPLETED. It looks at no more than limit keys, and returns
@@ -29,23 +29,23 @@ func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit i
 		it, err = s.view(ctx, lower, upper)
 	}
 	if err != nil {
-		return nil, s.failed(action, err)
+		return nil, s.wrapError(action, err)
 	}
-	defer func() { err = errors.Join(err, s.failed(action, it.close())) }()
+	defer func() { err = errors.Join(err, s.wrapError(action, it.close())) }()
 	var rec claim.Record
-	enough := false
-	for looked := 0; it.next(); looked++ {
-		if enough || looked == limit {
+	stop := false
+	for scanned := 0; it.next(); scanned++ {
+		if stop || scanned == limit {
 			return cursor, nil
 		}
 		key, err := it.summary(&rec)
 		if err == nil && rec.State != claim.Completed && rec.State != claim.Absent {
-			enough, err = each(key, &rec)
+			stop, err = each(key, &rec)
 		}
 		if err != nil {
-			return nil, s.failed(action, err)
+			return nil, s.wrapError(action, err)
 		}
-		if cursor = append(cursor[:0], key...); looked%scanRest == scanRest-1 {
+		if cursor = append(cursor[:0], key...); scanned%scanPauseEvery == scanPauseEvery-1 {
 			if err := s.interrupted(ctx); err != nil {
 				return nil, err
 			}
@@ -65,19 +65,19 @@ func (v *view) summary(rec *claim.Record) ([]byte, error) { return v.key, summar
 
 // indexView merges the index with the unfinished records of the memtables.
 type indexView struct {
-	s      *Store
-	front  front    // as it was before the iterator was made
-	memory [][]byte // sorted keys
-	it     *pebble.Iterator
-	valid  bool
-	key    []byte
-	entry  []byte // the value of key in the index, if it came from there
+	s         *Store
+	memtables memtables // as it was before the iterator was made
+	memory    [][]byte  // sorted keys
+	it        *pebble.Iterator
+	valid     bool
+	key       []byte
+	entry     []byte // the value of key in the index, if it came from there
 }
 
 // indexView yields at least the first limit+1 keys of the range, if there are so many.
 func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (*indexView, error) {
 	s.mu.Lock()
-	f := front{active: s.mu.front.active, frozen: slices.Clone(s.mu.front.frozen)}
+	f := memtables{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}
 	active := memtable{chunks: slices.Clone(f.active.chunks), unfinished: maps.Clone(f.active.unfinished)}
 	s.mu.Unlock()
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{
@@ -87,7 +87,7 @@ func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (
 		return nil, err
 	}
 	memory := firstUnfinished(append([]*memtable{&active}, f.frozen...), lower, upper, limit)
-	return &indexView{s: s, front: f, memory: memory, it: it, valid: it.First()}, nil
+	return &indexView{s: s, memtables: f, memory: memory, it: it, valid: it.First()}, nil
 }
 
 // firstUnfinished returns the sorted keys of the tables' unfinished records in a
@@ -137,7 +137,7 @@ func (v *indexView) next() bool {
 func (v *indexView) summary(rec *claim.Record) ([]byte, error) {
 	hash := maphash.Bytes(v.s.seed, v.key)
 	v.s.mu.Lock()
-	o, ok := v.front.get(hash, v.key)
+	o, ok := v.memtables.get(hash, v.key)
 	v.s.mu.Unlock()
 	switch {
 	case !ok:

@@ -24,14 +24,14 @@ func VerifyBackup(ctx context.Context, fs vfs.FS, dir string) (m *Manifest, reco
 		return nil, 0, err
 	}
 	from := fs.PathJoin(dir, backupDB)
-	if err := m.complete(fs, from); err != nil {
+	if err := m.checkNoExtraFiles(fs, from); err != nil {
 		return nil, 0, err
 	}
 	for _, want := range m.Files {
 		if err := context.Cause(ctx); err != nil {
 			return nil, 0, err
 		}
-		got, err := sumFile(ctx, fs, fs.PathJoin(from, want.Name), 0)
+		got, err := checksumFile(ctx, fs, fs.PathJoin(from, want.Name), 0)
 		if err != nil {
 			return nil, 0, fmt.Errorf("%w: %s: %w", ErrBackup, want.Name, err)
 		}
@@ -47,8 +47,8 @@ func errChanged(name string) error {
 	return fmt.Errorf("%w: %s does not match the size or checksum in the manifest", ErrBackup, name)
 }
 
-// complete reports a file that the manifest does not name.
-func (m *Manifest) complete(fs vfs.FS, dir string) error {
+// checkNoExtraFiles reports a file that the manifest does not name.
+func (m *Manifest) checkNoExtraFiles(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrBackup, err)
@@ -63,42 +63,42 @@ func (m *Manifest) complete(fs vfs.FS, dir string) error {
 
 // readBackup reads all that is in the engine's files of a backup.
 func readBackup(ctx context.Context, fs vfs.FS, dir string) (records int64, err error) {
-	s := &Store{cfg: Config{Dir: dir, FS: unlocked{fs}, readOnly: true}.withDefaults()}
+	s := &Store{cfg: Config{Dir: dir, FS: noLockFS{fs}, readOnly: true}.withDefaults()}
 	if err := s.openDB(true); err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrBackup, err)
 	}
 	defer func() { err = errors.Join(err, s.db.Close()) }()
-	return s.readEverything(ctx)
+	return s.verifyEngine(ctx)
 }
 
-// unlocked takes no locks: they are files, and a backup is only looked at.
-type unlocked struct{ vfs.FS }
+// noLockFS takes no locks: they are files, and a backup is only looked at.
+type noLockFS struct{ vfs.FS }
 
-func (unlocked) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// readEvery is after how many keys whoever reads everything looks whether to go on.
-const readEvery = 1024
+// cancelCheckEvery is after how many keys whoever reads everything looks whether to go on.
+const cancelCheckEvery = 1024
 
-// readEverything reads what is in the engine, and returns how many records there are. What
+// verifyEngine reads what is in the engine, and returns how many records there are. What
 // cannot be read is ErrBackup.
-func (s *Store) readEverything(ctx context.Context) (records int64, err error) {
+func (s *Store) verifyEngine(ctx context.Context) (records int64, err error) {
 	it, err := s.db.NewIterWithContext(ctx, nil)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrBackup, err)
 	}
 	defer func() {
-		if closed := it.Close(); err == nil && closed != nil {
-			err = fmt.Errorf("%w: %w", ErrBackup, closed)
+		if closeErr := it.Close(); err == nil && closeErr != nil {
+			err = fmt.Errorf("%w: %w", ErrBackup, closeErr)
 		}
 	}()
 	n := 0
 	for valid := it.First(); valid; valid = it.Next() {
-		if n++; n%readEvery == 0 && ctx.Err() != nil {
+		if n++; n%cancelCheckEvery == 0 && ctx.Err() != nil {
 			return 0, context.Cause(ctx)
 		}
 		value, err := it.ValueAndErr()
 		if err == nil {
-			err = s.readable(it.Key(), value)
+			err = s.verifyEntry(it.Key(), value)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("%w: %w", ErrBackup, err)
@@ -110,16 +110,16 @@ func (s *Store) readEverything(ctx context.Context) (records int64, err error) {
 	return records, nil
 }
 
-// readable reports what is wrong with a key and its value.
-func (s *Store) readable(key, value []byte) error {
+// verifyEntry reports what is wrong with a key and its value.
+func (s *Store) verifyEntry(key, value []byte) error {
 	switch key[0] {
-	case adminPrefix:
-		_, err := unsealed(key, value)
+	case registryPrefix:
+		_, err := checkedPayload(key, value)
 		return err
 	case recordPrefix:
-		return s.readableRecord(key, value)
-	case indexPrefix:
-		return eachIndexed(value, func(indexed []byte) error {
+		return s.verifyRecord(key, value)
+	case expiryPrefix:
+		return eachInExpiryEntry(value, func(indexed []byte) error {
 			_, err := parseRecordKey(indexed)
 			return err
 		})
@@ -135,14 +135,14 @@ func (s *Store) readable(key, value []byte) error {
 	return errBadKey
 }
 
-// readableRecord looks at a record, and whether its result is there.
-func (s *Store) readableRecord(encoded, value []byte) error {
+// verifyRecord looks at a record, and whether its result is there.
+func (s *Store) verifyRecord(encoded, value []byte) error {
 	key, err := parseRecordKey(encoded)
 	if err != nil {
 		return err
 	}
-	aside, err := decodeRecord(new(claim.Record), key, value)
-	if err != nil || !aside {
+	separateBody, err := decodeRecord(new(claim.Record), key, value)
+	if err != nil || !separateBody {
 		return err
 	}
 	_, closer, err := s.db.Get(appendBodyKey(nil, encoded))

@@ -44,7 +44,7 @@ func TestDamagedBeforeTheBackup(t *testing.T) {
 			left := fs.CrashClone(vfs.CrashCloneCfg{})
 			rewrite(t, left, "sound/db/"+f.Name, func(b []byte) []byte { b[len(b)/3] ^= 4; return b })
 			again := *m // the sums are of what is there
-			files, err := sumFiles(t.Context(), left, "sound/db", 0)
+			files, err := checksumFiles(t.Context(), left, "sound/db", 0)
 			must(t, err)
 			again.Files = files
 			again.Sum = again.sum()
@@ -135,13 +135,13 @@ func TestWhatCannotBeRead(t *testing.T) {
 		"a record without a key":    {key[:5], value, false},
 		"a record without its body": {key, without, false},
 		"a body":                    {appendBodyKey(nil, key), []byte("any"), true},
-		"an index":                  {indexKey(1, 1, 0), appendIndexed(nil, nil, key), true},
-		"half an index":             {indexKey(1, 1, 0), []byte{9}, false},
-		"the registry":              {adminKey(adminMeta, 0), sealed(adminKey(adminMeta, 0), []byte("x")), true},
-		"the registry, spoilt":      {adminKey(adminMeta, 0), []byte("xxxxxxxx"), false},
+		"an index":                  {expiryKey(1, 1, 0), appendToExpiryEntry(nil, nil, key), true},
+		"half an index":             {expiryKey(1, 1, 0), []byte{9}, false},
+		"the registry":              {registryKey(tagState, 0), withChecksum(registryKey(tagState, 0), []byte("x")), true},
+		"the registry, spoilt":      {registryKey(tagState, 0), []byte("xxxxxxxx"), false},
 		"what is not ours":          {[]byte("?"), nil, false},
 	} {
-		if err := s.readable(row.key, row.value); (err == nil) != row.ok {
+		if err := s.verifyEntry(row.key, row.value); (err == nil) != row.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

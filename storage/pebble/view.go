@@ -52,7 +52,7 @@ func (s *Store) view(ctx context.Context, lower, upper []byte) (*view, error) {
 // after that is in the engine by the time the iterator is made.
 func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bool) (*view, error) {
 	s.mu.Lock()
-	chunks := s.mu.front.snapshot(lower, upper)
+	chunks := s.mu.memtables.snapshot(lower, upper)
 	s.mu.Unlock()
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
@@ -138,7 +138,7 @@ func (v *view) next() bool {
 			order = v.rest.compare(v.memory[0].key, v.it.Key())
 		}
 		if order > 0 {
-			v.take(v.it.Key(), v.it.Value())
+			v.setCurrent(v.it.Key(), v.it.Value())
 			v.advance()
 			return true
 		}
@@ -148,7 +148,7 @@ func (v *view) next() bool {
 			v.advance()
 		}
 		if o.kind != opDelete {
-			v.take(o.key, o.value)
+			v.setCurrent(o.key, o.value)
 			return true
 		}
 	}
@@ -162,7 +162,7 @@ func (v *view) advance() {
 	}
 }
 
-func (v *view) take(key, value []byte) {
+func (v *view) setCurrent(key, value []byte) {
 	v.key = append(v.key[:0], key...)
 	v.value = append(v.value[:0], value...)
 }

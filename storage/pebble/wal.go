@@ -46,13 +46,13 @@ const (
 	// up to the configured size, where at least one byte in segmentUseful is an
 	// operation, or where half of the segment filled within segmentBrief: a small
 	// store stays small, and an idle one, too.
-	segmentBrief    = 10 * time.Second
-	segmentGrowth   = 2
-	segmentUseful   = 8
-	segmentBytesMin = 4 << 20
-	frameBufMax     = 8 << 20 // a larger buffer is not kept
+	segmentFastFill   = 10 * time.Second
+	segmentGrowth     = 2
+	segmentOpsDivisor = 8
+	segmentBytesMin   = 4 << 20
+	frameBufMax       = 8 << 20 // a larger buffer is not kept
 	// logSegmentBytesMin has room for headers, seal and a small frame.
-	logSegmentBytesMin = framesFrom + sealBytes + 2*blockBytes
+	logSegmentBytesMin = firstFrameOffset + sealBytes + 2*blockBytes
 )
 
 const walPrefix = "wal."
@@ -61,7 +61,7 @@ func segmentName(number uint64) string { return fmt.Sprintf("%s%06d", walPrefix,
 
 // segment is one file of the log.
 type segment struct {
-	header
+	segmentHeader
 	off  int64    // where the next frame goes
 	file vfs.File // nil once sealed
 	last uint64   // sequence number of its last commit, once sealed
@@ -70,14 +70,14 @@ type segment struct {
 // wal appends frames. write belongs to the goroutine that syncs commits; mu
 // guards what the flusher shares with it.
 type wal struct {
-	fs      vfs.FS
-	dir     string
-	sizeMax int64
-	buf     []byte
-	useful  int64                // bytes of operations in the current segment
-	elapsed func() time.Duration // Config.Monotonic; may be nil
-	began   time.Duration        // when the current segment was begun
-	next    chan prepared        // the segment to come, once it was asked for
+	fs       vfs.FS
+	dir      string
+	sizeMax  int64
+	buf      []byte
+	opsBytes int64                // bytes of operations in the current segment
+	elapsed  func() time.Duration // Config.Monotonic; may be nil
+	began    time.Duration        // when the current segment was begun
+	next     chan prepared        // the segment to come, once it was asked for
 
 	// wantsFlush asks for the memtable to be frozen, so that segments end.
 	wantsFlush atomic.Bool
@@ -115,12 +115,12 @@ func (w *wal) begin(number uint64) error {
 		return fmt.Errorf("start log: %w", err)
 	}
 	w.mu.cur = s
-	w.noteBegin()
+	w.resetUsage()
 	return nil
 }
 
-func (w *wal) noteBegin() {
-	if w.useful = 0; w.elapsed != nil {
+func (w *wal) resetUsage() {
+	if w.opsBytes = 0; w.elapsed != nil {
 		w.began = w.elapsed()
 	}
 }
@@ -128,7 +128,7 @@ func (w *wal) noteBegin() {
 // busy reports whether the next segment should be larger. Commits that come
 // alone are mostly padding, but small segments would force many tiny flushes.
 func (w *wal) busy() bool {
-	return w.useful > w.mu.cur.off/segmentUseful || w.elapsed != nil && w.elapsed()-w.began < segmentBrief
+	return w.opsBytes > w.mu.cur.off/segmentOpsDivisor || w.elapsed != nil && w.elapsed()-w.began < segmentFastFill
 }
 
 // write makes the commits of a group durable.
@@ -155,7 +155,7 @@ func (w *wal) write(group []*commit) error {
 	if err := w.append(b); err != nil {
 		return err
 	}
-	w.useful += ops
+	w.opsBytes += ops
 	if s := &w.mu.cur; w.next == nil && s.off > s.size/2 {
 		w.prepare(0)
 	}
@@ -177,7 +177,7 @@ func (w *wal) append(b []byte) error {
 // rotate seals the current segment and goes on in the next, which has room for
 // a frame of need bytes. first is the sequence number of the commit to come.
 func (w *wal) rotate(first uint64, need int64) error {
-	p := w.take(need + framesFrom + sealBytes)
+	p := w.takeNext(need + firstFrameOffset + sealBytes)
 	if p.err != nil {
 		return fmt.Errorf("extend log: %w", p.err)
 	}
@@ -190,7 +190,7 @@ func (w *wal) rotate(first uint64, need int64) error {
 	w.mu.sealed = append(w.mu.sealed, old)
 	file := w.mu.cur.file
 	w.mu.cur = p.segment
-	w.noteBegin()
+	w.resetUsage()
 	many := len(w.mu.sealed) >= sealedMax
 	w.mu.Unlock()
 	if many {
@@ -199,9 +199,9 @@ func (w *wal) rotate(first uint64, need int64) error {
 	return file.Close()
 }
 
-// take returns the next segment, of at least need bytes. One that was prepared
+// takeNext returns the next segment, of at least need bytes. One that was prepared
 // in vain, for want of room perhaps, or too small, is tried again.
-func (w *wal) take(need int64) (p prepared) {
+func (w *wal) takeNext(need int64) (p prepared) {
 	for range takeTries {
 		if w.next == nil {
 			w.prepare(need)
@@ -253,7 +253,7 @@ func (w *wal) reuse(number uint64, size int64) (segment, error) {
 	if err := w.fs.Rename(w.path(spare.number), path); err != nil {
 		return segment{}, err
 	}
-	return w.head(number, spare.size)
+	return w.writeHeader(number, spare.size)
 }
 
 // create makes a segment of zeros: writing over blocks that are there already
@@ -274,24 +274,24 @@ func (w *wal) create(number uint64, size int64) (segment, error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return segment{}, err
 	}
-	return w.head(number, size)
+	return w.writeHeader(number, size)
 }
 
-// head opens a segment's file and writes its header.
-func (w *wal) head(number uint64, size int64) (segment, error) {
+// writeHeader opens a segment's file and writes its header.
+func (w *wal) writeHeader(number uint64, size int64) (segment, error) {
 	f, err := w.fs.OpenReadWrite(w.path(number), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return segment{}, err
 	}
 	var nonce [8]byte
 	if _, err = rand.Read(nonce[:]); err == nil {
-		h := header{number: number, size: size, nonce: binary.LittleEndian.Uint64(nonce[:])}
+		h := segmentHeader{number: number, size: size, nonce: binary.LittleEndian.Uint64(nonce[:])}
 		b := h.block()
 		if _, err = f.WriteAt(append(b, b...), 0); err == nil {
 			err = f.Sync()
 		}
 		if err == nil {
-			return segment{header: h, off: framesFrom, file: f}, nil
+			return segment{segmentHeader: h, off: firstFrameOffset, file: f}, nil
 		}
 	}
 	return segment{}, errors.Join(err, f.Close())
@@ -299,9 +299,9 @@ func (w *wal) head(number uint64, size int64) (segment, error) {
 
 func (w *wal) path(number uint64) string { return w.fs.PathJoin(w.dir, segmentName(number)) }
 
-// holding returns the segment that a start must begin with when the engine has
+// replayStart returns the segment that a start must begin with when the engine has
 // everything up to seq.
-func (w *wal) holding(seq uint64) uint64 {
+func (w *wal) replayStart(seq uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i := range w.mu.sealed {
@@ -312,8 +312,8 @@ func (w *wal) holding(seq uint64) uint64 {
 	return w.mu.cur.number
 }
 
-// flushed lets go of the segments before the one that a start begins with now.
-func (w *wal) flushed(first uint64) error {
+// releaseBefore lets go of the segments before the one that a start begins with now.
+func (w *wal) releaseBefore(first uint64) error {
 	w.mu.Lock()
 	var gone []segment
 	for len(w.mu.sealed) > 0 && w.mu.sealed[0].number < first {

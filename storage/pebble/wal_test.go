@@ -24,7 +24,7 @@ type testLog struct {
 	want []string // what each commit holds
 }
 
-const testSegmentBytes = framesFrom + sealBytes + 4*2*blockBytes
+const testSegmentBytes = firstFrameOffset + sealBytes + 4*2*blockBytes
 
 func newTestLog(t *testing.T) *testLog {
 	t.Helper()
@@ -101,7 +101,7 @@ func (l *testLog) expect(what string, segment, seq uint64, want []string) {
 
 func (l *testLog) refused(what string, segment, seq uint64) {
 	l.t.Helper()
-	if got, err := l.replay(segment, seq); !errors.Is(err, errLog) {
+	if got, err := l.replay(segment, seq); !errors.Is(err, errCorruptLog) {
 		l.t.Errorf("%s: replayed %d commits of %d, %v; want a refusal", what, len(got), len(l.want), err)
 	}
 }
@@ -124,7 +124,7 @@ func TestLogReplaysWhatWasWritten(t *testing.T) {
 	l.expect("within a segment", 1, 3, l.want[3:])
 	l.expect("within a frame", 1, 2, l.want[2:])
 	l.expect("nothing new", 1, l.seq, nil)
-	from := l.wal.holding(12)
+	from := l.wal.replayStart(12)
 	if from != 2 {
 		t.Fatalf("commit 13 is in segment %d, want 2", from)
 	}
@@ -156,7 +156,7 @@ func TestLogSurvivesOneBadPlace(t *testing.T) {
 
 func TestLogRefuses(t *testing.T) {
 	t.Parallel()
-	frameAt := func(n, dup int) int { return framesFrom + (2*n+dup)*blockBytes + 5 }
+	frameAt := func(n, dup int) int { return firstFrameOffset + (2*n+dup)*blockBytes + 5 }
 	both := func(n int) func([]byte) []byte {
 		return func(b []byte) []byte { return flip(frameAt(n, 1))(flip(frameAt(n, 0))(b)) }
 	}
@@ -165,14 +165,14 @@ func TestLogRefuses(t *testing.T) {
 		segment uint64
 		change  func([]byte) []byte
 	}{
-		{"a cut into the last frame", 2, func(b []byte) []byte { return b[:framesFrom+3*blockBytes] }},
+		{"a cut into the last frame", 2, func(b []byte) []byte { return b[:firstFrameOffset+3*blockBytes] }},
 		{"a cut behind the last frame", 2, func(b []byte) []byte { return b[:len(b)-1] }},
 		{"a file of nothing", 2, func([]byte) []byte { return nil }},
 		{"both headers unreadable", 1, func(b []byte) []byte { return flip(9)(flip(9 + blockBytes)(b)) }},
 		{"both copies of a frame with others behind", 1, both(1)},
 		{"both copies of the first frame", 1, both(0)},
 		{"both copies of a seal", 1, both(4)},
-		{"another segment in this one's place", 2, func([]byte) []byte { return header{number: 1, size: blockBytes}.block() }},
+		{"another segment in this one's place", 2, func([]byte) []byte { return segmentHeader{number: 1, size: blockBytes}.block() }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -211,8 +211,8 @@ func TestLogUsesSegmentsAgain(t *testing.T) {
 				continue
 			}
 			done := l.seq - lag
-			from := l.wal.holding(done)
-			if err := l.wal.flushed(from); err != nil {
+			from := l.wal.replayStart(done)
+			if err := l.wal.releaseBefore(from); err != nil {
 				t.Fatal(err)
 			}
 			l.expect(fmt.Sprintf("%d behind", lag), from, done, l.want[done:])
@@ -240,7 +240,7 @@ func TestLogTakesLargeFrames(t *testing.T) {
 	l.write(1, 10)
 	l.write(1, 10*testSegmentBytes)
 	l.expect("large", 1, 0, l.want)
-	if err := l.wal.flushed(l.wal.holding(l.seq - 1)); err != nil {
+	if err := l.wal.releaseBefore(l.wal.replayStart(l.seq - 1)); err != nil {
 		t.Fatal(err)
 	}
 	if len(l.wal.mu.spare) > 0 && l.wal.mu.spare[0].size != testSegmentBytes {
@@ -252,8 +252,8 @@ func TestLogTakesLargeFrames(t *testing.T) {
 // nothing but what was written, in order.
 func FuzzLog(f *testing.F) {
 	f.Add(uint16(100), []byte{1}, false)
-	f.Add(uint16(framesFrom), []byte("Warf"), true)
-	f.Add(uint16(framesFrom+frameHeader), make([]byte, 3*blockBytes), true)
+	f.Add(uint16(firstFrameOffset), []byte("Warf"), true)
+	f.Add(uint16(firstFrameOffset+frameHeader), make([]byte, 3*blockBytes), true)
 	f.Fuzz(func(t *testing.T, at uint16, patch []byte, cut bool) {
 		l := newTestLog(t)
 		for range 4 {
@@ -267,7 +267,7 @@ func FuzzLog(f *testing.F) {
 			return b
 		})
 		got, err := l.replay(1, 0)
-		if err != nil && !errors.Is(err, errLog) {
+		if err != nil && !errors.Is(err, errCorruptLog) {
 			t.Fatal(err)
 		}
 		if len(got) > len(l.want) || !slices.Equal(got, l.want[:len(got)]) {

@@ -10,34 +10,34 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// beatEvery is how often the disk is asked to show that it still answers, and
+// heartbeatInterval is how often the disk is asked to show that it still answers, and
 // how often free space is looked at.
-const beatEvery = 500 * time.Millisecond
+const heartbeatInterval = 500 * time.Millisecond
 
-// gate is what the watch knows of the disk.
-type gate struct {
-	stalled atomic.Bool
-	free    atomic.Uint64 // bytes; math.MaxUint64 where it is not known
-	claims  uint64        // under it, no new claims
-	bodies  uint64        // under it, no result bodies
+// diskStatus is what the watch knows of the disk.
+type diskStatus struct {
+	stalled       atomic.Bool
+	free          atomic.Uint64 // bytes; math.MaxUint64 where it is not known
+	freeClaimsMin uint64        // under it, no new claims
+	freeBodiesMin uint64        // under it, no result bodies
 }
 
-// known is what is free; -1 where nobody knows.
-func (g *gate) known() int64 {
+// freeBytes is what is free; -1 where nobody knows.
+func (g *diskStatus) freeBytes() int64 {
 	if free := g.free.Load(); free <= math.MaxInt64 {
 		return int64(free)
 	}
 	return -1
 }
 
-func (g *gate) refusesClaims() bool { return g.free.Load() < g.claims }
-func (g *gate) dropsBodies() bool   { return g.free.Load() < g.bodies }
+func (g *diskStatus) rejectsClaims() bool { return g.free.Load() < g.freeClaimsMin }
+func (g *diskStatus) dropsBodies() bool   { return g.free.Load() < g.freeBodiesMin }
 
-// runWatch commits a beat now and then. One that takes longer than StallMax
+// runDiskMonitor commits a beat now and then. One that takes longer than StallMax
 // means that the disk is stalled: the store then answers ErrUnavailable at the
 // door, before anything enters the queue, until the beat comes through.
-func (s *Store) runWatch(ctx context.Context) error {
-	tick := time.NewTicker(beatEvery)
+func (s *Store) runDiskMonitor(ctx context.Context) error {
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -48,40 +48,40 @@ func (s *Store) runWatch(ctx context.Context) error {
 		case <-tick.C:
 		}
 		s.measureSpace()
-		if err := s.watchBeat(ctx); err != nil && !errors.Is(err, storage.ErrClosed) && ctx.Err() == nil {
+		if err := s.probeDisk(ctx); err != nil && !errors.Is(err, storage.ErrClosed) && ctx.Err() == nil {
 			s.cfg.Logger.Warn("disk heartbeat write failed", "cause", err)
 		}
-		if err := s.damage.Load(); err != nil {
+		if err := s.corruption.Load(); err != nil {
 			return *err
 		}
 	}
 }
 
-func (s *Store) watchBeat(ctx context.Context) error {
-	came := make(chan error, 1)
-	go func() { came <- s.beat(ctx) }()
+func (s *Store) probeDisk(ctx context.Context) error {
+	done := make(chan error, 1)
+	go func() { done <- s.heartbeat(ctx) }()
 	stall := time.NewTimer(s.cfg.StallMax)
 	defer stall.Stop()
 	select {
-	case err := <-came:
+	case err := <-done:
 		return err
 	case <-stall.C:
 	}
-	s.gate.stalled.Store(true)
+	s.disk.stalled.Store(true)
 	s.cfg.Logger.Error("the disk is stalled; claims are rejected until it responds", "after", s.cfg.StallMax)
-	err := <-came
-	s.gate.stalled.Store(false)
+	err := <-done
+	s.disk.stalled.Store(false)
 	s.cfg.Logger.Warn("the disk is responding again")
 	return err
 }
 
 // measureSpace notes how much the disk has left.
 func (s *Store) measureSpace() {
-	before := s.gate.refusesClaims()
-	s.gate.free.Store(s.freeBytes())
-	if after := s.gate.refusesClaims(); after != before {
+	before := s.disk.rejectsClaims()
+	s.disk.free.Store(s.freeBytes())
+	if after := s.disk.rejectsClaims(); after != before {
 		s.cfg.Logger.Warn("free disk space crossed the limit for new claims",
-			"claims_refused", after, "free_bytes", s.gate.free.Load(), "limit_bytes", s.gate.claims)
+			"claims_refused", after, "free_bytes", s.disk.free.Load(), "limit_bytes", s.disk.freeClaimsMin)
 	}
 }
 

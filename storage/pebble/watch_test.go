@@ -72,7 +72,7 @@ func TestStalledDisk(t *testing.T) {
 		if err := <-inside; !errors.Is(err, storage.ErrUnknown) {
 			t.Errorf("a caller that left while the disk was stalled: %v, want ErrUnknown", err)
 		}
-		time.Sleep(beatEvery + StallMaxDefault)
+		time.Sleep(heartbeatInterval + StallMaxDefault)
 		synctest.Wait()
 		if err := s.Ready(ctx); !errors.Is(err, storage.ErrUnavailable) {
 			t.Errorf("ready on a stalled disk: %v", err)
