@@ -22,7 +22,8 @@ func activityKey(tenant claim.TenantID, key string) []byte {
 	return append(binary.BigEndian.AppendUint64(registryKey(tagActivity, 8+len(key)), uint64(tenant)), key...)
 }
 
-// activityStore shares the log with claims, and no lock with the registry.
+// activityStore implements activity.Store. It writes to the same log as claims, and does not take
+// the registry's lock.
 type activityStore struct{ *Store }
 
 // Activity returns the store's activity rows. It lives as long as the store.

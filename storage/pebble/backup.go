@@ -20,32 +20,29 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A backup is a directory: the engine's files, and a manifest that names each of them
-// with its size and its SHA-256. It has no log: all that was written before Backup was
-// called is in the engine's files. The manifest is written last, so that a directory
-// without one is no backup; and there is no identity in it, so that nobody opens it as a
-// store, which would forget that time has passed since.
+// A backup is a directory with the engine's files and a manifest of their sizes and SHA-256 sums.
+// It needs no log, because Backup flushes first. It has no identity file, so it cannot be opened
+// without Restore, which advances the clock and the fencing tokens.
 const (
-	// ManifestName is the file of a backup that makes it one.
+	// ManifestName is the manifest file. It is written last, so it marks a backup as complete.
 	ManifestName   = "BACKUP"
 	manifestFormat = 1
 	backupDB       = "db"
 )
 
-// ErrBackup says that a directory is no whole backup. Restore another one.
+// ErrBackup means that a backup is incomplete, corrupt or unsupported. Restore another one.
 var ErrBackup = errors.New("invalid backup")
 
-// Manifest is what a backup says of itself.
+// Manifest describes a backup.
 type Manifest struct {
 	Format int `json:"format"`
-	// Store is the layout of keys and records.
+	// Store is the store's format version.
 	Store int `json:"store_format"`
-	// Of is the store's time that the backup is of: whatever was acknowledged before is in
-	// it.
+	// Of is the store time of the backup. It contains every write acknowledged before then.
 	Of claim.Time `json:"of_us"`
-	// Files are the engine's, by name.
+	// Files lists the engine's files, sorted by name.
 	Files []ManifestFile `json:"files"`
-	Sum   uint32         `json:"sum"` // of all other fields
+	Sum   uint32         `json:"sum"` // checksum of the other fields
 }
 
 // ManifestFile is one file of a backup.
@@ -55,7 +52,7 @@ type ManifestFile struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Bytes is what all files take together.
+// Bytes returns the total size of the files.
 func (m *Manifest) Bytes() (n int64) {
 	for i := range m.Files {
 		n += m.Files[i].Bytes
@@ -71,11 +68,11 @@ func (m *Manifest) sum() uint32 {
 	return crc32.Checksum(text, castagnoli)
 }
 
-// Backup writes a backup into dir, which must not exist, while the store goes on. Tables
-// are hard links where dir is on the store's disk: copy it elsewhere before the disk
-// fails. It reads everything once, for the checksums, and no more than rate bytes a second
-// of it, so that traffic has the disk and the processors; 0: as fast as it can. A Backup
-// that fails leaves a directory that is no backup; delete it.
+// Backup writes an online backup into dir, which must not exist. If dir is on the store's disk, the
+// tables are hard links, so copy the backup elsewhere to survive a disk failure.
+//
+// Backup reads every file once to checksum it. To protect traffic, it reads at most rate bytes per
+// second (0 = unlimited). After an error, the caller should delete dir.
 func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
@@ -109,8 +106,8 @@ func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, 
 	return m, nil
 }
 
-// flushAll waits until the engine has all that was written before the call, and returns
-// the store's time of the call.
+// flushAll waits until all earlier writes are in the engine. It returns the store time of the last
+// of them.
 func (s *Store) flushAll(ctx context.Context) (asOf claim.Time, err error) {
 	s.mu.Lock()
 	asOf = s.mu.last.hwm
@@ -120,7 +117,7 @@ func (s *Store) flushAll(ctx context.Context) (asOf claim.Time, err error) {
 		s.mu.Lock()
 		f := &s.mu.memtables
 		if f.active == last {
-			s.freeze() // unless it is empty, or too many wait
+			s.freeze() // does nothing if the memtable is empty or the flush queue is full
 		}
 		wait := last
 		if f.active == last {
@@ -144,7 +141,7 @@ func (s *Store) flushAll(ctx context.Context) (asOf claim.Time, err error) {
 	}
 }
 
-// checksumFiles makes the files of a directory durable and sums them.
+// checksumFiles syncs and checksums every file in dir.
 func checksumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]ManifestFile, error) {
 	names, err := fs.List(dir)
 	if err != nil {
@@ -181,14 +178,14 @@ func checksumFile(ctx context.Context, fs vfs.FS, path string, rate int64) (file
 	return file, f.Sync()
 }
 
-// checksumBufferBytes is read at a time: a pause behind it is longer than a timer is inexact.
+// checksumBufferBytes is large, so that the delay after each read exceeds the timer's error.
 const checksumBufferBytes = 1 << 20
 
-// throttledReader reads no more than rate bytes a second; 0: as fast as it can.
+// throttledReader reads at most rate bytes per second (0 = unlimited).
 type throttledReader struct {
 	from io.Reader
 	rate int64
-	wait func(time.Duration) error // an error ends it
+	wait func(time.Duration) error // an error aborts the read
 }
 
 func (r *throttledReader) Read(p []byte) (int, error) {
@@ -212,7 +209,7 @@ func writeManifest(fs vfs.FS, dir string, m *Manifest) error {
 	return nil
 }
 
-// ReadManifest reads what a backup says of itself. It does not look at the files.
+// ReadManifest reads and validates a backup's manifest. It does not check the listed files.
 func ReadManifest(fs vfs.FS, dir string) (*Manifest, error) {
 	text, err := readFile(fs, fs.PathJoin(dir, ManifestName))
 	if err != nil {
@@ -232,8 +229,8 @@ func ReadManifest(fs vfs.FS, dir string) (*Manifest, error) {
 	return m, nil
 }
 
-// isFileName reports whether a name leads to no other folder. A manifest may come from
-// anywhere, and its sum is no signature.
+// isFileName reports whether name has no directory part. A manifest is untrusted input, because its
+// checksum can be forged.
 func isFileName(fs vfs.FS, name string) bool {
 	return name != "" && name != "." && name != ".." && fs.PathBase(name) == name
 }

@@ -5,40 +5,36 @@ import (
 	"runtime"
 )
 
-// A block is one line of the cache: a key looks at one, wherever the others of
-// its bits would have been in an ordinary filter.
+// A block is one CPU cache line. All bits of a key are in the same block.
 const (
 	blockWords = 8
 	blockBits  = blockWords * 64
-	// blockShift is how many bits of a hash say which bit of a block.
+	// blockShift is the number of hash bits that select one bit of a block.
 	blockShift = 9
 )
 
-// blockedBloom is a Bloom filter in blocks. An ordinary one of some MiB costs a claim
-// as many misses of the cache as there are hashes, which was a fourteenth of all
-// that the server does. In blocks it has 0.96 % false positives, where an ordinary
-// one has 0.84 %, at 10 bits a key and 6 hashes.
+// blockedBloom is a blocked Bloom filter. A lookup costs one cache miss. A standard filter costs
+// one per hash function, about 7% of the server's CPU time. In exchange, the false-positive rate is
+// 0.96% instead of 0.84%, at 10 bits per key and 6 hashes.
 type blockedBloom struct{ blocks [][blockWords]uint64 }
 
 func newBlockedBloom(n uint64) *blockedBloom {
 	return &blockedBloom{blocks: make([][blockWords]uint64, max(1, n/blockBits))}
 }
 
-// bitCount is the number of bits.
 func (b *blockedBloom) bitCount() uint64 { return uint64(len(b.blocks)) * blockBits }
 
-// locate returns the block of a hash, and what says which bits of it are set.
+// locate returns the block for hash, and the bit positions to probe, blockShift bits each.
 func (b *blockedBloom) locate(hash uint64) (block *[blockWords]uint64, probes uint64) {
 	at, _ := bits.Mul64(hash, uint64(len(b.blocks)))
-	// The block is chosen by the upper bits of the hash: those that pick bits in
-	// it must not be the same for all keys of a block.
+	// Keys in one block share their upper hash bits, so remix the hash for the probes.
 	probes = hash ^ hash>>32
 	probes *= 0x9e3779b97f4a7c15
 	return &b.blocks[at], probes ^ probes>>32
 }
 
-// prefetch reads the blocks of a batch. These reads overlap their cache misses,
-// which the branches after each test would prevent.
+// prefetch loads the blocks of a batch into the CPU cache. This loop does not branch on the data,
+// so its cache misses overlap, unlike those of successive lookups.
 func (b *blockedBloom) prefetch(hashes []uint64) {
 	var sum uint64
 	for _, hash := range hashes {
@@ -48,7 +44,7 @@ func (b *blockedBloom) prefetch(hashes []uint64) {
 	runtime.KeepAlive(sum)
 }
 
-// add enters a hash and reports whether all its bits were set before.
+// add inserts a hash and reports whether all its bits were already set.
 func (b *blockedBloom) add(hash uint64) (seen bool) {
 	block, probes := b.locate(hash)
 	missing := uint64(0)

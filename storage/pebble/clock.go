@@ -16,8 +16,9 @@ import (
 type clock struct {
 	wall func() time.Time
 	*storetime.Clock
-	// stopped is the previous run's last store time if this run started long after
-	// it, until an operator confirms the clock. started is monotonic time.
+	// stopped is the previous run's last store time, if this run started long after it. It is zero
+	// otherwise, and once an operator confirms the clock. started is the monotonic time at which
+	// this run started.
 	stopped atomic.Int64
 	started time.Duration
 	marker  jumpMarker
@@ -44,8 +45,8 @@ func (s *Store) resumeClock(last claim.Time) {
 	}
 }
 
-// sweepTime is the time by which sweeps delete. No repair undoes a deletion, so
-// sweeps ignore a gap before the start for longer than claims do.
+// sweepTime returns the time that sweeps compare expiries with. Deletions cannot be undone, so
+// after a long downtime sweeps keep using the old time for longer than claims do.
 func (s *Store) sweepTime() (claim.Time, error) {
 	now, suspect := s.clock.now()
 	if suspect {

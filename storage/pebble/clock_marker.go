@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// jumpMarkerName is an empty file that exists while a forward jump that a running
-// store saw is suspect. Without it, the next start would take the jump for downtime.
+// jumpMarkerName is an empty file that exists while the clock is suspect after a forward jump.
+// Without it, a restart would mistake the jump for downtime.
 const jumpMarkerName = "CLOCK-JUMPED"
 
 type jumpMarker struct {

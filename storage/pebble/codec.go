@@ -9,13 +9,12 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// recordFormat is the first byte of every stored record. A binary refuses a
-// format that it does not know instead of guessing.
+// recordFormat is the first byte of every stored record. An unknown format is rejected.
 const recordFormat = 1
 
 var errBadRecord = errors.New("a stored record cannot be decoded")
 
-// What follows the fixed part of a record.
+// Bits of the flags field, which is a record's second byte.
 const (
 	flagHold = 1 << iota
 	flagCompletion
@@ -23,11 +22,11 @@ const (
 	flagHistory      // since store format 3
 )
 
-// stateOffset is where a record's state is, so that it can be told without decoding.
+// stateOffset locates a record's state, so that it can be read without decoding.
 const stateOffset = 2
 
-// appendRecord encodes r without its key, and without its body where that is
-// stored aside. Times are written as differences, which are mostly small.
+// appendRecord encodes r without its key. With separateBody, it also omits the result body. Most
+// times are encoded relative to ClaimedAt, which keeps the varints short.
 func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	var flags byte
 	if r.Policy.Hold {
@@ -88,8 +87,8 @@ func appendCompletion(dst []byte, c *claim.Completion, separateBody bool) []byte
 	return codec.AppendBytes(dst, c.Body)
 }
 
-// decodeRecord decodes a stored value of key. It copies what it keeps. With
-// bodyAside true the completion's body has to be loaded by the caller.
+// decodeRecord decodes value into r, which does not alias it. If separateBody is true, the caller
+// must load the result body.
 func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bool, err error) {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return false, errBadRecord
@@ -111,7 +110,7 @@ func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bo
 	return flags&flagBodySeparate != 0, nil
 }
 
-// versionOffset is where a record's variable-length fields begin, with its version.
+// versionOffset locates the version, which is the first variable-length field.
 const versionOffset = 20
 
 // isUnfinished reports whether value is a record that is not COMPLETED.
@@ -119,7 +118,7 @@ func isUnfinished(value []byte) bool {
 	return len(value) > stateOffset && claim.State(value[stateOffset]) != claim.Completed
 }
 
-// hasSeparateBody reports whether value is a record whose body has a key of its own.
+// hasSeparateBody reports whether the record's result body is stored under a body key.
 func hasSeparateBody(value []byte) bool { return len(value) > 1 && value[1]&flagBodySeparate != 0 }
 
 // isFirstVersion reports whether value is a record that replaced no other.

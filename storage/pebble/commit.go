@@ -13,31 +13,29 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// fenceReserve is how far ahead of the clock the fence ceiling is reserved. A
-// store that comes back begins above the ceiling, so not even a fence that was
-// given out and never acknowledged is given out again.
+// fenceReserve is how far ahead of the clock the ceiling on fencing tokens is set. A restarted
+// store continues from the ceiling, so it never reuses a token, even an unacknowledged one.
 const fenceReserve = time.Minute
 
-// frameOpsMax bounds the operations of several commits in one frame.
+// frameOpsMax bounds the bytes of operations when several commits share a log frame.
 const frameOpsMax = 4 << 20
 
-// pooledOpsBytesMax is the largest buffer of operations that is used again.
 const pooledOpsBytesMax = 4 << 20
 
-// commit is what one call wrote, on its way to the disk.
+// commit is the atomic write of one call.
 type commit struct {
 	meta
-	ops  []byte        // taken back by the syncer once they are in the log
-	done chan struct{} // closed when the log is durable, or failed
+	ops  []byte        // recycled by the syncer once logged
+	done chan struct{} // closed when the log write has been synced or has failed
 	err  error         // set before done is closed
 }
 
-// builder collects the writes of one call; it is used under Store.mu only.
+// builder collects the writes of one call.
 type builder struct {
 	ops      []byte
 	now      claim.Time
 	fenceMax claim.Fence // largest fence written
-	// forced: commit even when nothing was written.
+	// forced requests a commit even if there are no operations.
 	forced  bool
 	bodyKey []byte
 	leases  []leaseChange
@@ -51,11 +49,10 @@ func newBuilder(now claim.Time) *builder {
 	return b
 }
 
-// discard gives up what was built.
 func (b *builder) discard() { builders.Put(b) }
 
-// put writes a record over what is stored under key. old is nil for a new key. A
-// body that lies aside and whose completion stays is left where it is.
+// put writes rec under key, replacing old, which is nil for a new key. A separately stored body is
+// not rewritten if the completion is unchanged.
 func (b *builder) put(key []byte, rec, old *claim.Record, oldSeparateBody bool) {
 	keepBody := oldSeparateBody && rec.Completion == old.Completion
 	separateBody := keepBody || rec.Completion != nil && len(rec.Completion.Body) > inlineBodyMax
@@ -89,7 +86,7 @@ func (b *builder) deleteRange(from, to []byte) {
 	endOp(b.ops, start)
 }
 
-// lockToWrite takes Store.mu once there is room for more writes.
+// lockToWrite takes Store.mu once the active memtable has space. On error it is not held.
 func (s *Store) lockToWrite(ctx context.Context) error {
 	s.mu.Lock()
 	full := func() bool { return s.mu.memtables.active.bytes >= int64(s.cfg.MemTableBytes) }
@@ -123,9 +120,8 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 	return nil
 }
 
-// apply makes the builder's writes visible and queues them for the disk. It is
-// called under Store.mu and takes the builder back. A nil commit means that
-// nothing was written.
+// apply makes b's writes visible, queues them for the log and recycles b. It returns nil if there
+// was nothing to write. Store.mu is held.
 func (s *Store) apply(b *builder) *commit {
 	c := s.publish(b)
 	if c != nil {
@@ -134,8 +130,8 @@ func (s *Store) apply(b *builder) *commit {
 	return c
 }
 
-// unlockAndCommit applies the writes of a call, releases Store.mu, and returns
-// the commit that the call's answer has to wait for.
+// unlockAndCommit applies b's writes and releases Store.mu. It returns the commit that must be
+// durable before the caller responds.
 func (s *Store) unlockAndCommit(ctx context.Context, b *builder) *commit {
 	c := s.publish(b)
 	inline := c != nil && s.syncer.enqueue(c, s.cfg.hooks.inline || storage.InlineAllowed(ctx))
@@ -166,7 +162,7 @@ func (s *Store) publish(b *builder) *commit {
 	return c
 }
 
-// reserveFences returns a ceiling above every fence of this commit and before.
+// reserveFences returns a ceiling above every fencing token written so far, including b's.
 func (s *Store) reserveFences(b *builder) claim.Fence {
 	ceil := s.mu.last.ceil
 	if top := max(b.fenceMax, claim.Fence(b.now)); top >= ceil {
@@ -175,8 +171,8 @@ func (s *Store) reserveFences(b *builder) claim.Fence {
 	return ceil
 }
 
-// waitDurable waits until c, or all that was visible when nothing was written, is
-// on disk. An answer may depend on nothing less.
+// waitDurable waits until c, or the latest commit if c is nil, is on disk. Reads wait too, because
+// a response must not depend on a write that a crash could undo.
 func (s *Store) waitDurable(ctx context.Context, c *commit) error {
 	if c == nil {
 		if c = s.syncer.last.Load(); c == nil {
@@ -194,7 +190,7 @@ func (s *Store) waitDurable(ctx context.Context, c *commit) error {
 	}
 }
 
-// latestCommit is the commit that an answer made of reads has to wait for.
+// latestCommit returns the newest commit if it is not yet durable, and c otherwise.
 func (s *Store) latestCommit(c *commit) *commit {
 	if last := s.syncer.last.Load(); last != nil && last.seq > s.syncer.synced.Load() {
 		return last
@@ -202,8 +198,7 @@ func (s *Store) latestCommit(c *commit) *commit {
 	return c
 }
 
-// heartbeat commits nothing but clock and sequence: it shows that the disk still
-// answers and carries the clock's high-water mark.
+// heartbeat writes an empty commit, which checks that the disk responds and persists store time.
 func (s *Store) heartbeat(ctx context.Context) error {
 	s.closeMu.RLock()
 	defer s.closeMu.RUnlock()
@@ -223,8 +218,7 @@ func (s *Store) heartbeat(ctx context.Context) error {
 	return c.err
 }
 
-// syncer is the goroutine that writes the log and waits for the disk. While it
-// syncs, further commits queue up and share the next sync.
+// syncer writes the log with group commit. Commits that arrive during one sync share the next.
 type syncer struct {
 	wal     *wal
 	last    atomic.Pointer[commit]
@@ -249,7 +243,7 @@ func (y *syncer) start(s *Store) {
 	go y.run()
 }
 
-// buffer returns memory for the operations of a commit to come.
+// buffer returns a recycled buffer for operations, or nil.
 func (y *syncer) buffer() []byte {
 	if b, ok := y.buffers.Get().(*[]byte); ok {
 		return (*b)[:0]
@@ -277,7 +271,7 @@ func (y *syncer) syncInline(c *commit) {
 	y.release()
 }
 
-// release frees the log and has the goroutine take what was queued meanwhile.
+// release marks the log idle, and wakes the goroutine if it has work.
 func (y *syncer) release() {
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -291,7 +285,7 @@ func (y *syncer) run() {
 	var group []*commit
 	for range y.wake {
 		y.mu.Lock()
-		if y.mu.busy { // release signals again
+		if y.mu.busy { // an inline sync is running, and its release wakes this loop again
 			y.mu.Unlock()
 			continue
 		}
@@ -308,7 +302,7 @@ func (y *syncer) run() {
 	}
 }
 
-// sync makes a group durable and wakes those who wait for it.
+// sync makes a group of commits durable and wakes their waiters.
 func (y *syncer) sync(group []*commit) {
 	for len(group) > 0 {
 		n, size := 1, len(group[0].ops)

@@ -17,11 +17,11 @@ import (
 // recordKeyPrefixLen is the length of a record key's prefix and tenant.
 const recordKeyPrefixLen = 1 + 8
 
-// consumerCounts is how many records each consumer has in one memtable, which has
-// no key order to skip through.
+// consumerCounts counts the records per consumer in one memtable. A memtable is unsorted, so
+// listing its consumers would otherwise take a full scan.
 type consumerCounts struct {
 	tenants map[claim.TenantID]map[string]*int
-	// The consumer of the previous call, which the next record mostly shares.
+	// prefix and count cache the last consumer, because consecutive records usually share it.
 	prefix []byte
 	count  *int
 }
@@ -29,7 +29,7 @@ type consumerCounts struct {
 func (c *consumerCounts) add(recordKey []byte, delta int) {
 	if c.count == nil || !bytes.HasPrefix(recordKey, c.prefix) {
 		if len(recordKey) < recordKeyPrefixLen {
-			return // whoever reads the record reports the damage
+			return // corrupt key; reading the record reports it
 		}
 		name, _, _ := bytes.Cut(recordKey[recordKeyPrefixLen:], []byte{0})
 		c.prefix = append(append(c.prefix[:0], recordKey[:recordKeyPrefixLen+len(name)]...), 0)
@@ -65,7 +65,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) ([]strin
 		return nil, err
 	}
 	defer s.closeMu.RUnlock()
-	names := s.memoryConsumers(q) // first: what leaves memory later is in the engine
+	names := s.memoryConsumers(q) // before the engine, so that a concurrent flush hides nothing
 	flushed, err := s.engineConsumers(ctx, q)
 	if err != nil {
 		return nil, s.wrapError("list consumers", err)
@@ -111,9 +111,9 @@ func (s *Store) engineConsumers(ctx context.Context, q storage.ConsumerQuery) (n
 	return names, nil
 }
 
-// hasRecord reports whether the engine has a key under prefix that memory has not
-// deleted. The iterator is at the prefix's first key. If that one is deleted, the search
-// continues from the end, because with growing IDs sweeps delete from the front.
+// hasRecord reports whether the engine has a key under prefix that no memtable deletes. The
+// iterator must be at the prefix's first key. If that key is deleted, the search runs backwards
+// from the last one, because sweeps delete increasing IDs from the front.
 func (s *Store) hasRecord(it *pebble.Iterator, prefix []byte) bool {
 	if !s.deletedInMemory(it.Key()) {
 		return true

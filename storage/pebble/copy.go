@@ -14,7 +14,8 @@ import (
 // copyStore implements transfer.Store.
 type copyStore struct{ registryStore }
 
-// OpenCopy opens or creates a store as one side of a copy, even if it is locked.
+// OpenCopy opens or creates the source or destination of a store copy. Unlike Open, it accepts a
+// store that a copy has locked.
 func OpenCopy(cfg Config) (transfer.Store, error) {
 	cfg.copying, cfg.NoFilter = true, true // the next server builds the filter
 	s, err := Open(cfg)
@@ -103,8 +104,8 @@ func (s copyStore) Mark(ctx context.Context) (mark []byte, locked bool, err erro
 	return mark, id.Format < 0, err
 }
 
-// SetMark implements transfer.Store. The lock is in the identity file, so it is
-// set before the mark and lifted after it.
+// SetMark implements transfer.Store. The copy lock is in the identity file and cannot change
+// atomically with the mark, so SetMark locks before the write and unlocks after it.
 func (s copyStore) SetMark(ctx context.Context, was, next []byte, locked bool) error {
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -143,7 +144,7 @@ func (s copyStore) expectMark(was []byte) error {
 	return err
 }
 
-// commitMark durably writes the mark together with what fill adds.
+// commitMark durably commits the copy's progress mark and the writes that fill adds.
 func (s copyStore) commitMark(ctx context.Context, mark []byte, fill func(*builder)) error {
 	wait, err := s.write(ctx, func(b *builder) {
 		fill(b)
@@ -172,8 +173,8 @@ func (s copyStore) Clock(context.Context) (transfer.Clock, error) {
 	return transfer.Clock{Now: now, Fence: max(s.mu.floor, claim.Fence(now))}, nil
 }
 
-// Advance implements transfer.Store. The commit carries both the clock's
-// high-water mark and the fence ceiling, which is the next server's floor.
+// Advance implements transfer.Store. The commit persists store time and the ceiling on fencing
+// tokens, from which the next server continues.
 func (s copyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	end, err := s.begin(ctx)
 	if err != nil {

@@ -74,7 +74,7 @@ func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 	return b, nil
 }
 
-// exportRecord decodes a record, and returns the size of a body stored aside.
+// exportRecord decodes a record. It returns the size of the body if that is stored separately.
 func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, error) {
 	key, err := parseRecordKey(encoded)
 	if err != nil {
@@ -134,7 +134,7 @@ func exportRegistry(b *transfer.Batch, key, value []byte) error {
 	return nil
 }
 
-// fractionBefore estimates the share of the records that sort before key.
+// fractionBefore estimates the fraction of records that sort before key.
 func (s copyStore) fractionBefore(key []byte) float64 {
 	if key[0] != recordPrefix {
 		return 0

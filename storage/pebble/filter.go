@@ -17,33 +17,33 @@ import (
 const (
 	filterBitsPerKey = 10 // with filterHashes: 0.96 % false positives when full
 	filterHashes     = 6
-	// auditEvery: one in so many negatives is read all the same. A hit is
-	// corruption.
+	// One in auditEvery negatives is checked against the store, to detect a corrupt filter.
 	auditEvery = 1024
 	// rebuildRetry is how long to wait after a rebuild that failed.
 	rebuildRetry = 10 * time.Second
 )
 
-// filter is the completeness filter: it knows every stored key, so that a key
-// it has never seen needs no read. A false negative would be corruption, so it
-// is used only once built from a full scan, every key enters it before it is
-// written, and a generation is replaced only by one that was built from a full
-// scan while writes entered both. Its bits are guarded by Store.mu; counters
-// are atomic. What enters is the hash of a key with the seed of this process, so
-// that nobody can craft collisions.
+// filter is a Bloom filter of all stored record keys, which lets the claim of a new key skip its
+// read. A false negative would grant an event twice, so three rules apply:
+//
+//   - The filter is used only after a full scan has built it.
+//   - Every key is added before its record is written.
+//   - During a rebuild, writes add their keys to both the old and the new generation.
+//
+// Keys are hashed with Store.seed, so that clients cannot craft collisions.
 type filter struct {
 	off     bool
 	keysMin int64
 	bitsMax uint64
 
 	// Guarded by Store.mu.
-	current  *blockedBloom // nil: not ready
-	next     *blockedBloom // being built; writes enter it too
-	capacity int64         // keys at which the generation in use is full
+	current  *blockedBloom // nil until built
+	next     *blockedBloom // non-nil during a rebuild
+	capacity int64         // key count that triggers a rebuild
 
 	isReady        atomic.Bool
-	count          atomic.Int64 // keys in the filter; deleted ones too
-	records        atomic.Int64 // stored, once ready; deleted ones are not among them
+	count          atomic.Int64 // keys in the filter, including deleted ones
+	records        atomic.Int64 // records in the store; valid once ready
 	size           atomic.Int64 // bytes
 	rebuild        chan struct{}
 	skipped        atomic.Int64
@@ -55,7 +55,7 @@ type filter struct {
 	building       sync.Mutex // one rebuild at a time
 }
 
-// init prepares the filter; that of an empty store is complete as it is.
+// init prepares the filter. For an empty store it is ready without a scan.
 func (f *filter) init(cfg Config, empty bool) {
 	f.off = cfg.NoFilter
 	f.keysMin = cfg.FilterKeysMin
@@ -70,8 +70,8 @@ func (f *filter) newGeneration(keys int64) *blockedBloom {
 	return newBlockedBloom(min(uint64(keys)*filterBitsPerKey, f.bitsMax))
 }
 
-// install replaces the generation in use, made of a scan that found count records,
-// and since whose beginning records have grown by more. Store.mu is held.
+// install makes b the current generation. count is the number of records that its scan found, and
+// delta is the net change since the scan started. Store.mu is held.
 func (f *filter) install(b *blockedBloom, capacity, count, delta int64) {
 	f.current, f.capacity = b, capacity
 	f.count.Store(count)
@@ -95,7 +95,7 @@ func (f *filter) testAndAdd(hash uint64) (seen, audit bool) {
 	return false, f.skipped.Add(1)%auditEvery == 0
 }
 
-// add enters a key that is about to be written.
+// add inserts the hash of a key that is about to be written.
 func (f *filter) add(hash uint64) {
 	if f.current == nil && f.next == nil {
 		return
@@ -119,8 +119,7 @@ func (f *filter) countPositives(positives, absent int) {
 	f.falsePositives.Add(int64(absent))
 }
 
-// recordCount is about how many records there are; -1 while nobody has counted them. The
-// filter's own count falls with its next generation only.
+// recordCount estimates the number of stored records, or returns -1 until the filter is built.
 func (f *filter) recordCount() int64 {
 	if !f.isReady.Load() {
 		return -1
@@ -132,7 +131,7 @@ func (f *filter) stats() storage.FilterStats {
 	keys, size := f.count.Load(), f.size.Load()
 	var fill float64
 	if size > 0 {
-		// Expected share of bits set; counting them would touch all memory.
+		// Estimate the fraction of set bits, because counting would read the whole filter.
 		fill = 1 - math.Pow(1-1/float64(size*8), float64(keys*filterHashes))
 	}
 	return storage.FilterStats{
@@ -142,7 +141,7 @@ func (f *filter) stats() storage.FilterStats {
 	}
 }
 
-// auditFailed drops a filter that has denied a stored key. Store.mu is held.
+// auditFailed discards the filter after a false negative and requests a rebuild. Store.mu is held.
 func (s *Store) auditFailed(ks *keyset) error {
 	clear(ks.values) // the call fails as a whole
 	s.filter.auditHit.Add(1)
@@ -153,8 +152,8 @@ func (s *Store) auditFailed(ks *keyset) error {
 	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 
-// runFilter builds the filter when it is not ready and rebuilds it, larger,
-// when it is full. Without a filter it only finds the leases.
+// runFilter builds the filter, and rebuilds it when it is full or fails an audit. If the filter is
+// off, it only loads the lease index.
 func (s *Store) runFilter(ctx context.Context) error {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
@@ -184,17 +183,15 @@ func (s *Store) runFilter(ctx context.Context) error {
 	}
 }
 
-// isScanned reports whether the filter and the index of leases know what was
-// stored before the store was opened.
+// isScanned reports whether the filter and the lease index have been loaded.
 func (s *Store) isScanned() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.leases.loaded && (s.filter.off || s.filter.ready())
 }
 
-// RebuildFilter builds the filter anew from a full scan while writes enter both
-// generations, and then puts it in place of the old one. The first call after Open
-// also loads the leases, even if the filter is off.
+// RebuildFilter replaces the Bloom filter with one built from a full scan, while writes continue.
+// The first call after Open also loads the lease index, even if the filter is off.
 func (s *Store) RebuildFilter(ctx context.Context) error {
 	f := &s.filter
 	f.building.Lock()
@@ -221,7 +218,7 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	}
 	f.install(next, capacity, count, f.records.Load()-before)
 	f.rebuilds.Add(1)
-	if count > capacity { // it outgrew its room while it was built
+	if count > capacity { // already over capacity, so trigger another rebuild
 		f.count.Store(capacity - 1)
 		f.countKey()
 		f.count.Store(count)
@@ -229,16 +226,15 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	return nil
 }
 
-// filterCapacity is the room for a store of so many keys. Each rebuild reads
-// every key, so a small filter grows fast. A large one takes 2 bytes for a key.
+// filterCapacity returns the capacity for a store with this many keys. Each rebuild reads every
+// key, so a small filter grows fourfold. A large one gets 2 bytes per stored key.
 func filterCapacity(keys int64) int64 {
 	const small = 16 << 20 // 20 MiB
 	return max(keys*8/5, min(keys*4, small))
 }
 
-// estimateRecords guesses how many records there are before anybody has
-// counted them: what the tables hold, versions that are not compacted yet
-// included. Too many costs memory until the next rebuild, too few a second scan.
+// estimateRecords estimates the record count from table properties, which include uncompacted
+// versions. An overestimate wastes memory, and an underestimate costs a second scan.
 func (s *Store) estimateRecords() (n int64) {
 	levels, err := s.db.SSTables(pebble.WithProperties())
 	if err != nil {

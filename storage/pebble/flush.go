@@ -15,35 +15,32 @@ import (
 )
 
 const (
-	// frozenMax is how many memtables may wait to be written out. Writers wait
-	// when the active one is full as well.
+	// frozenMax bounds the flush queue. Writers block if the active memtable is also full.
 	frozenMax = 3
 	// compactSublevels is how many flushed tables one compaction merges. More of them
 	// mean fewer rewrites, but a read of an older record checks each one's filter.
 	compactSublevels = 8
-	// sublevelsMax is how many tables may lie over each other in the engine's
-	// first level before flushes wait for compactions: each costs every read.
+	// sublevelsMax is the number of L0 sublevels at which flushes wait for compactions. Each
+	// sublevel slows down every read.
 	sublevelsMax = 24
-	// compactionWait is how long one flush waits for that. It goes on then: where
-	// compactions fail, it is what starts them again.
+	// compactionWait bounds that wait, because it takes a flush to restart failed compactions.
 	compactionWait = 2 * time.Second
 	// flushRetry is how long to wait after a flush that failed.
 	flushRetry = time.Second
-	// idleInterval is how often to look whether claims are written still. If not, what
-	// is in memory is written out: a store that rests starts again at once, and
-	// takes on the disk what its records take. Less than idleShare of a memtable is
-	// not worth a table of its own. A server that rests still writes a little, its
-	// own leases for one: less than idleGrowth of a memtable.
+	// An idle store flushes its memtable, so that it restarts quickly and its disk usage reflects
+	// its records. Even an idle server renews its job leases, so idle means writing at most
+	// MemTableBytes/idleGrowthDivisor per idleInterval. A memtable smaller than
+	// MemTableBytes/idleSizeDivisor is not worth flushing.
 	idleInterval      = 2 * time.Second
 	idleSizeDivisor   = 64
 	idleGrowthDivisor = 4096
 )
 
-// flushName is the table under way; the engine takes it over.
+// flushName is the temporary table file that a flush writes and the engine ingests.
 const flushName = "flush.sst"
 
-// freeze begins a new memtable and hands the old one to the flusher, unless
-// there is nothing in it or too many are waiting. Store.mu is held.
+// freeze queues the active memtable for flushing and starts a new one. It does nothing if the
+// memtable is empty or the queue is full. Store.mu is held.
 func (s *Store) freeze() {
 	f := &s.mu.memtables
 	if f.active.meta.seq == 0 || len(f.frozen) >= frozenMax {
@@ -56,7 +53,7 @@ func (s *Store) freeze() {
 	notify(s.flusher.wake)
 }
 
-// flusher is the goroutine that hands memtables over to the engine.
+// flusher controls the goroutine that writes frozen memtables to the engine.
 type flusher struct {
 	wake      chan struct{}
 	compacted chan struct{} // a compaction ended
@@ -69,7 +66,7 @@ func (f *flusher) init() {
 	f.quit, f.done = make(chan struct{}), make(chan struct{})
 }
 
-// stop ends the flusher. What it has not written out is in the log.
+// stop waits for the flusher to exit. Unflushed writes remain in the log.
 func (f *flusher) stop() {
 	close(f.quit)
 	<-f.done
@@ -77,7 +74,7 @@ func (f *flusher) stop() {
 
 func (f *flusher) stopping() bool { return isClosed(f.quit) }
 
-// sleep reports whether to go on after the flusher was idle for d.
+// sleep waits for d. It returns false if the flusher is stopped first.
 func (f *flusher) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -93,8 +90,8 @@ func (s *Store) runFlusher() {
 	defer close(s.flusher.done)
 	idleTicker := time.NewTicker(idleInterval)
 	defer idleTicker.Stop()
-	var previous memtableSize // at the last look
-	notify(s.flusher.wake)    // the index may need a rebuild
+	var previous memtableSize
+	notify(s.flusher.wake) // the unfinished index may need a rebuild
 	for {
 		select {
 		case <-s.flusher.quit:
@@ -112,8 +109,8 @@ func (s *Store) runFlusher() {
 	}
 }
 
-// continueBackfill runs one step of the index's rebuild, if there is one. After
-// a failure, the flusher's next wake-up retries it.
+// continueBackfill runs one step of a pending rebuild of the unfinished index. After a failure, the
+// flusher's next wake-up retries it.
 func (s *Store) continueBackfill() {
 	if s.unfinished.ready.Load() || s.cfg.hooks.noBackfill || s.corruption.Load() != nil || !s.waitForCompactions() {
 		return
@@ -125,14 +122,13 @@ func (s *Store) continueBackfill() {
 	notify(s.flusher.wake)
 }
 
-// memtableSize is how much is in which memtable.
 type memtableSize struct {
 	table *memtable
 	bytes int64
 }
 
-// freezeIdle freezes what is worth it if next to nothing was written since it was
-// seen so, and returns what is in memory now.
+// freezeIdle freezes the active memtable if it is large enough and has barely grown since the
+// previous check. It returns the size for the next check.
 func (s *Store) freezeIdle(previous memtableSize) memtableSize {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,8 +148,8 @@ func (s *Store) oldestFrozen() *memtable {
 	return s.mu.memtables.frozen[0]
 }
 
-// flushFrozen writes m out, as often as it takes, and reports whether to go on.
-// The log may not have all of m yet: what the engine has is not replayed.
+// flushFrozen flushes m, retrying until it succeeds. It returns false if the flusher is stopped. It
+// need not wait for m's commits to be logged, because replay skips flushed commits.
 func (s *Store) flushFrozen(m *memtable) bool {
 	if !s.waitForCompactions() {
 		return false
@@ -187,8 +183,8 @@ func (s *Store) flushFrozen(m *memtable) bool {
 	return true
 }
 
-// waitForCompactions holds a flush back while the engine's first level is too
-// high, and reports whether to go on.
+// waitForCompactions delays a flush while L0 has too many sublevels. It returns false if the
+// flusher is stopped.
 func (s *Store) waitForCompactions() bool {
 	timeout := time.NewTimer(compactionWait)
 	defer timeout.Stop()
@@ -208,8 +204,8 @@ func (s *Store) waitForCompactions() bool {
 	}
 }
 
-// flushDue writes out all that is in memory if any of it expires in a bucket
-// that is due: sweeps know only the engine's index.
+// flushDue flushes until no memtable has an unindexed record in expiry bucket due or earlier.
+// Sweeps need this because the expiry index covers only the engine.
 func (s *Store) flushDue(ctx context.Context, due int64) error {
 	for {
 		s.mu.Lock()
@@ -231,8 +227,8 @@ func (s *Store) flushDue(ctx context.Context, due int64) error {
 	}
 }
 
-// flush writes m into a table and hands that to the engine, together with how
-// far the engine is then and with which segment the log goes on from there.
+// flush writes m to the engine as one table. The table also records m's last commit and the log
+// segment at which replay must start.
 func (s *Store) flush(m *memtable, segment uint64) error {
 	if err := s.ingest(func(w *sstable.Writer) error { return s.writeTable(w, m, segment) }); err != nil {
 		return err
@@ -248,7 +244,7 @@ func (s *Store) ingest(write func(*sstable.Writer) error) error {
 	if err != nil {
 		return fmt.Errorf("flush: %w", err)
 	}
-	// One sync at the end would keep the disk from the log for the whole table.
+	// Sync incrementally, because one large sync at the end would stall the log's syncs.
 	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: s.opts.BytesPerSync})
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.opts.MakeWriterOptions(0, s.db.TableFormat()))
 	if err := errors.Join(write(w), w.Close()); err != nil {

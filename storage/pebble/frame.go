@@ -5,31 +5,30 @@ import (
 	"hash/crc32"
 )
 
-// What the log is made of; wal.go says why.
+// The on-disk format of the write-ahead log. wal.go explains the design.
 const (
 	blockBytes       = 4096
 	frameMagic       = 0x57617266 // "Warf"
 	segmentMagic     = 0x57617273 // "Wars"
 	frameHeader      = 32
-	frameSeals       = 1              // flag: the next segment goes on
-	firstFrameOffset = 2 * blockBytes // the segment's header stands there twice
+	frameSeals       = 1              // flag: the log continues in the next segment
+	firstFrameOffset = 2 * blockBytes // after the two copies of the segment header
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frame is what one sync made durable.
+// frame holds the commits of one sync.
 type frame struct {
-	nonce uint64 // that of its segment
-	first uint64 // sequence number of its first commit, or of the one to come
+	nonce uint64 // must match the segment's nonce
+	first uint64 // sequence number of the first commit; in a sealing frame, of the next commit
 	seals bool
 	body  []byte
-	size  int // of one copy
+	size  int // bytes in one copy, including padding
 }
 
 var zeroBlock [blockBytes]byte
 
-// finishFrame fills in the header of a frame whose body follows it in b, and
-// appends padding and the second copy.
+// finishFrame fills in the header at the start of b, and appends padding and the second copy.
 func finishFrame(b []byte, nonce, first uint64, seals bool) []byte {
 	binary.LittleEndian.PutUint32(b, frameMagic)
 	binary.LittleEndian.PutUint32(b[8:], uint32(len(b)-frameHeader))
@@ -47,8 +46,7 @@ func finishFrame(b []byte, nonce, first uint64, seals bool) []byte {
 
 func padding(n int) int { return (blockBytes - n%blockBytes) % blockBytes }
 
-// parseFrame reads one copy of a frame at the start of b, or reports that there
-// is none.
+// parseFrame parses one copy of a frame at the start of b, and reports whether it is valid.
 func parseFrame(b []byte) (frame, bool) {
 	if len(b) < frameHeader || binary.LittleEndian.Uint32(b) != frameMagic {
 		return frame{}, false
@@ -70,10 +68,8 @@ func parseFrame(b []byte) (frame, bool) {
 	}, true
 }
 
-// segmentHeader is what a segment says of itself. Its frames carry the nonce, which is
-// drawn when a segment is begun and never leaves the store: neither what a file
-// held before it was used again, nor what a caller puts into a result in the
-// shape of a frame, is taken for one.
+// segmentHeader starts a segment. Every frame repeats its random nonce, which clients never see.
+// Replay therefore ignores old frames in a recycled file, and fake frames inside a result body.
 type segmentHeader struct {
 	number uint64
 	size   int64

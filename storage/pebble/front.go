@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// memtables is what has been written and is not in the engine yet: the memtable
-// that takes writes and, oldest first, those on their way. Store.mu guards it.
+// memtables holds the writes that are not yet in the engine. The active memtable receives new
+// writes, and the frozen ones await a flush, oldest first. Store.mu guards it.
 type memtables struct {
 	active *memtable
 	frozen []*memtable
 }
 
-// get returns the newest operation on key that the engine may not have.
+// get returns the newest operation on key in any memtable.
 func (f *memtables) get(hash uint64, key []byte) (op, bool) {
 	if o, ok := f.active.get(hash, key); ok {
 		return o, true
@@ -25,7 +25,7 @@ func (f *memtables) get(hash uint64, key []byte) (op, bool) {
 	return op{}, false
 }
 
-// dueMin is the least bucket that the engine's expiry index does not know yet.
+// dueMin returns the earliest expiry bucket of any record that is not yet in the expiry index.
 func (f *memtables) dueMin() int64 {
 	least := f.active.dueMin
 	for _, m := range f.frozen {
@@ -37,8 +37,8 @@ func (f *memtables) dueMin() int64 {
 // all returns the memtables, oldest first.
 func (f *memtables) all() []*memtable { return append(slices.Clip(f.frozen), f.active) }
 
-// snapshot returns the operations of all memtables as they are now, each key's
-// oldest first. It leaves out kinds of keys that the range cannot have.
+// snapshot returns the encoded operations of all memtables, oldest first for each key. For a range
+// of registry or activity keys, it omits the other kinds of operations.
 func (f *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
 	for _, m := range f.all() {
 		if lower[0] != registryPrefix {

@@ -14,21 +14,20 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// identityName is the file that says that a store was finished and may hold
-// acknowledged claims.
+// identityName is the file that marks a store as fully created and records its format.
 const identityName = "STORE"
 
 // identityFormat is the layout of keys, records and log that this binary writes.
 const identityFormat = 3
 
-// identityFormatMin is the oldest format that it opens. Its records have no history.
+// identityFormatMin is the oldest format that this binary opens. Its records have no history.
 const identityFormatMin = 2
 
 type identity struct {
 	Format  int       `json:"format"`
 	ID      string    `json:"id"`
 	Created time.Time `json:"created"`
-	Sum     uint32    `json:"sum"` // of the other fields
+	Sum     uint32    `json:"sum"` // checksum of the other fields
 }
 
 func (id identity) sum() uint32 {
@@ -47,7 +46,7 @@ func (s *Store) readIdentity() (known bool, err error) {
 	if err := json.Unmarshal(data, &id); err != nil || id.Sum != id.sum() {
 		return false, s.corruptOnOpen("its identity file cannot be read")
 	}
-	// A copy locks a store by negating its format, which every release refuses.
+	// A store copy locks the store by negating its format, which older releases also reject.
 	if id.Format < 0 {
 		if !s.cfg.copying {
 			return false, fmt.Errorf("open store: %w", storage.ErrCopyLock)
@@ -62,7 +61,7 @@ func (s *Store) readIdentity() (known bool, err error) {
 	return true, nil
 }
 
-// writeIdentity writes the identity file and makes it and its name durable.
+// writeIdentity durably creates the identity file with a new random ID.
 func (s *Store) writeIdentity() error {
 	var raw [16]byte
 	if _, err := rand.Read(raw[:]); err != nil {
@@ -112,7 +111,7 @@ func (s *Store) upgradeFormat() error {
 	}
 	id, err := s.storedIdentity()
 	if err == nil {
-		id.Format = identityFormat * cmp.Compare(id.Format, 0) // a copy's lock stays
+		id.Format = identityFormat * cmp.Compare(id.Format, 0) // keep the sign, which is the copy lock
 		err = s.storeIdentity(id)
 	}
 	if err != nil {

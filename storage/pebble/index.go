@@ -76,8 +76,8 @@ func decodeSummary(r *claim.Record, value []byte) error {
 	return nil
 }
 
-// unfinishedIndex is the state of the index. Except for ready, it belongs to
-// Open and then to the flusher.
+// unfinishedIndex is the state of the index. Only Open and then the flusher access the fields other
+// than ready.
 type unfinishedIndex struct {
 	ready atomic.Bool
 	seq   uint64 // the engine's last commit
@@ -112,7 +112,7 @@ func writeIndexState(w *sstable.Writer, seq uint64, next []byte) error {
 	return w.Set(indexStateKey, append(binary.BigEndian.AppendUint64(nil, seq), next...))
 }
 
-// ranges returns the index's share of a memtable's range deletions.
+// ranges translates m's range deletions into range deletions of index entries.
 func (x *unfinishedIndex) ranges(m *memtable) (ranges []op) {
 	if x.stale {
 		return []op{{key: unfinishedLower, value: unfinishedUpper}}

@@ -15,32 +15,28 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Leases that end in doubt are ordered by their ends in memory only. After a
-// start, loadLeases finds them through the unfinished index.
-//
-// A record in the index may have moved on while a scan was under way: whoever
-// finds it looks at the record, and drops what is stale. No lease comes back at an
-// end that is past.
-
-// lease is the end of a lease that leaves its record in doubt.
+// lease is an entry of the lease index.
 type lease struct {
 	until claim.Time
-	key   string // of the record, encoded
+	key   string // encoded record key
 }
 
 func compareLeases(a, b lease) int {
 	return cmp.Or(cmp.Compare(a.until, b.until), cmp.Compare(a.key, b.key))
 }
 
-// leaseIndex are all of them, by their ends. Store.mu guards them.
+// leaseIndex orders by expiry the leases that would leave their records in doubt. It exists only in
+// memory, and loadLeases rebuilds it at startup. Store.mu guards it.
+//
+// A write during that rebuild can leave a stale entry, so Lapsed checks each entry against its
+// record. Removing a stale entry is safe, because no new lease expires in the past.
 type leaseIndex struct {
 	byExpiry *btreemap.BTreeMap[lease, struct{}]
-	loaded   bool // those from before the store was opened are among them
+	loaded   bool // the index includes leases from before Open
 }
 
 const leasesDegree = 32
 
-// init: an empty store has none.
 func (l *leaseIndex) init(empty bool) {
 	l.byExpiry, l.loaded = btreemap.New[lease, struct{}](leasesDegree, compareLeases), empty
 }
@@ -48,8 +44,8 @@ func (l *leaseIndex) init(empty bool) {
 func (l *leaseIndex) add(x lease)    { l.byExpiry.ReplaceOrInsert(x, struct{}{}) }
 func (l *leaseIndex) remove(x lease) { l.byExpiry.Delete(x) }
 
-// due returns up to limit of those that ended at now or before, from behind a
-// cursor, and whether there are more. The zero cursor is before all.
+// due returns up to limit expired leases that sort after the given one, and whether there are more.
+// The zero lease sorts first.
 func (l *leaseIndex) due(now claim.Time, after lease, limit int) (found []lease, more bool) {
 	l.byExpiry.AscendFunc(btreemap.GT(after), btreemap.LT(lease{until: now + 1}), func(x lease, _ struct{}) bool {
 		if len(found) == limit {
@@ -62,14 +58,14 @@ func (l *leaseIndex) due(now claim.Time, after lease, limit int) (found []lease,
 	return found, more
 }
 
-// leaseChange is what a commit does to the index.
+// leaseChange adds or removes one index entry.
 type leaseChange struct {
 	lease
 	removed bool
 }
 
-// trackLease notes what a write means for the index. old is nil for a new key,
-// rec for one that is deleted.
+// trackLease records the index changes for a write. old is nil for an insert, and rec is nil for a
+// deletion.
 func (b *builder) trackLease(key []byte, rec, old *claim.Record) {
 	was, is := old != nil && old.EndsInDoubt(), rec != nil && rec.EndsInDoubt()
 	if was && is && old.LeaseUntil == rec.LeaseUntil {
@@ -83,7 +79,6 @@ func (b *builder) trackLease(key []byte, rec, old *claim.Record) {
 	}
 }
 
-// apply makes what a builder noted true. Store.mu is held.
 func (l *leaseIndex) apply(changes []leaseChange) {
 	for _, c := range changes {
 		if c.removed {
@@ -94,8 +89,8 @@ func (l *leaseIndex) apply(changes []leaseChange) {
 	}
 }
 
-// storedLease returns the lease of a stored record, if its end leaves it in
-// doubt. Most are not in progress, and not decoded.
+// storedLease returns the index entry for an encoded record, if it needs one. It decodes only
+// records that are in progress.
 func storedLease(encoded, value []byte) (x lease, ok bool, err error) {
 	if len(value) > stateOffset && claim.State(value[stateOffset]) != claim.InProgress {
 		return lease{}, false, nil
@@ -158,7 +153,7 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 		return storage.Lapses{}, err
 	}
 	if first := (lease{until: step.After}); compareLeases(after, first) < 0 {
-		after = first // no key is empty: all that ended at After are behind it
+		after = first // its empty key sorts before all leases that expire exactly at After
 	}
 	if err := s.enter(ctx, 0); err != nil {
 		return storage.Lapses{}, err
@@ -210,7 +205,7 @@ func (s *Store) lapsed(after lease, limit int, now claim.Time) (storage.Lapses, 
 	return out, nil
 }
 
-// leaseRecord reads the record of a lease, from memory where that has it.
+// leaseRecord decodes x's record from value, or reads it from the engine if value is nil.
 func (s *Store) leaseRecord(x lease, value []byte) (rec claim.Record, err error) {
 	key, err := parseRecordKey([]byte(x.key))
 	if err != nil {
@@ -231,17 +226,16 @@ func (s *Store) forgetLeases(stale []lease) {
 	}
 }
 
-// errLeasesUnknown: Run is about to find out.
 var errLeasesLoading = fmt.Errorf("find expired leases: the store is still loading leases after startup: %w", storage.ErrUnavailable)
 
 const leaseCursor = 'l'
 
-// cursor names the place behind x.
+// cursor returns a cursor that resumes after x.
 func (x lease) cursor() []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{leaseCursor}, uint64(x.until)), x.key...)
 }
 
-// parseLeaseCursor is the inverse of cursor; no bytes are the beginning.
+// parseLeaseCursor is the inverse of cursor. An empty cursor starts at the beginning.
 func parseLeaseCursor(b []byte) (lease, error) {
 	if len(b) == 0 {
 		return lease{}, nil

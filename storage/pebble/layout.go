@@ -8,17 +8,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Every key begins with one byte that says what it is.
+// The first byte of a key gives its type. The comments show the rest of the key → the value.
 const (
-	registryPrefix = 'a' // → the registry and activity; see registry_keys.go
+	registryPrefix = 'a' // see registry_keys.go
 	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record
-	bodyPrefix     = 'b' // as the record's → a result body too large to be stored inline
-	expiryPrefix   = 'x' // bucket of expiry, sequence, part → record keys
-	metaPrefix     = 'm' // → how far the engine is, and where the log goes on; longer keys: see index.go
+	bodyPrefix     = 'b' // same as the record key → result body larger than inlineBodyMax
+	expiryPrefix   = 'x' // expiry bucket, sequence number, part → record keys
+	metaPrefix     = 'm' // nothing → engineMeta; for longer keys see unfinished_index.go
 )
 
-// inlineBodyMax is the largest result body kept in its record. Larger ones
-// have a key of their own, so that scans of records do not read them.
+// inlineBodyMax is the largest result body stored inside its record. Larger bodies are stored under
+// a separate key, so that record scans do not read them.
 const inlineBodyMax = 4 << 10
 
 var (
@@ -30,10 +30,9 @@ var (
 
 var errBadKey = errors.New("a stored key has an unknown format")
 
-// appendRecordKey encodes k. Event IDs are stored as they are: they need no
-// hash, records of one consumer lie together in the order of their IDs, and a
-// prefix of IDs is a range. The consumer cannot contain the zero byte that
-// ends it, and the event ID is last, so no two keys collide.
+// appendRecordKey encodes k. Event IDs are not hashed, so a consumer's records sort by ID and an ID
+// prefix is a key range. Keys cannot collide, because a consumer name cannot contain the zero byte
+// that terminates it.
 func appendRecordKey(dst []byte, k *claim.Key) []byte {
 	dst = append(dst, recordPrefix)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(k.Tenant))
@@ -61,17 +60,16 @@ func appendBodyKey(dst, recordKey []byte) []byte {
 	return append(dst, recordKey[1:]...)
 }
 
-// bucketWidth is the grain of the expiry index, in microseconds. One entry
-// holds many keys that were flushed together with an expiry in the same bucket,
-// so that the index costs a flush, and not each claim, one more key.
+// bucketWidth is the resolution of the expiry index, in microseconds. Records that are flushed
+// together and expire in the same bucket share an entry, which saves one key per claim.
 const bucketWidth = 1_000_000
 
 func bucketOf(expires claim.Time) int64 { return int64(expires) / bucketWidth }
 
 const expiryKeyLen = 1 + 8 + 8 + 4
 
-// expiryKey is the key of an index entry: its bucket, the last sequence number
-// of the memtable it came from, and which part of the bucket's keys it holds.
+// expiryKey returns the key of an expiry index entry. seq is the last commit of the flushed
+// memtable, and part numbers that flush's entries within the bucket.
 func expiryKey(bucket int64, seq uint64, part uint32) []byte {
 	key := make([]byte, 0, expiryKeyLen)
 	key = append(key, expiryPrefix)
@@ -80,12 +78,10 @@ func expiryKey(bucket int64, seq uint64, part uint32) []byte {
 	return binary.BigEndian.AppendUint32(key, part)
 }
 
-// expiryEntryKeysMax is how many record keys one index entry holds at most.
 const expiryEntryKeysMax = 1000
 
-// appendToExpiryEntry appends a record key to the data of an index entry. Keys come
-// in sorted order and share long prefixes, so each is stored as what differs
-// from the last.
+// appendToExpiryEntry appends a record key to an entry's value. Keys arrive sorted, so each is
+// prefix-compressed against the previous one.
 func appendToExpiryEntry(data, last, key []byte) []byte {
 	shared := commonPrefix(last, key)
 	data = binary.AppendUvarint(data, uint64(shared))
@@ -126,11 +122,11 @@ func commonPrefix(a, b []byte) int {
 	return n
 }
 
-// meta is what a commit says of the store.
+// meta is the store state that every commit persists.
 type meta struct {
 	seq  uint64
-	hwm  claim.Time  // store time; only a repair moves it back
-	ceil claim.Fence // no fence at or above it was ever given out
+	hwm  claim.Time  // high-water mark of store time; only a clock repair lowers it
+	ceil claim.Fence // greater than every fencing token issued
 }
 
 const metaLen = 24

@@ -13,10 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// listScannedMax bounds what one page looks at when filters match little.
+// listScannedMax bounds the keys scanned for one page when few match the filters.
 const listScannedMax = 10_000
 
-// List implements storage.Store. The cursor is the last key looked at.
+// List implements storage.Store. The cursor is the last key scanned.
 func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return page, err

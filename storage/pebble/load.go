@@ -12,18 +12,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A write needs its records as they are under Store.mu, but must not wait for
-// the disk there. So it reads the engine without the lock and then checks memory
-// again. Whatever was written in between is still in memory, unless a flush has
-// ended, and then the write starts over.
-
 // loadTries is how often a write reads the engine without the lock. Its last
 // try holds the lock, so that frequent flushes cannot starve it.
 const loadTries = 3
 
-// lockAndLoad takes Store.mu for a write and fills ks.values and ks.bodies. With
-// useFilter, it reads no key that the filter has never seen. After an error the
-// lock is not held.
+// lockAndLoad takes Store.mu for a write and fills ks.values and ks.bodies. With useFilter, it
+// skips keys that the Bloom filter rules out. After an error the lock is not held.
+//
+// To avoid disk reads under the lock, it releases the lock to read the engine, and then checks the
+// memtables for newer writes. If a flush finished in between, it starts over.
 func (s *Store) lockAndLoad(ctx context.Context, ks *keyset, useFilter bool) (err error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return err
@@ -128,7 +125,7 @@ func (s *Store) fetch(ctx context.Context, ks *keyset) (err error) {
 		if ks.bodies[i], err = s.readValue(appendBodyKey(nil, ks.key(i))); err != nil {
 			return err
 		}
-		if len(ks.bodies[i]) == 0 { // a purge may have taken both since the first read
+		if len(ks.bodies[i]) == 0 { // a purge may have deleted the record and body since the first read
 			if ks.values[i], err = s.readValue(ks.key(i)); err != nil {
 				return err
 			}
@@ -183,7 +180,7 @@ func (s *Store) readValue(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, s.wrapError("read", err)
 	}
-	if len(value) == 0 { // it must not pass for an absent record
+	if len(value) == 0 { // an empty value must not be mistaken for an absent record
 		err = errBadRecord
 	}
 	value = bytes.Clone(value)

@@ -8,39 +8,37 @@ import (
 	"slices"
 )
 
-// chunkBytes is the grain in which a memtable takes memory.
+// A memtable allocates memory in chunks of chunkBytes.
 const (
 	chunkBits  = 20
 	chunkBytes = 1 << chunkBits
 )
 
-// ref says where in a memtable's chunks an operation begins: the chunk above,
-// the position in it in the lower chunkBits.
+// ref locates an operation in a memtable, as chunk<<chunkBits | offset.
 type ref uint32
 
-// memtable holds the newest writes: operations one after the other in chunks
-// that never move or change, and a hash table of the newest operation on each
-// key. It has no pointers for the collector to follow and needs no order; a
-// flush sorts once. Store.mu guards it until it is frozen; what a snapshot sees
-// of it never changes.
+// memtable holds recent writes as encoded operations in append-only chunks, with a hash table of
+// the newest operation on each key. Neither contains pointers for the garbage collector to scan.
+// Keys are sorted only at flush time. Store.mu guards a memtable until it is frozen, but the bytes
+// in a snapshot never change.
 type memtable struct {
 	seed    maphash.Seed
 	chunks  [][]byte
-	slots   []uint64 // hash above, ref+1 below; 0 is empty
+	slots   []uint64 // tag<<32 | ref+1, or 0 if empty
 	used    int
 	bytes   int64
-	stale   []ref  // operations that a newer one on the same key took the place of
-	shared  []byte // what the keys of all records begin with
-	dueMin  int64  // least bucket that the expiry index has to learn of
+	stale   []ref  // operations superseded by a newer one on the same key
+	shared  []byte // common prefix of all record keys
+	dueMin  int64  // earliest expiry bucket of any opRecordDue
 	ranges  []op
-	meta    meta          // of its last commit; zero in a new one
-	flushed chan struct{} // closed when the engine has all of it
+	meta    meta          // from the last commit; zero while the memtable is empty
+	flushed chan struct{} // closed when the flush has finished
 
-	unfinished map[ref]struct{} // newest operations that are records and not COMPLETED
-	registry   []byte           // a copy of the registry's operations, so that its lists skip the records
-	activity   [][]byte         // the runs of activity operations within chunks, for the same reason
+	unfinished map[ref]struct{} // current versions of the records that are not COMPLETED
+	registry   []byte           // copy of the registry operations, so that registry scans skip records
+	activity   [][]byte         // slices of chunks that hold activity operations, for the same reason
 	consumers  consumerCounts
-	inherited  []ref // first operations on records that an older table may hold
+	inherited  []ref // first operation on each record that may also be in an older table
 }
 
 const slotsMin = 1 << 8
@@ -52,8 +50,7 @@ func newMemtable(seed maphash.Seed) *memtable {
 	}
 }
 
-// add takes the operations of one commit, and reports whether all of them could
-// be parsed.
+// add applies the operations of one commit. It returns false if one cannot be parsed.
 func (m *memtable) add(ops []byte) bool {
 	for len(ops) > 0 {
 		o, ok := parseOp(ops)
@@ -88,8 +85,7 @@ func (m *memtable) add(ops []byte) bool {
 	return true
 }
 
-// appendRun adds a part of a chunk to runs, as an extension of the last run if it
-// follows that directly.
+// appendRun appends a slice of a chunk to runs, or extends the last run if the two are adjacent.
 func appendRun(runs [][]byte, part []byte) [][]byte {
 	if n := len(runs) - 1; n >= 0 {
 		if last := runs[n]; len(last) < cap(last) && &last[:cap(last)][len(last)] == &part[0] {
@@ -100,8 +96,8 @@ func appendRun(runs [][]byte, part []byte) [][]byte {
 	return append(runs, part)
 }
 
-// track notes what an operation on a record means for the unfinished index and
-// the consumers' counts. replaced is what insert returned.
+// track updates unfinished, inherited and consumers for an operation on a record. replaced is the
+// result of insert.
 func (m *memtable) track(o *op, r ref, replaced byte) {
 	switch was, is := hasBucket(replaced), hasBucket(o.kind); {
 	case is && !was:
@@ -142,10 +138,9 @@ func (m *memtable) at(r ref) op {
 	return o
 }
 
-// insert makes r, whose bytes are raw, the newest operation on key. Where the
-// one before it was still to be indexed, r is instead: a record whose bucket
-// changed is to be indexed anyway. It returns the kind of the operation that it
-// replaces, or 0 if key is new to m.
+// insert makes r, whose bytes are raw, the newest operation on key. It returns the kind of the
+// operation that r replaces, or 0 if there is none. An opRecord that replaces an opRecordDue
+// becomes one too, so that the flush still adds the record to the expiry index.
 func (m *memtable) insert(key []byte, r ref, raw []byte) (replaced byte) {
 	if m.used >= len(m.slots)/2 {
 		m.grow()
@@ -171,7 +166,7 @@ func (m *memtable) insert(key []byte, r ref, raw []byte) (replaced byte) {
 	}
 }
 
-// tagOf is the part of a hash that a slot keeps; it also says where to look.
+// tagOf returns the hash bits that a slot stores. They also select the first slot to probe.
 func tagOf(hash uint64) uint64 { return hash >> 32 }
 
 func (m *memtable) grow() {
@@ -189,7 +184,7 @@ func (m *memtable) grow() {
 	}
 }
 
-// prefetchSlots reads the first slot of each hash; see keyBits.prefetch.
+// prefetchSlots reads the first slot of each hash; see blockedBloom.prefetch.
 func (m *memtable) prefetchSlots(hashes []uint64) {
 	var sum uint64
 	for _, hash := range hashes {
@@ -198,7 +193,7 @@ func (m *memtable) prefetchSlots(hashes []uint64) {
 	runtime.KeepAlive(sum)
 }
 
-// prefetchOps reads the first cache lines of each operation; see keyBits.prefetch.
+// prefetchOps reads the first cache lines of each operation; see blockedBloom.prefetch.
 func (m *memtable) prefetchOps(items []sortItem) {
 	const line, lines = 64, 8
 	var sum byte
@@ -232,8 +227,7 @@ func (m *memtable) find(hash uint64, key []byte) (ref, op, bool) {
 	}
 }
 
-// eachNewest calls each with the newest operation on each key, in the order in which
-// they lie in memory.
+// eachNewest visits the newest operation on each key, in write order.
 func (m *memtable) eachNewest(each func(r ref, o op)) {
 	slices.Sort(m.stale)
 	stale := m.stale

@@ -2,24 +2,24 @@ package pebble
 
 import "encoding/binary"
 
-// A commit is a run of operations. They are kept in this form in the log and in
-// memory, and only a flush turns them into the engine's own.
+// Kinds of operation. A commit is a sequence of operations, which the log and the memtables store
+// in the same encoding. A flush converts them to the engine's format.
 const (
-	opBody        = 1 + iota // put a body
+	opBody        = 1 + iota // put a result body, or a registry or activity value
 	opRecord                 // put a record
-	opRecordDue              // put a record whose expiry is new to the expiry index
-	opDelete                 // of one key
-	opDeleteRange            // of what the engine has, from key to value; never of what is in memory
+	opRecordDue              // put a record that needs a new entry in the expiry index
+	opDelete                 // delete one key
+	opDeleteRange            // delete [key, value) from the engine at flush time; memtables are unaffected
 )
 
 const (
-	opHeaderLen = 7 // kind, length of key (2), length of value (4)
-	opBucketLen = 8 // records have the bucket of their expiry after that
+	opHeaderLen = 7 // kind (1), key length (2), value length (4)
+	opBucketLen = 8 // expiry bucket, which follows the header of a record operation
 )
 
 func hasBucket(kind byte) bool { return kind == opRecord || kind == opRecordDue }
 
-// op is one operation. Its slices point into what it was parsed from.
+// op is a parsed operation. Its slices alias the parsed buffer.
 type op struct {
 	kind   byte
 	bucket int64
@@ -39,7 +39,7 @@ func beginOp(dst []byte, kind byte, bucket int64, key []byte) []byte {
 	return append(dst, key...)
 }
 
-// endOp notes the length of the value of the operation that begins at start.
+// endOp fills in the value length of the operation at offset start.
 func endOp(dst []byte, start int) {
 	head := opHeaderLen + int(binary.LittleEndian.Uint16(dst[start+1:]))
 	if hasBucket(dst[start]) {
@@ -48,7 +48,7 @@ func endOp(dst []byte, start int) {
 	binary.LittleEndian.PutUint32(dst[start+3:], uint32(len(dst)-start-head))
 }
 
-// parseOp reads the operation at the start of b, or reports that there is none.
+// parseOp parses the operation at the start of b, and reports whether it is valid.
 func parseOp(b []byte) (o op, ok bool) {
 	if len(b) < opHeaderLen {
 		return op{}, false

@@ -15,16 +15,14 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// formatVersion is the engine's on-disk format that this binary writes. It is
-// pinned: a newer library does not change stores by being linked.
+// formatVersion pins the engine's on-disk format, so that a library upgrade does not change it.
 const formatVersion = pebble.FormatValueSeparation
 
-// engineMemTableBytes is little: nothing is ever written to the engine's
-// memtable.
+// engineMemTableBytes is small, because all writes bypass the engine's own memtable.
 const engineMemTableBytes = 1 << 20
 
-// Open opens the store in cfg.Dir, or makes one where there is none. It refuses
-// with storage.ErrDamaged where anything acknowledged may be missing.
+// Open opens or creates the store in cfg.Dir. It returns storage.ErrDamaged if an acknowledged
+// write may be missing.
 func Open(cfg Config) (*Store, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -49,8 +47,7 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// makeDir makes dir and whatever above it is missing, and makes the new names
-// durable: a store whose directory is lost in a crash is lost whole.
+// makeDir creates dir and its missing parents, and syncs them so that they survive a crash.
 func makeDir(fs vfs.FS, dir string) error {
 	if _, err := fs.Stat(dir); err == nil {
 		return nil
@@ -96,9 +93,9 @@ func (s *Store) corruptOnOpen(why string) error {
 	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, why)
 }
 
-// create makes a new store. Nothing was acknowledged before the identity file
-// is durable, so what an earlier, interrupted creation left is started over;
-// anything else without an identity is refused.
+// create initializes a directory that has no identity file. That file is durable before the first
+// commit, so the remains of an interrupted creation can be overwritten. A directory with commits is
+// rejected as corrupt.
 func (s *Store) create() error {
 	if err := s.openDB(false); err != nil {
 		return err
@@ -122,8 +119,8 @@ func (s *Store) create() error {
 	return s.openExisting()
 }
 
-// holdsClaims reports whether anything was ever committed to a store. A log
-// that cannot be read is what an interrupted creation leaves.
+// holdsClaims reports whether the store has any commits. An unreadable log is not an error, because
+// an interrupted creation leaves one.
 func (s *Store) holdsClaims() (bool, error) {
 	m, err := s.readMeta()
 	if err != nil || m.seq > 0 {
@@ -140,8 +137,7 @@ func (s *Store) holdsClaims() (bool, error) {
 	return holds, err
 }
 
-// openExisting opens a finished store: the engine, what the log has beyond it,
-// and a log that goes on in a segment of its own.
+// openExisting opens the engine, replays the log, and starts the syncer and the flusher.
 func (s *Store) openExisting() error {
 	if err := s.openDB(true); err != nil {
 		return err
@@ -165,8 +161,7 @@ func (s *Store) openExisting() error {
 	return nil
 }
 
-// wrapOpenError tells damage from what may be gone at the next start: a full disk,
-// say.
+// wrapOpenError distinguishes corruption from errors that may be transient, such as a full disk.
 func (s *Store) wrapOpenError(err error) error {
 	if errors.Is(err, storage.ErrDamaged) {
 		return err
@@ -177,8 +172,7 @@ func (s *Store) wrapOpenError(err error) error {
 	return fmt.Errorf("open store: %s: %w", s.cfg.Dir, err)
 }
 
-// openDB opens the engine. It has no log of its own: all that it holds comes in
-// tables that are durable before they are part of it.
+// openDB opens the engine. Its own log is disabled, because it only ingests synced tables.
 func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()
@@ -191,14 +185,13 @@ func (s *Store) openDB(mustExist bool) error {
 		Logger:       engineLogger{s.cfg.Logger, s.cfg.Fatal},
 	}
 	shapeLevels(opts)
-	// IDs, digests and hashes do not compress: only the last level, where records
-	// stay, is worth trying.
+	// IDs and hashes compress poorly, so compress only the last level, where records stay longest.
 	opts.ApplyCompressionSettings(compression)
 	opts.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { s.cfg.Logger.Error("engine: background work failed", "cause", err) },
 		CompactionEnd:   func(pebble.CompactionInfo) { notify(s.flusher.compacted) },
-		// The engine's own answer to damage is to end the process at once. The
-		// caller whose read met it is told first, and Run ends with it.
+		// By default Pebble exits on corruption. Instead, fail the read and let Run return the
+		// error.
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			_ = s.markCorrupt(fmt.Errorf("%w: %s: %w", storage.ErrDamaged, info.Path, info.Details))
 		},
@@ -216,22 +209,21 @@ func (s *Store) openDB(mustExist bool) error {
 // overlaps the whole store, and each rewrite of a record costs about as much CPU
 // time as its claim.
 func shapeLevels(opts *pebble.Options) {
-	opts.L0CompactionThreshold = 2 * compactSublevels // the engine starts at half of it
-	opts.L0StopWritesThreshold = 2 * sublevelsMax     // flushes wait by themselves
+	opts.L0CompactionThreshold = 2 * compactSublevels // Pebble compacts at half this many sublevels
+	opts.L0StopWritesThreshold = 2 * sublevelsMax     // waitForCompactions throttles earlier
 	opts.LBaseMaxBytes = 512 << 20
 	opts.Experimental.LevelMultiplier = 5
 	opts.TargetFileSizes[0] = 4 << 20
 	for i := range opts.Levels {
 		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
-		opts.Levels[i].BlockSize = 16 << 10 // a compaction pays for each block
+		opts.Levels[i].BlockSize = 16 << 10 // fewer blocks make compactions cheaper
 	}
 	opts.Levels[len(opts.Levels)-1].BlockSize = 4 << 10 // a read decompresses a whole block
 }
 
-// engineLogger lets the engine's routine messages go and ends the process
-// where the engine says that it cannot go on: after a failed commit its
-// pipeline is broken, and an operating system that lost a write may not say so
-// twice.
+// engineLogger discards the engine's info messages and passes fatal errors to Config.Fatal. The
+// process must then exit, because the commit pipeline is broken and the operating system may report
+// a lost write only once.
 type engineLogger struct {
 	log interface {
 		Error(msg string, args ...any)
@@ -247,8 +239,7 @@ func (l engineLogger) Errorf(format string, args ...any) {
 
 func (l engineLogger) Fatalf(format string, args ...any) { l.fatal(fmt.Sprintf(format, args...)) }
 
-// writeFileAtomic writes a file that is there whole or not at all, and makes it and its name
-// durable.
+// writeFileAtomic creates or replaces a file atomically and durably.
 func writeFileAtomic(fs vfs.FS, dir, name string, data []byte) error {
 	path := fs.PathJoin(dir, name)
 	tmp := path + ".tmp"

@@ -13,23 +13,23 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// keyset holds the encoded keys of one call and their hashes.
+// keyset holds the encoded keys of one call, their hashes and the values loaded for them.
 type keyset struct {
 	buf       []byte
 	ends      []int
 	hashes    []uint64
-	values    [][]byte // by item: the stored record; deleted if there is none, nil if unknown
-	bodies    [][]byte // by item: the body, if it is stored aside
+	values    [][]byte // encoded record per item; empty if absent, nil if not loaded
+	bodies    [][]byte // separately stored body per item
 	fetched   []byte   // backs values that were read from the engine
-	positives []int    // items that the filter may know
-	audits    []int    // items that the filter denies and that are read anyway
-	engine    []int    // items that memory knows nothing of
-	table     []int32  // of repeated: item+1 by hash
+	positives []int    // items that the Bloom filter may contain
+	audits    []int    // items that the filter rules out, but that are read to check it
+	engine    []int    // items that are in no memtable and need an engine read
+	table     []int32  // hash table for hasDuplicates; each slot holds item+1
 }
 
 var keysets = sync.Pool{New: func() any { return new(keyset) }}
 
-// encodeKeys encodes n keys; a repeated one is refused.
+// encodeKeys encodes n keys, which must be distinct.
 func (s *Store) encodeKeys(n int, key func(int) *claim.Key) (*keyset, error) {
 	ks := keysets.Get().(*keyset)
 	ks.buf, ks.ends, ks.hashes, ks.positives = ks.buf[:0], ks.ends[:0], ks.hashes[:0], ks.positives[:0]
@@ -55,7 +55,6 @@ func (ks *keyset) key(i int) []byte {
 	return ks.buf[ks.ends[i-1]:ks.ends[i]]
 }
 
-// hasDuplicates reports whether two of the keys are the same.
 func (ks *keyset) hasDuplicates() bool {
 	size := 1 << bits.Len(uint(2*len(ks.hashes)))
 	if cap(ks.table) < size {
@@ -105,7 +104,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		}
 		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found, at))
 	}
-	for i := range found { // after a failure too, so that these keys count as seen
+	for i := range found { // even after an error, because failedAfterReads needs the records
 		if _, err := s.decodeLoaded(ks, i, reqs[i].Key, &found[i].Record); err != nil {
 			return failedAfterReads(found, reqs, err)
 		}
@@ -149,7 +148,7 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 	return b
 }
 
-// insert stores a fresh record unless its event is too old or there is no room.
+// insert stores a new record, unless its event is too old or the disk is full.
 func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Found, at storetime.Reading) {
 	switch {
 	case b.now >= r.InsertBefore && at.Suspect():
@@ -165,8 +164,7 @@ func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Foun
 	}
 }
 
-// dropBodyIfFull drops the body of a completion when there is hardly any room left. The
-// completion itself is always taken.
+// dropBodyIfFull omits the result body if the disk is nearly full. The completion is still stored.
 func (s *Store) dropBodyIfFull(r *claim.Record) {
 	if r.Completion != nil && len(r.Completion.Body) > 0 && s.disk.dropsBodies() {
 		r.Completion = r.Completion.Without(claim.StoreFull)
@@ -222,8 +220,7 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// change reads each record, applies a pure rule to it and writes what the rule
-// says, as one step per key.
+// change atomically reads each record, applies rule to it, and writes the result if it changed.
 func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	rule func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
 ) ([]storage.Found, error) {
@@ -270,7 +267,7 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 		case err != nil:
 			*f = storage.Found{Err: err}
 		case changed:
-			if next.Completion != f.Record.Completion { // what was acknowledged with its body keeps it
+			if next.Completion != f.Record.Completion { // never drop a body that was already acknowledged
 				s.dropBodyIfFull(&next)
 			}
 			b.put(ks.key(i), &next, &f.Record, separateBody)

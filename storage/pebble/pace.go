@@ -12,44 +12,39 @@ import (
 )
 
 const (
-	// pauseDuration is how long flushes and compactions rest for each restEvery bytes that
-	// they write, which is half a millisecond of work.
+	// Flushes and compactions sleep for pauseDuration after every pauseEvery bytes, which is about
+	// half a millisecond of work.
 	pauseDuration = time.Millisecond
 	pauseEvery    = 128 << 10
-	// busySublevels is how high the engine's first level is when they rest for each
-	// busyEvery bytes, and hurrySublevels when they do not at all: well before
-	// flushes wait for compactions at sublevelsMax.
+	// They pause less often once L0 has busySublevels, and not at all from unpacedSublevels. Both
+	// are well below sublevelsMax, at which flushes block.
 	busySublevels    = 12
 	busyPauseEvery   = 4 * pauseEvery
 	unpacedSublevels = 18
-	// fastFillInterval is the time between two full memtables under which there is no
-	// resting: at such a rate all cores have more to do than to answer.
+	// Pauses also stop if a memtable fills within fastFillInterval, as all cores are then busy.
 	fastFillInterval = time.Second
-	// backgroundWrites is what the engine calls the writes of compactions.
+	// backgroundWrites is the engine's write category for compactions. Flushes use it too.
 	backgroundWrites vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// pacer makes what writes tables in the background rest for a moment at each write,
-// unless it would fall behind. On a machine of few cores a goroutine that never waits
-// makes each hop of a call, between goroutines and from the network, wait for the end
-// of its slice of 10 ms, and calls take half a dozen hops.
+// pacer is a file system that adds short pauses to background table writes, unless they are falling
+// behind. With few cores, a goroutine that never blocks can delay each goroutine handoff by a 10 ms
+// time slice, and a request takes about six handoffs.
 type pacer struct {
 	vfs.FS
-	fillingFast atomic.Bool  // memory fills too fast for rests
-	backlogged  atomic.Bool  // memory waits for other memory to be written out
-	sublevels   atomic.Int32 // of the engine's first level, at the last flush
-	lastFreeze  time.Time    // when memory was full last; guarded by Store.mu
+	fillingFast atomic.Bool  // the last memtable filled within fastFillInterval
+	backlogged  atomic.Bool  // more than one memtable awaits a flush
+	sublevels   atomic.Int32 // L0 sublevels at the last flush
+	lastFreeze  time.Time    // guarded by Store.mu
 }
 
-// onFreeze notes that memory is full, and how many memtables wait to be written out
-// now. Store.mu is held.
+// onFreeze records that a memtable was frozen, and how many await a flush. Store.mu is held.
 func (p *pacer) onFreeze(waiting int, now time.Time) {
 	p.fillingFast.Store(now.Sub(p.lastFreeze) < fastFillInterval)
 	p.backlogged.Store(waiting > 1)
 	p.lastFreeze = now
 }
 
-// bytesPerPause is how many bytes are written between two rests.
 func (p *pacer) bytesPerPause() int {
 	sublevels := p.sublevels.Load()
 	switch {
@@ -61,7 +56,7 @@ func (p *pacer) bytesPerPause() int {
 	return pauseEvery
 }
 
-// Create is called by the engine, and by flushes in its manner.
+// Create implements vfs.FS. Files for background writes are buffered and paced.
 func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, category)
 	if err != nil || category != backgroundWrites {
@@ -72,8 +67,8 @@ func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 	return &pacedFile{File: f, pacer: p, buf: buf}, nil
 }
 
-// tableBuffers batch the engine's writes, which are of a block each. A system
-// call per block took half of a compaction's CPU time.
+// tableBuffers batch the engine's block-sized writes. A system call per block would take half of a
+// compaction's CPU time.
 var tableBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, tableBufferBytes) }}
 
 const tableBufferBytes = 256 << 10
@@ -83,7 +78,7 @@ type pacedFile struct {
 	vfs.File
 	pacer   *pacer
 	buf     *bufio.Writer
-	written int // since the last rest
+	written int // bytes since the last pause
 }
 
 func (f *pacedFile) Write(b []byte) (int, error) {

@@ -9,17 +9,12 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// A purge deletes what the engine has as ranges, which cost next to nothing
-// however much is in them, and what is in memory key by key. Each step deletes
-// what lies between the last key of the step before and its own last key. A
-// range takes effect when its memtable goes to the engine: reads do not look for
-// ranges in memory. So the last step waits for that.
+// Each purge step deletes its records from the engine with a cheap range deletion, and from the
+// memtables key by key. Reads ignore a range deletion until it is flushed, so the last step waits
+// for a flush.
 //
-// Nothing comes back by a crash: a commit holds the range and the deletions of
-// what is in memory, so in whatever memtable they are replayed, the newest
-// operation on each key is its deletion, and tables go to the engine in order.
-// A record and its body are in one commit, and so are their deletions: none is
-// found without the other.
+// A crash cannot bring records back, because both kinds of deletion are in one commit and memtables
+// are flushed in order. The same commit deletes the records' bodies.
 
 // Purge implements storage.Store. The cursor is the last key deleted.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
@@ -34,13 +29,13 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	return storage.Purged{Cursor: cursor, Looked: len(batch.keys), Deleted: len(batch.keys)}, nil
 }
 
-// purgeBatch is what a step deletes: keys, which are sorted, and their leases.
+// purgeBatch holds the sorted record keys that one step deletes, and their leases.
 type purgeBatch struct {
 	keys   [][]byte
 	leases []leaseChange
 }
 
-// add adds the record on which v stands.
+// add adds v's current record.
 func (p *purgeBatch) add(v *view) (bool, error) {
 	x, ok, err := storedLease(v.key, v.value)
 	if ok {
@@ -50,8 +45,7 @@ func (p *purgeBatch) add(v *view) (bool, error) {
 	return false, err
 }
 
-// purge deletes the keys of a step. The last step of several also waits for what
-// those before have written, and so does one that begins anew.
+// purge deletes a batch. The last step also flushes, unless the whole purge found no records.
 func (s *Store) purge(ctx context.Context, step storage.TenantStep, batch *purgeBatch, last bool) error {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
@@ -98,15 +92,15 @@ func (s *Store) purgeKeys(ctx context.Context, lower []byte, batch *purgeBatch) 
 	return s.apply(b), nil
 }
 
-// deleteInMemory deletes a key of which memory has a value. Store.mu is held.
+// deleteInMemory deletes key if a memtable has a value for it. Store.mu is held.
 func (s *Store) deleteInMemory(b *builder, key []byte) {
 	if len(s.memtableValue(maphash.Bytes(s.seed, key), key)) > 0 {
 		b.delete(key)
 	}
 }
 
-// flushNow waits until the engine has all that is in memory when it is called.
-// When it fails, that is in the log all the same, and reaches the engine later.
+// flushNow waits until all earlier writes are in the engine. After an error, they are still in the
+// log and are flushed later.
 func (s *Store) flushNow(ctx context.Context) error {
 	target := s.newestMemtable()
 	for target != nil {
@@ -115,7 +109,7 @@ func (s *Store) flushNow(ctx context.Context) error {
 			s.freeze()
 		}
 		next := target
-		if s.mu.memtables.active == target { // there is no room for it yet
+		if s.mu.memtables.active == target { // the flush queue is full
 			next = s.mu.memtables.frozen[0]
 		}
 		s.mu.Unlock()
@@ -133,7 +127,7 @@ func (s *Store) flushNow(ctx context.Context) error {
 	return nil
 }
 
-// newestMemtable is the newest one that holds anything; nil when none does.
+// newestMemtable returns the newest non-empty memtable, or nil.
 func (s *Store) newestMemtable() *memtable {
 	s.mu.Lock()
 	defer s.mu.Unlock()

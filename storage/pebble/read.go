@@ -14,13 +14,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// readAll reads a call's records and bodies outside the lock. Memory comes first:
-// what is not there is in the engine, which only ever moves on.
+// readAll reads a call's records and bodies, without holding Store.mu for the engine reads. It
+// checks the memtables first, so a concurrent flush cannot hide a record.
 func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found []storage.Found) error {
 	s.mu.Lock()
 	s.lookUp(ks)
 	s.mu.Unlock()
-	failure := s.readEngine(ctx, ks) // what was read before a failure still counts as seen
+	failure := s.readEngine(ctx, ks) // decode even after a failure, for failedAfterReads
 	for i := range found {
 		separateBody, err := s.decodeLoaded(ks, i, keys[i], &found[i].Record)
 		if err == nil && separateBody && failure == nil {
@@ -33,8 +33,7 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 	return failure
 }
 
-// iteratorReadsMin is from how many records on they are read in one go: an iterator
-// costs what a few single reads do.
+// iteratorReadsMin is the batch size from which one iterator is cheaper than point reads.
 const iteratorReadsMin = 8
 
 // readEngine fills ks.values for the items in ks.engine.
@@ -84,11 +83,11 @@ func (s *Store) readWithIterator(ctx context.Context, ks *keyset) (err error) {
 	return nil
 }
 
-// deleted is the value of a key that memory knows to be deleted.
+// deleted is the value of a key that is known to be absent. A nil value means unknown.
 var deleted = []byte{}
 
-// memtableValue returns what memory has under key: nil when it knows nothing of it.
-// Store.mu is held; the value stays as it is afterwards.
+// memtableValue returns key's newest value in the memtables, deleted for a tombstone, or nil if
+// they have neither. Store.mu is held. The value remains valid after unlocking.
 func (s *Store) memtableValue(hash uint64, key []byte) []byte {
 	o, ok := s.mu.memtables.get(hash, key)
 	switch {
@@ -105,8 +104,8 @@ func (s *Store) readLocked(hash uint64, encoded []byte, key claim.Key, rec *clai
 	return s.decode(s.memtableValue(hash, encoded), encoded, key, rec)
 }
 
-// decode decodes a record from memory, or from the engine where memory knows
-// nothing of it. It reports whether the body is stored aside.
+// decode decodes value, a result of memtableValue, or reads the engine if value is nil. It reports
+// whether the body is stored separately.
 func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
 	if value == nil {
 		engine, closer, err := s.db.Get(encoded)
@@ -126,9 +125,8 @@ func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) 
 	return separateBody, s.wrapError("read", err)
 }
 
-// readBody loads a body stored aside, outside the lock. Between the two reads a
-// sweep or a forget may have taken it, and a new life brought another: then both
-// are read again.
+// readBody loads rec's separately stored body. If the body was deleted or replaced after rec was
+// read, it reads both again under Store.mu.
 func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 	bodyKey := appendBodyKey(nil, encoded)
 	s.mu.Lock()
@@ -151,7 +149,7 @@ func (s *Store) readBody(encoded []byte, rec *claim.Record) error {
 	return s.bodyLocked(encoded, rec)
 }
 
-// bodyLocked loads a body stored aside, under Store.mu.
+// bodyLocked loads rec's separately stored body. Store.mu is held.
 func (s *Store) bodyLocked(encoded []byte, rec *claim.Record) error {
 	bodyKey := appendBodyKey(nil, encoded)
 	ok, err := s.loadBody(s.memtableValue(maphash.Bytes(s.seed, bodyKey), bodyKey), bodyKey, rec)
@@ -161,8 +159,8 @@ func (s *Store) bodyLocked(encoded []byte, rec *claim.Record) error {
 	return err
 }
 
-// loadBody puts a body from memory, or else from the engine, into rec, and
-// reports whether there is one.
+// loadBody sets rec's body from value, or from the engine if value is nil. It reports whether the
+// body exists.
 func (s *Store) loadBody(value, bodyKey []byte, rec *claim.Record) (ok bool, err error) {
 	if value == nil {
 		if value, err = s.readValue(bodyKey); err != nil {

@@ -9,11 +9,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// firstSegment is where the log of a store begins that has flushed nothing yet.
+// firstSegment is the number of a new store's first log segment.
 const firstSegment = 1
 
-// engineMeta is what the engine says of itself: the last commit that it has,
-// and the segment in which the log goes on.
+// engineMeta records the last flushed commit and the log segment at which replay starts.
 type engineMeta struct {
 	meta
 	segment uint64
@@ -34,8 +33,7 @@ func (s *Store) readMeta() (engineMeta, error) {
 	return engineMeta{m, binary.BigEndian.Uint64(v[metaLen:])}, errors.Join(err, closer.Close())
 }
 
-// recover gives the engine what only the log has, begins a new log, and returns
-// the last commit.
+// recover replays unflushed commits into the engine, starts a new log and returns the last commit.
 func (s *Store) recover() (meta, error) {
 	m, err := s.readMeta()
 	if err != nil {
@@ -69,10 +67,9 @@ func (s *Store) recover() (meta, error) {
 	return last, s.beginLog(mem, segment)
 }
 
-// beginLog begins a new segment, gives the engine all that the log before had,
-// and removes that. The old segments are gone from the disk before anything is
-// acknowledged from the new one: they are not sealed, and a start that found
-// them would take their end for that of the log.
+// beginLog starts a new segment, flushes mem and deletes the old segments. The deletion must be
+// durable before the next commit. The last old segment is unsealed, so a later replay could mistake
+// its end for the end of the log.
 func (s *Store) beginLog(mem *memtable, segment uint64) error {
 	old, err := segments(s.cfg.FS, s.cfg.Dir)
 	if err != nil {
@@ -87,7 +84,7 @@ func (s *Store) beginLog(mem *memtable, segment uint64) error {
 		return err
 	}
 	if err := s.flush(mem, number); err != nil {
-		// Nothing is in the new segment: starts that fail do not fill the disk.
+		// Delete the empty segment, so that repeated failed starts do not fill the disk.
 		return errors.Join(err, s.wal.close(), s.cfg.FS.Remove(s.wal.path(number)))
 	}
 	for _, n := range old {

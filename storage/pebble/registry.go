@@ -16,10 +16,9 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// registryStore is the registry of a Store. Its writes go where those of claims go,
-// to the log and to memory: the engine has no log of its own, and a registry
-// beside ours would lose its last changes, without a word, with the end of the
-// engine's manifest. Whoever writes holds Store.admin from the first read on.
+// registryStore implements registry.Registry. It shares the log and the memtables with claims,
+// because a direct write to the engine would be lost silently if the engine's manifest were
+// truncated. A writer holds Store.registryLock from its first read until it commits.
 type registryStore struct{ *Store }
 
 var _ registry.Registry = registryStore{}
@@ -27,12 +26,12 @@ var _ registry.Registry = registryStore{}
 // Registry returns the store's registry. It lives as long as the store.
 func (s *Store) Registry() registry.Registry { return registryStore{s} }
 
-// begin admits a call that has the registry for itself until it ends.
+// begin takes the registry lock. The caller must call end to release it.
 func (s registryStore) begin(ctx context.Context) (end func(), err error) {
 	return s.acquire(ctx, s.registryLock)
 }
 
-// acquire admits a call that holds lock until it ends.
+// acquire calls enter and takes lock. Calling end releases both.
 func (s *Store) acquire(ctx context.Context, lock chan struct{}) (end func(), err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
@@ -49,7 +48,7 @@ func (s *Store) acquire(ctx context.Context, lock chan struct{}) (end func(), er
 	return nil, err
 }
 
-// read returns the payload under key; nil where there is none.
+// read returns the payload under key, or nil if there is none.
 func (s registryStore) read(key []byte) ([]byte, error) {
 	s.mu.Lock()
 	value := s.memtableValue(maphash.Bytes(s.seed, key), key)
@@ -97,8 +96,8 @@ func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(ke
 	return nil
 }
 
-// write commits what fill puts into the builder; nothing, if it puts nothing.
-// It is called with the registry held, and waits for the disk by wait.
+// write commits the operations that fill adds, if any. The caller holds the registry lock. The
+// returned function waits until the commit is durable.
 func (s registryStore) write(ctx context.Context, fill func(*builder)) (wait func() error, err error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
@@ -134,7 +133,7 @@ func (s registryStore) state() (a registryState, err error) {
 
 // Load implements registry.Registry.
 func (s registryStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
-	end, err := s.begin(ctx) // nothing is written while the view is made
+	end, err := s.begin(ctx) // keeps the revision and the rows consistent
 	if err != nil {
 		return registry.Changes{}, err
 	}
@@ -190,8 +189,8 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 	return applied, nil
 }
 
-// commitChange does what needs the registry for itself; the disk is waited for
-// without it.
+// commitChange plans and commits p under the registry lock. It returns a function that waits for
+// durability, so that the caller can wait without the lock.
 func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (registry.Applied, func() error, error) {
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -205,7 +204,7 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	next, done, err := p.Plan(w)
 	switch {
 	case err != nil:
-		// What was refused depends on what was read.
+		// The rejection depends on the rows that were read, so they must be durable.
 		return registry.Applied{}, nil, errors.Join(s.waitDurable(ctx, s.latestCommit(nil)), err)
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
@@ -214,14 +213,14 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	return w.Next, wait, err
 }
 
-// readPlanInput reads what Plan has to see.
+// readPlanInput reads the state that p.Plan needs.
 func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, error) {
 	a, err := s.state()
 	if err != nil {
 		return nil, err
 	}
 	now := s.clock.read().Latest()
-	if s.cfg.Monotonic == nil || a.last.At.Sub(now) <= storetime.JumpMax { // a wrong clock must not date all later changes
+	if s.cfg.Monotonic == nil || a.last.At.Sub(now) <= storetime.JumpMax { // keep times monotonic, unless the last one came from a wrong clock
 		now = max(now, a.last.At)
 	}
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}, LastTenant: a.lastTenant}
@@ -283,7 +282,7 @@ func putChange(b *builder, p *registry.Prepared, w *registry.World, next []regis
 			b.delete(labelKey(o.Ref.Kind, o.Label))
 		}
 	}
-	for i := range next { // after all labels that were given up
+	for i := range next { // after the deletions, because a row may take over a freed label
 		putRow(b, &next[i])
 	}
 	for i := range p.Audit {

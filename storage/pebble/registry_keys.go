@@ -11,9 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The keys of the registry. They begin with adminPrefix, which comes before all
-// others, so that they are a run of their own in every table, and with one of
-// these. Numbers that lists are in the order of are inverted: newest first.
+// A registry key starts with registryPrefix, which sorts before all other prefixes, and one of
+// these tags. The comments show the rest of the key → the value. Times and revisions in keys are
+// inverted, so that lists return the newest first.
 const (
 	tagState       = 'm' // → last revision and its time, last tenant
 	tagRow         = 'r' // kind, name → row
@@ -22,12 +22,12 @@ const (
 	tagByTime      = 't' // kind, created, name → nothing
 	tagAudit       = 'u' // tenant, at, revision, n → audit entry
 	tagAuditByTime = 'v' // at, revision, n → its tenant
-	tagProof       = 'p' // change → what an audited change was answered
+	tagProof       = 'p' // change ID → revision and time of an audited change, to recognize retries
 	tagLease       = 'l' // name → lease
 	tagKeyUsed     = 's' // key ID → when it was last used
 	tagNote        = 'x' // name → note
 
-	tagActivity = 'y' // tenant, key → value; it must sort last, see front.snapshot
+	tagActivity = 'y' // tenant, key → value; must sort last, see memtables.snapshot
 )
 
 // registryFormat is the first byte of every value.
@@ -54,8 +54,8 @@ func appendDescending[T ~int64 | ~int](dst []byte, n T) []byte {
 	return binary.BigEndian.AppendUint64(dst, ^uint64(n))
 }
 
-// appendInverted appends a name so that names come in the reverse of their order, if
-// they are of one length. Doing it twice gives the name.
+// appendInverted appends name with its bits inverted, so that names of equal length sort in
+// reverse. It is its own inverse.
 func appendInverted[T string | []byte](dst []byte, name T) []byte {
 	for i := range len(name) {
 		dst = append(dst, ^name[i])
@@ -63,7 +63,7 @@ func appendInverted[T string | []byte](dst []byte, name T) []byte {
 	return dst
 }
 
-// ownerKey and timeKey are the entries of a finding or a job in the lists.
+// ownerKey returns the per-tenant index key of a finding or job. timeKey returns the global one.
 func ownerKey(s *registry.Stored) []byte {
 	return appendInverted(appendDescending(ownerPrefix(s.Ref.Kind, s.Tenant), s.Created), s.Ref.Name)
 }
@@ -88,15 +88,14 @@ func auditTimeKey(e *registry.AuditEntry) []byte {
 	return appendAuditPosition(registryKey(tagAuditByTime, 24), e)
 }
 
-// auditPositionLen is the length of what auditPlace appends.
 const auditPositionLen = 24
 
 func appendAuditPosition(dst []byte, e *registry.AuditEntry) []byte {
 	return appendDescending(appendDescending(appendDescending(dst, e.At), e.Revision), e.N)
 }
 
-// withChecksum is a value with its checksum, which is over the key too: a value that
-// turns up under another one is damage.
+// withChecksum prefixes payload with the format and a checksum. The checksum covers the key too, so
+// a value under the wrong key is detected as corrupt.
 func withChecksum(key, payload []byte) []byte {
 	out := make([]byte, registryHeaderLen, registryHeaderLen+len(payload))
 	out[0] = registryFormat
@@ -108,7 +107,7 @@ func registryChecksum(key, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, payload)
 }
 
-// checkedPayload returns the payload of a value.
+// checkedPayload verifies a value's format and checksum, and returns its payload.
 func checkedPayload(key, value []byte) ([]byte, error) {
 	if len(value) < registryHeaderLen || value[0] != registryFormat ||
 		binary.BigEndian.Uint32(value[1:]) != registryChecksum(key, value[registryHeaderLen:]) {
@@ -117,12 +116,11 @@ func checkedPayload(key, value []byte) ([]byte, error) {
 	return value[registryHeaderLen:], nil
 }
 
-// badRegistryValue says that what is stored under key cannot be read.
 func badRegistryValue(key []byte) error {
 	return fmt.Errorf("%w: registry key %x", errBadRecord, key)
 }
 
-// registryState is the registry's row of its own.
+// registryState holds the last applied change and the highest tenant ID.
 type registryState struct {
 	last       registry.Applied
 	lastTenant claim.TenantID
@@ -153,7 +151,7 @@ func rowPayload(s *registry.Stored) []byte {
 	return codec.AppendBytes(codec.AppendBytes(b, s.Label), s.Doc)
 }
 
-// readRow reads a row out of its key and payload. It copies what it keeps.
+// readRow decodes a row. The result does not alias key or payload.
 func readRow(key, payload []byte) (registry.Stored, error) {
 	var s registry.Stored
 	if len(key) < 3 || len(payload) < 1+len(s.Change) {
@@ -201,7 +199,8 @@ func readNote(key, payload []byte) (registry.Note, error) {
 	return n, nil
 }
 
-// afterCursor returns where a list goes on: behind the key that its cursor is.
+// afterCursor returns the lower bound for the page after cursor, which is the last key scanned. A
+// cursor must have at least length bytes after prefix.
 func afterCursor(prefix, cursor []byte, length int) (lower []byte, err error) {
 	if len(cursor) == 0 {
 		return prefix, nil

@@ -56,8 +56,7 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	return err
 }
 
-// changeLease stores what change makes of a lease, if it says that there is
-// anything to store, and waits for the disk.
+// changeLease calls change on the named lease, and durably stores the result if it returns true.
 func (s registryStore) changeLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (registry.Lease, error) {
 	l, wait, err := s.commitLease(ctx, name, change)
 	if err == nil {

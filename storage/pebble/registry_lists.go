@@ -26,7 +26,7 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 		return page, storage.ErrCursor
 	}
 	upper := successor(prefix)
-	if q.Until != 0 { // newest first: what is before Until comes behind it
+	if q.Until != 0 { // keys sort newest first, so Until sets the lower bound
 		lower = slices.MaxFunc([][]byte{lower, appendDescending(slices.Clone(prefix), q.Until-1)}, bytes.Compare)
 	}
 	if q.From != 0 {
@@ -57,7 +57,8 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	return page, nil
 }
 
-// auditEntry reads the entry that a list stands at.
+// auditEntry decodes an audit entry. With all, key and payload come from the cross-tenant index,
+// and it reads the entry that they point to.
 func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.AuditEntry, err error) {
 	position := key[len(key)-auditPositionLen:]
 	number := func(at int) int64 { return int64(^binary.BigEndian.Uint64(position[at:])) }
@@ -75,7 +76,7 @@ func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.Aud
 	if len(payload) < len(e.Change) {
 		return e, badRegistryValue(key)
 	}
-	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // of auditKey
+	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // see auditKey
 	copy(e.Change[:], payload)
 	registry.DecodeAudit(payload[len(e.Change):], &e)
 	return e, nil
@@ -109,8 +110,7 @@ func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.
 	return page, nil
 }
 
-// list calls take with the rows of one page. The cursor is the last key looked
-// at.
+// list calls take with each row of one page. The cursor is the last key scanned.
 func (s registryStore) list(ctx context.Context, l *registry.List, take func(*registry.Stored)) (cursor []byte, err error) {
 	tenant, all := l.Scope.Tenant()
 	prefix := ownerPrefix(l.Kind, tenant)

@@ -40,8 +40,8 @@ func (s registryStore) commitNote(ctx context.Context, name string, doc []byte, 
 	})
 }
 
-// expiredNotes are the keys of some that are over. There is no index of their ends, so each
-// call looks at some notes more, and begins anew behind the last one.
+// expiredNotes returns the keys of some expired notes. Notes have no expiry index, so each call
+// scans a few, continuing from the previous call and wrapping around at the end.
 func (s registryStore) expiredNotes(ctx context.Context) (keys [][]byte, err error) {
 	now, _ := s.clock.now()
 	from, seen := s.noteSweepCursor, 0
@@ -63,7 +63,7 @@ func (s registryStore) eachNote(ctx context.Context, prefix string, do func(key 
 	return s.eachNoteFrom(ctx, nil, prefix, do)
 }
 
-// eachNoteFrom leaves out those whose keys are before from; nil: none.
+// eachNoteFrom is like eachNote, but starts at key from if that is not nil.
 func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, do func(key []byte, n *registry.Note) bool) error {
 	lower := namedKey(tagNote, prefix)
 	upper := successor(lower)
@@ -102,7 +102,7 @@ func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byt
 	return swapped, err
 }
 
-// changeNote has change change a live note, and reports whether it did.
+// changeNote calls change on an unexpired note, and durably stores the result if it returns true.
 func (s registryStore) changeNote(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (registry.Note, bool, error) {
 	n, changed, wait, err := s.commitNoteChange(ctx, name, change)
 	if err == nil {

@@ -10,12 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// errCorruptLog is what is wrong with a log. A store with such a log is not opened.
 var errCorruptLog = errors.New("the write-ahead log is corrupt")
 
-// replay reads the log from segment number on and calls each with every commit
-// after seq, in order, and the segment it is in. It fails with errLog where
-// anything that was acknowledged may be missing.
+// replay reads the log from the given segment, and calls each for every commit after seq, in order.
+// It returns errCorruptLog if an acknowledged commit may be missing.
 func replay(fs vfs.FS, dir string, number, seq uint64, each func(segment uint64, m meta, ops []byte) error) error {
 	r := replayer{seq: seq, each: each}
 	for {
@@ -68,10 +66,9 @@ func readHeader(data []byte) (h segmentHeader, ok bool) {
 	return segmentHeader{}, false
 }
 
-// replayer walks frames.
 type replayer struct {
-	seq  uint64 // last commit that the engine has, or that was handed out
-	next uint64 // first commit of the frame to come; 0 before the first frame
+	seq  uint64 // last commit that was flushed or replayed
+	next uint64 // expected first commit of the next frame; 0 before the first frame
 	each func(segment uint64, m meta, ops []byte) error
 }
 
@@ -93,8 +90,8 @@ func (r *replayer) segment(number, nonce uint64, data []byte) (sealed bool, err 
 	return false, nil
 }
 
-// checkUnused makes sure that the log does not go on in a segment, which may have
-// been prepared, though the one before it is not sealed.
+// checkUnused checks that the segment after an unsealed one has no frames. The file may exist,
+// because segments are preallocated.
 func (r *replayer) checkUnused(fs vfs.FS, dir string, number uint64) error {
 	data, err := readFile(fs, fs.PathJoin(dir, segmentName(number)))
 	if errors.Is(err, os.ErrNotExist) {
@@ -115,9 +112,8 @@ func (r *replayer) checkUnused(fs vfs.FS, dir string, number uint64) error {
 	return nil
 }
 
-// find returns the frame that begins at off, from its second copy if need be.
-// There is none at the end of the log, and then nothing valid may come later
-// either: that would mean that something in between is lost.
+// find returns the frame at off, using its second copy if the first is corrupt. It returns false at
+// the end of the log. A valid frame further on is an error, because it proves data loss.
 func (r *replayer) find(nonce uint64, data []byte, off int) (frame, bool, error) {
 	for at := off; at < len(data); at += blockBytes {
 		f, ok := parseFrame(data[at:])
@@ -136,7 +132,7 @@ func (r *replayer) find(nonce uint64, data []byte, off int) (frame, bool, error)
 	return frame{}, false, nil
 }
 
-// frame hands out the commits of one frame that are not known yet.
+// frame replays the commits in f that come after r.seq.
 func (r *replayer) frame(number uint64, f frame) error {
 	r.next = f.first
 	for body := f.body; len(body) > 0; {

@@ -17,36 +17,35 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The lost store's fencing tokens came from its floor or from its clock. A
-// restore starts above both without trusting this machine's clock.
+// The original store may have issued more fencing tokens after the backup. Each came from its clock
+// or its floor (minimum token). A restore skips past both, even if the local clock is wrong.
 const (
-	// restoreFloorJump exceeds what restarts and takeovers add to the floor.
+	// restoreFloorJump exceeds the amount by which restarts and takeovers raise the floor.
 	restoreFloorJump = 24 * time.Hour
-	// restoreClockJump exceeds how long a store runs on after a backup. It is
-	// added to a time, not to the floor, so repeated restores do not add it up.
+	// restoreClockJump exceeds how long a store keeps running after a backup. It is added to the
+	// time rather than the floor, so it does not accumulate over repeated restores.
 	restoreClockJump = 10 * 365 * 24 * time.Hour
 )
 
-// restoringName is a file in a directory that a restore was begun in. Without it half a
-// restore would look like a place for a new store, which knows of no event.
+// restoringName is a marker file that exists during a restore. Without it, Open could mistake an
+// interrupted restore for a new, empty store.
 const restoringName = "RESTORING"
 
-// RestoreConfig says what is restored where.
+// RestoreConfig configures Restore.
 type RestoreConfig struct {
-	// From is the backup, Dir the store's directory, which is made. Required.
+	// From is the backup directory. Dir is the store directory to create. Both are required.
 	From, Dir string
 	// Clock is the time of the restore; required. FS is vfs.Default when nil.
 	Clock func() time.Time
 	FS    vfs.FS
-	// Finish is called with the open store, before there is one for anybody else: to say in
-	// it what was lost. nil: nobody says so.
+	// Finish, if set, is called with the restored store before any other process can open it. It
+	// can record there that writes after the backup were lost.
 	Finish func(ctx context.Context, s *Store, m *Manifest) error
 }
 
-// Restore makes a store of a backup: every file is checked while it is copied, everything
-// in them is read, fences go on above all that the lost store may have given out, and the
-// store's clock does not run behind the time of the restore. Until it has returned without
-// an error there is no store in Dir that anybody can open.
+// Restore creates a store from a backup. It verifies every file and record, advances fencing tokens
+// past any that the original store may have issued, and advances store time to the present. The
+// store in Dir cannot be opened unless Restore succeeds.
 func Restore(ctx context.Context, r RestoreConfig) (*Manifest, error) {
 	if r.From == "" || r.Dir == "" || r.Clock == nil {
 		return nil, errors.New("restore: From, Dir and Clock are required")
@@ -79,7 +78,6 @@ func Restore(ctx context.Context, r RestoreConfig) (*Manifest, error) {
 	return m, nil
 }
 
-// checkDirEmpty reports what is in the way in Dir.
 func (r *RestoreConfig) checkDirEmpty() error {
 	names, err := r.FS.List(r.Dir)
 	switch {
@@ -95,12 +93,11 @@ func (r *RestoreConfig) checkDirEmpty() error {
 	return nil
 }
 
-// finish opens the store, reads all that it has, has it say what was lost, and lets others
-// open it.
+// finish verifies the store's contents, calls r.Finish and removes the marker file.
 func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 	s, err := Open(Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock, restoring: true})
 	if errors.Is(err, storage.ErrDamaged) {
-		return fmt.Errorf("%w: %w", ErrBackup, err) // the copy is what the backup is
+		return fmt.Errorf("%w: %w", ErrBackup, err) // the checksums matched, so the backup itself is corrupt
 	}
 	if err != nil {
 		return err
@@ -118,7 +115,7 @@ func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 	return syncDir(r.FS, r.Dir)
 }
 
-// copyFiles copies all files, and no others, and checks each.
+// copyFiles copies and verifies the files in the manifest.
 func (r *RestoreConfig) copyFiles(ctx context.Context, m *Manifest) error {
 	from, to := r.FS.PathJoin(r.From, backupDB), r.FS.PathJoin(r.Dir, "db")
 	if err := m.checkNoExtraFiles(r.FS, from); err != nil {
@@ -149,7 +146,7 @@ func (r *RestoreConfig) copyFile(from, to string, want *ManifestFile) (err error
 		return err
 	}
 	h := sha256.New()
-	n, err := io.Copy(io.MultiWriter(h, out), in) // the sum first: a file system may use up what it writes
+	n, err := io.Copy(io.MultiWriter(h, out), in) // hash first, because vfs.File.Write may modify the buffer
 	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
 		return fmt.Errorf("copy %s: %w", want.Name, err)
 	}
@@ -159,8 +156,8 @@ func (r *RestoreConfig) copyFile(from, to string, want *ManifestFile) (err error
 	return nil
 }
 
-// initStore gives the copy a log that says that time has passed, and then the identity that
-// makes it a store.
+// initStore logs a commit that advances store time and fencing tokens, and then writes the identity
+// file.
 func (r *RestoreConfig) initStore() error {
 	s := &Store{cfg: Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock}.withDefaults()}
 	if err := s.openDB(true); err != nil {

@@ -10,11 +10,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// scanChunk is how many keys are noted under one hold of Store.mu, which the
-// filter's bits need.
+// scanChunk is how many keys a scan adds to the filter each time it takes Store.mu.
 const scanChunk = 256
 
-// scanPauseEvery is after how many keys a scan rests: about half a millisecond of work.
+// scanPauseEvery is the number of keys between pauses, about half a millisecond of work.
 const scanPauseEvery = 4 * scanChunk
 
 // readKeys adds every stored key to next and returns how many there are.
@@ -39,8 +38,7 @@ func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, 
 	return count, err
 }
 
-// scanRecords calls each with every record as it is stored. Reading through the
-// whole store also finds damage that nobody has read yet.
+// scanRecords calls each with every encoded record. This also detects latent corruption.
 func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) error) (err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
@@ -58,7 +56,7 @@ func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) er
 			}
 		}
 		if n%scanPauseEvery == 0 {
-			time.Sleep(pauseDuration) // see pace
+			time.Sleep(pauseDuration) // see pacer
 		}
 		if err := each(v.key, v.value); err != nil {
 			return err

@@ -7,9 +7,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// failedAfterReads is the result of a call that failed partway. If it had read
-// a record or rejected an item by then, each item fails separately and keeps
-// that knowledge, so that its claim does not fail open. reqs is nil for a read.
+// failedAfterReads builds the result of a call that failed partway. If the call had already found a
+// record or rejected an item, it returns per-item errors. Keys that exist are marked with
+// storage.KeySeen, so that their claims do not fail open. reqs is nil for Get.
 func failedAfterReads(found []storage.Found, reqs []claim.Request, err error) ([]storage.Found, error) {
 	known := false
 	for i := range found {
@@ -17,7 +17,7 @@ func failedAfterReads(found []storage.Found, reqs []claim.Request, err error) ([
 		case f.Err != nil:
 			known = true
 		case f.Record.State == claim.Absent, reqs != nil && f.Record.AttemptID == reqs[i].Attempt && f.Record.Version == 1:
-			*f = storage.Found{Err: err} // at most the attempt's own insert
+			*f = storage.Found{Err: err} // no record, or only the one that this attempt inserted
 		default:
 			*f, known = storage.Found{Err: storage.KeySeen(err)}, true
 		}

@@ -13,14 +13,12 @@ type sortItem struct {
 	r      ref
 }
 
-// plainSortMax is the size under which whole keys are compared.
+// plainSortMax is the largest group that is sorted by comparing whole keys.
 const plainSortMax = 16
 
-// sort sorts operations of a memtable by key. Keys begin alike (tenant,
-// consumer) and lie all over memory, so eight bytes of each, from where they
-// first differ, are kept beside it and compared; those that are equal so far
-// are sorted again by the bytes after. The caller has filled in the first
-// prefixes, from the end of what is shared.
+// sort sorts memtable operations by key. Keys have long common prefixes and are scattered in
+// memory, so it compares an 8-byte excerpt stored in each item, and re-sorts ties by later bytes.
+// The caller sets each item's prefix to the 8 key bytes at offset shared.
 func (m *memtable) sort(items []sortItem, shared int) {
 	slices.SortFunc(items, func(a, b sortItem) int { return cmp.Compare(a.prefix, b.prefix) })
 	for from, i := 0, 1; i <= len(items); i++ {
@@ -40,7 +38,7 @@ func (m *memtable) sortEqual(items []sortItem, shared int) {
 	if len(items) > plainSortMax {
 		more = m.sharedPrefix(items)
 	}
-	if more == shared { // few, or keys that end before they differ
+	if more == shared { // a small group, or a key that ends at offset shared
 		slices.SortFunc(items, func(a, b sortItem) int { return bytes.Compare(m.at(a.r).key, m.at(b.r).key) })
 		return
 	}

@@ -1,11 +1,10 @@
-// Package pebble is the embedded driver: claims of one process on one disk, in
-// CockroachDB's storage engine. It keeps the whole contract of package storage;
-// it refuses to be opened twice, to start on damage, and to acknowledge what is
-// not durable twice over.
+// Package pebble is the embedded storage driver. It keeps claims on a local disk in Pebble,
+// CockroachDB's storage engine (called "the engine" here). Only one process can open a store, and a
+// corrupt store does not open.
 //
-// A write goes to the log (wal.go) and to memory (memtable.go), and from there,
-// many at once, as a table to the engine (flush.go). A start replays what the
-// engine has not got yet (replay.go, recover.go).
+// The driver has its own write-ahead log (wal.go) and memtables (memtable.go). A write is
+// acknowledged once two copies are durable in the log. Full memtables are flushed to the engine as
+// tables (flush.go). Open replays unflushed commits (recover.go).
 package pebble
 
 import (
@@ -38,69 +37,63 @@ const (
 	LogSegmentBytesDefault = 64 << 20
 )
 
-// memTableBytesMax keeps what a memtable holds within the reach of its refs.
+// memTableBytesMax keeps a memtable addressable by 32-bit refs.
 const memTableBytesMax = 1 << 30
 
-// Config says where a store lives and how it behaves. Zero values mean the
-// defaults.
+// Config configures a store. Zero values select the defaults.
 type Config struct {
-	// Dir holds everything of the store. Required; created when missing.
+	// Dir is the store's directory, which is created if missing. Required.
 	Dir string
 	// FS is the file system; the operating system's when nil.
 	FS vfs.FS
 	// Clock is the wall clock. Required.
 	Clock func() time.Time
-	// Monotonic is time elapsed since any fixed moment of this process; with it
-	// a wall clock that jumps is noticed. Nil turns that off.
+	// Monotonic returns the time elapsed since a fixed moment. It is used to detect jumps of the
+	// wall clock. Nil disables the detection.
 	Monotonic func() time.Duration
-	// Logger takes what an operator should know. Discarded when nil.
+	// Logger receives operational messages. Nil discards them.
 	Logger *slog.Logger
 	// SweepGrace is how long expired records are kept before a sweep may delete
 	// them. claim.SweepGrace when 0.
 	SweepGrace time.Duration
-	// CacheBytes bounds the block cache. MemTableBytes is how much is written
-	// before it goes to the engine; up to frozenMax+1 times as much is in memory
-	// while that takes its time.
+	// CacheBytes bounds the block cache. MemTableBytes is the size at which a memtable is flushed.
+	// Up to four memtables exist when flushes fall behind.
 	CacheBytes    int64
 	MemTableBytes uint64
-	// LogSegmentBytes is the size of a full-grown segment of the log. Everything
-	// is in it twice; as many exist as hold what is in memory, and a few spares.
+	// LogSegmentBytes is the size to which log segments grow. The log holds two copies of every
+	// unflushed write, plus a few spare segments.
 	LogSegmentBytes int64
 	// NoFilter turns the negative-lookup filter off: every claim reads first.
 	NoFilter bool
-	// FilterKeysMin is the least capacity of the filter, in keys of 1.25 bytes
-	// each; it grows when it is full. FilterBytesMax
-	// bounds its memory: a fuller filter only costs reads.
+	// FilterKeysMin is the filter's minimum capacity in keys, at 1.25 bytes each. The filter grows
+	// up to FilterBytesMax. Beyond that, more keys only cause more reads.
 	FilterKeysMin  int64
 	FilterBytesMax int64
-	// StallMax is how long a sync may take before the store counts as stalled
-	// and answers ErrUnavailable.
+	// StallMax is how long a sync may take before new calls fail with storage.ErrUnavailable.
 	StallMax time.Duration
-	// FreeClaimsMin and FreeBodiesMin are the free bytes under which new claims
-	// are refused, and under which result bodies are dropped.
+	// New claims are rejected when free disk space is below FreeClaimsMin bytes. Result bodies are
+	// dropped when it is below FreeBodiesMin.
 	FreeClaimsMin uint64
 	FreeBodiesMin uint64
-	// Fatal is called when the engine cannot go on after an I/O error; it must
-	// end the process. It panics when nil, on a goroutine of the store's own
-	// or, under storage.AllowInline, on a caller's.
+	// Fatal is called after an unrecoverable I/O error and must exit the process. The default
+	// panics. It runs on a background goroutine or, with storage.AllowInline, on a caller's.
 	Fatal func(message string)
 
-	// hooks let tests stop at the places where races live.
 	hooks hooks
 
-	restoring bool // Restore opens what nobody else may open yet
-	copying   bool // OpenCopy opens what a copy has locked
-	readOnly  bool // VerifyBackup looks at what stays as it is
+	restoring bool // ignore the marker of an unfinished restore
+	copying   bool // ignore the lock of a store copy
+	readOnly  bool // open the engine read-only
 }
 
-// hooks are called, where set, at the named places.
+// hooks let tests pause a call where a race can occur.
 type hooks struct {
 	inline       bool   // every caller allows inline syncs
 	sweepFound   func() // between finding candidates and deleting them
 	lapsedFound  func() // between finding leases and reading their records
-	registryRead func() // between the revision of the registry and its rows
+	registryRead func() // between reading the registry's revision and its rows
 	fetched      func() // between a write's unlocked reads and its lock
-	noBackfill   bool   // the test runs the steps of the index's rebuild
+	noBackfill   bool   // the test drives the rebuild of the unfinished index
 }
 
 func (c Config) withDefaults() Config {
@@ -152,50 +145,48 @@ func (c Config) validate() error {
 type Store struct {
 	cfg   Config
 	db    *pebble.DB
-	opts  *pebble.Options // of db
+	opts  *pebble.Options
 	lock  *pebble.Lock
 	wal   *wal
-	seed  maphash.Seed // of this process: nobody can craft collisions
+	seed  maphash.Seed // random, so that clients cannot craft hash collisions
 	clock clock
 
 	oldFormat atomic.Bool // see upgradeFormat
 	upgrading sync.Mutex
 
-	// mu serialises what reads and then writes, from the filter's test until
-	// the write is visible. Claims read the engine outside it; see load.go.
+	// mu serializes read-modify-write operations. Their engine reads happen outside it; see
+	// lockAndLoad.
 	mu struct {
 		sync.Mutex
 		memtables   memtables
 		leases      leaseIndex
 		last        meta        // last commit
-		floor       claim.Fence // new fences are at least this
-		flushFailed error       // the last flush failed with it
-		flushes     uint64      // memtables that have left memory
-		swept       int         // keys of index entries that were used up since a sweep last ended
+		floor       claim.Fence // minimum for new fencing tokens
+		flushFailed error       // error of the last flush, or nil
+		flushes     uint64      // number of finished flushes
+		swept       int         // keys that sweeps have scanned since they last requested a flush
 	}
-	flushDone    sync.Cond // a memtable was flushed, or could not be; on mu
+	flushDone    sync.Cond // signaled when a flush succeeds or fails; uses mu
 	filter       filter
 	unfinished   unfinishedIndex
 	syncer       syncer
 	flusher      flusher
 	pacer        pacer
 	disk         diskStatus
-	registryLock chan struct{} // holds a token while somebody writes to the registry
-	activityLock chan struct{} // the same for activity rows
-	// noteSweepCursor is the key behind the last note that was looked at; nil: begin anew. The
-	// token of admin guards it.
+	registryLock chan struct{} // cancelable mutex for the registry
+	activityLock chan struct{} // cancelable mutex for activity rows
+	// noteSweepCursor is the key at which expiredNotes resumes. registryLock guards it.
 	noteSweepCursor []byte
 	corruption      atomic.Pointer[error]
-	closeMu         sync.RWMutex  // held for reading by every call; Close takes it
-	closeOnce       sync.Once     // Close happens once
+	closeMu         sync.RWMutex // held for reading by every call; Close takes it
+	closeOnce       sync.Once
 	closing         chan struct{} // closed when Close begins
 }
 
 var _ storage.Store = (*Store)(nil)
 
-// Run does the store's work in the background until ctx ends: it builds and
-// rebuilds the filter and watches the disk. It returns nil when ctx ends, and
-// an error when the store must not be used further.
+// Run maintains the Bloom filter and monitors the disk. It returns nil when ctx is done, or an
+// error if the store must no longer be used.
 func (s *Store) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -218,7 +209,7 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Ready reports whether the store would take a claim now.
+// Ready returns nil if the store can accept a new claim.
 func (s *Store) Ready(context.Context) error {
 	if err := s.checkUsable(); err != nil {
 		return err
@@ -231,7 +222,7 @@ func (s *Store) Ready(context.Context) error {
 
 func (s *Store) isClosing() bool { return isClosed(s.closing) }
 
-// checkUsable reports why the store cannot be asked at all, if so.
+// checkUsable returns an error if the store is closed, corrupt or stalled.
 func (s *Store) checkUsable() error {
 	if s.isClosing() {
 		return storage.ErrClosed
@@ -245,8 +236,7 @@ func (s *Store) checkUsable() error {
 	return nil
 }
 
-// enter admits a call. Unless it fails, the caller leaves with s.life.RUnlock;
-// Close waits for that.
+// enter admits a call and blocks Close. On success, the caller must call s.closeMu.RUnlock.
 func (s *Store) enter(ctx context.Context, items int) error {
 	if items > claim.BatchItemsMax {
 		return storage.ErrBatchTooLarge
@@ -262,8 +252,7 @@ func (s *Store) enter(ctx context.Context, items int) error {
 	return nil
 }
 
-// wrapError translates an error of the engine. Damage is remembered: nothing is
-// answered from a damaged store.
+// wrapError maps an engine error to a storage error. After corruption, all later calls fail.
 func (s *Store) wrapError(action string, err error) error {
 	switch {
 	case err == nil:
@@ -283,7 +272,7 @@ func (s *Store) markCorrupt(err error) error {
 	return err
 }
 
-// Stats returns counters that cost no scan.
+// Stats implements storage.Store. It scans no records.
 func (s *Store) Stats(context.Context) (storage.Stats, error) {
 	s.closeMu.RLock()
 	defer s.closeMu.RUnlock()
@@ -299,8 +288,7 @@ func (s *Store) Stats(context.Context) (storage.Stats, error) {
 	}, nil
 }
 
-// Close waits for calls under way and closes the store. Everything
-// acknowledged is durable already; closing only frees it for the next process.
+// Close waits for calls in flight and releases the store. Acknowledged writes are already durable.
 func (s *Store) Close() error {
 	err := storage.ErrClosed
 	s.closeOnce.Do(func() {

@@ -15,27 +15,26 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A sweep walks the engine's expiry index from Sweep.After; what is in memory
-// and due is written out first. An entry lists keys that were flushed together
-// with an expiry in one bucket; their records are read outside the lock, and
-// deleted under it if they are still due. A record whose expiry has
-// moved has a later entry. Entries whose bucket is due as a whole are used up
-// and go, as one range, with the records.
+// A sweep flushes memtables with due records, and then walks the expiry index from Sweep.After. It
+// reads the listed records without Store.mu, and deletes them under it if they are still due. It
+// can skip a record whose expiry moved, because that record has another entry. If an entry's whole
+// bucket is due, the entry is consumed and deleted in the same commit.
 
-// found is what one step of a sweep looks at.
+// candidates holds the records that one sweep step examines.
 type candidates struct {
 	keys         [][]byte
 	cursor       []byte // where the next step begins; nil at the end
-	consumedTo   []byte // entries before this key are used up; nil: none
-	consumedFrom []byte // first of them
-	dryRun       bool   // nothing is to be deleted
+	consumedTo   []byte // exclusive end of the consumed index entries; nil if there are none
+	consumedFrom []byte // first consumed entry
+	dryRun       bool
 
-	// records are what the engine held for keys while oldest was the oldest memtable.
+	// records holds the engine's record for each key. oldest is the oldest memtable at the time of
+	// that read, and is used to detect a later flush.
 	records []candidate
 	oldest  *memtable
 }
 
-// candidate is a stored record without a body that is stored aside.
+// candidate is a record whose separately stored body, if any, is not loaded.
 type candidate struct {
 	claim.Record
 	separateBody bool
@@ -83,8 +82,7 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	return out, s.waitDurable(ctx, c)
 }
 
-// sweepCandidates collects up to the limit of due keys. The cursor is an index
-// key and, after it, how many keys of that entry were dealt with.
+// sweepCandidates collects up to sw.Limit keys from the due entries of the expiry index.
 func (s *Store) sweepCandidates(sw storage.Sweep, now claim.Time) (cand candidates, err error) {
 	at := sweepCursor{entry: expiryLower}
 	if sw.Cursor != nil {
@@ -105,7 +103,7 @@ func (s *Store) sweepCandidates(sw storage.Sweep, now claim.Time) (cand candidat
 		return cand, s.wrapError("sweep", err)
 	}
 	defer func() { err = errors.Join(err, s.wrapError("sweep", it.Close())) }()
-	allDueBefore := expiryKey(bucketOf(due), 0, 0) // entries before it are due as a whole
+	allDueBefore := expiryKey(bucketOf(due), 0, 0)
 	for ok := it.First(); ok; ok = it.Next() {
 		entry := bytes.Clone(it.Key())
 		if at.done == 0 || !bytes.Equal(entry, at.entry) {
@@ -119,8 +117,8 @@ func (s *Store) sweepCandidates(sw storage.Sweep, now claim.Time) (cand candidat
 	return cand, s.wrapError("sweep", it.Error())
 }
 
-// addEntry adds the keys of one entry, from where at stands, and reports whether
-// there was room for all of them; otherwise at is where the next step begins.
+// addEntry adds one index entry's keys, starting at the cursor. If they exceed limit, it sets
+// c.cursor for the next step and returns false.
 func (c *candidates) addEntry(data []byte, at *sweepCursor, limit int) (done bool, err error) {
 	n := 0
 	err = eachInExpiryEntry(data, func(key []byte) error {
@@ -149,9 +147,9 @@ func (c *candidates) addEntry(data []byte, at *sweepCursor, limit int) (done boo
 
 var errStop = errors.New("stop")
 
-// sweepCursor is where a step begins: an index entry and how many of its keys
-// were looked at. whole: all of it was due when the first of them was. An entry
-// that became due in between is not used up: its first keys may have been left.
+// sweepCursor is an index entry and the number of its keys already scanned. allDue means that the
+// whole bucket was due when the entry's scan started. Only then may the entry be deleted, because
+// otherwise an earlier step may have kept some of its records.
 type sweepCursor struct {
 	entry  []byte
 	done   int
@@ -176,10 +174,10 @@ func parseSweepCursor(b []byte) (sweepCursor, error) {
 	return sweepCursor{slices.Clone(b[:expiryKeyLen]), int(n &^ cursorAllDue), n&cursorAllDue != 0}, nil
 }
 
-// readCandidates reads the candidates' records from the engine in key order. It
-// loads no body that is stored aside, and claims do not wait for it.
+// readCandidates reads the candidates' records from the engine in key order, without blocking
+// claims.
 func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error) {
-	// A record whose expiry moved has several entries; it goes once.
+	// A record whose expiry moved appears in several entries.
 	slices.SortFunc(cand.keys, bytes.Compare)
 	cand.keys = slices.CompactFunc(cand.keys, bytes.Equal)
 	cand.records = make([]candidate, len(cand.keys))
@@ -210,8 +208,7 @@ func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error
 	return nil
 }
 
-// oldestMemtable is the next to be flushed. As long as it stays the same, every
-// write since is still in memory. Store.mu is held.
+// oldestMemtable returns the next memtable to be flushed. Store.mu is held.
 func (s *Store) oldestMemtable() *memtable {
 	if f := &s.mu.memtables; len(f.frozen) > 0 {
 		return f.frozen[0]
@@ -237,8 +234,8 @@ func (s *Store) refreshCandidates(cand *candidates) (err error) {
 	return nil
 }
 
-// sweepDelete deletes what is still due and the index entries that are used up.
-// A dry run has no commit.
+// sweepDelete deletes the candidates that are still due, and the consumed index entries. It returns
+// a nil commit for a dry run.
 func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.Swept) (*commit, error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
@@ -260,8 +257,7 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 		b.discard()
 		return nil, nil
 	}
-	// No entry comes to lie in the range later: what is still in memory expires
-	// after the time of this sweep.
+	// No later flush adds an entry to this range, because all unflushed records expire after it.
 	if cand.consumedTo != nil {
 		b.deleteRange(cand.consumedFrom, cand.consumedTo)
 	}
@@ -271,13 +267,11 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 	return c, nil
 }
 
-// sweepFlushMin is how many keys the next sweep may meet again in index entries
-// that are used up.
+// sweepFlushMin is the number of scanned keys that justifies a flush.
 const sweepFlushMin = 1000
 
-// flushAfterSweep has what was deleted written out when a sweep is at its end: ranges take
-// effect with that, and until then the next sweep meets all of their keys again.
-// Store.mu is held.
+// flushAfterSweep requests a flush after the last step of a sweep. Until the range deletions are
+// flushed, later sweeps would scan the consumed entries again. Store.mu is held.
 func (s *Store) flushAfterSweep(cand candidates) {
 	if s.mu.swept += len(cand.keys); cand.cursor == nil && s.mu.swept >= sweepFlushMin {
 		s.mu.swept = 0
@@ -299,8 +293,8 @@ func (s *Store) sweepOne(b *builder, encoded []byte, rec *candidate, dry bool, o
 	if dry {
 		return
 	}
-	// Just after a restart fences come from the floor, which stands still until
-	// the clock has passed it: the key's next life begins above this one.
+	// After a restart, fencing tokens come from the floor until the clock passes it. Raise the
+	// floor, so that a new record for this key gets a larger token.
 	s.mu.floor = max(s.mu.floor, rec.Fence+1)
 	out.Deleted++
 	b.delete(encoded)

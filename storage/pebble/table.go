@@ -10,13 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// writeTable writes, in the order of keys, the registry, bodies, how far the
-// engine is, the unfinished index, records, and the expiry index.
+// writeTable writes m in key order: registry, bodies, engineMeta, unfinished index, records and
+// expiry index.
 func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error {
 	var bodies []sortItem
 	records := make([]sortItem, 0, m.used)
 	m.eachNewest(func(r ref, o op) {
-		if o.key[0] != recordPrefix { // bodies and the registry, in one run of keys
+		if o.key[0] != recordPrefix { // registry keys and body keys are adjacent, so they are sorted together
 			bodies = append(bodies, sortItem{eightBytes(o.key), r})
 		} else {
 			records = append(records, sortItem{eightBytes(o.key[len(m.shared):]), r})
@@ -41,7 +41,7 @@ func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error
 }
 
 func writeOps(w *sstable.Writer, m *memtable, items []sortItem, index *expiryIndex) error {
-	const ahead = 16 // key order is random order in memory
+	const ahead = 16 // prefetch, because key order is random order in memory
 	for i := range items {
 		if i%ahead == 0 {
 			m.prefetchOps(items[i:min(i+ahead, len(items))])
@@ -63,8 +63,8 @@ func writeOps(w *sstable.Writer, m *memtable, items []sortItem, index *expiryInd
 	return nil
 }
 
-// writeRanges writes range deletions, those that touch as one. They delete what
-// the engine had before and nothing of the table that they come in.
+// writeRanges writes range deletions, merging adjacent and overlapping ones. They affect only older
+// tables, not the keys in this one.
 func writeRanges(w *sstable.Writer, ranges []op) error {
 	slices.SortFunc(ranges, func(a, b op) int { return bytes.Compare(a.key, b.key) })
 	for i := 0; i < len(ranges); {
@@ -81,14 +81,13 @@ func writeRanges(w *sstable.Writer, ranges []op) error {
 	return nil
 }
 
-// expiryIndex collects what a table adds to the expiry index. Keys come in
-// sorted order.
+// expiryIndex builds one table's entries of the expiry index. Keys must be added in order.
 type expiryIndex struct {
 	seq     uint64
 	buckets map[int64]*bucketEntries
 }
 
-// bucketEntries are the entries of one bucket: data of indexEntryKeys keys each.
+// bucketEntries holds one bucket's full entries and the entry being filled.
 type bucketEntries struct {
 	full [][]byte
 	data []byte

@@ -15,11 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// tallyBodyBytesMax ends a step of a tally early: the size of a body that is
-// stored aside is known only by reading it.
+// tallyBodyBytesMax bounds the separately stored bodies that one step reads to get their sizes.
 const tallyBodyBytesMax = 32 << 20
 
-// Tally implements storage.Store. The cursor is the last key looked at.
+// Tally implements storage.Store. The cursor is the last key scanned.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if step.Unfinished {
 		return s.tallyUnfinished(ctx, step)
@@ -64,8 +63,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 	return out, nil
 }
 
-// tallyOne counts the record on which v stands and returns the size of a body
-// that is stored aside.
+// tallyOne counts v's current record. It returns the size of a separately stored body.
 func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, err error) {
 	key, err := parseRecordKey(v.key)
 	if err != nil {
@@ -89,8 +87,8 @@ func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, er
 	return separateBytes, nil
 }
 
-// bodyBytes is the size of a body that is stored aside; 0 when it is gone by
-// now. Memory is asked first: what leaves it is in the engine by then.
+// bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. It checks
+// the memtables first, so a concurrent flush cannot hide the body.
 func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	bodyKey := appendBodyKey(nil, recordKey)
 	s.mu.Lock()
@@ -110,9 +108,8 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	return n, closer.Close()
 }
 
-// walkTenant calls each with the records of one step until there are enough,
-// and returns where the next step begins; nil at the tenant's end. begins is
-// called before the records are looked at.
+// walkTenant calls onStart, and then each for up to step.Limit records or until each returns stop.
+// It returns the next step's cursor, or nil after the tenant's last record.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
 	each func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {
@@ -143,7 +140,7 @@ func (s *Store) walkTenant(ctx context.Context, action string, step storage.Tena
 	return nil, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
-// tenantBounds is the range of record keys that a step looks at.
+// tenantBounds returns the range of the tenant's record keys after step.Cursor.
 func tenantBounds(action string, step storage.TenantStep) (lower, upper []byte, err error) {
 	if err := step.Check(action); err != nil {
 		return nil, nil, err

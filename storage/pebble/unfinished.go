@@ -17,9 +17,9 @@ import (
 // appendSummary). Both are reused after it returns.
 type unfinishedFunc func(key []byte, summary *claim.Record) (stop bool, err error)
 
-// walkUnfinished calls each, in key order, with the records in a range of record
-// keys that are not COMPLETED. It looks at no more than limit keys, and returns
-// the last of them, or nil at the end of the range. The caller has entered the store.
+// walkUnfinished calls each, in key order, for the records in [lower, upper) that are not
+// COMPLETED. It scans at most limit keys and returns the last one, or nil at the end of the range.
+// The caller must have called enter.
 func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit int, each unfinishedFunc) (cursor []byte, err error) {
 	const action = "read unfinished claims"
 	var it summaries
@@ -66,7 +66,7 @@ func (v *view) summary(rec *claim.Record) ([]byte, error) { return v.key, summar
 // indexView merges the index with the unfinished records of the memtables.
 type indexView struct {
 	s         *Store
-	memtables memtables // as it was before the iterator was made
+	memtables memtables // captured before the iterator was created
 	memory    [][]byte  // sorted keys
 	it        *pebble.Iterator
 	valid     bool
@@ -74,7 +74,7 @@ type indexView struct {
 	entry     []byte // the value of key in the index, if it came from there
 }
 
-// indexView yields at least the first limit+1 keys of the range, if there are so many.
+// indexView returns a view that is complete for the first limit+1 keys of the range.
 func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (*indexView, error) {
 	s.mu.Lock()
 	f := memtables{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}

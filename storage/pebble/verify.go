@@ -15,10 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// VerifyBackup reports whether a backup can be restored, and how many records it has: its
-// files are those of the manifest, byte for byte, and everything in them can be read. Sums
-// say that a copy is what was written; reading says that what was written was sound, which
-// a store that was damaged before its backup is not. It changes nothing.
+// VerifyBackup checks that a backup can be restored and counts its records, without modifying it.
+// It compares the files with the manifest's checksums. It also decodes every entry, because
+// checksums do not reveal corruption from before the backup.
 func VerifyBackup(ctx context.Context, fs vfs.FS, dir string) (m *Manifest, records int64, err error) {
 	if m, err = ReadManifest(fs, dir); err != nil {
 		return nil, 0, err
@@ -47,7 +46,7 @@ func errChanged(name string) error {
 	return fmt.Errorf("%w: %s does not match the size or checksum in the manifest", ErrBackup, name)
 }
 
-// checkNoExtraFiles reports a file that the manifest does not name.
+// checkNoExtraFiles returns an error if dir has a file that the manifest does not list.
 func (m *Manifest) checkNoExtraFiles(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {
@@ -61,7 +60,7 @@ func (m *Manifest) checkNoExtraFiles(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// readBackup reads all that is in the engine's files of a backup.
+// readBackup opens a backup read-only and verifies its entries.
 func readBackup(ctx context.Context, fs vfs.FS, dir string) (records int64, err error) {
 	s := &Store{cfg: Config{Dir: dir, FS: noLockFS{fs}, readOnly: true}.withDefaults()}
 	if err := s.openDB(true); err != nil {
@@ -71,16 +70,15 @@ func readBackup(ctx context.Context, fs vfs.FS, dir string) (records int64, err 
 	return s.verifyEngine(ctx)
 }
 
-// noLockFS takes no locks: they are files, and a backup is only looked at.
+// noLockFS creates no lock files, so that a read-only open leaves the directory unchanged.
 type noLockFS struct{ vfs.FS }
 
 func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// cancelCheckEvery is after how many keys whoever reads everything looks whether to go on.
+// cancelCheckEvery is the number of keys between checks of the context.
 const cancelCheckEvery = 1024
 
-// verifyEngine reads what is in the engine, and returns how many records there are. What
-// cannot be read is ErrBackup.
+// verifyEngine decodes every entry and counts the records. It returns ErrBackup for a bad entry.
 func (s *Store) verifyEngine(ctx context.Context) (records int64, err error) {
 	it, err := s.db.NewIterWithContext(ctx, nil)
 	if err != nil {
@@ -110,7 +108,6 @@ func (s *Store) verifyEngine(ctx context.Context) (records int64, err error) {
 	return records, nil
 }
 
-// verifyEntry reports what is wrong with a key and its value.
 func (s *Store) verifyEntry(key, value []byte) error {
 	switch key[0] {
 	case registryPrefix:
@@ -130,12 +127,12 @@ func (s *Store) verifyEntry(key, value []byte) error {
 		_, err := s.readMeta()
 		return err
 	case bodyPrefix:
-		return nil // any bytes
+		return nil // bodies are opaque
 	}
 	return errBadKey
 }
 
-// verifyRecord looks at a record, and whether its result is there.
+// verifyRecord checks that a record decodes, and that its separately stored body exists.
 func (s *Store) verifyRecord(encoded, value []byte) error {
 	key, err := parseRecordKey(encoded)
 	if err != nil {
@@ -155,12 +152,10 @@ func (s *Store) verifyRecord(encoded, value []byte) error {
 	return closer.Close()
 }
 
-// backupsLock is the file by which a process has a folder of backups for itself.
 const backupsLock = "LOCK.backups"
 
-// HoldBackups makes a folder for backups, for good, and keeps other processes out of it
-// until it is closed: two that delete what the other is making would lose both. What else
-// is in the folder is left alone.
+// HoldBackups durably creates a directory for backups and locks it until the result is closed. The
+// lock stops two servers from deleting each other's unfinished backups. Existing files are kept.
 func HoldBackups(fs vfs.FS, dir string) (io.Closer, error) {
 	if err := makeDir(fs, dir); err != nil {
 		return nil, fmt.Errorf("create the backup directory: %w", err)
@@ -172,8 +167,7 @@ func HoldBackups(fs vfs.FS, dir string) (io.Closer, error) {
 	return lock, nil
 }
 
-// Ended reports whether a backup was made to its end, whoever made it, and whatever became
-// of it since.
+// Ended reports whether the backup in dir was completed. It only checks that a manifest exists.
 func Ended(fs vfs.FS, dir string) (bool, error) {
 	_, err := fs.Stat(fs.PathJoin(dir, ManifestName))
 	if errors.Is(err, os.ErrNotExist) {
@@ -182,8 +176,8 @@ func Ended(fs vfs.FS, dir string) (bool, error) {
 	return err == nil, err
 }
 
-// RemoveBackup deletes a backup, or what there is of one. The manifest goes first, for
-// good: whatever is left after a crash is no backup.
+// RemoveBackup deletes a complete or partial backup. It durably deletes the manifest first, so that
+// a crash cannot leave a partial backup that looks complete.
 func RemoveBackup(fs vfs.FS, dir string) error {
 	switch err := fs.Remove(fs.PathJoin(dir, ManifestName)); {
 	case err == nil:

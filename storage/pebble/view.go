@@ -10,16 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// view walks a range of keys in order: what is in memory over what is in
-// the engine, as of the moment it was made.
+// view iterates over a snapshot of a key range, merging the memtables with the engine.
 type view struct {
 	chunks [][]byte
 	memory []op     // a window of the newest operations in chunks, sorted
 	window int      // the size of the next window
-	rest   keyRange // what the later windows cover
+	rest   keyRange // range left for later windows
 	more   bool     // there is another window
 	it     *pebble.Iterator
-	valid  bool // it stands on a key
+	valid  bool // the iterator is positioned at a key
 	key    []byte
 	value  []byte
 }
@@ -43,13 +42,13 @@ func (r *keyRange) compare(a, b []byte) int {
 	return bytes.Compare(a, b)
 }
 
-// view makes an ascending view.
+// view returns an ascending view.
 func (s *Store) view(ctx context.Context, lower, upper []byte) (*view, error) {
 	return s.orderedView(ctx, lower, upper, false)
 }
 
-// orderedView makes a view. What is in memory is looked at first: what leaves memory
-// after that is in the engine by the time the iterator is made.
+// orderedView snapshots the memtables before it opens the engine's iterator, so a concurrent flush
+// cannot hide a key.
 func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bool) (*view, error) {
 	s.mu.Lock()
 	chunks := s.mu.memtables.snapshot(lower, upper)
@@ -84,7 +83,7 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	var all []numbered
 	rest = span
 	trim := func() {
-		slices.SortFunc(all, func(a, b numbered) int { // within a chunk, the newer raw is the shorter
+		slices.SortFunc(all, func(a, b numbered) int { // raw extends to the end of its chunk, so shorter means newer
 			return cmp.Or(span.compare(a.key, b.key), cmp.Compare(b.chunk, a.chunk), cmp.Compare(len(a.raw), len(b.raw)))
 		})
 		if all = slices.CompactFunc(all, func(a, b numbered) bool { return bytes.Equal(a.key, b.key) }); len(all) <= limit {
@@ -119,8 +118,8 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	return ops, rest, more
 }
 
-// next moves to the next key, the first one at first, and reports whether there
-// is one. key and value are valid until the next call.
+// next advances to the next key and reports whether there is one. Call it before the first read.
+// v.key and v.value are valid until the next call.
 func (v *view) next() bool {
 	for {
 		if len(v.memory) == 0 && v.more {

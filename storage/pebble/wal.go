@@ -15,37 +15,33 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The write-ahead log is a chain of segments of a size that each one's header
-// says. A segment holds frames, one for each sync, and every frame is written
-// twice, in blocks of its own:
+// The write-ahead log is a sequence of preallocated segment files. Each sync appends one frame.
+// Headers and frames are written twice, in separate blocks:
 //
-//	header, header again, frame, frame again, frame, frame again, …
+//	header, header, frame 1, frame 1, frame 2, frame 2, …
 //
-// An ordinary log ends at the first thing that cannot be read, and so takes a
-// flipped byte or a cut in its last stretch for its end: what was acknowledged
-// last is gone without a word. Here one unreadable copy is made good by the
-// other, a file shorter than its header says is damage, and a segment that
-// others follow ends with a frame that says so. Both copies go out in one write
-// and are made durable by one sync; no later frame touches their blocks.
+// A conventional log treats corruption in its tail as the end, and silently loses acknowledged
+// writes. Here, the second copy replaces a corrupt one, the size in the header reveals truncation,
+// and a final "seal" frame shows that another segment must follow. Both copies share one write and
+// one sync, and later frames never touch their blocks.
 const (
 	// sealBytes are kept free at the end of a segment for its last frame.
 	sealBytes = 2 * blockBytes
-	// sealedMax is how many sealed segments may wait for a flush before one is
-	// asked for: commits that come alone fill the log long before memory.
+	// sealedMax is the number of sealed segments that triggers a flush. Unbatched commits are
+	// mostly padding, so they fill the log long before the memtable.
 	sealedMax = 2
-	// sparesMax is how many flushed segments are kept for reuse. One flush frees
-	// several, and a new one costs its size in zeros.
+	// sparesMax is how many flushed segments are kept for reuse. One flush frees several, and a new
+	// segment must be filled with zeros.
 	sparesMax = sealedMax + 1
 	// zeroChunk is how much of a new segment is filled and synced at once, so
 	// that commits do not wait behind all of it.
 	zeroChunk = 4 << 20
-	// zeroWrite keeps the page cache's folios small. Linux sizes them by the write that
-	// creates them, and each later sync walks all blocks of a dirty one.
+	// zeroWrite is the size of each write of zeros. Linux sizes page cache folios by the write that
+	// creates them, and large folios slow down every later sync.
 	zeroWrite = 64 << 10
-	// segmentGrowth is how much larger than the one before a segment is made,
-	// up to the configured size, where at least one byte in segmentUseful is an
-	// operation, or where half of the segment filled within segmentBrief: a small
-	// store stays small, and an idle one, too.
+	// Segments grow by the factor segmentGrowth, up to the configured size, but only under load.
+	// Load means that operations exceed 1/segmentOpsDivisor of the bytes written, or that half the
+	// segment filled within segmentFastFill. An idle store therefore stays small.
 	segmentFastFill   = 10 * time.Second
 	segmentGrowth     = 2
 	segmentOpsDivisor = 8
@@ -67,8 +63,8 @@ type segment struct {
 	last uint64   // sequence number of its last commit, once sealed
 }
 
-// wal appends frames. write belongs to the goroutine that syncs commits; mu
-// guards what the flusher shares with it.
+// wal is the write-ahead log. Only the syncer calls write. mu guards the state that it shares with
+// the flusher.
 type wal struct {
 	fs       vfs.FS
 	dir      string
@@ -77,9 +73,9 @@ type wal struct {
 	opsBytes int64                // bytes of operations in the current segment
 	elapsed  func() time.Duration // Config.Monotonic; may be nil
 	began    time.Duration        // when the current segment was begun
-	next     chan prepared        // the segment to come, once it was asked for
+	next     chan prepared        // delivers the next segment; nil until prepare is called
 
-	// wantsFlush asks for the memtable to be frozen, so that segments end.
+	// wantsFlush requests a memtable flush, so that sealed segments can be released.
 	wantsFlush atomic.Bool
 
 	mu struct {
@@ -95,8 +91,7 @@ type prepared struct {
 	err     error
 }
 
-// takeTries is how often the next segment is asked for: as it was prepared,
-// anew, and once more.
+// takeTries allows for the preallocated segment and two retries.
 const takeTries = 3
 
 var errTooSmall = errors.New("the segment is too small for the frame")
@@ -125,8 +120,8 @@ func (w *wal) resetUsage() {
 	}
 }
 
-// busy reports whether the next segment should be larger. Commits that come
-// alone are mostly padding, but small segments would force many tiny flushes.
+// busy reports whether the next segment should be larger. It also considers the fill time, because
+// with unbatched commits small segments would force many tiny flushes.
 func (w *wal) busy() bool {
 	return w.opsBytes > w.mu.cur.off/segmentOpsDivisor || w.elapsed != nil && w.elapsed()-w.began < segmentFastFill
 }
@@ -174,8 +169,8 @@ func (w *wal) append(b []byte) error {
 	return nil
 }
 
-// rotate seals the current segment and goes on in the next, which has room for
-// a frame of need bytes. first is the sequence number of the commit to come.
+// rotate seals the current segment and switches to one that fits a frame of need bytes. first is
+// the sequence number of the next commit.
 func (w *wal) rotate(first uint64, need int64) error {
 	p := w.takeNext(need + firstFrameOffset + sealBytes)
 	if p.err != nil {
@@ -199,8 +194,8 @@ func (w *wal) rotate(first uint64, need int64) error {
 	return file.Close()
 }
 
-// takeNext returns the next segment, of at least need bytes. One that was prepared
-// in vain, for want of room perhaps, or too small, is tried again.
+// takeNext returns the next segment, of at least need bytes. It prepares another if the
+// preallocation failed or was too small.
 func (w *wal) takeNext(need int64) (p prepared) {
 	for range takeTries {
 		if w.next == nil {
@@ -218,7 +213,7 @@ func (w *wal) takeNext(need int64) (p prepared) {
 	return p
 }
 
-// prepare makes the next segment ready in the background.
+// prepare preallocates the next segment in the background.
 func (w *wal) prepare(need int64) {
 	size := w.mu.cur.size
 	if w.busy() {
@@ -236,8 +231,7 @@ func (w *wal) prepare(need int64) {
 	}()
 }
 
-// reuse turns a spare segment into the one with the given number, or makes one.
-// The frames that it held carry another nonce.
+// reuse recycles a spare segment, or creates one. A new nonce invalidates the old frames.
 func (w *wal) reuse(number uint64, size int64) (segment, error) {
 	w.mu.Lock()
 	var spare segment
@@ -256,8 +250,7 @@ func (w *wal) reuse(number uint64, size int64) (segment, error) {
 	return w.writeHeader(number, spare.size)
 }
 
-// create makes a segment of zeros: writing over blocks that are there already
-// costs a sync less than extending a file.
+// create creates a zero-filled segment, because an overwrite is cheaper to sync than an append.
 func (w *wal) create(number uint64, size int64) (segment, error) {
 	f, err := w.fs.Create(w.path(number), vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -299,8 +292,7 @@ func (w *wal) writeHeader(number uint64, size int64) (segment, error) {
 
 func (w *wal) path(number uint64) string { return w.fs.PathJoin(w.dir, segmentName(number)) }
 
-// replayStart returns the segment that a start must begin with when the engine has
-// everything up to seq.
+// replayStart returns the segment at which replay must start once commits up to seq are flushed.
 func (w *wal) replayStart(seq uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -312,7 +304,7 @@ func (w *wal) replayStart(seq uint64) uint64 {
 	return w.mu.cur.number
 }
 
-// releaseBefore lets go of the segments before the one that a start begins with now.
+// releaseBefore recycles or deletes the segments numbered below first.
 func (w *wal) releaseBefore(first uint64) error {
 	w.mu.Lock()
 	var gone []segment

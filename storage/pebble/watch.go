@@ -10,19 +10,18 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// heartbeatInterval is how often the disk is asked to show that it still answers, and
-// how often free space is looked at.
+// heartbeatInterval is how often the monitor writes a heartbeat and measures free space.
 const heartbeatInterval = 500 * time.Millisecond
 
-// diskStatus is what the watch knows of the disk.
+// diskStatus holds the disk monitor's latest results.
 type diskStatus struct {
 	stalled       atomic.Bool
-	free          atomic.Uint64 // bytes; math.MaxUint64 where it is not known
-	freeClaimsMin uint64        // under it, no new claims
-	freeBodiesMin uint64        // under it, no result bodies
+	free          atomic.Uint64 // bytes; math.MaxUint64 if unknown
+	freeClaimsMin uint64
+	freeBodiesMin uint64
 }
 
-// freeBytes is what is free; -1 where nobody knows.
+// freeBytes returns the free space, or -1 if it is unknown.
 func (g *diskStatus) freeBytes() int64 {
 	if free := g.free.Load(); free <= math.MaxInt64 {
 		return int64(free)
@@ -33,9 +32,8 @@ func (g *diskStatus) freeBytes() int64 {
 func (g *diskStatus) rejectsClaims() bool { return g.free.Load() < g.freeClaimsMin }
 func (g *diskStatus) dropsBodies() bool   { return g.free.Load() < g.freeBodiesMin }
 
-// runDiskMonitor commits a beat now and then. One that takes longer than StallMax
-// means that the disk is stalled: the store then answers ErrUnavailable at the
-// door, before anything enters the queue, until the beat comes through.
+// runDiskMonitor commits periodic heartbeats. If one takes longer than StallMax, the store rejects
+// new calls with storage.ErrUnavailable until that heartbeat finishes.
 func (s *Store) runDiskMonitor(ctx context.Context) error {
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
@@ -75,7 +73,6 @@ func (s *Store) probeDisk(ctx context.Context) error {
 	return err
 }
 
-// measureSpace notes how much the disk has left.
 func (s *Store) measureSpace() {
 	before := s.disk.rejectsClaims()
 	s.disk.free.Store(s.freeBytes())
@@ -87,7 +84,7 @@ func (s *Store) measureSpace() {
 
 func (s *Store) freeBytes() uint64 {
 	usage, err := s.cfg.FS.GetDiskUsage(s.cfg.Dir)
-	if err != nil { // a file system that cannot say has no gate
+	if err != nil { // unknown free space disables the limits
 		return math.MaxUint64
 	}
 	return usage.AvailBytes
