@@ -14,9 +14,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// recordKeyPrefixLen is the length of a record key's prefix and tenant.
-const recordKeyPrefixLen = 1 + 8
-
 // consumerCounts counts the records per consumer in one memtable. A memtable is unsorted, so
 // listing its consumers would otherwise take a full scan.
 type consumerCounts struct {

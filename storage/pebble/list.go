@@ -131,15 +131,3 @@ func listBounds(l storage.List) (lower, upper []byte, err error) {
 	}
 	return append(slices.Clone(l.Cursor), 0), upper, nil
 }
-
-// successor returns the first key after all keys that begin with prefix.
-func successor(prefix []byte) []byte {
-	next := slices.Clone(prefix)
-	for i := len(next) - 1; i >= 0; i-- {
-		if next[i] < 0xff {
-			next[i]++
-			return next[:i+1]
-		}
-	}
-	return nil
-}

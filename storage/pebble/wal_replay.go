@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -155,13 +154,4 @@ func (r *replayer) frame(number uint64, f frame) error {
 		body = body[n:]
 	}
 	return nil
-}
-
-func readFile(fs vfs.FS, path string) (data []byte, err error) {
-	f, err := fs.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	return io.ReadAll(f)
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -150,45 +149,4 @@ func (s *Store) verifyRecord(encoded, value []byte) error {
 		return err
 	}
 	return closer.Close()
-}
-
-const backupsLock = "LOCK.backups"
-
-// HoldBackups durably creates a directory for backups and locks it until the result is closed. The
-// lock stops two servers from deleting each other's unfinished backups. Existing files are kept.
-func HoldBackups(fs vfs.FS, dir string) (io.Closer, error) {
-	if err := makeDir(fs, dir); err != nil {
-		return nil, fmt.Errorf("create the backup directory: %w", err)
-	}
-	lock, err := fs.Lock(fs.PathJoin(dir, backupsLock))
-	if err != nil {
-		return nil, fmt.Errorf("%s is in use by another server, or cannot be locked; each server needs a separate backup directory: %w", dir, err)
-	}
-	return lock, nil
-}
-
-// Ended reports whether the backup in dir was completed. It only checks that a manifest exists.
-func Ended(fs vfs.FS, dir string) (bool, error) {
-	_, err := fs.Stat(fs.PathJoin(dir, ManifestName))
-	if errors.Is(err, os.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
-// RemoveBackup deletes a complete or partial backup. It durably deletes the manifest first, so that
-// a crash cannot leave a partial backup that looks complete.
-func RemoveBackup(fs vfs.FS, dir string) error {
-	switch err := fs.Remove(fs.PathJoin(dir, ManifestName)); {
-	case err == nil:
-		if err := syncDir(fs, dir); err != nil {
-			return fmt.Errorf("delete the backup: %w", err)
-		}
-	case !errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("delete the backup: %w", err)
-	}
-	if err := fs.RemoveAll(dir); err != nil {
-		return fmt.Errorf("delete the backup: %w", err)
-	}
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -146,4 +147,19 @@ func parseMeta(b []byte) (meta, error) {
 		hwm:  claim.Time(binary.BigEndian.Uint64(b[8:])),
 		ceil: claim.Fence(binary.BigEndian.Uint64(b[16:])),
 	}, nil
+}
+
+// recordKeyPrefixLen is the length of a record key's prefix and tenant.
+const recordKeyPrefixLen = 1 + 8
+
+// successor returns the first key after all keys that begin with prefix.
+func successor(prefix []byte) []byte {
+	next := slices.Clone(prefix)
+	for i := len(next) - 1; i >= 0; i-- {
+		if next[i] < 0xff {
+			next[i]++
+			return next[:i+1]
+		}
+	}
+	return nil
 }

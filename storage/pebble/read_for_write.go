@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"math/bits"
+	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -189,4 +192,71 @@ func (s *Store) readValue(key []byte) ([]byte, error) {
 
 func (s *Store) bodyMissing() error {
 	return s.markCorrupt(errors.Join(storage.ErrDamaged, errors.New("a result body is missing")))
+}
+
+// keyset holds the encoded keys of one call, their hashes and the values loaded for them.
+type keyset struct {
+	buf       []byte
+	ends      []int
+	hashes    []uint64
+	values    [][]byte // encoded record per item; empty if absent, nil if not loaded
+	bodies    [][]byte // separately stored body per item
+	fetched   []byte   // backs values that were read from the engine
+	positives []int    // items that the Bloom filter may contain
+	audits    []int    // items that the filter rules out, but that are read to check it
+	engine    []int    // items that are in no memtable and need an engine read
+	table     []int32  // hash table for hasDuplicates; each slot holds item+1
+}
+
+var keysets = sync.Pool{New: func() any { return new(keyset) }}
+
+// encodeKeys encodes n keys, which must be distinct.
+func (s *Store) encodeKeys(n int, key func(int) *claim.Key) (*keyset, error) {
+	ks := keysets.Get().(*keyset)
+	ks.buf, ks.ends, ks.hashes, ks.positives = ks.buf[:0], ks.ends[:0], ks.hashes[:0], ks.positives[:0]
+	ks.engine, ks.audits = ks.engine[:0], ks.audits[:0]
+	ks.values, ks.bodies = slices.Grow(ks.values[:0], n)[:n], slices.Grow(ks.bodies[:0], n)[:n]
+	for i := range n {
+		from := len(ks.buf)
+		ks.buf = appendRecordKey(ks.buf, key(i))
+		ks.ends = append(ks.ends, len(ks.buf))
+		ks.hashes = append(ks.hashes, maphash.Bytes(s.seed, ks.buf[from:]))
+	}
+	if ks.hasDuplicates() {
+		ks.free()
+		return nil, storage.ErrRepeatedKey
+	}
+	return ks, nil
+}
+
+func (ks *keyset) key(i int) []byte {
+	if i == 0 {
+		return ks.buf[:ks.ends[0]]
+	}
+	return ks.buf[ks.ends[i-1]:ks.ends[i]]
+}
+
+func (ks *keyset) hasDuplicates() bool {
+	size := 1 << bits.Len(uint(2*len(ks.hashes)))
+	if cap(ks.table) < size {
+		ks.table = make([]int32, size)
+	}
+	ks.table = ks.table[:size]
+	clear(ks.table)
+	for i, hash := range ks.hashes {
+		at := hash & uint64(size-1)
+		for ; ks.table[at] != 0; at = (at + 1) & uint64(size-1) {
+			if other := int(ks.table[at] - 1); ks.hashes[other] == hash && bytes.Equal(ks.key(other), ks.key(i)) {
+				return true
+			}
+		}
+		ks.table[at] = int32(i + 1)
+	}
+	return false
+}
+
+func (ks *keyset) free() {
+	clear(ks.values) // so that they do not keep memtables alive
+	clear(ks.bodies)
+	keysets.Put(ks)
 }
