@@ -14,14 +14,14 @@ const (
 	QueueBytesDefault = 4 << 20
 )
 
-// waiting is one Append.
-type waiting struct {
+// pendingAppend is one Append.
+type pendingAppend struct {
 	Batch
 	first Cursor
 	done  chan error // takes one answer without anybody there
 }
 
-func (w *waiting) size() int64 { return Size(len(w.Body)) }
+func (w *pendingAppend) size() int64 { return Size(len(w.Body)) }
 
 // Append writes a batch atomically, waits until it is durable, and returns the cursor of its
 // first record. Batches that arrive during a disk write are grouped into one write and one
@@ -38,7 +38,7 @@ func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 		return 0, fmt.Errorf("%w: the batch has %d records in %d bytes, but must have 1-%d records in at most %d bytes", ErrInvalid,
 			b.Count, len(b.Body), l.cfg.BatchRecordsMax, l.cfg.BatchBytesMax)
 	}
-	w := &waiting{Batch: b, done: make(chan error, 1)}
+	w := &pendingAppend{Batch: b, done: make(chan error, 1)}
 	if err := l.enqueue(w); err != nil {
 		return 0, err
 	}
@@ -52,10 +52,10 @@ func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 }
 
 // enqueue leaves w to the writer, and starts one where there is none.
-func (l *Log) enqueue(w *waiting) error {
+func (l *Log) enqueue(w *pendingAppend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.usable(); err != nil {
+	if err := l.checkWritable(); err != nil {
 		l.mu.counts.failed++
 		return err
 	}
@@ -67,13 +67,13 @@ func (l *Log) enqueue(w *waiting) error {
 	l.mu.queued += w.size()
 	if !l.mu.writing {
 		l.mu.writing = true
-		l.writer.Go(l.write) // Close waits for it
+		l.writer.Go(l.writeLoop) // Close waits for it
 	}
 	return nil
 }
 
 // withdraw takes back what is not being written yet.
-func (l *Log) withdraw(w *waiting) {
+func (l *Log) withdraw(w *pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i := slices.Index(l.mu.queue, w); i >= 0 {
@@ -82,11 +82,11 @@ func (l *Log) withdraw(w *waiting) {
 	}
 }
 
-// write commits group after group until nothing waits.
-func (l *Log) write() {
+// writeLoop commits group after group until nothing waits.
+func (l *Log) writeLoop() {
 	for {
 		l.files.Lock()
-		group := l.take()
+		group := l.takeGroup()
 		if len(group) == 0 {
 			l.files.Unlock()
 			return
@@ -96,9 +96,9 @@ func (l *Log) write() {
 	}
 }
 
-// take returns what is written next. It is called with files held, so that what
+// takeGroup returns what is written next. It is called with files held, so that what
 // arrives while a removal works comes in one group.
-func (l *Log) take() (group []*waiting) {
+func (l *Log) takeGroup() (group []*pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var size int64
@@ -117,13 +117,13 @@ func (l *Log) take() (group []*waiting) {
 }
 
 // commit makes a group durable and answers it; files is held.
-func (l *Log) commit(group []*waiting) {
+func (l *Log) commit(group []*pendingAppend) {
 	fits, err := l.admit(group)
 	if err == nil && len(fits) > 0 {
 		err = l.flush(fits)
 	}
 	for _, w := range fits {
-		l.answer(w, err)
+		l.finishAppend(w, err)
 	}
 	if err == nil && len(fits) == len(group) {
 		l.files.full = false
@@ -132,7 +132,7 @@ func (l *Log) commit(group []*waiting) {
 
 // admit refuses what is above the bound, makes a new file where the next frames
 // belong into one, and returns what is to be written.
-func (l *Log) admit(group []*waiting) (fits []*waiting, err error) {
+func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	l.mu.Lock()
 	held, active, broken := l.bytes(), l.active().size, l.mu.broken
 	l.mu.Unlock()
@@ -143,26 +143,26 @@ func (l *Log) admit(group []*waiting) (fits []*waiting, err error) {
 	for _, w := range group {
 		// The file that this may begin has a header too.
 		if held+size+w.size()+headerBytes > l.cfg.BytesMax {
-			l.noticeFull("bound")
-			l.answer(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, held))
+			l.logFullOnce("bound")
+			l.finishAppend(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, held))
 			continue
 		}
 		fits = append(fits, w)
 		size += w.size()
 	}
 	if len(fits) > 0 && active > headerBytes && active+size > l.cfg.SegmentBytes {
-		return fits, l.roll()
+		return fits, l.rotate()
 	}
 	return fits, nil
 }
 
-// roll begins the next file.
-func (l *Log) roll() error {
+// rotate begins the next file.
+func (l *Log) rotate() error {
 	l.mu.Lock()
 	next := l.active().next
 	l.mu.Unlock()
-	if err := l.begin(next); err != nil {
-		return l.failure(err)
+	if err := l.createSegment(next); err != nil {
+		return l.fullOrBroken(err)
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func (l *Log) roll() error {
 func (l *Log) active() *segment { return &l.mu.segments[len(l.mu.segments)-1] }
 
 // flush writes frames behind the last file, syncs, and counts them as held.
-func (l *Log) flush(group []*waiting) error {
+func (l *Log) flush(group []*pendingAppend) error {
 	l.mu.Lock()
 	seg := *l.active()
 	l.mu.Unlock()
@@ -186,10 +186,10 @@ func (l *Log) flush(group []*waiting) error {
 	if l.files.buf = b; cap(b) > 2*groupBytesMax {
 		l.files.buf = nil // one large append does not hold memory for good
 	}
-	if err := l.put(b, seg.size); err != nil {
+	if err := l.writeAndSync(b, seg.size); err != nil {
 		return err
 	}
-	l.files.vouched = next == seg.next
+	l.files.finalized = next == seg.next
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.counts.appended += uint64(next - seg.next)
@@ -199,39 +199,39 @@ func (l *Log) flush(group []*waiting) error {
 	return nil
 }
 
-// put writes b at the end of the last file, durably.
-func (l *Log) put(b []byte, at int64) error {
+// writeAndSync writes b at the end of the last file, durably.
+func (l *Log) writeAndSync(b []byte, at int64) error {
 	if _, err := l.files.active.WriteAt(b, at); err != nil {
-		if !noSpace(err) {
-			return l.breakWith(fmt.Errorf("write: %w", err))
+		if !isDiskFull(err) {
+			return l.markBroken(fmt.Errorf("write: %w", err))
 		}
 		// What was written of it must not stand before what comes later.
 		if err := l.files.active.Truncate(at); err != nil {
-			return l.breakWith(fmt.Errorf("truncate after a full disk: %w", err))
+			return l.markBroken(fmt.Errorf("truncate after a full disk: %w", err))
 		}
 		if err := l.files.active.Sync(); err != nil {
-			return l.breakWith(fmt.Errorf("sync after a full disk: %w", err))
+			return l.markBroken(fmt.Errorf("sync after a full disk: %w", err))
 		}
-		return l.failure(err)
+		return l.fullOrBroken(err)
 	}
 	// After a sync that failed nobody knows what is on disk, and asking again
 	// would say "all" (the kernel forgets): even a full disk breaks us here.
 	if err := l.files.active.Sync(); err != nil {
-		return l.breakWith(fmt.Errorf("sync: %w", err))
+		return l.markBroken(fmt.Errorf("sync: %w", err))
 	}
 	return nil
 }
 
-// vouch writes a frame without records behind the last group, so that damage to
+// writeFinalFrame writes a frame without records behind the last group, so that damage to
 // that one is told from a torn tail. Without it nothing acknowledged is lost.
-func (l *Log) vouch() {
+func (l *Log) writeFinalFrame() {
 	l.mu.Lock()
 	broken := l.mu.broken
 	l.mu.Unlock()
-	if broken != nil || l.files.vouched {
+	if broken != nil || l.files.finalized {
 		return
 	}
-	if err := l.flush([]*waiting{{Batch: Batch{Oldest: Never}}}); err != nil {
+	if err := l.flush([]*pendingAppend{{Batch: Batch{Oldest: Never}}}); err != nil {
 		l.cfg.Logger.Warn("could not write the final frame while closing the log", "log", l.cfg.Name, "error", err)
 	}
 }

@@ -161,7 +161,7 @@ func TestDamage(t *testing.T) {
 			damaged[name] = flipped(files[name], at)
 			fsys := disktest.FromImage(damaged)
 			l, err := tryOpen(fsys)
-			if name == last && at >= len(files[name])-frameBytes { // the frame that vouches
+			if name == last && at >= len(files[name])-frameHeaderBytes { // the frame that vouches
 				if err != nil {
 					t.Fatalf("%s at %d: %v", name, at, err)
 				}

@@ -6,23 +6,23 @@ import (
 	"syscall"
 )
 
-// noSpace reports what ends when somebody makes room.
-func noSpace(err error) bool {
-	return !errors.Is(err, errBegun) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT))
+// isDiskFull reports what ends when somebody makes room.
+func isDiskFull(err error) bool {
+	return !errors.Is(err, errPartialSegment) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT))
 }
 
-// failure is for errors that left the files as they were: without space the
+// fullOrBroken is for errors that left the files as they were: without space the
 // log is full, anything else breaks it. files is held.
-func (l *Log) failure(err error) error {
-	if !noSpace(err) {
-		return l.breakWith(err)
+func (l *Log) fullOrBroken(err error) error {
+	if !isDiskFull(err) {
+		return l.markBroken(err)
 	}
-	l.noticeFull("disk")
+	l.logFullOnce("disk")
 	return fmt.Errorf("%w: %w", ErrFull, err)
 }
 
-// breakWith ends writing for good. What is durable can still be read.
-func (l *Log) breakWith(cause error) error {
+// markBroken ends writing for good. What is durable can still be read.
+func (l *Log) markBroken(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrBroken, cause)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -34,8 +34,8 @@ func (l *Log) breakWith(cause error) error {
 	return err
 }
 
-// noticeFull logs that the log is full, once for as long as it is.
-func (l *Log) noticeFull(cause string) {
+// logFullOnce logs that the log is full, once for as long as it is.
+func (l *Log) logFullOnce(cause string) {
 	if l.files.full {
 		return
 	}
@@ -43,8 +43,8 @@ func (l *Log) noticeFull(cause string) {
 	l.cfg.Logger.Warn("log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
 }
 
-// answer ends one Append and counts how.
-func (l *Log) answer(w *waiting, err error) {
+// finishAppend ends one Append and counts how.
+func (l *Log) finishAppend(w *pendingAppend, err error) {
 	l.mu.Lock()
 	switch {
 	case errors.Is(err, ErrFull):

@@ -46,9 +46,9 @@ func read[N int64 | uint64](f *Fields, n N, size int) N {
 }
 
 // Length reads a uvarint. A value greater than most is a decoding error.
-func (f *Fields) Length(most int) int {
+func (f *Fields) Length(limit int) int {
 	n := f.Unsigned()
-	if n > math.MaxInt32 || int(n) > most {
+	if n > math.MaxInt32 || int(n) > limit {
 		f.fail()
 		return 0
 	}
@@ -56,7 +56,7 @@ func (f *Fields) Length(most int) int {
 }
 
 // Text reads a value written by [AppendText]. A value longer than most bytes is a decoding error.
-func (f *Fields) Text(most int) []byte { return f.Take(f.Length(most)) }
+func (f *Fields) Text(limit int) []byte { return f.Take(f.Length(limit)) }
 
 // Take reads n bytes.
 func (f *Fields) Take(n int) []byte {

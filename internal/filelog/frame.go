@@ -17,11 +17,11 @@ import (
 // written. The nonce is random and never leaves the file: no record that
 // somebody else made in the shape of a frame is taken for one.
 const (
-	headerMagic   = 0x5775_4a68
-	frameMagic    = 0x5775_4a66
-	formatVersion = 1
-	headerBytes   = 32
-	frameBytes    = 40 // of a frame's header
+	headerMagic      = 0x5775_4a68
+	frameMagic       = 0x5775_4a66
+	formatVersion    = 1
+	headerBytes      = 32
+	frameHeaderBytes = 40 // of a frame's header
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -66,7 +66,7 @@ type frame struct {
 // append encodes f behind b.
 func (f *frame) append(b []byte) []byte {
 	at := len(b)
-	b = append(b, make([]byte, frameBytes)...)
+	b = append(b, make([]byte, frameHeaderBytes)...)
 	b = append(b, f.body...)
 	h := b[at:]
 	binary.LittleEndian.PutUint32(h, frameMagic)
@@ -80,38 +80,38 @@ func (f *frame) append(b []byte) []byte {
 }
 
 // Size returns the bytes that a batch with an n-byte body occupies in a file.
-func Size(n int) int64 { return frameBytes + int64(n) }
+func Size(n int) int64 { return frameHeaderBytes + int64(n) }
 
 // parseFrame reads the frame at the start of b, or reports that there is none.
 func (c *Config) parseFrame(b []byte, nonce uint64) (frame, bool) {
-	if len(b) < frameBytes || binary.LittleEndian.Uint32(b) != frameMagic || binary.LittleEndian.Uint64(b[16:]) != nonce {
+	if len(b) < frameHeaderBytes || binary.LittleEndian.Uint32(b) != frameMagic || binary.LittleEndian.Uint64(b[16:]) != nonce {
 		return frame{}, false
 	}
 	n, count := binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:])
-	if int64(n) > int64(c.BatchBytesMax) || int(n) > len(b)-frameBytes || int64(count) > int64(c.BatchRecordsMax) {
+	if int64(n) > int64(c.BatchBytesMax) || int(n) > len(b)-frameHeaderBytes || int64(count) > int64(c.BatchRecordsMax) {
 		return frame{}, false
 	}
-	end := frameBytes + int(n)
+	end := frameHeaderBytes + int(n)
 	if crc32.Checksum(b[8:end], castagnoli) != binary.LittleEndian.Uint32(b[4:]) {
 		return frame{}, false
 	}
 	return frame{
-		nonce: nonce, count: int(count), body: b[frameBytes:end],
+		nonce: nonce, count: int(count), body: b[frameHeaderBytes:end],
 		first:   Cursor(binary.LittleEndian.Uint64(b[24:])),
 		durable: int64(binary.LittleEndian.Uint64(b[32:])), //nolint:gosec // what a checked frame has was a file's size
 	}, true
 }
 
-// scanned is what one file holds.
-type scanned struct {
+// scanResult is what one file holds.
+type scanResult struct {
 	header
-	size    int64  // up to the end of the last whole frame
-	next    Cursor // of the record after the last one
-	vouched bool   // the last frame has no records: all before it was durable
+	size      int64  // up to the end of the last whole frame
+	next      Cursor // of the record after the last one
+	finalized bool   // the last frame has no records: all before it was durable
 }
 
 // scan reads frames until there is none, and hands each to visit.
-func (c *Config) scan(b []byte, visit func(*frame) error) (s scanned, err error) {
+func (c *Config) scan(b []byte, visit func(*frame) error) (s scanResult, err error) {
 	if s.header, err = parseHeader(b); err != nil {
 		return s, err
 	}
@@ -129,14 +129,14 @@ func (c *Config) scan(b []byte, visit func(*frame) error) (s scanned, err error)
 		}
 		s.size += Size(len(f.body))
 		s.next += Cursor(f.count) //nolint:gosec // at most BatchRecordsMax
-		s.vouched = f.count == 0
+		s.finalized = f.count == 0
 	}
 }
 
-// vouchedFor reports whether a frame behind b[at] says that b[at] had been
+// wasDurable reports whether a frame behind b[at] says that b[at] had been
 // durable: then what stands there was acknowledged and is damaged. Lengths are
 // not trusted on the way.
-func (c *Config) vouchedFor(b []byte, at int64, nonce uint64) bool {
+func (c *Config) wasDurable(b []byte, at int64, nonce uint64) bool {
 	magic := binary.LittleEndian.AppendUint32(nil, frameMagic)
 	for from := at; ; from++ {
 		i := bytes.Index(b[from:], magic)

@@ -42,10 +42,10 @@ func (l *Log) End() error {
 	l.files.Lock()
 	defer l.files.Unlock()
 	l.mu.Lock()
-	err, empty := l.usable(), l.active().records() == 0
+	err, empty := l.checkWritable(), l.active().records() == 0
 	l.mu.Unlock()
 	if err == nil && !empty {
-		err = l.roll()
+		err = l.rotate()
 	}
 	return err
 }

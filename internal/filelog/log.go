@@ -113,23 +113,23 @@ func (c *Config) Validate() error {
 	if c.FS == nil {
 		c.FS = disk.OS()
 	}
-	var faults []error
-	refuse := func(broken bool, format string, args ...any) {
-		if broken {
-			faults = append(faults, fmt.Errorf(format, args...))
+	var errs []error
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Dir == "", "Dir is required")
-	refuse(c.Oldest == nil, "Oldest is required")
-	refuse(c.Name == "", "Name is required")
-	refuse(c.SegmentBytes < SegmentBytesMin || c.SegmentBytes > c.BytesMax/2,
+	rejectIf(c.Dir == "", "Dir is required")
+	rejectIf(c.Oldest == nil, "Oldest is required")
+	rejectIf(c.Name == "", "Name is required")
+	rejectIf(c.SegmentBytes < SegmentBytesMin || c.SegmentBytes > c.BytesMax/2,
 		"SegmentBytes %d must be between %d and half of BytesMax", c.SegmentBytes, SegmentBytesMin)
-	refuse(c.QueueBytesMax < 0, "QueueBytesMax must not be negative")
-	refuse(c.BatchRecordsMax < 1 || c.BatchRecordsMax > math.MaxInt32,
+	rejectIf(c.QueueBytesMax < 0, "QueueBytesMax must not be negative")
+	rejectIf(c.BatchRecordsMax < 1 || c.BatchRecordsMax > math.MaxInt32,
 		"BatchRecordsMax %d must be between 1 and %d", c.BatchRecordsMax, math.MaxInt32)
-	refuse(c.BatchBytesMax < 1 || c.BatchBytesMax > math.MaxInt32 || Size(c.BatchBytesMax)+headerBytes > c.BytesMax,
+	rejectIf(c.BatchBytesMax < 1 || c.BatchBytesMax > math.MaxInt32 || Size(c.BatchBytesMax)+headerBytes > c.BytesMax,
 		"BatchBytesMax %d must be at least 1 and fit within BytesMax %d", c.BatchBytesMax, c.BytesMax)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Cursor is the position of a record. Positions start at 1 and are never reused, even after
@@ -150,13 +150,13 @@ type Log struct {
 		buf    []byte
 		full   bool // the last group met a full disk or bound; logged once
 		// vouched: the last frame says that all before it is durable.
-		vouched bool
+		finalized bool
 	}
 	// mu is never held while the disk works.
 	mu struct {
 		sync.Mutex
 		segments []segment // oldest first; the last one is written
-		queue    []*waiting
+		queue    []*pendingAppend
 		queued   int64 // bytes of queue
 		writing  bool
 		closed   bool
@@ -200,12 +200,12 @@ func (l *Log) Close() error {
 
 	l.files.Lock()
 	defer l.files.Unlock()
-	l.vouch()
+	l.writeFinalFrame()
 	return errors.Join(l.files.active.Close(), l.unlock())
 }
 
-// usable returns why nothing can be written, or nil; mu is held.
-func (l *Log) usable() error {
+// checkWritable returns why nothing can be written, or nil; mu is held.
+func (l *Log) checkWritable() error {
 	if l.mu.broken != nil {
 		return l.mu.broken
 	}
@@ -237,7 +237,7 @@ func (l *Log) Stats() Stats {
 	defer l.mu.Unlock()
 	n := &l.mu.counts
 	s := Stats{
-		Bytes: l.bytes(), BytesMax: l.cfg.BytesMax, Segments: len(l.mu.segments), Oldest: Never, Broken: l.usable() != nil,
+		Bytes: l.bytes(), BytesMax: l.cfg.BytesMax, Segments: len(l.mu.segments), Oldest: Never, Broken: l.checkWritable() != nil,
 		Appended: n.appended, Removed: n.removed, Groups: n.groups, Full: n.full, Failed: n.failed,
 	}
 	for i := range l.mu.segments {

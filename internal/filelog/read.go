@@ -75,7 +75,7 @@ func (l *Log) segmentAfter(after, end Cursor) (*segment, error) {
 func (l *Log) read(seg *segment, after Cursor) ([]Found, error) {
 	data, err := l.fs.ReadFile(l.path(seg.first))
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) && !l.holds(seg.first) {
+		if errors.Is(err, fs.ErrNotExist) && !l.hasSegment(seg.first) {
 			return nil, nil
 		}
 		return nil, fmt.Errorf("%s: %w", segmentName(seg.first), err)
@@ -97,7 +97,7 @@ func (l *Log) read(seg *segment, after Cursor) ([]Found, error) {
 	return batches, nil
 }
 
-func (l *Log) holds(first Cursor) bool {
+func (l *Log) hasSegment(first Cursor) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.mu.segments {
@@ -123,7 +123,7 @@ func (l *Log) Remove(upTo Cursor) error {
 
 func (l *Log) remove(upTo Cursor) error {
 	l.mu.Lock()
-	err, next, active := l.usable(), l.active().next, *l.active()
+	err, next, active := l.checkWritable(), l.active().next, *l.active()
 	l.mu.Unlock()
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (l *Log) remove(upTo Cursor) error {
 		return nil
 	}
 	// Nothing is left: the file that is written goes too.
-	if err := l.roll(); err != nil {
+	if err := l.rotate(); err != nil {
 		return err
 	}
 	return l.removeOldest(upTo)
@@ -163,7 +163,7 @@ func (l *Log) removeOldest(upTo Cursor) error {
 		l.mu.counts.removed += oldest.records()
 		l.mu.Unlock()
 		if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
-			return l.breakWith(err)
+			return l.markBroken(err)
 		}
 	}
 }

@@ -59,9 +59,9 @@ func (l *Log) recover() error {
 	if err != nil {
 		return err
 	}
-	begin := Cursor(1)
+	next := Cursor(1)
 	for i, first := range firsts {
-		if i > 0 && first != begin {
+		if i > 0 && first != next {
 			return fmt.Errorf("the file before %s is missing or truncated: %w", segmentName(first), ErrDamaged)
 		}
 		last := i == len(firsts)-1
@@ -69,7 +69,7 @@ func (l *Log) recover() error {
 		if err != nil {
 			return fmt.Errorf("read %s: %w", segmentName(first), err)
 		}
-		begin = first
+		next = first
 		if _, err := parseHeader(data); errors.Is(err, ErrDamaged) && last && len(data) <= headerBytes {
 			// The crash came while the file was made: it holds nothing yet.
 			if err := l.discard(first); err != nil {
@@ -82,10 +82,10 @@ func (l *Log) recover() error {
 			return fmt.Errorf("%s: %w", segmentName(first), err)
 		}
 		l.mu.segments = append(l.mu.segments, seg)
-		begin = seg.next
+		next = seg.next
 	}
 	if l.files.active == nil {
-		return l.begin(begin)
+		return l.createSegment(next)
 	}
 	return nil
 }
@@ -101,7 +101,7 @@ func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, err
 		oldest = min(oldest, at)
 		return err
 	})
-	if err == nil && (s.first != first || (s.size < int64(len(data)) && (!last || l.cfg.vouchedFor(data, s.size, s.nonce)))) {
+	if err == nil && (s.first != first || (s.size < int64(len(data)) && (!last || l.cfg.wasDurable(data, s.size, s.nonce)))) {
 		err = ErrDamaged
 	}
 	if err != nil {
@@ -111,7 +111,7 @@ func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, err
 		if err := l.reopen(first, data[:s.size], int64(len(data))-s.size); err != nil {
 			return segment{}, err
 		}
-		l.files.vouched = s.vouched
+		l.files.finalized = s.finalized
 	}
 	return segment{header: s.header, size: s.size, next: s.next, oldest: oldest}, nil
 }
@@ -144,10 +144,10 @@ func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
 	return nil
 }
 
-// begin makes the file of the records from first on and writes there from now.
+// createSegment makes the file of the records from first on and writes there from now.
 // When it fails, no trace of the file is left, or the error is errBegun: whoever
 // went on writing the old file then would contradict the name of the new one.
-func (l *Log) begin(first Cursor) error {
+func (l *Log) createSegment(first Cursor) error {
 	var nonce [8]byte
 	_, _ = rand.Read(nonce[:]) // never fails: it ends the process instead
 	seg := segment{header: header{first: first, nonce: binary.LittleEndian.Uint64(nonce[:])}, size: headerBytes, next: first, oldest: Never}
@@ -155,28 +155,28 @@ func (l *Log) begin(first Cursor) error {
 	if err != nil {
 		return fmt.Errorf("create a log file: %w", err)
 	}
-	if err := l.fill(f, seg.encode()); err != nil {
+	if err := l.writeHeader(f, seg.encode()); err != nil {
 		err = fmt.Errorf("create a log file: %w", errors.Join(err, f.Close()))
-		if undone := l.discard(first); undone != nil {
-			return fmt.Errorf("%w: %w", errBegun, errors.Join(err, undone))
+		if discardErr := l.discard(first); discardErr != nil {
+			return fmt.Errorf("%w: %w", errPartialSegment, errors.Join(err, discardErr))
 		}
 		return err
 	}
 	if old := l.files.active; old != nil {
 		_ = old.Close() // all of it is synced
 	}
-	l.files.active, l.files.vouched = f, true
+	l.files.active, l.files.finalized = f, true
 	l.mu.Lock()
 	l.mu.segments = append(l.mu.segments, seg)
 	l.mu.Unlock()
 	return nil
 }
 
-// errBegun says that a file was not begun and may still be found after a crash.
-var errBegun = errors.New("a partially created log file may remain")
+// errPartialSegment says that a file was not begun and may still be found after a crash.
+var errPartialSegment = errors.New("a partially created log file may remain")
 
-// fill makes a new file and its name durable.
-func (l *Log) fill(f disk.File, b []byte) error {
+// writeHeader makes a new file and its name durable.
+func (l *Log) writeHeader(f disk.File, b []byte) error {
 	if _, err := f.WriteAt(b, 0); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
@@ -184,7 +184,7 @@ func (l *Log) fill(f disk.File, b []byte) error {
 		return fmt.Errorf("sync: %w", err)
 	}
 	if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
-		return fmt.Errorf("%w: %w", errBegun, err)
+		return fmt.Errorf("%w: %w", errPartialSegment, err)
 	}
 	return nil
 }

@@ -26,9 +26,9 @@ const (
 	EveryMin = time.Minute
 	// retryAfter is when one that failed is tried again, and lookEvery how often a server
 	// looks whether one is due. One that has taken takesMax is broken off.
-	retryAfter = 10 * time.Minute
-	lookEvery  = 30 * time.Second
-	takesMax   = 24 * time.Hour
+	retryAfter    = 10 * time.Minute
+	pollInterval  = 30 * time.Second
+	backupTimeout = 24 * time.Hour
 
 	namePrefix = "backup-"
 	nameLayout = namePrefix + "20060102T150405Z"
@@ -95,14 +95,14 @@ type Config struct {
 // use; Run makes what Start asks for.
 type Keeper struct {
 	Config
-	asked chan string
+	requests chan string
 
 	mu struct {
 		sync.Mutex
-		running string
-		named   string    // the last one that was begun
-		tried   time.Time // when it was, or was not for want of room
-		stats   Stats
+		running     string
+		lastName    string    // the last one that was begun
+		lastAttempt time.Time // when it was, or was not for want of room
+		stats       Stats
 	}
 }
 
@@ -131,9 +131,9 @@ func New(cfg Config) (*Keeper, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	k := &Keeper{Config: cfg, asked: make(chan string, 1)}
+	k := &Keeper{Config: cfg, requests: make(chan string, 1)}
 	k.mu.stats.Every = cfg.Every
-	return k, k.look()
+	return k, k.refreshLast()
 }
 
 // List returns all backups, newest first; the one that is being made is not whole.
@@ -186,7 +186,7 @@ func (k *Keeper) Start() (string, error) {
 	}
 	now := k.Clock()
 	name := now.UTC().Format(nameLayout)
-	there, err := k.has(name) // names are of seconds, and clocks are set back
+	exists, err := k.has(name) // names are of seconds, and clocks are set back
 	if err != nil {
 		return "", err
 	}
@@ -195,11 +195,11 @@ func (k *Keeper) Start() (string, error) {
 	if k.mu.running != "" {
 		return "", ErrRunning
 	}
-	if there || name == k.mu.named {
+	if exists || name == k.mu.lastName {
 		return "", ErrNamed
 	}
-	k.mu.running, k.mu.named, k.mu.tried = name, name, now
-	k.asked <- name // there is room: the one before has ended
+	k.mu.running, k.mu.lastName, k.mu.lastAttempt = name, name, now
+	k.requests <- name // there is room: the one before has ended
 	return name, nil
 }
 
@@ -211,16 +211,16 @@ func (k *Keeper) Delete(name string) error {
 	if k.Running() == name {
 		return ErrRunning
 	}
-	switch there, err := k.has(name); {
+	switch exists, err := k.has(name); {
 	case err != nil:
 		return err
-	case !there:
+	case !exists:
 		return ErrNone
 	}
 	if err := k.Store.Delete(name); err != nil {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
-	return k.look() // it may have been the last
+	return k.refreshLast() // it may have been the last
 }
 
 // has reports whether the folder has one of that name.
@@ -229,28 +229,28 @@ func (k *Keeper) has(name string) (bool, error) {
 	return slices.ContainsFunc(all, func(m Made) bool { return m.Name == name }), err
 }
 
-// look finds the last whole one. The store's time says which it is: it never runs back, and
+// refreshLast finds the last whole one. The store's time says which it is: it never runs back, and
 // names are of a clock that does.
-func (k *Keeper) look() error {
+func (k *Keeper) refreshLast() error {
 	all, err := k.List()
 	if err != nil {
 		return err
 	}
 	var last Made
 	for _, m := range all {
-		if m.Whole && (!last.Whole || newest(m, last) < 0) {
+		if m.Whole && (!last.Whole || newestFirst(m, last) < 0) {
 			last = m
 		}
 	}
-	k.note(last)
+	k.setLast(last)
 	return nil
 }
 
-// newest puts newer ones first.
-func newest(a, b Made) int { return cmp.Or(b.Of.Compare(a.Of), strings.Compare(b.Name, a.Name)) }
+// newestFirst puts newer ones first.
+func newestFirst(a, b Made) int { return cmp.Or(b.Of.Compare(a.Of), strings.Compare(b.Name, a.Name)) }
 
-// note remembers the last whole one; one without a name: there is none.
-func (k *Keeper) note(m Made) {
+// setLast remembers the last whole one; one without a name: there is none.
+func (k *Keeper) setLast(m Made) {
 	began := time.Time{}
 	if m.Name != "" {
 		began, _ = time.Parse(nameLayout, m.Name) // it is a name

@@ -10,17 +10,17 @@ import (
 
 // Run makes what is asked for, and what is due, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	var all sync.WaitGroup
-	defer all.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	if k.Every > 0 {
-		all.Go(func() { k.schedule(ctx) })
+		wg.Go(func() { k.schedule(ctx) })
 	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case name := <-k.asked:
-			k.make(ctx, name)
+		case name := <-k.requests:
+			k.create(ctx, name)
 		}
 	}
 }
@@ -30,10 +30,10 @@ func (k *Keeper) schedule(ctx context.Context) {
 	for {
 		if k.due(k.Clock()) {
 			if _, err := k.Start(); err != nil && !errors.Is(err, ErrRunning) && !errors.Is(err, ErrNamed) {
-				k.failed("", err)
+				k.recordFailure("", err)
 			}
 		}
-		if k.Pause(ctx, lookEvery) != nil {
+		if k.Pause(ctx, pollInterval) != nil {
 			return
 		}
 	}
@@ -44,27 +44,27 @@ func (k *Keeper) schedule(ctx context.Context) {
 func (k *Keeper) due(now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.mu.running == "" && passed(k.mu.stats.Last, k.Every, now) && passed(k.mu.tried, min(k.Every, retryAfter), now)
+	return k.mu.running == "" && hasElapsed(k.mu.stats.Last, k.Every, now) && hasElapsed(k.mu.lastAttempt, min(k.Every, retryAfter), now)
 }
 
-// passed reports whether d has passed since then. What is ahead of the clock was before it
+// hasElapsed reports whether d has passed since then. What is ahead of the clock was before it
 // was set back, and is not waited for.
-func passed(then time.Time, d time.Duration, now time.Time) bool {
+func hasElapsed(then time.Time, d time.Duration, now time.Time) bool {
 	return then.After(now) || now.Sub(then) >= d
 }
 
-// make makes one, and deletes those that are too many.
-func (k *Keeper) make(ctx context.Context, name string) {
-	ctx, cancel := context.WithTimeout(ctx, takesMax)
+// create makes one, and deletes those that are too many.
+func (k *Keeper) create(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
 	k.Logger.Info("backup started", "name", name)
 	m, err := k.Store.Backup(ctx, name)
 	if err != nil {
-		k.failed(name, err)
+		k.recordFailure(name, err)
 		return
 	}
 	k.Logger.Info("backup finished", "name", name, "of", m.Of, "bytes", m.Bytes)
-	k.note(m)
+	k.setLast(m)
 	k.mu.Lock()
 	k.mu.running, k.mu.stats.Error = "", ""
 	k.mu.Unlock()
@@ -73,8 +73,8 @@ func (k *Keeper) make(ctx context.Context, name string) {
 	}
 }
 
-// failed notes that one failed; "": it was not even begun. What there is of it goes.
-func (k *Keeper) failed(name string, cause error) {
+// recordFailure notes that one failed; "": it was not even begun. What there is of it goes.
+func (k *Keeper) recordFailure(name string, cause error) {
 	k.Logger.Error("backup failed", "name", name, "cause", cause)
 	if name != "" {
 		if err := k.Store.Delete(name); err != nil {
@@ -89,30 +89,30 @@ func (k *Keeper) failed(name string, cause error) {
 		k.mu.running = ""
 	}
 	if name == "" {
-		k.mu.tried = k.Clock()
+		k.mu.lastAttempt = k.Clock()
 	}
 }
 
 // prune deletes whole ones beyond those to keep, the oldest first, and what was begun and
 // never ended. The one that was just made stays.
-func (k *Keeper) prune(made string) error {
+func (k *Keeper) prune(created string) error {
 	all, err := k.List()
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(all, newest)
-	whole, running := 1, k.Running()
-	var faults []error
+	slices.SortFunc(all, newestFirst)
+	complete, running := 1, k.Running()
+	var errs []error
 	for _, m := range all {
 		switch {
-		case m.Name == made, m.Name == running, !m.Whole && !m.Unended:
+		case m.Name == created, m.Name == running, !m.Whole && !m.Unended:
 			continue
 		case m.Whole:
-			if whole++; whole <= k.Keep {
+			if complete++; complete <= k.Keep {
 				continue
 			}
 		}
-		faults = append(faults, k.Store.Delete(m.Name))
+		errs = append(errs, k.Store.Delete(m.Name))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

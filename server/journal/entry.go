@@ -41,25 +41,25 @@ const (
 
 // validate: an entry that breaks a limit could not be read back.
 func (e *Entry) validate() error {
-	var faults []error
-	between := func(field string, got, least, most int) {
-		if got < least || got > most {
-			faults = append(faults, fmt.Errorf("%w: %s has length %d, but must have %d-%d", ErrInvalid, field, got, least, most))
+	var errs []error
+	checkLength := func(field string, got, minLen, maxLen int) {
+		if got < minLen || got > maxLen {
+			errs = append(errs, fmt.Errorf("%w: %s has length %d, but must have %d-%d", ErrInvalid, field, got, minLen, maxLen))
 		}
 	}
-	between("Key.Consumer", len(e.Key.Consumer), 1, claim.ConsumerCharsMax)
-	between("Key.EventID", len(e.Key.EventID), 1, claim.EventIDBytesMax)
-	between("Digests", len(e.Digests), 0, claim.DigestsMax)
-	between("KeyID", len(e.KeyID), 0, KeyIDBytesMax)
-	between("RequestID", len(e.RequestID), 0, RequestIDBytesMax)
+	checkLength("Key.Consumer", len(e.Key.Consumer), 1, claim.ConsumerCharsMax)
+	checkLength("Key.EventID", len(e.Key.EventID), 1, claim.EventIDBytesMax)
+	checkLength("Digests", len(e.Digests), 0, claim.DigestsMax)
+	checkLength("KeyID", len(e.KeyID), 0, KeyIDBytesMax)
+	checkLength("RequestID", len(e.RequestID), 0, RequestIDBytesMax)
 	for i := range e.Digests {
-		between("Digests.Scheme", len(e.Digests[i].Scheme), 1, schemeBytesMax)
-		between("Digests.Value", len(e.Digests[i].Value), 0, claim.DigestBytesMax)
+		checkLength("Digests.Scheme", len(e.Digests[i].Scheme), 1, schemeBytesMax)
+		checkLength("Digests.Value", len(e.Digests[i].Value), 0, claim.DigestBytesMax)
 	}
 	if e.Attempt.IsZero() {
-		faults = append(faults, fmt.Errorf("%w: Attempt is missing", ErrInvalid))
+		errs = append(errs, fmt.Errorf("%w: Attempt is missing", ErrInvalid))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // encode returns what the log keeps of entries. They are stamped with now where
@@ -98,8 +98,8 @@ func decodeEntries(body []byte, count int) ([]Entry, error) {
 	return out, nil
 }
 
-// oldest is the earliest time in a batch.
-func oldest(body []byte, count int) (int64, error) {
+// oldestTime is the earliest time in a batch.
+func oldestTime(body []byte, count int) (int64, error) {
 	entries, err := decodeEntries(body, count)
 	at := filelog.Never
 	for i := range entries {

@@ -53,8 +53,8 @@ var (
 	ErrInvalid = filelog.ErrInvalid
 )
 
-// errAbsent is what a journal says that nobody configured.
-var errAbsent = fmt.Errorf("%w: no journal is configured", ErrBroken)
+// errNotConfigured is what a journal says that nobody configured.
+var errNotConfigured = fmt.Errorf("%w: no journal is configured", ErrBroken)
 
 // Bounds and their defaults.
 const (
@@ -90,8 +90,8 @@ type Config struct {
 	FS disk.FS
 }
 
-// log checks the configuration and returns the log's.
-func (c *Config) log() (filelog.Config, error) {
+// logConfig checks the configuration and returns the log's.
+func (c *Config) logConfig() (filelog.Config, error) {
 	if c.BytesMax == 0 {
 		c.BytesMax = BytesDefault
 	}
@@ -100,18 +100,18 @@ func (c *Config) log() (filelog.Config, error) {
 	}
 	out := filelog.Config{
 		Dir: c.Dir, BytesMax: c.BytesMax, SegmentBytes: c.SegmentBytes, BatchRecordsMax: EntriesMax, BatchBytesMax: bodyBytesMax,
-		Oldest: oldest, Name: "fail-open journal", Meanwhile: "consumers with FAIL_OPEN fail closed",
+		Oldest: oldestTime, Name: "fail-open journal", Meanwhile: "consumers with FAIL_OPEN fail closed",
 		Logger: c.Logger, FS: c.FS,
 	}
-	faults := []error{out.Validate()}
-	refuse := func(broken bool, format string, args ...any) {
-		if broken {
-			faults = append(faults, fmt.Errorf(format, args...))
+	errs := []error{out.Validate()}
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.BytesMax < BytesMin, "BytesMax %d is less than %d", c.BytesMax, BytesMin)
-	return out, errors.Join(faults...)
+	rejectIf(c.Clock == nil, "Clock is missing")
+	rejectIf(c.BytesMax < BytesMin, "BytesMax %d is less than %d", c.BytesMax, BytesMin)
+	return out, errors.Join(errs...)
 }
 
 // Cursor is the place of an entry, counted from 1 and never used again, not
@@ -128,7 +128,7 @@ type Journal struct {
 // makes durable what it keeps. It starts nothing. Errors are ErrLocked,
 // ErrDamaged, faults of the configuration, and the file system's.
 func New(cfg Config) (*Journal, error) {
-	log, err := cfg.log()
+	log, err := cfg.logConfig()
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
@@ -149,7 +149,7 @@ func New(cfg Config) (*Journal, error) {
 // entries may be there all the same.
 func (j *Journal) Append(ctx context.Context, entries []Entry) error {
 	if j == nil {
-		return fmt.Errorf("journal: append: %w", errAbsent)
+		return fmt.Errorf("journal: append: %w", errNotConfigured)
 	}
 	if len(entries) == 0 {
 		return nil

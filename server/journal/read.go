@@ -90,7 +90,7 @@ func decode(found *filelog.Found) ([]Record, error) {
 // Front's is Ended the next time it is read. Errors are those of Append.
 func (j *Journal) End() error {
 	if j == nil {
-		return fmt.Errorf("journal: rotate file: %w", errAbsent)
+		return fmt.Errorf("journal: rotate file: %w", errNotConfigured)
 	}
 	if err := j.log.End(); err != nil {
 		return fmt.Errorf("journal: rotate file: %w", err)
@@ -107,7 +107,7 @@ func (j *Journal) End() error {
 // file system's. It is safe to call again.
 func (j *Journal) Remove(upTo Cursor) error {
 	if j == nil {
-		return fmt.Errorf("journal: remove: %w", errAbsent)
+		return fmt.Errorf("journal: remove: %w", errNotConfigured)
 	}
 	if err := j.log.Remove(upTo); err != nil {
 		return fmt.Errorf("journal: remove: %w", err)

@@ -13,8 +13,8 @@ import (
 // KindPrefix is what the kinds of all findings about unprotected runs begin with.
 const KindPrefix = "reconcile."
 
-// kinds are the findings of the settlements that a person has to look at.
-var kinds = [claim.Settlements]string{
+// findingKinds are the findings of the settlements that a person has to look at.
+var findingKinds = [claim.Settlements]string{
 	claim.RanTwice:    KindPrefix + "ran_twice",
 	claim.RunConflict: KindPrefix + "conflict",
 	claim.MayRunTwice: KindPrefix + "may_run_twice",
@@ -37,7 +37,7 @@ type runDetails struct {
 func RunFinding(s claim.Settlement, run *claim.Run, ranAt claim.Time, rec *claim.Record, now claim.Time) registry.Finding {
 	c := &run.Claim
 	d := runDetails{
-		Attempt: attemptText(c.Attempt), Ran: text(ranAt), Evidence: "MAY_HAVE_RUN", State: rec.Effective(now).String(),
+		Attempt: formatAttempt(c.Attempt), Ran: formatTime(ranAt), Evidence: "MAY_HAVE_RUN", State: rec.Effective(now).String(),
 	}
 	if run.Evidence == claim.Ran {
 		d.Evidence = "RAN"
@@ -45,12 +45,12 @@ func RunFinding(s claim.Settlement, run *claim.Run, ranAt claim.Time, rec *claim
 	if rec.State != claim.Absent {
 		d.Content = agreement(claim.Compare(rec.Digests, c.Digests))
 		if rec.AttemptID != c.Attempt {
-			d.Other = attemptText(rec.AttemptID)
+			d.Other = formatAttempt(rec.AttemptID)
 		}
 	}
 	return registry.Finding{
-		ID:     derive("run", c.Key.Tenant, kinds[s], c.Key.Consumer, c.Key.EventID, string(c.Attempt[:])),
-		Tenant: c.Key.Tenant, Kind: kinds[s], State: registry.FindingOpen, Consumer: c.Key.Consumer, EventID: c.Key.EventID, Details: encode(d),
+		ID:     deriveID("run", c.Key.Tenant, findingKinds[s], c.Key.Consumer, c.Key.EventID, string(c.Attempt[:])),
+		Tenant: c.Key.Tenant, Kind: findingKinds[s], State: registry.FindingOpen, Consumer: c.Key.Consumer, EventID: c.Key.EventID, Details: encode(d),
 	}
 }
 
@@ -65,10 +65,10 @@ func agreement(a claim.Agreement) string {
 	return "NO_COMMON_SCHEME"
 }
 
-// derive returns an ID that is the same for the same cause. Every part is
+// deriveID returns an ID that is the same for the same cause. Every part is
 // preceded by its length, so that no two causes look alike.
-func derive(what string, tenant claim.TenantID, parts ...string) (id registry.ID) {
-	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+what+"/"), uint64(tenant)) //nolint:gosec // its bits
+func deriveID(namespace string, tenant claim.TenantID, parts ...string) (id registry.ID) {
+	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+namespace+"/"), uint64(tenant)) //nolint:gosec // its bits
 	for _, p := range parts {
 		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
 	}
@@ -77,11 +77,11 @@ func derive(what string, tenant claim.TenantID, parts ...string) (id registry.ID
 	return id
 }
 
-func attemptText(a claim.AttemptID) string {
+func formatAttempt(a claim.AttemptID) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", a[0:4], a[4:6], a[6:8], a[8:10], a[10:16])
 }
 
-func text(t claim.Time) string { return t.Std().Format("2006-01-02T15:04:05.000000Z") }
+func formatTime(t claim.Time) string { return t.Std().Format("2006-01-02T15:04:05.000000Z") }
 
 // encode is for our own structs of texts and numbers, which are always JSON.
 func encode(v any) json.RawMessage {

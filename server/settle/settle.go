@@ -52,7 +52,7 @@ const (
 	// triesMax bounds how often one call is made before the file is left for the
 	// next look; triesPause is between them, and grows.
 	triesMax   = 5
-	triesPause = 200 * time.Millisecond
+	retryDelay = 200 * time.Millisecond
 	// callTimeout bounds one call of the store.
 	callTimeout = 10 * time.Second
 )
@@ -89,18 +89,18 @@ type Config struct {
 }
 
 func (c *Config) validate() error {
-	var faults []error
-	refuse := func(broken bool, text string) {
-		if broken {
-			faults = append(faults, errors.New(text))
+	var errs []error
+	rejectIf := func(invalid bool, text string) {
+		if invalid {
+			errs = append(errs, errors.New(text))
 		}
 	}
-	refuse(c.Journal == nil, "Journal is missing")
-	refuse(c.Store == nil, "Store is missing")
-	refuse(c.Registry == nil, "Registry is missing")
-	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.Pause == nil, "Pause is missing")
-	refuse(c.Period < 0 || c.Grace < 0 || c.Rate < 0, "Period, Grace and Rate must not be negative")
+	rejectIf(c.Journal == nil, "Journal is missing")
+	rejectIf(c.Store == nil, "Store is missing")
+	rejectIf(c.Registry == nil, "Registry is missing")
+	rejectIf(c.Clock == nil, "Clock is missing")
+	rejectIf(c.Pause == nil, "Pause is missing")
+	rejectIf(c.Period < 0 || c.Grace < 0 || c.Rate < 0, "Period, Grace and Rate must not be negative")
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
@@ -116,7 +116,7 @@ func (c *Config) validate() error {
 	if c.Lenient == nil {
 		c.Lenient = func(claim.TenantID, string) bool { return false }
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Stats count since the process began.
@@ -134,7 +134,7 @@ type Settler struct {
 		sync.Mutex
 		stats Stats
 	}
-	turn sync.Mutex // one file at a time
+	runMu sync.Mutex // one file at a time
 }
 
 // New checks the configuration, all of it, and starts nothing.
@@ -169,14 +169,14 @@ func (s *Settler) Run(ctx context.Context) error {
 // Once settles and removes the files that are due, oldest first, and returns how
 // many those were. A file that it fails in is settled again from its beginning.
 func (s *Settler) Once(ctx context.Context) (files int, err error) {
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.runMu.Lock()
+	defer s.runMu.Unlock()
 	for ctx.Err() == nil {
-		f, err := s.next()
+		f, err := s.nextFile()
 		if err != nil || f == nil {
 			return files, err
 		}
-		if err := s.file(ctx, f); err != nil {
+		if err := s.reconcileFile(ctx, f); err != nil {
 			return files, err
 		}
 		files++
@@ -184,8 +184,8 @@ func (s *Settler) Once(ctx context.Context) (files int, err error) {
 	return files, ctx.Err()
 }
 
-// next returns the oldest file if it is due, ended; nil if it is not.
-func (s *Settler) next() (*journal.Front, error) {
+// nextFile returns the oldest file if it is due, ended; nil if it is not.
+func (s *Settler) nextFile() (*journal.Front, error) {
 	for range 2 {
 		f, err := s.cfg.Journal.Front()
 		if err != nil || f == nil || !s.due(f) {
@@ -210,10 +210,10 @@ func (s *Settler) due(f *journal.Front) bool {
 	return claim.FromTime(s.cfg.Clock()) >= last.Add(s.cfg.Grace)
 }
 
-// file settles a file and removes it.
-func (s *Settler) file(ctx context.Context, f *journal.Front) error {
+// reconcileFile settles a file and removes it.
+func (s *Settler) reconcileFile(ctx context.Context, f *journal.Front) error {
 	t := tally(f.Records)
-	if err := s.settle(ctx, t); err != nil {
+	if err := s.classifyRuns(ctx, t); err != nil {
 		return err
 	}
 	findings, err := s.publish(ctx, f, t)
@@ -241,14 +241,14 @@ func (s *Settler) count(edit func(*Stats)) {
 	edit(&s.mu.stats)
 }
 
-// settle reads the keys and has the rules say what each run came to.
-func (s *Settler) settle(ctx context.Context, t *tallies) error {
+// classifyRuns reads the keys and has the rules say what each run came to.
+func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
 	for from := 0; from < len(t.keys); from += batchKeys {
 		keys := t.keys[from:min(from+batchKeys, len(t.keys))]
 		var found []storage.Found
-		err := s.persist(ctx, func(ctx context.Context) (err error) {
+		err := s.withRetries(ctx, func(ctx context.Context) (err error) {
 			if found, err = s.cfg.Store.Get(ctx, keys); err == nil {
-				err = complete(found, len(keys))
+				err = firstItemError(found, len(keys))
 			}
 			return err
 		})
@@ -256,7 +256,7 @@ func (s *Settler) settle(ctx context.Context, t *tallies) error {
 			return fmt.Errorf("settle: read: %w", err)
 		}
 		for i := range keys {
-			t.reckon(keys[i], &found[i], s.cfg.Lenient(keys[i].Tenant, keys[i].Consumer))
+			t.classify(keys[i], &found[i], s.cfg.Lenient(keys[i].Tenant, keys[i].Consumer))
 		}
 		if err := s.cfg.Pause(ctx, time.Duration(len(keys))*time.Second/time.Duration(s.cfg.Rate)); err != nil {
 			return err
@@ -265,8 +265,8 @@ func (s *Settler) settle(ctx context.Context, t *tallies) error {
 	return nil
 }
 
-// complete returns the first error of an item: a file is settled as a whole.
-func complete(found []storage.Found, want int) error {
+// firstItemError returns the first error of an item: a file is settled as a whole.
+func firstItemError(found []storage.Found, want int) error {
 	if len(found) != want {
 		return fmt.Errorf("the store returned %d results for %d keys", len(found), want)
 	}
@@ -278,17 +278,17 @@ func complete(found []storage.Found, want int) error {
 	return nil
 }
 
-// persist makes a call again while it fails for want of an answer.
-func (s *Settler) persist(ctx context.Context, call func(context.Context) error) error {
+// withRetries makes a call again while it fails for want of an answer.
+func (s *Settler) withRetries(ctx context.Context, call func(context.Context) error) error {
 	for try := 1; ; try++ {
-		one, cancel := context.WithTimeout(ctx, callTimeout)
-		err := call(one)
+		callCtx, cancel := context.WithTimeout(ctx, callTimeout)
+		err := call(callCtx)
 		cancel()
 		if err == nil || try == triesMax || errors.Is(err, registry.ErrConflict) || errors.Is(err, registry.ErrInvalid) {
 			return err
 		}
-		if stopped := s.cfg.Pause(ctx, time.Duration(try)*triesPause); stopped != nil {
-			return errors.Join(err, stopped)
+		if pauseErr := s.cfg.Pause(ctx, time.Duration(try)*retryDelay); pauseErr != nil {
+			return errors.Join(err, pauseErr)
 		}
 	}
 }

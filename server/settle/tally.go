@@ -38,12 +38,12 @@ type group struct {
 	consumer string
 }
 
-// tallies are the entries of one file, by key, and what they come to.
-type tallies struct {
-	runs   map[claim.Key][]journal.Record // each attempt once, as it was first answered
-	keys   []claim.Key
-	groups map[group]*counts
-	apart  map[claim.TenantID]int // groups with a name
+// fileTally are the entries of one file, by key, and what they come to.
+type fileTally struct {
+	runs        map[claim.Key][]journal.Record // each attempt once, as it was first answered
+	keys        []claim.Key
+	groups      map[group]*counts
+	namedGroups map[claim.TenantID]int // groups with a name
 }
 
 // counts are of one consumer in one file.
@@ -56,11 +56,11 @@ type counts struct {
 
 // sample is some of the events that a finding counts.
 type sample struct {
-	runs  []sampled
+	runs  []sampledRun
 	bytes int
 }
 
-type sampled struct {
+type sampledRun struct {
 	Consumer string `json:"consumer,omitempty"` // where several are counted together
 	EventID  string `json:"event_id"`
 	Attempt  string `json:"attempt_id"`
@@ -68,30 +68,30 @@ type sampled struct {
 	KeyID    string `json:"key_id,omitempty"` // of the API key that asked
 }
 
-func (s *sample) add(of group, r *journal.Record) {
-	one := sampled{EventID: r.Key.EventID, Attempt: attemptText(r.Attempt), Ran: text(r.Time), KeyID: r.KeyID}
-	if of.consumer == "" {
-		one.Consumer = r.Key.Consumer
+func (s *sample) add(grp group, r *journal.Record) {
+	run := sampledRun{EventID: r.Key.EventID, Attempt: formatAttempt(r.Attempt), Ran: formatTime(r.Time), KeyID: r.KeyID}
+	if grp.consumer == "" {
+		run.Consumer = r.Key.Consumer
 	}
-	size := len(encode(one)) + 1
+	size := len(encode(run)) + 1
 	if len(s.runs) < sampleMax && s.bytes+size <= sampleBytesMax {
-		s.runs, s.bytes = append(s.runs, one), s.bytes+size
+		s.runs, s.bytes = append(s.runs, run), s.bytes+size
 	}
 }
 
 // tally brings the entries in order. A client that asked again with the same
 // attempt is one run.
-func tally(records []journal.Record) *tallies {
-	t := &tallies{runs: map[claim.Key][]journal.Record{}, groups: map[group]*counts{}, apart: map[claim.TenantID]int{}}
+func tally(records []journal.Record) *fileTally {
+	t := &fileTally{runs: map[claim.Key][]journal.Record{}, groups: map[group]*counts{}, namedGroups: map[claim.TenantID]int{}}
 	for i := range records {
 		r := &records[i]
-		if of := t.of(r.Key); t.groups[of] == nil {
-			t.groups[of] = &counts{first: claim.Never}
-			if of.consumer != "" {
-				t.apart[of.tenant]++
+		if grp := t.groupOf(r.Key); t.groups[grp] == nil {
+			t.groups[grp] = &counts{first: claim.Never}
+			if grp.consumer != "" {
+				t.namedGroups[grp.tenant]++
 			}
 		}
-		g := t.groups[t.of(r.Key)]
+		g := t.groups[t.groupOf(r.Key)]
 		g.entries++
 		g.first, g.last = min(g.first, r.Time), max(g.last, r.Time)
 		runs, known := t.runs[r.Key]
@@ -106,19 +106,19 @@ func tally(records []journal.Record) *tallies {
 	return t
 }
 
-// of is where a key is counted. It follows from the order of the file, so that it is
+// groupOf is where a key is counted. It follows from the order of the file, so that it is
 // the same whenever the file is read.
-func (t *tallies) of(k claim.Key) group {
-	if of := (group{k.Tenant, k.Consumer}); t.groups[of] != nil || t.apart[k.Tenant] < consumersMax {
-		return of
+func (t *fileTally) groupOf(k claim.Key) group {
+	if grp := (group{k.Tenant, k.Consumer}); t.groups[grp] != nil || t.namedGroups[k.Tenant] < consumersMax {
+		return grp
 	}
 	return group{tenant: k.Tenant}
 }
 
-// reckon settles the runs of one key with what is stored of it.
-func (t *tallies) reckon(key claim.Key, found *storage.Found, lenient bool) {
-	of := t.of(key)
-	g := t.groups[of]
+// classify settles the runs of one key with what is stored of it.
+func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) {
+	grp := t.groupOf(key)
+	g := t.groups[grp]
 	for i := range t.runs[key] {
 		r := &t.runs[key][i]
 		run := claim.Run{Evidence: claim.MayHaveRun, Claim: claim.Request{
@@ -126,12 +126,12 @@ func (t *tallies) reckon(key claim.Key, found *storage.Found, lenient bool) {
 		}}
 		s := run.Reconcile(&found.Record, found.Now).Settlement
 		g.settled[s]++
-		g.samples[s].add(of, r)
+		g.samples[s].add(grp, r)
 	}
 }
 
 // sum is of all consumers.
-func (t *tallies) sum() (all [claim.Settlements]int64) {
+func (t *fileTally) sum() (all [claim.Settlements]int64) {
 	for _, g := range t.groups {
 		for s, n := range g.settled {
 			all[s] += n
@@ -140,8 +140,8 @@ func (t *tallies) sum() (all [claim.Settlements]int64) {
 	return all
 }
 
-// audited is what the audit log says of one consumer in one file.
-type audited struct {
+// auditDetails is what the audit log says of one consumer in one file.
+type auditDetails struct {
 	File     string           `json:"file"`
 	Entries  int64            `json:"entries"`  // of the file
 	Events   int64            `json:"events"`   // different ones
@@ -150,52 +150,52 @@ type audited struct {
 	Last     string           `json:"last"`
 }
 
-// foundDetails is what a finding says of one consumer in one file.
-type foundDetails struct {
-	File     string    `json:"file"`
-	Attempts int64     `json:"attempts"`
-	First    string    `json:"first"`
-	Last     string    `json:"last"`
-	Sample   []sampled `json:"sample"`
+// findingDetails is what a finding says of one consumer in one file.
+type findingDetails struct {
+	File     string       `json:"file"`
+	Attempts int64        `json:"attempts"`
+	First    string       `json:"first"`
+	Last     string       `json:"last"`
+	Sample   []sampledRun `json:"sample"`
 }
 
 // change is what one consumer's entries in a file come to.
-func (g *counts) change(file [16]byte, of group) registry.Change {
+func (g *counts) change(file [16]byte, grp group) registry.Change {
 	name := hex.EncodeToString(file[:])
-	a := audited{File: name, Entries: g.entries, Events: g.events, Attempts: map[string]int64{}, First: text(g.first), Last: text(g.last)}
-	c := registry.Change{ID: derive("file", of.tenant, name, of.consumer)}
+	a := auditDetails{File: name, Entries: g.entries, Events: g.events, Attempts: map[string]int64{}, First: formatTime(g.first), Last: formatTime(g.last)}
+	c := registry.Change{ID: deriveID("file", grp.tenant, name, grp.consumer)}
 	for s, n := range g.settled {
 		if n == 0 {
 			continue
 		}
 		a.Attempts[claim.Settlement(s).String()] = n
-		if kinds[s] == "" {
+		if findingKinds[s] == "" {
 			continue
 		}
 		c.Findings = append(c.Findings, registry.Put(registry.Finding{
-			ID:     derive("finding", of.tenant, kinds[s], name, of.consumer),
-			Tenant: of.tenant, Kind: kinds[s], State: registry.FindingOpen, Consumer: of.consumer,
-			Details: encode(foundDetails{File: name, Attempts: n, First: a.First, Last: a.Last, Sample: g.samples[s].runs}),
+			ID:     deriveID("finding", grp.tenant, findingKinds[s], name, grp.consumer),
+			Tenant: grp.tenant, Kind: findingKinds[s], State: registry.FindingOpen, Consumer: grp.consumer,
+			Details: encode(findingDetails{File: name, Attempts: n, First: a.First, Last: a.Last, Sample: g.samples[s].runs}),
 		}))
 	}
 	c.Audit = []registry.AuditEntry{{
-		Tenant: of.tenant, Actor: Actor, Action: action, Target: of.consumer,
+		Tenant: grp.tenant, Actor: Actor, Action: action, Target: grp.consumer,
 		Reason: "claims received UNPROTECTED while the store was unavailable", After: encode(a),
 	}}
 	return c
 }
 
 // publish makes the changes of a file, and returns how many findings they hold.
-func (s *Settler) publish(ctx context.Context, f *journal.Front, t *tallies) (findings int, err error) {
+func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (findings int, err error) {
 	groups := make([]group, 0, len(t.groups))
-	for of := range t.groups {
-		groups = append(groups, of)
+	for grp := range t.groups {
+		groups = append(groups, grp)
 	}
 	slices.SortFunc(groups, func(a, b group) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.consumer, b.consumer))
 	})
-	for _, of := range groups {
-		c := t.groups[of].change(f.ID, of)
+	for _, grp := range groups {
+		c := t.groups[grp].change(f.ID, grp)
 		err := s.apply(ctx, c)
 		if errors.Is(err, registry.ErrConflict) {
 			// The tenant has no row, because it is one of the configuration or gone:
@@ -212,7 +212,7 @@ func (s *Settler) publish(ctx context.Context, f *journal.Front, t *tallies) (fi
 }
 
 func (s *Settler) apply(ctx context.Context, c registry.Change) error {
-	return s.persist(ctx, func(ctx context.Context) error {
+	return s.withRetries(ctx, func(ctx context.Context) error {
 		_, err := s.cfg.Registry.Apply(ctx, c)
 		return err
 	})

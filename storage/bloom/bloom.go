@@ -89,10 +89,10 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	var faults []error
+	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf("bloom: "+format, args...))
+			errs = append(errs, fmt.Errorf("bloom: "+format, args...))
 		}
 	}
 	check(c.Store != nil, "Store is required")
@@ -101,7 +101,7 @@ func (c Config) withDefaults() (Config, error) {
 	check(c.MemoryMaxBytes >= memoryMin, "MemoryMaxBytes %d is below %d", c.MemoryMaxBytes, memoryMin)
 	check(c.TenantShareMax > 0 && c.TenantShareMax <= 1, "TenantShareMax %v must be above 0 and at most 1", c.TenantShareMax)
 	check(c.RetryAfter > 0, "RetryAfter %v is not positive", c.RetryAfter)
-	return c, errors.Join(faults...)
+	return c, errors.Join(errs...)
 }
 
 // Store is a storage.Store that chooses which trip of InsertOrGet is made
@@ -153,7 +153,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	if err := storage.CheckBatch(len(reqs), func(i int) claim.Key { return reqs[i].Key }); err != nil {
 		return nil, err
 	}
-	unseen, maybe := s.guess(reqs)
+	unseen, maybe := s.partition(reqs)
 	if len(maybe) == 0 {
 		return s.insertAll(ctx, reqs)
 	}
@@ -177,9 +177,9 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return out, nil
 }
 
-// guess asks the filter for every key, and returns which were not seen and which
+// partition asks the filter for every key, and returns which were not seen and which
 // may have been.
-func (s *Store) guess(reqs []claim.Request) (unseen, maybe []int) {
+func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	for i := range reqs {
 		if s.filter.MaybeHas(reqs[i].Key) {
 			maybe = append(maybe, i)
@@ -193,16 +193,16 @@ func (s *Store) guess(reqs []claim.Request) (unseen, maybe []int) {
 }
 
 // read reads some keys into out, and returns those that are absent.
-func (s *Store) read(ctx context.Context, reqs []claim.Request, places []int, out []storage.Found) (absent []int, err error) {
-	keys := make([]claim.Key, len(places))
-	for j, i := range places {
+func (s *Store) read(ctx context.Context, reqs []claim.Request, indexes []int, out []storage.Found) (absent []int, err error) {
+	keys := make([]claim.Key, len(indexes))
+	for j, i := range indexes {
 		keys[j] = reqs[i].Key
 	}
 	found, err := s.Store.Get(ctx, keys)
 	if err != nil {
 		return nil, err
 	}
-	for j, i := range places {
+	for j, i := range indexes {
 		if found[j].Err == nil && found[j].Record.State == claim.Absent {
 			absent = append(absent, i)
 			continue
@@ -213,17 +213,17 @@ func (s *Store) read(ctx context.Context, reqs []claim.Request, places []int, ou
 	return absent, nil
 }
 
-func (s *Store) insertSome(ctx context.Context, reqs []claim.Request, places []int, out []storage.Found) {
-	send := make([]claim.Request, len(places))
-	for j, i := range places {
+func (s *Store) insertSome(ctx context.Context, reqs []claim.Request, indexes []int, out []storage.Found) {
+	send := make([]claim.Request, len(indexes))
+	for j, i := range indexes {
 		send[j] = reqs[i]
 	}
 	found, err := s.insertAll(ctx, send)
 	if err != nil {
-		fail(out, places, err)
+		fail(out, indexes, err)
 		return
 	}
-	for j, i := range places {
+	for j, i := range indexes {
 		out[i] = found[j]
 	}
 }
@@ -243,8 +243,8 @@ func (s *Store) insertAll(ctx context.Context, reqs []claim.Request) ([]storage.
 	return found, nil
 }
 
-func fail(out []storage.Found, places []int, err error) {
-	for _, i := range places {
+func fail(out []storage.Found, indexes []int, err error) {
+	for _, i := range indexes {
 		out[i] = storage.Found{Err: err}
 	}
 }

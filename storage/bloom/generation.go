@@ -62,10 +62,10 @@ func newGeneration(capacity int64, falsePositives, tenantShare float64) *generat
 	return g
 }
 
-// place returns the shard of a key and what the shard's filter is asked. 64
+// locate returns the shard of a key and what the shard's filter is asked. 64
 // bits are enough: two keys of 100 million share them with a chance of 0.03 %,
 // and that costs one read.
-func (g *generation) place(k claim.Key) (*shard, [8]byte) {
+func (g *generation) locate(k claim.Key) (*shard, [8]byte) {
 	var h maphash.Hash
 	h.SetSeed(g.seed)
 	var prefix [16]byte
@@ -81,7 +81,7 @@ func (g *generation) place(k claim.Key) (*shard, [8]byte) {
 }
 
 func (g *generation) maybeHas(k claim.Key) bool {
-	s, data := g.place(k)
+	s, data := g.locate(k)
 	s.RLock()
 	defer s.RUnlock()
 	return s.filter.Test(data[:])
@@ -97,7 +97,7 @@ func (g *generation) add(k claim.Key) bool {
 	if tenant.Load() >= g.tenantMax || g.keys.Load() > g.capacity+g.capacity/8 {
 		return false
 	}
-	s, data := g.place(k)
+	s, data := g.locate(k)
 	s.Lock()
 	known := s.filter.TestAndAdd(data[:])
 	s.Unlock()

@@ -18,7 +18,7 @@ const (
 	headroom = 2
 	// A scan rests for scanRest after every scanBatch keys, so it reads at most
 	// 100,000 keys per second, and fewer from a slow store.
-	scanBatch, scanRest = 1000, 10 * time.Millisecond
+	scanBatch, scanPause = 1000, 10 * time.Millisecond
 	// retryMax bounds the wait after failed scans, which doubles.
 	retryMax = time.Hour
 	// recheckEvery is how often a bypassed filter reads the store's estimate.
@@ -122,7 +122,7 @@ func (r *rotating) scan(ctx context.Context, g *generation) (count int64, err er
 		}
 		g.add(k)
 		if count%scanBatch == 0 {
-			return backoff.Sleep(ctx, scanRest)
+			return backoff.Sleep(ctx, scanPause)
 		}
 		return nil
 	})

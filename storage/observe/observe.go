@@ -54,23 +54,23 @@ type Store struct {
 	storage.Store
 	clock  func() time.Time
 	tracer trace.Tracer // nil: no spans
-	ops    [operations]opMetrics
+	ops    [operationCount]opMetrics
 }
 
 var _ storage.Store = (*Store)(nil)
 
 // New registers the metrics and returns a decorator of c.Store.
 func New(c Config) (*Store, error) {
-	var faults []error
-	refuse := func(missing bool, what string) {
+	var errs []error
+	rejectIf := func(missing bool, field string) {
 		if missing {
-			faults = append(faults, errors.New(what+" is missing"))
+			errs = append(errs, errors.New(field+" is missing"))
 		}
 	}
-	refuse(c.Store == nil, "Store")
-	refuse(c.Registry == nil, "Registry")
-	refuse(c.Clock == nil, "Clock")
-	if err := errors.Join(faults...); err != nil {
+	rejectIf(c.Store == nil, "Store")
+	rejectIf(c.Registry == nil, "Registry")
+	rejectIf(c.Clock == nil, "Clock")
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("observe: %w", err)
 	}
 	s := &Store{Store: c.Store, clock: c.Clock}
@@ -94,7 +94,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 			applied++
 		}
 	}
-	o.items(found)
+	o.countItems(found)
 	o.end(len(reqs), applied, err)
 	return found, err
 }
@@ -103,7 +103,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	o := s.begin(ctx, get)
 	found, err := s.Store.Get(o.ctx, keys)
-	o.items(found)
+	o.countItems(found)
 	o.end(len(keys), 0, err)
 	return found, err
 }
@@ -112,7 +112,7 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	o := s.begin(ctx, transition)
 	found, err := s.Store.Transition(o.ctx, ts)
-	o.end(len(ts), o.items(found), err)
+	o.end(len(ts), o.countItems(found), err)
 	return found, err
 }
 
@@ -120,7 +120,7 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	o := s.begin(ctx, replace)
 	found, err := s.Store.Replace(o.ctx, swaps)
-	o.end(len(swaps), o.items(found), err)
+	o.end(len(swaps), o.countItems(found), err)
 	return found, err
 }
 

@@ -27,29 +27,29 @@ const (
 	tally
 	purge
 	lapsed
-	operations
+	operationCount
 )
 
-var operationLabels = [operations]string{"insert_or_get", "get", "transition", "replace", "sweep", "list", "scan", "tally", "purge", "lapsed"}
+var operationLabels = [operationCount]string{"insert_or_get", "get", "transition", "replace", "sweep", "list", "scan", "tally", "purge", "lapsed"}
 
 // outcome is how an operation, or an item of one, ended.
 type outcome int
 
 const (
-	fine outcome = iota
+	succeeded outcome = iota
 	unavailable
 	unknown
 	full
 	clockSuspect
 	damaged
 	closed
-	ended // the caller's context
-	bug   // a call that no store takes
+	canceled // the caller's context
+	invalid  // a call that no store takes
 	other
-	outcomes
+	outcomeCount
 )
 
-var outcomeLabels = [outcomes]string{"ok", "unavailable", "unknown", "full", "clock_suspect", "damaged", "closed", "canceled", "invalid", "other"}
+var outcomeLabels = [outcomeCount]string{"ok", "unavailable", "unknown", "full", "clock_suspect", "damaged", "closed", "canceled", "invalid", "other"}
 
 // sentinels are looked through in order: ErrUnknown may wrap the others, and then
 // none of their promises holds.
@@ -58,13 +58,13 @@ var sentinels = []struct {
 	outcome
 }{
 	{storage.ErrUnknown, unknown}, {storage.ErrUnavailable, unavailable}, {storage.ErrFull, full}, {storage.ErrClockSuspect, clockSuspect},
-	{storage.ErrDamaged, damaged}, {storage.ErrClosed, closed}, {storage.ErrRepeatedKey, bug}, {storage.ErrBatchTooLarge, bug},
-	{storage.ErrCursor, bug}, {context.Canceled, ended}, {context.DeadlineExceeded, ended},
+	{storage.ErrDamaged, damaged}, {storage.ErrClosed, closed}, {storage.ErrRepeatedKey, invalid}, {storage.ErrBatchTooLarge, invalid},
+	{storage.ErrCursor, invalid}, {context.Canceled, canceled}, {context.DeadlineExceeded, canceled},
 }
 
 func outcomeOf(err error) outcome {
 	if err == nil {
-		return fine
+		return succeeded
 	}
 	for i := range sentinels {
 		if errors.Is(err, sentinels[i].err) {
@@ -77,8 +77,8 @@ func outcomeOf(err error) outcome {
 // opMetrics are those of one operation, resolved beforehand.
 type opMetrics struct {
 	label    string
-	calls    [outcomes]prometheus.Counter
-	failed   [outcomes]prometheus.Counter // items
+	calls    [outcomeCount]prometheus.Counter
+	failed   [outcomeCount]prometheus.Counter // items
 	items    prometheus.Counter
 	applied  prometheus.Counter // nil: it writes nothing
 	duration prometheus.Observer
@@ -100,15 +100,15 @@ func (s *Store) register(registry prometheus.Registerer) error {
 	duration := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "warifu_store_operation_duration_seconds", Help: "Latency of store calls, including failed ones.", Buckets: durationBuckets,
 	}, []string{"operation"})
-	for op := range operations {
+	for op := range operationCount {
 		label := operationLabels[op]
 		m := &s.ops[op]
 		*m = opMetrics{label: label, items: items.WithLabelValues(label), duration: duration.WithLabelValues(label)}
 		m.exemplar, _ = m.duration.(prometheus.ExemplarObserver) // every histogram is one
-		for how := range outcomes {
-			m.calls[how] = calls.WithLabelValues(label, outcomeLabels[how])
-			if op <= replace && how != fine {
-				m.failed[how] = failed.WithLabelValues(label, outcomeLabels[how])
+		for result := range outcomeCount {
+			m.calls[result] = calls.WithLabelValues(label, outcomeLabels[result])
+			if op <= replace && result != succeeded {
+				m.failed[result] = failed.WithLabelValues(label, outcomeLabels[result])
 			}
 		}
 		switch op { //nolint:exhaustive // the others read
@@ -120,26 +120,26 @@ func (s *Store) register(registry prometheus.Registerer) error {
 		registry.Register(applied), registry.Register(duration))
 }
 
-// running is one operation under way.
-type running struct {
+// activeCall is one operation under way.
+type activeCall struct {
 	ctx     context.Context //nolint:containedctx // what the store is called with
 	store   *Store
 	metrics *opMetrics
-	began   time.Time
+	start   time.Time
 	span    trace.Span // nil: the operation is not traced
 }
 
-func (s *Store) begin(ctx context.Context, op operation) running {
-	o := running{ctx: ctx, store: s, metrics: &s.ops[op]}
+func (s *Store) begin(ctx context.Context, op operation) activeCall {
+	o := activeCall{ctx: ctx, store: s, metrics: &s.ops[op]}
 	if s.tracer != nil && trace.SpanContextFromContext(ctx).IsSampled() {
 		o.ctx, o.span = s.tracer.Start(ctx, "store "+o.metrics.label, trace.WithSpanKind(trace.SpanKindInternal))
 	}
-	o.began = s.clock()
+	o.start = s.clock()
 	return o
 }
 
-// items counts items that failed alone, and returns how many were applied.
-func (o *running) items(found []storage.Found) (applied int) {
+// countItems counts items that failed alone, and returns how many were applied.
+func (o *activeCall) countItems(found []storage.Found) (applied int) {
 	for i := range found {
 		if found[i].Err != nil {
 			o.metrics.failed[outcomeOf(found[i].Err)].Inc()
@@ -150,9 +150,9 @@ func (o *running) items(found []storage.Found) (applied int) {
 	return applied
 }
 
-func (o *running) end(items, applied int, err error) {
-	m, took, how := o.metrics, o.store.clock().Sub(o.began).Seconds(), outcomeOf(err)
-	m.calls[how].Inc()
+func (o *activeCall) end(items, applied int, err error) {
+	m, took, result := o.metrics, o.store.clock().Sub(o.start).Seconds(), outcomeOf(err)
+	m.calls[result].Inc()
 	m.items.Add(float64(items))
 	if applied > 0 && m.applied != nil {
 		m.applied.Add(float64(applied))
@@ -164,7 +164,7 @@ func (o *running) end(items, applied int, err error) {
 	m.exemplar.ObserveWithExemplar(took, prometheus.Labels{"trace_id": o.span.SpanContext().TraceID().String()})
 	o.span.SetAttributes(attribute.Int("warifu.items", items), attribute.Int("warifu.applied", applied))
 	if err != nil {
-		o.span.SetStatus(codes.Error, outcomeLabels[how])
+		o.span.SetStatus(codes.Error, outcomeLabels[result])
 	}
 	o.span.End()
 }

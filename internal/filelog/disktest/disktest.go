@@ -44,7 +44,7 @@ func (m *FS) Edit(name string, edit func([]byte) []byte) {
 	n.dirty = make([]bool, len(n.data))
 }
 
-func (m *FS) ask(op, path string) error {
+func (m *FS) faultLocked(op, path string) error {
 	if m.fault == nil {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (m *FS) Lock(string) (func() error, error) {
 func (m *FS) List(string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("list", ""); err != nil {
+	if err := m.faultLocked("list", ""); err != nil {
 		return nil, err
 	}
 	return slices.Collect(maps.Keys(m.visible)), nil
@@ -81,7 +81,7 @@ func (m *FS) List(string) ([]string, error) {
 func (m *FS) ReadFile(path string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("read", path); err != nil {
+	if err := m.faultLocked("read", path); err != nil {
 		return nil, err
 	}
 	n := m.visible[filepath.Base(path)]
@@ -95,7 +95,7 @@ func (m *FS) ReadFile(path string) ([]byte, error) {
 func (m *FS) Create(path string) (disk.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("create", path); err != nil {
+	if err := m.faultLocked("create", path); err != nil {
 		return nil, err
 	}
 	name := filepath.Base(path)
@@ -110,7 +110,7 @@ func (m *FS) Create(path string) (disk.File, error) {
 func (m *FS) Open(path string) (disk.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("open", path); err != nil {
+	if err := m.faultLocked("open", path); err != nil {
 		return nil, err
 	}
 	name := filepath.Base(path)
@@ -124,7 +124,7 @@ func (m *FS) Open(path string) (disk.File, error) {
 func (m *FS) Remove(path string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("remove", path); err != nil {
+	if err := m.faultLocked("remove", path); err != nil {
 		return err
 	}
 	if m.visible[filepath.Base(path)] == nil {
@@ -138,7 +138,7 @@ func (m *FS) Remove(path string) error {
 func (m *FS) SyncDir(string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ask("syncdir", ""); err != nil {
+	if err := m.faultLocked("syncdir", ""); err != nil {
 		return err
 	}
 	m.durable = maps.Clone(m.visible)
@@ -188,19 +188,19 @@ func (m *FS) Crash(rng *rand.Rand) *FS {
 
 // tear returns any mixture of what is on disk and what would have come there.
 func (n *inode) tear(rng *rand.Rand) []byte {
-	least, most := len(n.synced), len(n.data)
-	if least > most {
-		least, most = most, least
+	minSize, maxSize := len(n.synced), len(n.data)
+	if minSize > maxSize {
+		minSize, maxSize = maxSize, minSize
 	}
-	size := least + rng.IntN(most-least+1)
+	size := minSize + rng.IntN(maxSize-minSize+1)
 	if rng.IntN(3) == 0 {
-		size = most
+		size = maxSize
 	}
 	out := make([]byte, size)
 	copy(out, n.synced)
 	for at := 0; at < size; at += sectorBytes {
-		arrived := rng.IntN(2) == 0
-		for i := at; arrived && i < min(at+sectorBytes, size, len(n.data)); i++ {
+		persisted := rng.IntN(2) == 0
+		for i := at; persisted && i < min(at+sectorBytes, size, len(n.data)); i++ {
 			if n.dirty[i] {
 				out[i] = n.data[i]
 			}
@@ -219,7 +219,7 @@ type memFile struct {
 func (f *memFile) WriteAt(b []byte, at int64) (int, error) {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
-	err := f.fs.ask("write", f.name)
+	err := f.fs.faultLocked("write", f.name)
 	if err != nil {
 		b = b[:len(b)/2]
 	}
@@ -236,7 +236,7 @@ func (f *memFile) WriteAt(b []byte, at int64) (int, error) {
 func (f *memFile) Truncate(size int64) error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
-	if err := f.fs.ask("truncate", f.name); err != nil {
+	if err := f.fs.faultLocked("truncate", f.name); err != nil {
 		return err
 	}
 	if int(size) > len(f.node.data) {
@@ -249,7 +249,7 @@ func (f *memFile) Truncate(size int64) error {
 // Sync that fails forgets what was to be written, as Linux does: the next one
 // succeeds and brings nothing.
 func (f *memFile) Sync() error {
-	err := f.fs.faultNow("sync", f.name) // without the lock: tests block here
+	err := f.fs.faultUnlocked("sync", f.name) // without the lock: tests block here
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
 	n := f.node
@@ -265,7 +265,7 @@ func (f *memFile) Sync() error {
 	return err
 }
 
-func (m *FS) faultNow(op, name string) error {
+func (m *FS) faultUnlocked(op, name string) error {
 	m.mu.Lock()
 	fault := m.fault
 	m.mu.Unlock()
