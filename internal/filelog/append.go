@@ -7,18 +7,16 @@ import (
 )
 
 const (
-	// groupBytesMax bounds what one write and one sync bring, unless a single
-	// append is larger.
+	// groupBytesMax bounds one group commit. A single append may exceed it.
 	groupBytesMax = 1 << 20
 	// QueueBytesDefault is the default for Config.QueueBytesMax.
 	QueueBytesDefault = 4 << 20
 )
 
-// pendingAppend is one Append.
 type pendingAppend struct {
 	Batch
 	first Cursor
-	done  chan error // takes one answer without anybody there
+	done  chan error // buffered, because the caller may have stopped waiting
 }
 
 func (w *pendingAppend) size() int64 { return Size(len(w.Body)) }
@@ -51,7 +49,7 @@ func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 	}
 }
 
-// enqueue leaves w to the writer, and starts one where there is none.
+// enqueue queues w, and starts the writer goroutine if it is not running.
 func (l *Log) enqueue(w *pendingAppend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +70,7 @@ func (l *Log) enqueue(w *pendingAppend) error {
 	return nil
 }
 
-// withdraw takes back what is not being written yet.
+// withdraw removes w from the queue, unless the writer has already taken it.
 func (l *Log) withdraw(w *pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,7 +80,7 @@ func (l *Log) withdraw(w *pendingAppend) {
 	}
 }
 
-// writeLoop commits group after group until nothing waits.
+// writeLoop commits groups until the queue is empty.
 func (l *Log) writeLoop() {
 	for {
 		l.files.Lock()
@@ -96,8 +94,8 @@ func (l *Log) writeLoop() {
 	}
 }
 
-// takeGroup returns what is written next. It is called with files held, so that what
-// arrives while a removal works comes in one group.
+// takeGroup dequeues the next group. l.files is held, so appends that arrive during a Remove are
+// grouped together.
 func (l *Log) takeGroup() (group []*pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +114,7 @@ func (l *Log) takeGroup() (group []*pendingAppend) {
 	return group
 }
 
-// commit makes a group durable and answers it; files is held.
+// commit makes a group durable and sends each append its result. l.files is held.
 func (l *Log) commit(group []*pendingAppend) {
 	fits, err := l.admit(group)
 	if err == nil && len(fits) > 0 {
@@ -130,8 +128,8 @@ func (l *Log) commit(group []*pendingAppend) {
 	}
 }
 
-// admit refuses what is above the bound, makes a new file where the next frames
-// belong into one, and returns what is to be written.
+// admit rejects the appends that would exceed BytesMax and returns the rest. It starts a new
+// segment if they do not fit in the current one.
 func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	l.mu.Lock()
 	held, active, broken := l.bytes(), l.active().size, l.mu.broken
@@ -141,7 +139,7 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	}
 	var size int64
 	for _, w := range group {
-		// The file that this may begin has a header too.
+		// Allow for the header of a new segment.
 		if held+size+w.size()+headerBytes > l.cfg.BytesMax {
 			l.logFullOnce("bound")
 			l.finishAppend(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, held))
@@ -156,7 +154,7 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	return fits, nil
 }
 
-// rotate begins the next file.
+// rotate starts a new segment.
 func (l *Log) rotate() error {
 	l.mu.Lock()
 	next := l.active().next
@@ -167,10 +165,10 @@ func (l *Log) rotate() error {
 	return nil
 }
 
-// active is the segment that is written; mu is held.
+// active returns the segment being written. l.mu is held.
 func (l *Log) active() *segment { return &l.mu.segments[len(l.mu.segments)-1] }
 
-// flush writes frames behind the last file, syncs, and counts them as held.
+// flush durably appends a group to the active segment and makes it visible to readers.
 func (l *Log) flush(group []*pendingAppend) error {
 	l.mu.Lock()
 	seg := *l.active()
@@ -184,7 +182,7 @@ func (l *Log) flush(group []*pendingAppend) error {
 		oldest = min(oldest, w.Oldest)
 	}
 	if l.files.buf = b; cap(b) > 2*groupBytesMax {
-		l.files.buf = nil // one large append does not hold memory for good
+		l.files.buf = nil // do not retain an oversized buffer
 	}
 	if err := l.writeAndSync(b, seg.size); err != nil {
 		return err
@@ -199,13 +197,12 @@ func (l *Log) flush(group []*pendingAppend) error {
 	return nil
 }
 
-// writeAndSync writes b at the end of the last file, durably.
 func (l *Log) writeAndSync(b []byte, at int64) error {
 	if _, err := l.files.active.WriteAt(b, at); err != nil {
 		if !isDiskFull(err) {
 			return l.markBroken(fmt.Errorf("write: %w", err))
 		}
-		// What was written of it must not stand before what comes later.
+		// Remove the partial write, so that later appends follow the last complete frame.
 		if err := l.files.active.Truncate(at); err != nil {
 			return l.markBroken(fmt.Errorf("truncate after a full disk: %w", err))
 		}
@@ -214,16 +211,16 @@ func (l *Log) writeAndSync(b []byte, at int64) error {
 		}
 		return l.fullOrBroken(err)
 	}
-	// After a sync that failed nobody knows what is on disk, and asking again
-	// would say "all" (the kernel forgets): even a full disk breaks us here.
+	// A failed sync breaks the log even if the disk is only full. The kernel may drop the dirty
+	// pages, so a retry could succeed without writing them.
 	if err := l.files.active.Sync(); err != nil {
 		return l.markBroken(fmt.Errorf("sync: %w", err))
 	}
 	return nil
 }
 
-// writeFinalFrame writes a frame without records behind the last group, so that damage to
-// that one is told from a torn tail. Without it nothing acknowledged is lost.
+// writeFinalFrame appends an empty frame, so that recovery can distinguish corruption of the last
+// group from an incomplete write. A failure here loses no records.
 func (l *Log) writeFinalFrame() {
 	l.mu.Lock()
 	broken := l.mu.broken

@@ -6,13 +6,13 @@ import (
 	"syscall"
 )
 
-// isDiskFull reports what ends when somebody makes room.
+// isDiskFull reports whether freeing disk space would resolve err.
 func isDiskFull(err error) bool {
 	return !errors.Is(err, errPartialSegment) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT))
 }
 
-// fullOrBroken is for errors that left the files as they were: without space the
-// log is full, anything else breaks it. files is held.
+// fullOrBroken returns ErrFull for a full disk, and marks the log as broken for any other error.
+// l.files is held.
 func (l *Log) fullOrBroken(err error) error {
 	if !isDiskFull(err) {
 		return l.markBroken(err)
@@ -21,7 +21,7 @@ func (l *Log) fullOrBroken(err error) error {
 	return fmt.Errorf("%w: %w", ErrFull, err)
 }
 
-// markBroken ends writing for good. What is durable can still be read.
+// markBroken disables all further writes. Durable records remain readable.
 func (l *Log) markBroken(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrBroken, cause)
 	l.mu.Lock()
@@ -34,7 +34,7 @@ func (l *Log) markBroken(cause error) error {
 	return err
 }
 
-// logFullOnce logs that the log is full, once for as long as it is.
+// logFullOnce logs a warning when the log becomes full.
 func (l *Log) logFullOnce(cause string) {
 	if l.files.full {
 		return
@@ -43,7 +43,7 @@ func (l *Log) logFullOnce(cause string) {
 	l.cfg.Logger.Warn("log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
 }
 
-// finishAppend ends one Append and counts how.
+// finishAppend sends an append its result, and counts failures.
 func (l *Log) finishAppend(w *pendingAppend, err error) {
 	l.mu.Lock()
 	switch {

@@ -45,7 +45,7 @@ func read[N int64 | uint64](f *Fields, n N, size int) N {
 	return n
 }
 
-// Length reads a uvarint. A value greater than most is a decoding error.
+// Length reads a uvarint. A value greater than limit is a decoding error.
 func (f *Fields) Length(limit int) int {
 	n := f.Unsigned()
 	if n > math.MaxInt32 || int(n) > limit {
@@ -55,7 +55,7 @@ func (f *Fields) Length(limit int) int {
 	return int(n)
 }
 
-// Text reads a value written by [AppendText]. A value longer than most bytes is a decoding error.
+// Text reads a value written by [AppendText]. A value longer than limit is a decoding error.
 func (f *Fields) Text(limit int) []byte { return f.Take(f.Length(limit)) }
 
 // Take reads n bytes.

@@ -7,21 +7,19 @@ import (
 	"hash/crc32"
 )
 
-// A file is a header and frames, each with what one Append brought; numbers
-// are little-endian.
+// A file has a header and one frame per Append. Sizes are in bytes, and numbers are little-endian.
 //
 //	header  magic 4 | CRC-32C of the rest 4 | version 4 | 0 4 | first cursor 8 | nonce 8
 //	frame   magic 4 | CRC-32C of the rest 4 | body bytes 4 | records 4 | nonce 8 | first cursor 8 | durable 8 | body
 //
-// "durable" is how much of the file had been synced before the frame was
-// written. The nonce is random and never leaves the file: no record that
-// somebody else made in the shape of a frame is taken for one.
+// "durable" is how many bytes of the file were synced before the frame was written. The nonce is
+// random and never exposed, so a record cannot be crafted to look like a frame.
 const (
 	headerMagic      = 0x5775_4a68
 	frameMagic       = 0x5775_4a66
 	formatVersion    = 1
 	headerBytes      = 32
-	frameHeaderBytes = 40 // of a frame's header
+	frameHeaderBytes = 40
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -41,7 +39,6 @@ func (h header) encode() []byte {
 	return b
 }
 
-// errVersion is not damage: a newer program wrote the file.
 var errVersion = errors.New("the file was written by a newer version of this program")
 
 func parseHeader(b []byte) (header, error) {
@@ -63,7 +60,7 @@ type frame struct {
 	body    []byte
 }
 
-// append encodes f behind b.
+// append appends f's encoding to b.
 func (f *frame) append(b []byte) []byte {
 	at := len(b)
 	b = append(b, make([]byte, frameHeaderBytes)...)
@@ -82,7 +79,7 @@ func (f *frame) append(b []byte) []byte {
 // Size returns the bytes that a batch with an n-byte body occupies in a file.
 func Size(n int) int64 { return frameHeaderBytes + int64(n) }
 
-// parseFrame reads the frame at the start of b, or reports that there is none.
+// parseFrame parses the frame at the start of b, and reports whether it is valid.
 func (c *Config) parseFrame(b []byte, nonce uint64) (frame, bool) {
 	if len(b) < frameHeaderBytes || binary.LittleEndian.Uint32(b) != frameMagic || binary.LittleEndian.Uint64(b[16:]) != nonce {
 		return frame{}, false
@@ -98,19 +95,19 @@ func (c *Config) parseFrame(b []byte, nonce uint64) (frame, bool) {
 	return frame{
 		nonce: nonce, count: int(count), body: b[frameHeaderBytes:end],
 		first:   Cursor(binary.LittleEndian.Uint64(b[24:])),
-		durable: int64(binary.LittleEndian.Uint64(b[32:])), //nolint:gosec // what a checked frame has was a file's size
+		durable: int64(binary.LittleEndian.Uint64(b[32:])), //nolint:gosec // a checksummed file size
 	}, true
 }
 
-// scanResult is what one file holds.
+// scanResult describes the valid part of a file.
 type scanResult struct {
 	header
-	size      int64  // up to the end of the last whole frame
-	next      Cursor // of the record after the last one
-	finalized bool   // the last frame has no records: all before it was durable
+	size      int64  // offset after the last complete frame
+	next      Cursor // cursor after the last record
+	finalized bool   // the last frame is empty; see writeFinalFrame
 }
 
-// scan reads frames until there is none, and hands each to visit.
+// scan calls visit for each frame of the file b, up to the first invalid one.
 func (c *Config) scan(b []byte, visit func(*frame) error) (s scanResult, err error) {
 	if s.header, err = parseHeader(b); err != nil {
 		return s, err
@@ -133,9 +130,9 @@ func (c *Config) scan(b []byte, visit func(*frame) error) (s scanResult, err err
 	}
 }
 
-// wasDurable reports whether a frame behind b[at] says that b[at] had been
-// durable: then what stands there was acknowledged and is damaged. Lengths are
-// not trusted on the way.
+// wasDurable reports whether a later frame proves that b[at] was synced. If so, invalid data there
+// is corruption, not an incomplete write. It searches for the magic number, because length fields
+// may be corrupt.
 func (c *Config) wasDurable(b []byte, at int64, nonce uint64) bool {
 	magic := binary.LittleEndian.AppendUint32(nil, frameMagic)
 	for from := at; ; from++ {

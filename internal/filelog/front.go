@@ -20,7 +20,7 @@ type Front struct {
 // [Log.All], it can run concurrently with appends and works on a failed log.
 func (l *Log) Front() (*Front, error) {
 	l.mu.Lock()
-	active := l.active().first // before the file is read: what has ended then is whole
+	active := l.active().first // read first, so that a file reported as Ended is complete
 	l.mu.Unlock()
 	seg, err := l.segmentAfter(0, ^Cursor(0))
 	if err != nil || seg == nil {
@@ -50,7 +50,7 @@ func (l *Log) End() error {
 	return err
 }
 
-// id does not show the nonce, which stays in its file.
+// id derives the file's ID. It hashes the nonce, which must stay secret.
 func (s *segment) id() (id [16]byte) {
 	b := binary.LittleEndian.AppendUint64([]byte("warifu/journal/file/"), s.nonce)
 	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(s.first)))

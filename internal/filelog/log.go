@@ -2,7 +2,7 @@
 // The Warifu server and client use it for their journals, which record the handlers that
 // ran without deduplication during an outage.
 //
-// The package is exported so that the client and the server can share it. Later releases
+// The exported names must stay compatible, because sdk/go/filelog aliases them. Later releases
 // read the files of earlier ones.
 //
 // # Guarantees
@@ -141,26 +141,26 @@ type Log struct {
 	cfg    Config
 	fs     disk.FS
 	unlock func() error
-	writer sync.WaitGroup // the one goroutine that writes, while there is something to write
+	writer sync.WaitGroup // the writer goroutine, which runs while appends are queued
 
-	// files is held for whatever changes files: one group, or one removal.
+	// files is locked for every change on disk, such as a group commit or a removal.
 	files struct {
 		sync.Mutex
 		active disk.File
 		buf    []byte
-		full   bool // the last group met a full disk or bound; logged once
-		// vouched: the last frame says that all before it is durable.
+		full   bool // the "log is full" warning has been logged
+		// finalized means that the active file needs no final frame; see writeFinalFrame.
 		finalized bool
 	}
-	// mu is never held while the disk works.
+	// mu is never held during disk I/O.
 	mu struct {
 		sync.Mutex
-		segments []segment // oldest first; the last one is written
+		segments []segment // oldest first; the last is active
 		queue    []*pendingAppend
-		queued   int64 // bytes of queue
+		queued   int64 // bytes in queue
 		writing  bool
 		closed   bool
-		broken   error // why; ErrBroken is in it
+		broken   error // wraps ErrBroken and the cause
 		counts   counts
 	}
 }
@@ -204,7 +204,7 @@ func (l *Log) Close() error {
 	return errors.Join(l.files.active.Close(), l.unlock())
 }
 
-// checkWritable returns why nothing can be written, or nil; mu is held.
+// checkWritable returns an error if the log is broken or closed. l.mu is held.
 func (l *Log) checkWritable() error {
 	if l.mu.broken != nil {
 		return l.mu.broken
@@ -247,7 +247,7 @@ func (l *Log) Stats() Stats {
 	return s
 }
 
-// bytes is what all files have together; mu is held.
+// bytes returns the total size of the files. l.mu is held.
 func (l *Log) bytes() (n int64) {
 	for i := range l.mu.segments {
 		n += l.mu.segments[i].size

@@ -54,8 +54,7 @@ func (l *Log) All(after Cursor) iter.Seq2[Found, error] {
 	}
 }
 
-// segmentAfter returns the first segment with a record behind after and before
-// end, or nil.
+// segmentAfter returns the first segment with a record strictly between after and end, or nil.
 func (l *Log) segmentAfter(after, end Cursor) (*segment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,8 +69,7 @@ func (l *Log) segmentAfter(after, end Cursor) (*segment, error) {
 	return nil, nil
 }
 
-// read returns the batches of a segment with records behind after. A segment
-// that is not held any more has none.
+// read returns seg's batches that have records past the cursor, or none if seg has been removed.
 func (l *Log) read(seg *segment, after Cursor) ([]Found, error) {
 	data, err := l.fs.ReadFile(l.path(seg.first))
 	if err != nil {
@@ -137,16 +135,15 @@ func (l *Log) remove(upTo Cursor) error {
 	if active.records() == 0 || active.next > upTo+1 {
 		return nil
 	}
-	// Nothing is left: the file that is written goes too.
+	// upTo also covers the active file, which must be rotated before it can be deleted.
 	if err := l.rotate(); err != nil {
 		return err
 	}
 	return l.removeOldest(upTo)
 }
 
-// removeOldest removes the files before the last one whose records are all
-// within upTo. Each is gone durably before the next one goes: a crash leaves no
-// gap.
+// removeOldest deletes the inactive files that have no record past upTo. It syncs after each
+// deletion, so that a crash cannot leave a gap in the sequence of files.
 func (l *Log) removeOldest(upTo Cursor) error {
 	for {
 		l.mu.Lock()

@@ -14,11 +14,11 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
-// segment is one file. Sizes and cursors count what is durable.
+// segment describes the durable part of one log file.
 type segment struct {
 	header
 	size   int64
-	next   Cursor // of the record after its last one
+	next   Cursor // cursor after the last record
 	oldest int64
 }
 
@@ -71,7 +71,7 @@ func (l *Log) recover() error {
 		}
 		next = first
 		if _, err := parseHeader(data); errors.Is(err, ErrDamaged) && last && len(data) <= headerBytes {
-			// The crash came while the file was made: it holds nothing yet.
+			// A crash interrupted the file's creation, so it has no records.
 			if err := l.discard(first); err != nil {
 				return err
 			}
@@ -90,7 +90,7 @@ func (l *Log) recover() error {
 	return nil
 }
 
-// recoverSegment checks one file. In the last one a torn tail is cut off.
+// recoverSegment verifies one file. In the last file, it truncates an incomplete write.
 func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, error) {
 	oldest := Never
 	s, err := l.cfg.scan(data, func(f *frame) error {
@@ -116,9 +116,8 @@ func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, err
 	return segment{header: s.header, size: s.size, next: s.next, oldest: oldest}, nil
 }
 
-// reopen makes the last file end behind its last whole frame, durably. What is
-// kept is written again: after a sync that failed, pages may look clean and not
-// be on disk, and a new sync alone would not bring them there.
+// reopen durably truncates the last file to keep and makes it active. It also rewrites keep,
+// because an earlier failed sync may have left pages that are marked clean but are not on disk.
 func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
 	f, err := l.fs.Open(l.path(first))
 	if err != nil {
@@ -144,12 +143,12 @@ func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
 	return nil
 }
 
-// createSegment makes the file of the records from first on and writes there from now.
-// When it fails, no trace of the file is left, or the error is errBegun: whoever
-// went on writing the old file then would contradict the name of the new one.
+// createSegment creates and activates the file whose records start at first. On failure, it removes
+// the file or returns errPartialSegment. After that error the old file must not grow, because its
+// cursors would overlap the new file's.
 func (l *Log) createSegment(first Cursor) error {
 	var nonce [8]byte
-	_, _ = rand.Read(nonce[:]) // never fails: it ends the process instead
+	_, _ = rand.Read(nonce[:]) // never returns an error
 	seg := segment{header: header{first: first, nonce: binary.LittleEndian.Uint64(nonce[:])}, size: headerBytes, next: first, oldest: Never}
 	f, err := l.fs.Create(l.path(first))
 	if err != nil {
@@ -163,7 +162,7 @@ func (l *Log) createSegment(first Cursor) error {
 		return err
 	}
 	if old := l.files.active; old != nil {
-		_ = old.Close() // all of it is synced
+		_ = old.Close() // already synced
 	}
 	l.files.active, l.files.finalized = f, true
 	l.mu.Lock()
@@ -172,10 +171,9 @@ func (l *Log) createSegment(first Cursor) error {
 	return nil
 }
 
-// errPartialSegment says that a file was not begun and may still be found after a crash.
 var errPartialSegment = errors.New("a partially created log file may remain")
 
-// writeHeader makes a new file and its name durable.
+// writeHeader writes b to a new file, and syncs the file and its directory.
 func (l *Log) writeHeader(f disk.File, b []byte) error {
 	if _, err := f.WriteAt(b, 0); err != nil {
 		return fmt.Errorf("write: %w", err)
@@ -189,7 +187,7 @@ func (l *Log) writeHeader(f disk.File, b []byte) error {
 	return nil
 }
 
-// discard removes a file durably; that it is not there is no error.
+// discard durably removes a file, if it exists.
 func (l *Log) discard(first Cursor) error {
 	if err := l.fs.Remove(l.path(first)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove %s: %w", segmentName(first), err)

@@ -1,8 +1,7 @@
-// Package backup makes backups of a store that is in use: when somebody asks, and by
-// itself now and then.
+// Package backup runs online backups, on request and on a schedule, and deletes old ones.
 //
-// Where a backup lies, and what it is made of, is the store's to know. One is made at a
-// time, in a folder of this server; taking it to another machine is for whoever runs it.
+// The Store decides their format and location. Backups run one at a time and stay on this server.
+// The operator must copy them to another machine.
 package backup
 
 import (
@@ -18,14 +17,13 @@ import (
 )
 
 const (
-	// KeepDefault is how many whole backups stay.
+	// KeepDefault is the default for Config.Keep.
 	KeepDefault = 7
-	// KeepMax bounds them, and what a list returns.
+	// KeepMax bounds Config.Keep and the length of a listing.
 	KeepMax = 1000
-	// EveryMin is the shortest time between two that nobody asked for.
+	// EveryMin is the shortest interval between scheduled backups.
 	EveryMin = time.Minute
-	// retryAfter is when one that failed is tried again, and lookEvery how often a server
-	// looks whether one is due. One that has taken takesMax is broken off.
+	// retryAfter is the delay before a failed scheduled backup is retried.
 	retryAfter    = 10 * time.Minute
 	pollInterval  = 30 * time.Second
 	backupTimeout = 24 * time.Hour
@@ -35,55 +33,54 @@ const (
 )
 
 var (
-	// ErrRunning says that another one is being made, and nothing was done.
+	// ErrRunning means that a backup is in progress. Nothing was changed.
 	ErrRunning = errors.New("a backup is in progress; wait for it to finish")
-	// ErrNamed says that one was begun in the same second, by this server's clock, and
-	// nothing was done.
+	// ErrNamed means that the name, which is a timestamp in seconds, is taken. Retry in a second.
 	ErrNamed = errors.New("another backup started in the same second; retry in a second")
-	// ErrRoom says that the disk has not the room: delete backups, or have more disk.
+	// ErrRoom means that the disk is too full. Delete backups or add space.
 	ErrRoom = errors.New("not enough disk space for a backup")
-	// ErrNone says that there is no backup of that name.
+	// ErrNone means that no backup has that name.
 	ErrNone = errors.New("no such backup")
 )
 
-// Made is a backup as its folder says.
+// Made describes a backup on disk.
 type Made struct {
 	Name string
-	// Whole: it can be restored. The rest is known of those only.
+	// Whole means that the backup is complete. Of, Files and Bytes are set only then.
 	Whole bool
-	// Unended: it was begun and has no manifest. One that is neither has a manifest that is
-	// damaged, or that another version of this program wrote: nobody deletes it unasked.
+	// Unended means that the backup has no manifest yet. If neither flag is set, the manifest is
+	// corrupt or from another version, and the backup is never deleted automatically.
 	Unended bool
-	// Of is the store's time that it is of: whatever was acknowledged before is in it.
+	// Of is the store time of the backup. It contains every write acknowledged before then.
 	Of    time.Time
 	Files int
 	Bytes int64
 }
 
-// Store makes backups. Names are those that a Keeper gives.
+// Store creates, lists and deletes backups. The Keeper chooses their names.
 type Store interface {
 	Backup(ctx context.Context, name string) (Made, error)
-	// List returns all folders whose names IsName takes.
+	// List returns all backup directories whose names satisfy IsName.
 	List() ([]Made, error)
-	// Delete leaves no part of one that looks whole.
+	// Delete deletes a backup. If it is interrupted, the remains must not look complete.
 	Delete(name string) error
-	// Room returns the bytes that are free where backups are, and those that have to be:
-	// what one may come to take while it is kept, and what others need.
+	// Room returns the free and the required bytes on the backup disk. The requirement covers one
+	// backup's eventual size plus a reserve for other users of the disk.
 	Room() (free, needs int64, err error)
 }
 
-// IsName reports whether a folder's name is that of a backup.
+// IsName reports whether name has the form of a backup's name.
 func IsName(name string) bool {
 	_, err := time.Parse(nameLayout, name)
 	return err == nil && strings.HasPrefix(name, namePrefix)
 }
 
-// Config of a Keeper. All but Every, Keep and Logger are required.
+// Config configures a Keeper. Store, Clock and Pause are required.
 type Config struct {
 	Store Store
-	// Every is how often one is made without being asked for; 0: never.
+	// Every is the interval between scheduled backups. Zero disables them.
 	Every time.Duration
-	// Keep is how many whole ones stay; KeepDefault when 0.
+	// Keep is the number of complete backups to retain. Default: KeepDefault.
 	Keep  int
 	Clock func() time.Time
 	// Pause waits, or returns the context's error.
@@ -91,8 +88,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Keeper makes backups and deletes those that are too many. It is safe for concurrent
-// use; Run makes what Start asks for.
+// Keeper schedules, creates and prunes backups. It is safe for concurrent use.
 type Keeper struct {
 	Config
 	requests chan string
@@ -100,24 +96,24 @@ type Keeper struct {
 	mu struct {
 		sync.Mutex
 		running     string
-		lastName    string    // the last one that was begun
-		lastAttempt time.Time // when it was, or was not for want of room
+		lastName    string    // name of the last backup started
+		lastAttempt time.Time // when a backup last started or failed to start
 		stats       Stats
 	}
 }
 
-// Stats is what a server knows of its backups.
+// Stats is the status of a server's backups.
 type Stats struct {
-	// Last is when the last whole one was begun, of those in the folder; zero: none is.
+	// Last is the start time of the newest complete backup on disk, or zero if there is none.
 	Last time.Time
-	// Every is the Config's. Failures counts those that failed since the start, and Error
-	// is what the last one met, if none was made since.
+	// Every is Config.Every. Failures counts failed backups since the process started. Error is the
+	// last failure's message, which a successful backup clears.
 	Every    time.Duration
 	Failures int64
 	Error    string
 }
 
-// New checks the configuration, looks at the folder, and starts nothing.
+// New validates cfg and lists the existing backups. Call Run to start the Keeper.
 func New(cfg Config) (*Keeper, error) {
 	if cfg.Store == nil || cfg.Clock == nil || cfg.Pause == nil {
 		return nil, errors.New("backup: Store, Clock and Pause are required")
@@ -136,7 +132,7 @@ func New(cfg Config) (*Keeper, error) {
 	return k, k.refreshLast()
 }
 
-// List returns all backups, newest first; the one that is being made is not whole.
+// List returns all backups, newest first, including one in progress.
 func (k *Keeper) List() ([]Made, error) {
 	running := k.Running()
 	all, err := k.Store.List()
@@ -144,27 +140,27 @@ func (k *Keeper) List() ([]Made, error) {
 		return nil, fmt.Errorf("list the backups: %w", err)
 	}
 	if running != "" && !slices.ContainsFunc(all, func(m Made) bool { return m.Name == running }) {
-		all = append(all, Made{Name: running, Unended: true}) // it has no folder yet
+		all = append(all, Made{Name: running, Unended: true}) // its directory does not exist yet
 	}
 	slices.SortFunc(all, func(a, b Made) int { return strings.Compare(b.Name, a.Name) }) // names sort by time
 	return all, nil
 }
 
-// Running is the name of the one that is being made; "": none is.
+// Running returns the name of the backup in progress, or "".
 func (k *Keeper) Running() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.mu.running
 }
 
-// Stats returns what is known now.
+// Stats returns the current status.
 func (k *Keeper) Stats() Stats {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.mu.stats
 }
 
-// Check reports whether one could be begun: ErrRunning, ErrRoom, or what the disk says.
+// Check returns nil if a backup could start now, or else ErrRunning, ErrRoom or a disk error.
 func (k *Keeper) Check() error {
 	if k.Running() != "" {
 		return ErrRunning
@@ -179,14 +175,14 @@ func (k *Keeper) Check() error {
 	return nil
 }
 
-// Start has Run make one, and returns its name; the errors are those of Check, and ErrNamed.
+// Start queues a backup for Run and returns its name. It fails like Check, or with ErrNamed.
 func (k *Keeper) Start() (string, error) {
 	if err := k.Check(); err != nil {
 		return "", err
 	}
 	now := k.Clock()
 	name := now.UTC().Format(nameLayout)
-	exists, err := k.has(name) // names are of seconds, and clocks are set back
+	exists, err := k.has(name) // a name repeats within a second, or if the clock is set back
 	if err != nil {
 		return "", err
 	}
@@ -199,11 +195,11 @@ func (k *Keeper) Start() (string, error) {
 		return "", ErrNamed
 	}
 	k.mu.running, k.mu.lastName, k.mu.lastAttempt = name, name, now
-	k.requests <- name // there is room: the one before has ended
+	k.requests <- name // cannot block, because no backup is running
 	return name, nil
 }
 
-// Delete deletes one that is not being made.
+// Delete deletes a backup, unless it is in progress.
 func (k *Keeper) Delete(name string) error {
 	if !IsName(name) {
 		return ErrNone
@@ -220,17 +216,16 @@ func (k *Keeper) Delete(name string) error {
 	if err := k.Store.Delete(name); err != nil {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
-	return k.refreshLast() // it may have been the last
+	return k.refreshLast() // the deleted backup may have been the newest
 }
 
-// has reports whether the folder has one of that name.
 func (k *Keeper) has(name string) (bool, error) {
 	all, err := k.List()
 	return slices.ContainsFunc(all, func(m Made) bool { return m.Name == name }), err
 }
 
-// refreshLast finds the last whole one. The store's time says which it is: it never runs back, and
-// names are of a clock that does.
+// refreshLast updates Stats.Last from the disk. It picks the newest backup by store time, because
+// names come from the wall clock, which can go back.
 func (k *Keeper) refreshLast() error {
 	all, err := k.List()
 	if err != nil {
@@ -246,14 +241,13 @@ func (k *Keeper) refreshLast() error {
 	return nil
 }
 
-// newestFirst puts newer ones first.
 func newestFirst(a, b Made) int { return cmp.Or(b.Of.Compare(a.Of), strings.Compare(b.Name, a.Name)) }
 
-// setLast remembers the last whole one; one without a name: there is none.
+// setLast sets Stats.Last to m's start time, or clears it if m is the zero value.
 func (k *Keeper) setLast(m Made) {
 	began := time.Time{}
 	if m.Name != "" {
-		began, _ = time.Parse(nameLayout, m.Name) // it is a name
+		began, _ = time.Parse(nameLayout, m.Name) // the name satisfies IsName
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

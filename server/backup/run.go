@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Run makes what is asked for, and what is due, until ctx ends.
+// Run performs requested and scheduled backups until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -25,7 +25,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// schedule asks for one whenever it is due.
+// schedule starts a backup whenever one is due.
 func (k *Keeper) schedule(ctx context.Context) {
 	for {
 		if k.due(k.Clock()) {
@@ -39,21 +39,20 @@ func (k *Keeper) schedule(ctx context.Context) {
 	}
 }
 
-// due reports whether one is to be made at now: the last one is old enough, and so is the
-// last try.
+// due reports whether enough time has passed since the last backup and the last attempt.
 func (k *Keeper) due(now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.mu.running == "" && hasElapsed(k.mu.stats.Last, k.Every, now) && hasElapsed(k.mu.lastAttempt, min(k.Every, retryAfter), now)
 }
 
-// hasElapsed reports whether d has passed since then. What is ahead of the clock was before it
-// was set back, and is not waited for.
+// hasElapsed reports whether d has passed since then. A time in the future also counts, because it
+// means that the clock was set back.
 func hasElapsed(then time.Time, d time.Duration, now time.Time) bool {
 	return then.After(now) || now.Sub(then) >= d
 }
 
-// create makes one, and deletes those that are too many.
+// create writes a backup and then prunes old ones.
 func (k *Keeper) create(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
@@ -73,7 +72,7 @@ func (k *Keeper) create(ctx context.Context, name string) {
 	}
 }
 
-// recordFailure notes that one failed; "": it was not even begun. What there is of it goes.
+// recordFailure counts a failed backup and deletes its files. name is "" if it never started.
 func (k *Keeper) recordFailure(name string, cause error) {
 	k.Logger.Error("backup failed", "name", name, "cause", cause)
 	if name != "" {
@@ -93,8 +92,8 @@ func (k *Keeper) recordFailure(name string, cause error) {
 	}
 }
 
-// prune deletes whole ones beyond those to keep, the oldest first, and what was begun and
-// never ended. The one that was just made stays.
+// prune deletes abandoned backups and the oldest complete ones beyond Keep. It always keeps the
+// backup that was just created.
 func (k *Keeper) prune(created string) error {
 	all, err := k.List()
 	if err != nil {

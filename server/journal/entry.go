@@ -10,23 +10,23 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Entry is one claim that was answered UNPROTECTED.
+// Entry is one claim that received UNPROTECTED.
 type Entry struct {
-	// Time is when it was answered; Append stamps it when 0.
+	// Time is the time of the decision. If it is 0, Append uses the current time.
 	Time claim.Time
-	// Key is the event; its tenant is the credential's.
+	// Key identifies the event, within the caller's authenticated tenant.
 	Key claim.Key
-	// Attempt is the one that may have run. Reconciling needs it: where a client
-	// sent none, it is the one the server made and answered.
+	// Attempt is required for reconciliation. If the client sent none, it is the ID that the server
+	// generated.
 	Attempt claim.AttemptID
-	// Digests are those of the request.
+	// Digests are the request's content digests.
 	Digests []claim.Digest
-	// KeyID names the API key, RequestID the call: for whoever asks who it was.
+	// KeyID and RequestID identify the API key and the request, for investigations.
 	KeyID     string
 	RequestID string
 }
 
-// The limits of an append; those of events are the contract's.
+// Limits of one Append. Package claim sets the limits on keys and digests.
 const (
 	EntriesMax        = claim.BatchItemsMax
 	KeyIDBytesMax     = 64
@@ -39,7 +39,7 @@ const (
 	bodyBytesMax = EntriesMax * entryBytesMax
 )
 
-// validate: an entry that breaks a limit could not be read back.
+// validate rejects an entry that has no attempt ID or could not be decoded again.
 func (e *Entry) validate() error {
 	var errs []error
 	checkLength := func(field string, got, minLen, maxLen int) {
@@ -62,8 +62,7 @@ func (e *Entry) validate() error {
 	return errors.Join(errs...)
 }
 
-// encode returns what the log keeps of entries. They are stamped with now where
-// they have no time.
+// encode converts entries to a log batch. Entries without a time get now.
 func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	if len(entries) > EntriesMax {
 		return filelog.Batch{}, fmt.Errorf("%w: %d entries exceed the limit of %d", ErrInvalid, len(entries), EntriesMax)
@@ -84,8 +83,8 @@ func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	return b, nil
 }
 
-// decodeEntries reads a batch. One that was found whole and does not decode was
-// written by something else.
+// decodeEntries decodes a batch. The log has verified its checksum, so an error means that it was
+// written in another format.
 func decodeEntries(body []byte, count int) ([]Entry, error) {
 	f := filelog.NewFields(body)
 	out := make([]Entry, 0, count)
@@ -108,7 +107,7 @@ func oldestTime(body []byte, count int) (int64, error) {
 	return at, err
 }
 
-// appendEntry encodes e, answered at.
+// appendEntry encodes e with the timestamp at.
 func appendEntry(b []byte, e *Entry, at claim.Time) []byte {
 	b = binary.AppendVarint(b, int64(at))
 	b = binary.AppendVarint(b, int64(e.Key.Tenant))
@@ -124,7 +123,7 @@ func appendEntry(b []byte, e *Entry, at claim.Time) []byte {
 	return filelog.AppendText(b, e.RequestID)
 }
 
-// readEntry reads what appendEntry wrote.
+// readEntry is the inverse of appendEntry.
 func readEntry(f *filelog.Fields) (e Entry) {
 	e.Time = claim.Time(f.Number())
 	e.Key.Tenant = claim.TenantID(f.Number())

@@ -1,24 +1,14 @@
-// Package journal keeps the list of unprotected decisions: claims that were
-// answered UNPROTECTED because the store could not be asked and the consumer's
-// policy is FAIL_OPEN. It is an append-only list in files, bounded, and durable
-// before the answer is sent; whoever cannot append fails closed. Afterwards it
-// is read from the front, reconciled with the store, and removed.
+// Package journal records the claims that a server let through as UNPROTECTED, because the store
+// was unavailable and the consumer's policy is FAIL_OPEN. The server appends an entry durably
+// before it responds, and fails closed if it cannot. Package settle later reconciles the entries
+// with the store and removes them.
 //
-// How it is kept is package filelog's, and so is what a crash, a full disk and
-// damage do to it: what Append acknowledged is read after any crash, a torn tail
-// is cut off, nothing damaged is skipped or deleted, and one process holds a
-// directory. When Append returns an error its entries may be there or not, whole
-// or not at all: an entry says that UNPROTECTED may have been answered, not that
-// the effect happened. Reconciling must not take it for a completion.
+// An entry means only that the handler may have run, and must not be treated as a completion.
+// Package filelog stores the entries, and defines the behavior on a crash, a full disk or
+// corruption.
 //
-// Entries hold event IDs, which are personal data. Files have mode 0600 and the
-// directory 0700; the event IDs stay on disk, in the clear, until Remove
-// unlinks them. Neither errors nor log lines show what is in an entry.
-//
-// To wire it: New at start; Append after the decision to fail open and before
-// the answer; Stats for metrics; when the store answers again, All and Remove;
-// Close when no call is in flight. A nil *Journal is one that is not there: its
-// Append returns ErrBroken, so consumers fail closed.
+// Entries contain event IDs, which are personal data. They stay on disk unencrypted until Remove.
+// Files have mode 0600 and the directory 0700. Errors and logs never include an entry's contents.
 package journal
 
 import (
@@ -33,64 +23,55 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Errors. Whoever gets one of the first two from Append answers "unavailable".
+// Errors of a Journal. After ErrFull or ErrBroken from Append, fail the claim as unavailable.
 var (
-	// ErrFull says that the journal's bound or the disk's space is reached, or
-	// that too much waits for the disk. Later appends may succeed: after Remove,
-	// or when there is space again.
+	// ErrFull means that the journal, the disk or the write queue is full. A later append can
+	// succeed after Remove or once space is available.
 	ErrFull = filelog.ErrFull
-	// ErrBroken says that the journal is absent or closed, or that its disk
-	// failed. It stays so until the process starts again.
+	// ErrBroken means that the journal is nil or closed, or that its disk failed. It lasts until
+	// the process restarts.
 	ErrBroken = filelog.ErrBroken
-	// ErrDamaged says that what was acknowledged cannot be read. Move the
-	// directory away, examine it, and start with an empty one.
+	// ErrDamaged means that acknowledged entries are corrupt. Move the directory aside, inspect it,
+	// and restart with an empty one.
 	ErrDamaged = filelog.ErrDamaged
-	// ErrLocked says that another process has the directory. Every process needs
-	// its own.
+	// ErrLocked means that another process is using the directory. Each needs a separate one.
 	ErrLocked = filelog.ErrLocked
-	// ErrInvalid says that the caller passed what no checked request has, or a
-	// cursor from elsewhere. Nothing was changed.
+	// ErrInvalid means that an entry is invalid or a cursor is unknown. Nothing was changed.
 	ErrInvalid = filelog.ErrInvalid
 )
 
-// errNotConfigured is what a journal says that nobody configured.
 var errNotConfigured = fmt.Errorf("%w: no journal is configured", ErrBroken)
 
-// Bounds and their defaults.
+// Size limits and defaults.
 const (
-	// BytesDefault bounds the journal's files together: some 300,000 entries
-	// with event IDs of 40 bytes and one digest.
+	// BytesDefault holds about 300,000 entries with a 40-byte event ID and one digest.
 	BytesDefault = 64 << 20
-	// BytesMin lets the largest append in.
+	// BytesMin is the minimum for Config.BytesMax. It fits the largest append.
 	BytesMin = 4 << 20
-	// SegmentBytesDefault is the size from which the next file is begun. Only
-	// whole files are removed.
+	// SegmentBytesDefault is the default for Config.SegmentBytes.
 	SegmentBytesDefault = 4 << 20
 )
 
-// Config of a Journal. Dir and Clock are required; other zero values are the
-// documented defaults.
+// Config configures a Journal. Dir and Clock are required.
 type Config struct {
-	// Dir is made when it is not there; the one it is in has to be. It belongs on a volume that outlives the
-	// process, and better not on the store's: what fails there fails here too.
+	// Dir is created if missing, but its parent must exist. Put it on a persistent volume,
+	// preferably not the store's, so that they do not fail together.
 	Dir string
-	// BytesMax bounds all files together; BytesDefault when 0, at least BytesMin.
-	// A journal that is larger already is full until it is removed from.
+	// BytesMax limits the total size of the files. A journal that is already larger is full until
+	// Remove frees space. Default: BytesDefault.
 	BytesMax int64
-	// SegmentBytes is the size from which a new file is begun.
-	// SegmentBytesDefault when 0, at most half of BytesMax. One group of appends
-	// may exceed it.
+	// SegmentBytes is the size at which a new file starts, at most half of BytesMax. One group of
+	// appends may exceed it. Default: SegmentBytesDefault.
 	SegmentBytes int64
 	// Clock stamps entries that carry no time.
 	Clock func() time.Time
-	// Logger takes a line when the journal breaks, fills up, or cut off a torn
-	// tail. Nothing is logged when nil.
+	// Logger, if set, reports when the journal fails, fills up or truncates an incomplete write.
 	Logger *slog.Logger
-	// FS is the operating system's when nil.
+	// FS is the file system. Default: the operating system's.
 	FS disk.FS
 }
 
-// logConfig checks the configuration and returns the log's.
+// logConfig applies defaults, validates c and converts it to the log's configuration.
 func (c *Config) logConfig() (filelog.Config, error) {
 	if c.BytesMax == 0 {
 		c.BytesMax = BytesDefault
@@ -114,19 +95,19 @@ func (c *Config) logConfig() (filelog.Config, error) {
 	return out, errors.Join(errs...)
 }
 
-// Cursor is the place of an entry, counted from 1 and never used again, not
-// after Remove and not after a restart. 0 is before the first one.
+// Cursor is the position of an entry. Positions start at 1 and are never reused, even after Remove
+// or a restart. Zero is before the first entry.
 type Cursor = filelog.Cursor
 
-// Journal is safe for concurrent use.
+// Journal is safe for concurrent use. A nil *Journal means that none is configured. Its Append
+// returns ErrBroken, so consumers fail closed.
 type Journal struct {
 	cfg Config
 	log *filelog.Log
 }
 
-// New locks the directory, checks every file, cuts off what a crash tore, and
-// makes durable what it keeps. It starts nothing. Errors are ErrLocked,
-// ErrDamaged, faults of the configuration, and the file system's.
+// New locks the directory, verifies every file and truncates an incomplete last write. It returns
+// ErrLocked, ErrDamaged, a configuration error or a file system error.
 func New(cfg Config) (*Journal, error) {
 	log, err := cfg.logConfig()
 	if err != nil {
@@ -139,14 +120,11 @@ func New(cfg Config) (*Journal, error) {
 	return &Journal{cfg: cfg, log: l}, nil
 }
 
-// Append returns nil when the entries are durable. They are written together
-// or not at all, and with those of other callers who came while the disk
-// worked: one write and one sync for all of them.
+// Append writes entries atomically and waits until they are durable. Concurrent calls share one
+// write and one sync.
 //
-// Errors: ErrFull and ErrBroken, upon which the caller fails closed;
-// ErrInvalid for entries that no checked request brings, or more than
-// EntriesMax; ctx's, when it ends first. After any of them but ErrInvalid the
-// entries may be there all the same.
+// It returns ErrFull, ErrBroken, ctx's error, or ErrInvalid for an invalid entry or more than
+// EntriesMax entries. After any error except ErrInvalid, the entries may still have been written.
 func (j *Journal) Append(ctx context.Context, entries []Entry) error {
 	if j == nil {
 		return fmt.Errorf("journal: append: %w", errNotConfigured)
@@ -164,8 +142,7 @@ func (j *Journal) Append(ctx context.Context, entries []Entry) error {
 	return nil
 }
 
-// Close answers the appends that are under way, vouches for the last group and
-// gives the directory back. The journal is broken from then on.
+// Close waits for appends in flight and unlocks the directory. Later appends return ErrBroken.
 func (j *Journal) Close() error {
 	if j == nil {
 		return nil
@@ -176,14 +153,14 @@ func (j *Journal) Close() error {
 	return nil
 }
 
-// Stats is what metrics show. Counters begin with the process.
+// Stats is a snapshot of the journal's metrics. Counters start at zero when it is opened.
 type Stats struct {
-	Entries  uint64     // held now
-	Bytes    int64      // of all files
-	BytesMax int64      // when Bytes comes near it, FAIL_OPEN ends
-	Segments int        // files
+	Entries  uint64     // entries currently stored
+	Bytes    int64      // total size of the files
+	BytesMax int64      // at this size, FAIL_OPEN consumers fail closed
+	Segments int        // number of files
 	Oldest   claim.Time // time of the oldest entry held; claim.Never when there is none
-	Broken   bool       // absent, closed or failed
+	Broken   bool       // the journal is nil, closed or has failed
 
 	Appended uint64 // entries acknowledged
 	Removed  uint64 // entries removed
@@ -192,7 +169,7 @@ type Stats struct {
 	Failed   uint64 // appends refused with ErrBroken
 }
 
-// Stats never waits for the disk.
+// Stats returns the current metrics. It never waits for the disk.
 func (j *Journal) Stats() Stats {
 	if j == nil {
 		return Stats{Oldest: claim.Never, Broken: true}

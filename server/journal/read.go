@@ -7,17 +7,17 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Record is an entry and its place.
+// Record is an entry and its position.
 type Record struct {
 	Entry
 	Cursor Cursor
 }
 
-// All yields, in order, the entries behind after that were durable when the
-// iteration began, and ends with the first error: ErrDamaged, or the file
-// system's. It holds one file in memory, and may run beside appends and
-// removals; what is removed meanwhile may be left out. It works on a broken
-// journal, and not on a closed one.
+// All iterates in order over the entries past the cursor that were durable when the iteration
+// started. It stops at the first error, which is ErrDamaged or a file system error.
+//
+// All holds one file in memory at a time. It can run concurrently with Append and Remove, and may
+// omit entries that are removed meanwhile. It works on a failed journal, but not on a closed one.
 func (j *Journal) All(after Cursor) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		if j == nil {
@@ -43,17 +43,16 @@ func (j *Journal) All(after Cursor) iter.Seq2[Record, error] {
 
 // Front is the oldest file that holds entries.
 type Front struct {
-	// ID is the file's, for as long as it is there, and of no other file of this
-	// or of another journal. What is done once for a file is known by it.
+	// ID is stable and unique across all journals, so it can serve as an idempotency key.
 	ID [16]byte
-	// Ended: nothing is added to the file any more.
+	// Ended reports whether the journal has stopped appending to the file.
 	Ended bool
-	// Records are all it holds, in order.
+	// Records holds all of the file's entries, in order.
 	Records []Record
 }
 
-// Front reads the oldest file that holds entries; nil when none does. It may run
-// beside appends, and works on a broken journal, as All does.
+// Front reads the oldest file that holds entries, or returns nil if there is none. Like All, it can
+// run concurrently with appends and works on a failed journal.
 func (j *Journal) Front() (*Front, error) {
 	if j == nil {
 		return nil, nil
@@ -76,7 +75,6 @@ func (j *Journal) Front() (*Front, error) {
 	return out, nil
 }
 
-// decode returns a batch's entries and their places.
 func decode(found *filelog.Found) ([]Record, error) {
 	entries, err := decodeEntries(found.Body, found.Count)
 	records := make([]Record, len(entries))
@@ -86,8 +84,8 @@ func decode(found *filelog.Found) ([]Record, error) {
 	return records, err
 }
 
-// End begins the next file where the one that is written holds entries, so that
-// Front's is Ended the next time it is read. Errors are those of Append.
+// End starts a new file if the current one holds entries, so that the next Front is Ended. It
+// returns the same errors as Append.
 func (j *Journal) End() error {
 	if j == nil {
 		return fmt.Errorf("journal: rotate file: %w", errNotConfigured)
@@ -98,13 +96,11 @@ func (j *Journal) End() error {
 	return nil
 }
 
-// Remove forgets entries up to and including upTo, whole files only: the last
-// entries may stay, and are read again after a restart. Once upTo is the last
-// entry there is, nothing stays. Entries are unlinked, not overwritten.
+// Remove deletes entries up to and including upTo. It unlinks only whole files, so some of those
+// entries can remain and be read again. If upTo is the last entry, all entries are deleted.
 //
-// Errors: ErrInvalid when upTo was never given out; ErrBroken; ErrFull when the
-// disk has no room to begin the next file (older ones are gone by then); the
-// file system's. It is safe to call again.
+// Remove returns ErrInvalid if upTo has not been written, ErrBroken, or a file system error. It
+// returns ErrFull if it deleted the older files but cannot start a new one. It is safe to retry.
 func (j *Journal) Remove(upTo Cursor) error {
 	if j == nil {
 		return fmt.Errorf("journal: remove: %w", errNotConfigured)

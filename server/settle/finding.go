@@ -10,10 +10,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// KindPrefix is what the kinds of all findings about unprotected runs begin with.
+// KindPrefix starts the kind of every finding about unprotected runs.
 const KindPrefix = "reconcile."
 
-// findingKinds are the findings of the settlements that a person has to look at.
+// findingKinds maps each reconciliation result that needs an operator's attention to a kind.
 var findingKinds = [claim.Settlements]string{
 	claim.RanTwice:    KindPrefix + "ran_twice",
 	claim.RunConflict: KindPrefix + "conflict",
@@ -22,18 +22,18 @@ var findingKinds = [claim.Settlements]string{
 	claim.RunUnknown:  KindPrefix + "unprotected_unknown",
 }
 
-// runDetails is what a finding says of one run.
+// runDetails is the Details document of a finding about one run.
 type runDetails struct {
 	Attempt  string `json:"attempt_id"`
 	Ran      string `json:"ran_at"`
 	Evidence string `json:"evidence"`
-	State    string `json:"state"`             // of the record
-	Other    string `json:"other,omitempty"`   // the record's attempt, where it is another
-	Content  string `json:"content,omitempty"` // whether the digests of both agree, where there is a record
+	State    string `json:"state"`             // the stored record's state
+	Other    string `json:"other,omitempty"`   // the record's attempt ID, if it differs
+	Content  string `json:"content,omitempty"` // whether the run's digests match the record's
 }
 
-// RunFinding is the finding about one run, once and for all: its ID is the same
-// whenever and wherever that run comes to that settlement. now is the store's.
+// RunFinding returns the finding for one unprotected run. Its ID depends only on the run and s, so
+// reporting it again creates no duplicate. now is store time.
 func RunFinding(s claim.Settlement, run *claim.Run, ranAt claim.Time, rec *claim.Record, now claim.Time) registry.Finding {
 	c := &run.Claim
 	d := runDetails{
@@ -65,10 +65,9 @@ func agreement(a claim.Agreement) string {
 	return "NO_COMMON_SCHEME"
 }
 
-// deriveID returns an ID that is the same for the same cause. Every part is
-// preceded by its length, so that no two causes look alike.
+// deriveID hashes its arguments to an ID. Length prefixes keep the parts unambiguous.
 func deriveID(namespace string, tenant claim.TenantID, parts ...string) (id registry.ID) {
-	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+namespace+"/"), uint64(tenant)) //nolint:gosec // its bits
+	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+namespace+"/"), uint64(tenant)) //nolint:gosec // only hashed
 	for _, p := range parts {
 		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
 	}
@@ -83,7 +82,7 @@ func formatAttempt(a claim.AttemptID) string {
 
 func formatTime(t claim.Time) string { return t.Std().Format("2006-01-02T15:04:05.000000Z") }
 
-// encode is for our own structs of texts and numbers, which are always JSON.
+// encode marshals a struct of strings and numbers, which cannot fail.
 func encode(v any) json.RawMessage {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -1,26 +1,17 @@
-// Package settle settles a server's own journal of unprotected runs when the
-// store answers again, and knows the findings that come of it.
+// Package settle reconciles a server's fail-open journal with the store after an outage, and raises
+// findings for the runs that need an operator's attention.
 //
-// # What it may conclude
+// It never writes claims. A journal entry does not prove that the handler ran, and an event that
+// never ran must be granted on redelivery. A client that knows the outcome calls Reconcile within
+// Config.Grace, and a run that is recorded that way raises no finding.
 //
-// An entry says that UNPROTECTED may have been answered, not that anybody acted
-// on it (claim.MayHaveRun). So nothing is written to claims: an event that never
-// ran must be granted when it comes again. What is left is to tell people. A
-// client that knows that its effect finished says so by Reconcile, and wins: then
-// the entry is found settled. Clients are given a while for that: see Grace.
+// An outage can produce millions of entries, so findings are aggregated. There is at most one per
+// journal file, consumer and kind, with counts and sample events. A run that a retry recorded in
+// two files is counted in both.
 //
-// # Once, and bounded
-//
-// An outage makes a million entries, and nobody reads a million findings. They
-// are counted for each file of the journal and consumer: at most one finding for
-// each kind of doubt, with counts and a sample of events. Names of consumers are the
-// callers': of a tenant's a hundred are counted apart, and those that come after them
-// in a file together, under no name. The file is ended first, so that what is counted
-// cannot change. Counts and findings are one
-// registry.Change, whose ID follows from file and consumer and whose audit entry
-// is its proof: a crash before the file is removed has it read again, and nothing
-// is counted or raised twice. A run that was journaled in two files, because its
-// client asked again, is counted in both.
+// Reconciliation is idempotent. A file is rotated first, so its contents cannot change. Each
+// consumer's results are one audited registry.Change, whose ID is derived from the file and the
+// consumer. Reading the file again after a crash therefore raises nothing twice.
 package settle
 
 import (
@@ -37,52 +28,47 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Bounds and their defaults.
+// Defaults and limits.
 const (
-	// PeriodDefault is between looks at the journal.
+	// PeriodDefault is the interval between checks of the journal.
 	PeriodDefault = 10 * time.Second
-	// GraceDefault is how old the youngest entry of a file is before the file is
-	// settled: what clients reconcile themselves meanwhile raises nothing. A
-	// journal that is half full does not wait.
+	// GraceDefault is how long after its last entry a file is reconciled, so that clients can
+	// report their runs first. There is no grace period if the journal is over half full.
 	GraceDefault = 10 * time.Minute
 	// RateDefault bounds how many keys are read per second.
 	RateDefault = 1000
 	// batchKeys is how many keys are read at once.
 	batchKeys = 100
-	// triesMax bounds how often one call is made before the file is left for the
-	// next look; triesPause is between them, and grows.
-	triesMax   = 5
-	retryDelay = 200 * time.Millisecond
-	// callTimeout bounds one call of the store.
+	// A failed call is tried up to triesMax times, with a linear backoff of retryDelay.
+	triesMax    = 5
+	retryDelay  = 200 * time.Millisecond
 	callTimeout = 10 * time.Second
 )
 
-// Store is what is read of claims.
+// Store reads claim records.
 type Store interface {
 	Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error)
 }
 
-// Registry is where findings go.
+// Registry stores findings and audit entries.
 type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 }
 
-// Config of a Settler. Journal, Store, Registry, Clock and Pause are required.
+// Config configures a Settler. Journal, Store, Registry, Clock and Pause are required.
 type Config struct {
 	Journal  *journal.Journal
 	Store    Store
 	Registry Registry
-	// Lenient reports whether a consumer's digests that share no scheme agree;
-	// nil: they never do.
+	// Lenient reports whether a consumer accepts digests that have no scheme in common with the
+	// stored ones. Nil means that no consumer does.
 	Lenient func(tenant claim.TenantID, consumer string) bool
-	// Clock tells how old entries are.
-	Clock func() time.Time
+	Clock   func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
-	// Logger takes a line for each file, without event IDs. Nothing is logged when
-	// nil.
+	// Logger, if set, receives one line per file, without event IDs.
 	Logger *slog.Logger
-	// Period, Grace and Rate are the documented defaults when 0.
+	// Zero selects PeriodDefault, GraceDefault and RateDefault.
 	Period time.Duration
 	Grace  time.Duration
 	Rate   int
@@ -119,25 +105,25 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// Stats count since the process began.
+// Stats holds counters since the process started.
 type Stats struct {
-	Files    int64 // settled and removed
+	Files    int64 // files reconciled and removed
 	Settled  [claim.Settlements]int64
-	Findings int64 // raised, or found to be raised before
-	Failures int64 // looks that failed
+	Findings int64 // findings raised, including repeats after a retry
+	Failures int64 // failed passes over the journal
 }
 
-// Settler is made with New. It is safe for concurrent use.
+// Settler reconciles one journal. It is safe for concurrent use.
 type Settler struct {
 	cfg Config
 	mu  struct {
 		sync.Mutex
 		stats Stats
 	}
-	runMu sync.Mutex // one file at a time
+	runMu sync.Mutex // serializes Once
 }
 
-// New checks the configuration, all of it, and starts nothing.
+// New validates cfg and returns a Settler. Call Run to start it.
 func New(cfg Config) (*Settler, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("settle: %w", err)
@@ -145,15 +131,14 @@ func New(cfg Config) (*Settler, error) {
 	return &Settler{cfg: cfg}, nil
 }
 
-// Stats never waits.
+// Stats returns the current counters.
 func (s *Settler) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.stats
 }
 
-// Run settles whatever is due until ctx ends. A look that fails is told and
-// repeated after the period.
+// Run calls Once every Period until ctx is done, and logs its errors.
 func (s *Settler) Run(ctx context.Context) error {
 	for {
 		if _, err := s.Once(ctx); err != nil && ctx.Err() == nil {
@@ -161,13 +146,13 @@ func (s *Settler) Run(ctx context.Context) error {
 			s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reconcile the fail-open journal; will retry", slog.Any("error", err))
 		}
 		if err := s.cfg.Pause(ctx, s.cfg.Period); err != nil {
-			return nil //nolint:nilerr // the context ended, which is how it is stopped
+			return nil //nolint:nilerr // cancellation is a normal stop
 		}
 	}
 }
 
-// Once settles and removes the files that are due, oldest first, and returns how
-// many those were. A file that it fails in is settled again from its beginning.
+// Once reconciles and removes the files that are due, oldest first, and returns their number. After
+// an error, the next call starts the failed file again.
 func (s *Settler) Once(ctx context.Context) (files int, err error) {
 	s.runMu.Lock()
 	defer s.runMu.Unlock()
@@ -184,7 +169,7 @@ func (s *Settler) Once(ctx context.Context) (files int, err error) {
 	return files, ctx.Err()
 }
 
-// nextFile returns the oldest file if it is due, ended; nil if it is not.
+// nextFile returns the oldest file if it is due, or nil. It first rotates a file that is active.
 func (s *Settler) nextFile() (*journal.Front, error) {
 	for range 2 {
 		f, err := s.cfg.Journal.Front()
@@ -201,7 +186,7 @@ func (s *Settler) nextFile() (*journal.Front, error) {
 	return nil, errors.New("settle: a rotated journal file is still being written")
 }
 
-// due reports whether clients have had their time, or the journal needs room.
+// due reports whether f's grace period is over or the journal is more than half full.
 func (s *Settler) due(f *journal.Front) bool {
 	if n := s.cfg.Journal.Stats(); n.Bytes > n.BytesMax/2 {
 		return true
@@ -210,7 +195,7 @@ func (s *Settler) due(f *journal.Front) bool {
 	return claim.FromTime(s.cfg.Clock()) >= last.Add(s.cfg.Grace)
 }
 
-// reconcileFile settles a file and removes it.
+// reconcileFile raises the findings for f and removes it.
 func (s *Settler) reconcileFile(ctx context.Context, f *journal.Front) error {
 	t := tally(f.Records)
 	if err := s.classifyRuns(ctx, t); err != nil {
@@ -241,7 +226,7 @@ func (s *Settler) count(edit func(*Stats)) {
 	edit(&s.mu.stats)
 }
 
-// classifyRuns reads the keys and has the rules say what each run came to.
+// classifyRuns reads the stored records at the configured rate, and classifies each run.
 func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
 	for from := 0; from < len(t.keys); from += batchKeys {
 		keys := t.keys[from:min(from+batchKeys, len(t.keys))]
@@ -265,7 +250,6 @@ func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
 	return nil
 }
 
-// firstItemError returns the first error of an item: a file is settled as a whole.
 func firstItemError(found []storage.Found, want int) error {
 	if len(found) != want {
 		return fmt.Errorf("the store returned %d results for %d keys", len(found), want)
@@ -278,7 +262,7 @@ func firstItemError(found []storage.Found, want int) error {
 	return nil
 }
 
-// withRetries makes a call again while it fails for want of an answer.
+// withRetries retries call, unless it fails with a conflict or a validation error.
 func (s *Settler) withRetries(ctx context.Context, call func(context.Context) error) error {
 	for try := 1; ; try++ {
 		callCtx, cancel := context.WithTimeout(ctx, callTimeout)

@@ -14,58 +14,56 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Bounds of what a finding shows of the events that it counts.
+// Limits on the sample events in a finding.
 const (
 	sampleMax      = 20
-	sampleBytesMax = 16 << 10 // of JSON; a document has 32 KiB
+	sampleBytesMax = 16 << 10 // JSON bytes; a registry document holds at most 32 KiB
 )
 
-// consumersMax is how many consumers of a tenant are counted apart in one file.
-// Names of consumers are the callers', and each that is counted apart may become a
-// finding for each kind of doubt: those that come after so many share one count.
+// consumersMax bounds the consumers per tenant and file that get separate findings, because clients
+// can invent any number of names. Further consumers share one group.
 const consumersMax = 100
 
-// Actor is who the audit log says settled a file.
+// Actor is the actor in this package's audit entries.
 const Actor = "journal"
 
-// action is what it did.
 const action = "journal.settle"
 
-// group is whose entries are counted together. An empty name is that of all
-// consumers beyond consumersMax.
+// group identifies entries that are counted together. An empty consumer stands for all consumers
+// beyond consumersMax.
 type group struct {
 	tenant   claim.TenantID
 	consumer string
 }
 
-// fileTally are the entries of one file, by key, and what they come to.
+// fileTally holds one file's runs and their counts by group.
 type fileTally struct {
-	runs        map[claim.Key][]journal.Record // each attempt once, as it was first answered
+	runs        map[claim.Key][]journal.Record // first entry of each attempt
 	keys        []claim.Key
 	groups      map[group]*counts
-	namedGroups map[claim.TenantID]int // groups with a name
+	namedGroups map[claim.TenantID]int // at most consumersMax each
 }
 
-// counts are of one consumer in one file.
+// counts holds one group's totals.
 type counts struct {
 	entries, events int64
 	first, last     claim.Time
-	settled         [claim.Settlements]int64 // attempts
+	settled         [claim.Settlements]int64 // attempts by reconciliation result
 	samples         [claim.Settlements]sample
 }
 
-// sample is some of the events that a finding counts.
+// sample holds the example events of a finding.
 type sample struct {
 	runs  []sampledRun
 	bytes int
 }
 
 type sampledRun struct {
-	Consumer string `json:"consumer,omitempty"` // where several are counted together
+	Consumer string `json:"consumer,omitempty"` // set only in the shared group
 	EventID  string `json:"event_id"`
 	Attempt  string `json:"attempt_id"`
 	Ran      string `json:"ran_at"`
-	KeyID    string `json:"key_id,omitempty"` // of the API key that asked
+	KeyID    string `json:"key_id,omitempty"` // the caller's API key
 }
 
 func (s *sample) add(grp group, r *journal.Record) {
@@ -79,8 +77,7 @@ func (s *sample) add(grp group, r *journal.Record) {
 	}
 }
 
-// tally brings the entries in order. A client that asked again with the same
-// attempt is one run.
+// tally groups a file's entries. Retries with the same attempt ID count as one run.
 func tally(records []journal.Record) *fileTally {
 	t := &fileTally{runs: map[claim.Key][]journal.Record{}, groups: map[group]*counts{}, namedGroups: map[claim.TenantID]int{}}
 	for i := range records {
@@ -106,8 +103,8 @@ func tally(records []journal.Record) *fileTally {
 	return t
 }
 
-// groupOf is where a key is counted. It follows from the order of the file, so that it is
-// the same whenever the file is read.
+// groupOf returns k's group. It depends only on the order of entries, so it is the same each time
+// the file is read.
 func (t *fileTally) groupOf(k claim.Key) group {
 	if grp := (group{k.Tenant, k.Consumer}); t.groups[grp] != nil || t.namedGroups[k.Tenant] < consumersMax {
 		return grp
@@ -115,7 +112,7 @@ func (t *fileTally) groupOf(k claim.Key) group {
 	return group{tenant: k.Tenant}
 }
 
-// classify settles the runs of one key with what is stored of it.
+// classify compares one key's runs with its stored record, and counts the results.
 func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) {
 	grp := t.groupOf(key)
 	g := t.groups[grp]
@@ -130,7 +127,7 @@ func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) 
 	}
 }
 
-// sum is of all consumers.
+// sum returns the totals over all groups.
 func (t *fileTally) sum() (all [claim.Settlements]int64) {
 	for _, g := range t.groups {
 		for s, n := range g.settled {
@@ -140,17 +137,17 @@ func (t *fileTally) sum() (all [claim.Settlements]int64) {
 	return all
 }
 
-// auditDetails is what the audit log says of one consumer in one file.
+// auditDetails is the audit document for one group.
 type auditDetails struct {
 	File     string           `json:"file"`
-	Entries  int64            `json:"entries"`  // of the file
-	Events   int64            `json:"events"`   // different ones
-	Attempts map[string]int64 `json:"attempts"` // different ones, by settlement
+	Entries  int64            `json:"entries"`  // journal entries
+	Events   int64            `json:"events"`   // distinct events
+	Attempts map[string]int64 `json:"attempts"` // distinct attempts, by reconciliation result
 	First    string           `json:"first"`
 	Last     string           `json:"last"`
 }
 
-// findingDetails is what a finding says of one consumer in one file.
+// findingDetails is the Details document of a group's finding.
 type findingDetails struct {
 	File     string       `json:"file"`
 	Attempts int64        `json:"attempts"`
@@ -159,7 +156,7 @@ type findingDetails struct {
 	Sample   []sampledRun `json:"sample"`
 }
 
-// change is what one consumer's entries in a file come to.
+// change returns the group's findings and audit entry as one registry change.
 func (g *counts) change(file [16]byte, grp group) registry.Change {
 	name := hex.EncodeToString(file[:])
 	a := auditDetails{File: name, Entries: g.entries, Events: g.events, Attempts: map[string]int64{}, First: formatTime(g.first), Last: formatTime(g.last)}
@@ -185,7 +182,7 @@ func (g *counts) change(file [16]byte, grp group) registry.Change {
 	return c
 }
 
-// publish makes the changes of a file, and returns how many findings they hold.
+// publish applies each group's change, and returns the number of findings.
 func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (findings int, err error) {
 	groups := make([]group, 0, len(t.groups))
 	for grp := range t.groups {
@@ -198,8 +195,8 @@ func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (
 		c := t.groups[grp].change(f.ID, grp)
 		err := s.apply(ctx, c)
 		if errors.Is(err, registry.ErrConflict) {
-			// The tenant has no row, because it is one of the configuration or gone:
-			// what was counted stands in the audit log alone.
+			// Findings need a tenant row, which static and deleted tenants lack. Write only the
+			// audit entry.
 			c.Findings = nil
 			err = s.apply(ctx, c)
 		}

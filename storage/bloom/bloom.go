@@ -1,17 +1,11 @@
-// Package bloom chooses which trip to a store is made first. A filter over the
-// keys that are stored says of a key "not seen" or "maybe": what was not seen
-// is inserted, what may have been is read first and inserted only if it is
-// absent.
+// Package bloom is a store decorator that uses a Bloom filter to choose between inserting first and
+// reading first. A key that the filter has not seen is inserted. Any other key is probably a
+// duplicate, so it is read first and inserted only if absent. In a distributed store, a read is
+// cheaper than a conflicting insert.
 //
-// The filter is never an answer. Both trips end at the store's own uniqueness,
-// so a wrong guess, in either direction, costs a trip and nothing else. That is
-// also why it works with any store and any number of replicas, none of which
-// knows what the others have written. Acting on "maybe" instead, as if it were
-// "seen", would lose messages: at a false positive rate of 1 %, one in a
-// hundred.
-//
-// Why read first at all: an insert that meets its key costs a store of several
-// nodes a write path for nothing, and most keys that were seen are duplicates.
+// The filter never decides a claim, because each false positive would then lose a message. The
+// store enforces uniqueness on both paths, so a wrong guess costs at most a round trip. It is
+// therefore safe with any number of servers, although none sees the others' writes.
 package bloom
 
 import (
@@ -29,9 +23,9 @@ import (
 
 // Filter guesses which keys are stored. Both methods are called concurrently.
 type Filter interface {
-	// MaybeHas says false for "not seen".
+	// MaybeHas returns false if the filter has not seen k.
 	MaybeHas(k claim.Key) bool
-	// Add is told of a key that is stored.
+	// Add records that k is stored.
 	Add(k claim.Key)
 }
 
@@ -43,29 +37,24 @@ const (
 	RetryAfterDefault     = 10 * time.Second
 )
 
-// Config of a Store.
+// Config configures a Store. Zero values select the defaults.
 type Config struct {
 	Store storage.Store // required
 
-	// Capacity is how many keys the filter is sized for at first. It grows with
-	// what is stored, within MemoryMaxBytes. CapacityDefault.
+	// Capacity is the initial size in keys. The filter grows with the store, up to MemoryMaxBytes.
 	Capacity int
-	// FalsePositives is the share of unseen keys that are read in vain, between
-	// 0 and 1, both excluded. FalsePositivesDefault.
+	// FalsePositives is the target false-positive rate, strictly between 0 and 1.
 	FalsePositives float64
-	// MemoryMaxBytes bounds the filter in all: it has two generations, so one
-	// has half of it. If the stored keys do not fit in one, the filter is
-	// bypassed. MemoryDefault.
+	// MemoryMaxBytes bounds the filter's memory, half for each of its two generations. If the
+	// stored keys do not fit in one generation, the filter is bypassed.
 	MemoryMaxBytes int64
-	// TenantShareMax is the share of the capacity that keys of one tenant may
-	// take, above 0 and at most 1. The tenant's further keys count as not seen:
-	// it cannot spoil the filter for others. 1 by default: no bound.
+	// TenantShareMax is the fraction of the capacity, in (0, 1], that one tenant may use. Its
+	// further keys are not added, so it cannot saturate the filter. Default: 1.
 	TenantShareMax float64
-	// RetryAfter is the pause after a scan that failed. It doubles with every
-	// further failure, up to an hour. RetryAfterDefault.
+	// RetryAfter is the delay after a failed scan. It doubles with each failure, up to an hour.
 	RetryAfter time.Duration
 
-	// Filter replaces the one built in; then nothing is scanned.
+	// Filter, if set, replaces the built-in filter, and the store is not scanned.
 	Filter Filter
 	Logger *slog.Logger // nil: no log
 }
@@ -104,13 +93,11 @@ func (c Config) withDefaults() (Config, error) {
 	return c, errors.Join(errs...)
 }
 
-// Store is a storage.Store that chooses which trip of InsertOrGet is made
-// first; all other methods are those of the store inside. It is safe for
-// concurrent use.
+// Store overrides InsertOrGet of the wrapped store. It is safe for concurrent use.
 type Store struct {
 	storage.Store
 	filter  Filter
-	builtin *rotating // nil where Config.Filter is given
+	builtin *rotating // nil if Config.Filter is set
 
 	skipped, passed, falsePositives atomic.Int64
 }
@@ -142,10 +129,9 @@ func (s *Store) Run(ctx context.Context) error {
 	return s.builtin.run(ctx)
 }
 
-// InsertOrGet implements storage.Store. What was not seen is inserted while what
-// may have been is read; what was read in vain is inserted after that. Where
-// there is more than one trip, one that fails is the failure of its items alone:
-// the others may have been stored.
+// InsertOrGet implements storage.Store. It concurrently inserts unseen keys and reads the others,
+// and then inserts the false positives. If one of several store calls fails, only its items fail,
+// because the other items may have been stored.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	if s.builtin != nil && s.builtin.bypassed() {
 		return s.Store.InsertOrGet(ctx, reqs)
@@ -177,8 +163,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return out, nil
 }
 
-// partition asks the filter for every key, and returns which were not seen and which
-// may have been.
+// partition returns the indexes of the requests that the filter has not seen, and may have seen.
 func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	for i := range reqs {
 		if s.filter.MaybeHas(reqs[i].Key) {
@@ -192,7 +177,7 @@ func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	return unseen, maybe
 }
 
-// read reads some keys into out, and returns those that are absent.
+// read reads the requests at indexes into out, and returns the indexes of absent keys.
 func (s *Store) read(ctx context.Context, reqs []claim.Request, indexes []int, out []storage.Found) (absent []int, err error) {
 	keys := make([]claim.Key, len(indexes))
 	for j, i := range indexes {
@@ -228,8 +213,8 @@ func (s *Store) insertSome(ctx context.Context, reqs []claim.Request, indexes []
 	}
 }
 
-// insertAll tells the filter after the write, so that a scan that began before
-// it, and may have missed it, loses nothing.
+// insertAll inserts reqs and then adds their keys to the filter. In this order, a key that a
+// concurrent rebuild's scan misses still reaches the new generation.
 func (s *Store) insertAll(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	found, err := s.Store.InsertOrGet(ctx, reqs)
 	if err != nil {
@@ -249,9 +234,8 @@ func fail(out []storage.Found, indexes []int, err error) {
 	}
 }
 
-// FilterStats describes this filter; Stats of the store inside describes its
-// own, where it has one. A replaced filter has counters only. A bypassed one is
-// not ready and has no bytes.
+// FilterStats describes this filter, not one inside the wrapped store. With Config.Filter, only the
+// counters are set. A bypassed filter reports that it is not ready and uses no memory.
 func (s *Store) FilterStats() storage.FilterStats {
 	var stats storage.FilterStats
 	if s.builtin != nil {

@@ -13,23 +13,20 @@ import (
 )
 
 const (
-	// filterShards spreads the locks; the bit sets of the library are not safe
-	// for concurrent use.
+	// filterShards reduces lock contention. The library's filters are not safe for concurrent use.
 	filterShards = 64
-	// memoryMin is enough for two generations of one word per shard, and more
-	// than nothing to filter with.
+	// memoryMin is the smallest memory limit that gives every shard a useful size.
 	memoryMin = 64 << 10
 )
 
-// generation is one bloom filter, in shards. Its hash key is its own and
-// random: nobody outside can make keys that collide.
+// generation is one sharded Bloom filter. Its random seed stops clients from crafting collisions.
 type generation struct {
 	seed      maphash.Seed
 	capacity  int64 // keys for which the false positive rate holds
-	tenantMax int64 // keys of one tenant
+	tenantMax int64 // limit on the keys of one tenant
 	bytes     int64
 
-	keys    atomic.Int64 // added, as far as the filter can tell them apart
+	keys    atomic.Int64 // approximate number of distinct keys added
 	tenants sync.Map     // claim.TenantID → *atomic.Int64
 	shards  [filterShards]shard
 }
@@ -39,13 +36,12 @@ type shard struct {
 	filter *bits.BloomFilter
 }
 
-// keysWithin is the largest capacity of a generation of at most so many bytes.
+// keysWithin returns the largest capacity whose generation fits in bytes.
 func keysWithin(bytes int64, falsePositives float64) int64 {
-	usable := float64(bytes)*8 - filterShards // shards round their share up
+	usable := float64(bytes)*8 - filterShards // each shard rounds up by at most one bit
 	return max(1, int64(usable*math.Ln2*math.Ln2/-math.Log(falsePositives)))
 }
 
-// newGeneration is sized for capacity keys.
 func newGeneration(capacity int64, falsePositives, tenantShare float64) *generation {
 	m, k := bits.EstimateParameters(uint(capacity), falsePositives) //nolint:gosec // positive
 	perShard := max(64, (m+filterShards-1)/filterShards)
@@ -62,14 +58,13 @@ func newGeneration(capacity int64, falsePositives, tenantShare float64) *generat
 	return g
 }
 
-// locate returns the shard of a key and what the shard's filter is asked. 64
-// bits are enough: two keys of 100 million share them with a chance of 0.03 %,
-// and that costs one read.
+// locate returns k's shard and the 64-bit hash that represents k in it. Among 100 million keys, the
+// chance of any collision is 0.03%, and a collision costs only one read.
 func (g *generation) locate(k claim.Key) (*shard, [8]byte) {
 	var h maphash.Hash
 	h.SetSeed(g.seed)
 	var prefix [16]byte
-	binary.LittleEndian.PutUint64(prefix[:8], uint64(k.Tenant)) //nolint:gosec // its bits
+	binary.LittleEndian.PutUint64(prefix[:8], uint64(k.Tenant)) //nolint:gosec // only hashed
 	binary.LittleEndian.PutUint64(prefix[8:], uint64(len(k.Consumer)))
 	_, _ = h.Write(prefix[:]) // a maphash never fails
 	_, _ = h.WriteString(k.Consumer)
@@ -89,9 +84,9 @@ func (g *generation) maybeHas(k claim.Key) bool {
 
 func (g *generation) isFull() bool { return g.keys.Load() >= g.capacity }
 
-// add reports whether the key was new to the filter. It ignores keys beyond the
-// tenant's share, and beyond the capacity plus an eighth for those that arrive
-// during a rotation, so the false positive rate has a bound.
+// add adds k and reports whether it was new. To bound the false-positive rate, it ignores keys
+// beyond the tenant's limit or 9/8 of the capacity. The extra eighth is for keys that arrive during
+// a rotation.
 func (g *generation) add(k claim.Key) bool {
 	tenant := g.tenant(k.Tenant)
 	if tenant.Load() >= g.tenantMax || g.keys.Load() > g.capacity+g.capacity/8 {
@@ -117,7 +112,7 @@ func (g *generation) tenant(id claim.TenantID) *atomic.Int64 {
 	return n.(*atomic.Int64)
 }
 
-// fill is the share of bits that are set. It counts them all.
+// fill returns the fraction of bits that are set. It reads the whole filter.
 func (g *generation) fill() float64 {
 	set, all := uint(0), uint(0)
 	for i := range g.shards {

@@ -16,12 +16,11 @@ import (
 const (
 	// headroom is how many keys a generation is sized for, per stored key.
 	headroom = 2
-	// A scan rests for scanRest after every scanBatch keys, so it reads at most
-	// 100,000 keys per second, and fewer from a slow store.
+	// A scan sleeps for scanPause after every scanBatch keys, which limits it to 100,000 keys/s.
 	scanBatch, scanPause = 1000, 10 * time.Millisecond
-	// retryMax bounds the wait after failed scans, which doubles.
+	// retryMax caps the exponential backoff after failed scans.
 	retryMax = time.Hour
-	// recheckEvery is how often a bypassed filter reads the store's estimate.
+	// recheckEvery is how often a bypassed filter checks whether the store has shrunk.
 	recheckEvery = time.Hour
 )
 
@@ -33,7 +32,7 @@ var errTooManyKeys = errors.New("more keys than the filter holds")
 // is still stored only sends its next duplicate down the insert path.
 type rotating struct {
 	cfg     Config
-	keysMax int64 // what one generation holds within the memory limit
+	keysMax int64 // largest capacity of a generation within the memory limit
 
 	live   atomic.Pointer[generations] // nil: the filter is bypassed
 	full   chan struct{}
@@ -41,7 +40,7 @@ type rotating struct {
 	builds atomic.Int64
 }
 
-// generations are both consulted. New keys enter current.
+// generations holds the two filters that lookups check. New keys are added to current.
 type generations struct{ current, previous *generation }
 
 func newRotating(c Config) *rotating {
@@ -67,7 +66,7 @@ func (r *rotating) Add(k claim.Key) {
 	}
 }
 
-// run keeps the filter until ctx ends.
+// run builds and maintains the filter until ctx is done.
 func (r *rotating) run(ctx context.Context) error {
 	for fails := 0; ctx.Err() == nil; {
 		err := r.build(ctx)
@@ -164,9 +163,9 @@ func (r *rotating) rotateWhenFull(ctx context.Context) error {
 	}
 }
 
-// bypass frees the filter and returns when ctx ends or the store's estimate has
-// fallen to half of what fits. An estimate that was always that low is wrong,
-// and trusting it would repeat the scan.
+// bypass frees the filter, and waits until ctx is done or the store's record estimate falls from
+// above keysMax/2 to at most that. An estimate that was never higher is wrong, and trusting it
+// would repeat the failed scan.
 func (r *rotating) bypass(ctx context.Context) {
 	r.live.Store(nil)
 	r.ready.Store(false)

@@ -1,27 +1,14 @@
-// Package observe measures a store: how often each operation is called, how
-// long it takes, how many items it has, what it changed and how it fails; and,
-// for calls that are traced, a span of each.
-//
-// It decorates any storage.Store and changes no answer. It belongs directly
-// around the driver, or around the filter where there is one, so that it sees
-// what the engine is asked and nothing that is answered before:
+// Package observe is a store decorator that records metrics and trace spans. It changes no result.
+// Wrap it directly around the driver, or around the Bloom filter if there is one:
 //
 //	store, err = observe.New(observe.Config{Store: driver, Registry: registry, Clock: time.Now})
 //
-// # Names
+// Metric names start with warifu_store_, and the only labels are the operation and the outcome.
+// Metrics and spans never include a tenant, consumer or event. Spans also omit error messages,
+// because database errors can quote keys.
 //
-// Metrics begin with warifu_store_. Their labels are the operation and how it
-// ended, both of a fixed set: no tenant, no consumer and no event. The same is
-// true of spans, which also do not carry the texts of errors: a database quotes
-// the keys that it fails on.
-//
-// # What is counted apart
-//
-// An operation that was served and one that changed something are different
-// numbers: warifu_store_operation_items_total counts what was asked,
-// warifu_store_applied_items_total what was written. A claim that meets its own
-// record, or a completion that is sent again, is in the first and not in the
-// second.
+// warifu_store_operation_items_total counts requested items, and warifu_store_applied_items_total
+// counts written ones. A resent claim or completion counts only in the first.
 package observe
 
 import (
@@ -37,19 +24,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Config of a Store. Store, Registry and Clock are required.
+// Config configures a Store. Store, Registry and Clock are required.
 type Config struct {
 	Store storage.Store
-	// Registry takes the metrics.
+	// Registry is where New registers the metrics.
 	Registry prometheus.Registerer
-	// Clock measures durations; it has to carry the monotonic clock.
+	// Clock measures durations, so its times must include a monotonic reading.
 	Clock func() time.Time
-	// Tracer begins a span for each operation whose context has one that is
-	// sampled. Nil: there are no spans, and nothing is spent on them.
+	// Tracer starts a child span for each operation in a sampled trace. Nil disables tracing.
 	Tracer trace.TracerProvider
 }
 
-// Store is a storage.Store that is measured. It is safe for concurrent use.
+// Store is an instrumented storage.Store. It is safe for concurrent use.
 type Store struct {
 	storage.Store
 	clock  func() time.Time
@@ -83,8 +69,8 @@ func New(c Config) (*Store, error) {
 	return s, nil
 }
 
-// InsertOrGet implements storage.Store. A record that this call's attempt was
-// granted at the very time of the answer counts as applied.
+// InsertOrGet implements storage.Store. An item counts as applied if this call created its record,
+// judging by the version, attempt ID and claim time.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	o := s.begin(ctx, insertOrGet)
 	found, err := s.Store.InsertOrGet(o.ctx, reqs)
@@ -124,7 +110,7 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 	return found, err
 }
 
-// Sweep implements storage.Store; its items are the candidates looked at.
+// Sweep implements storage.Store. It counts scanned candidates as items.
 func (s *Store) Sweep(ctx context.Context, step storage.Sweep) (storage.Swept, error) {
 	o := s.begin(ctx, sweep)
 	swept, err := s.Store.Sweep(o.ctx, step)
@@ -132,7 +118,7 @@ func (s *Store) Sweep(ctx context.Context, step storage.Sweep) (storage.Swept, e
 	return swept, err
 }
 
-// Lapsed implements storage.Store; its items are the candidates looked at.
+// Lapsed implements storage.Store. It counts scanned candidates as items.
 func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	o := s.begin(ctx, lapsed)
 	lapses, err := s.Store.Lapsed(o.ctx, step)
@@ -140,7 +126,7 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	return lapses, err
 }
 
-// List implements storage.Store; its items are the records of the page.
+// List implements storage.Store. It counts returned records as items.
 func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	o := s.begin(ctx, list)
 	page, err := s.Store.List(o.ctx, l)
@@ -148,7 +134,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	return page, err
 }
 
-// Scan implements storage.Store; its items are the keys it was called with.
+// Scan implements storage.Store. It counts visited keys as items.
 func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 	o := s.begin(ctx, scan)
 	keys := 0
@@ -160,7 +146,7 @@ func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 	return err
 }
 
-// Tally implements storage.Store; its items are the records counted.
+// Tally implements storage.Store. It counts tallied records as items.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	o := s.begin(ctx, tally)
 	tallied, err := s.Store.Tally(o.ctx, step)
@@ -172,7 +158,7 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	return tallied, err
 }
 
-// Purge implements storage.Store; its items are the records looked at.
+// Purge implements storage.Store. It counts scanned records as items.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
 	o := s.begin(ctx, purge)
 	purged, err := s.Store.Purge(o.ctx, step)

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// operation is a method that is measured. Stats, Ready and Close are not.
+// operation identifies a measured store method. Stats, Ready and Close are not measured.
 type operation int
 
 const (
@@ -32,7 +32,7 @@ const (
 
 var operationLabels = [operationCount]string{"insert_or_get", "get", "transition", "replace", "sweep", "list", "scan", "tally", "purge", "lapsed"}
 
-// outcome is how an operation, or an item of one, ended.
+// outcome classifies the result of a call or of one batch item.
 type outcome int
 
 const (
@@ -43,16 +43,16 @@ const (
 	clockSuspect
 	damaged
 	closed
-	canceled // the caller's context
-	invalid  // a call that no store takes
+	canceled // the caller's context is done
+	invalid  // the caller broke the store's contract
 	other
 	outcomeCount
 )
 
 var outcomeLabels = [outcomeCount]string{"ok", "unavailable", "unknown", "full", "clock_suspect", "damaged", "closed", "canceled", "invalid", "other"}
 
-// sentinels are looked through in order: ErrUnknown may wrap the others, and then
-// none of their promises holds.
+// sentinels are matched in order. ErrUnknown is first, because the write may have been applied even
+// if the error also wraps another sentinel.
 var sentinels = []struct {
 	err error
 	outcome
@@ -74,19 +74,18 @@ func outcomeOf(err error) outcome {
 	return other
 }
 
-// opMetrics are those of one operation, resolved beforehand.
+// opMetrics holds one operation's metrics, with their labels resolved in advance.
 type opMetrics struct {
 	label    string
 	calls    [outcomeCount]prometheus.Counter
-	failed   [outcomeCount]prometheus.Counter // items
+	failed   [outcomeCount]prometheus.Counter // batch items that failed individually
 	items    prometheus.Counter
-	applied  prometheus.Counter // nil: it writes nothing
+	applied  prometheus.Counter // nil for read-only operations
 	duration prometheus.Observer
-	exemplar prometheus.ExemplarObserver // the same
+	exemplar prometheus.ExemplarObserver // the duration histogram, for traced calls
 }
 
-// durationBuckets reach from memory to the longest that a batch may take, in
-// seconds.
+// durationBuckets range from an in-memory read to the batch timeout, in seconds.
 var durationBuckets = []float64{.00005, .0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
 func (s *Store) register(registry prometheus.Registerer) error {
@@ -104,14 +103,14 @@ func (s *Store) register(registry prometheus.Registerer) error {
 		label := operationLabels[op]
 		m := &s.ops[op]
 		*m = opMetrics{label: label, items: items.WithLabelValues(label), duration: duration.WithLabelValues(label)}
-		m.exemplar, _ = m.duration.(prometheus.ExemplarObserver) // every histogram is one
+		m.exemplar, _ = m.duration.(prometheus.ExemplarObserver) // every histogram implements it
 		for result := range outcomeCount {
 			m.calls[result] = calls.WithLabelValues(label, outcomeLabels[result])
 			if op <= replace && result != succeeded {
 				m.failed[result] = failed.WithLabelValues(label, outcomeLabels[result])
 			}
 		}
-		switch op { //nolint:exhaustive // the others read
+		switch op { //nolint:exhaustive // the other operations are read-only
 		case insertOrGet, transition, replace, sweep, purge:
 			m.applied = applied.WithLabelValues(label)
 		}
@@ -120,9 +119,9 @@ func (s *Store) register(registry prometheus.Registerer) error {
 		registry.Register(applied), registry.Register(duration))
 }
 
-// activeCall is one operation under way.
+// activeCall measures one store call.
 type activeCall struct {
-	ctx     context.Context //nolint:containedctx // what the store is called with
+	ctx     context.Context //nolint:containedctx // carries the span to the wrapped store
 	store   *Store
 	metrics *opMetrics
 	start   time.Time
@@ -138,7 +137,7 @@ func (s *Store) begin(ctx context.Context, op operation) activeCall {
 	return o
 }
 
-// countItems counts items that failed alone, and returns how many were applied.
+// countItems counts individually failed items, and returns the number of applied ones.
 func (o *activeCall) countItems(found []storage.Found) (applied int) {
 	for i := range found {
 		if found[i].Err != nil {

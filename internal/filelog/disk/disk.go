@@ -52,12 +52,11 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 func (osFS) Lock(dir string) (func() error, error) {
-	// One level: where a volume is not mounted, no folder is made in its place.
+	// Do not create parents, because a missing parent may be an unmounted volume.
 	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("create the directory: %w", err)
 	}
-	// Perhaps it was made just now. Where we may not read the parent we did not
-	// make it.
+	// Sync the parent in case dir is new. If the parent is unreadable, assume that dir existed.
 	if err := syncDir(filepath.Dir(filepath.Clean(dir))); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return nil, err
 	}
@@ -68,7 +67,7 @@ func (osFS) Lock(dir string) (func() error, error) {
 	if err := lockFile(f); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return f.Close, nil // the lock goes with its file
+	return f.Close, nil // closing the file releases the lock
 }
 
 func (osFS) List(dir string) ([]string, error) {
@@ -113,7 +112,7 @@ func syncDir(dir string) error {
 	return nil
 }
 
-// osFile syncs what is needed to read the file again, and no more.
+// osFile overrides Sync to use fdatasync where it is available.
 type osFile struct{ *os.File }
 
 func (f osFile) Sync() error { return syncData(f.File) }

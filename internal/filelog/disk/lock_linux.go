@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// syncData leaves out times and the like; size and content are on disk.
+// syncData syncs f's contents and size, but not metadata such as timestamps.
 func syncData(f *os.File) error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))
@@ -17,7 +17,7 @@ func syncData(f *os.File) error {
 	}
 }
 
-// lockFile holds f for this open file alone; the kernel lets go with it.
+// lockFile takes an exclusive lock, which the kernel releases when f is closed.
 func lockFile(f *os.File) error {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {

@@ -11,7 +11,7 @@ import (
 
 func syncData(f *os.File) error { return f.Sync() }
 
-// lockFile holds f for this open file alone; the kernel lets go with it.
+// lockFile takes an exclusive lock, which the kernel releases when f is closed.
 func lockFile(f *os.File) error {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {

@@ -25,12 +25,12 @@ type FS struct {
 }
 
 type inode struct {
-	data   []byte // what readers see
-	dirty  []bool // not written to disk since it changed
-	synced []byte // what is on disk
+	data   []byte // contents visible to readers
+	dirty  []bool // per byte: changed since the last sync
+	synced []byte // durable contents
 }
 
-const sectorBytes = 16 // small, so that small frames tear
+const sectorBytes = 16 // small, so that a crash can split even small frames
 
 // New returns an empty file system.
 func New() *FS { return &FS{visible: map[string]*inode{}, durable: map[string]*inode{}} }
@@ -173,7 +173,7 @@ func (m *FS) Crash(rng *rand.Rand) *FS {
 	defer m.mu.Unlock()
 	files := map[string][]byte{}
 	names := append(slices.Collect(maps.Keys(m.visible)), slices.Collect(maps.Keys(m.durable))...)
-	slices.Sort(names) // a seed says it all
+	slices.Sort(names) // makes the result depend only on the seed
 	for _, name := range slices.Compact(names) {
 		n := m.durable[name]
 		if rng.IntN(2) == 0 {
@@ -186,7 +186,7 @@ func (m *FS) Crash(rng *rand.Rand) *FS {
 	return FromImage(files)
 }
 
-// tear returns any mixture of what is on disk and what would have come there.
+// tear returns the durable contents with a random subset of the unsynced sectors applied.
 func (n *inode) tear(rng *rand.Rand) []byte {
 	minSize, maxSize := len(n.synced), len(n.data)
 	if minSize > maxSize {
@@ -209,7 +209,6 @@ func (n *inode) tear(rng *rand.Rand) []byte {
 	return out
 }
 
-// memFile is one that is open for writing.
 type memFile struct {
 	fs   *FS
 	name string
@@ -246,8 +245,8 @@ func (f *memFile) Truncate(size int64) error {
 	return nil
 }
 
-// Sync that fails forgets what was to be written, as Linux does: the next one
-// succeeds and brings nothing.
+// Sync marks data as clean even if it fails, as Linux does. A retry then succeeds without
+// persisting that data.
 func (f *memFile) Sync() error {
 	err := f.fs.faultUnlocked("sync", f.name) // without the lock: tests block here
 	f.fs.mu.Lock()

@@ -11,7 +11,7 @@ type Log = filelog.Log
 // Config configures a [Log].
 type Config = filelog.Config
 
-// Batch is a group of records read from a [Log].
+// Batch is the set of records that one Append writes.
 type Batch = filelog.Batch
 
 // Cursor is a position in a [Log].
@@ -20,16 +20,16 @@ type Cursor = filelog.Cursor
 // Fields decodes the fields of a record.
 type Fields = filelog.Fields
 
-// Found describes what recovery found in the directory.
+// Found is a stored batch and the cursor of its first record.
 type Found = filelog.Found
 
-// Front describes the oldest records of a [Log].
+// Front is the oldest file of a [Log] that holds records.
 type Front = filelog.Front
 
-// Stats holds the counters of a [Log].
+// Stats is a snapshot of the metrics of a [Log].
 type Stats = filelog.Stats
 
-// Defaults and limits of a [Log].
+// The default queue size, the minimum file size, and the timestamp that means "none".
 const (
 	QueueBytesDefault = filelog.QueueBytesDefault
 	SegmentBytesMin   = filelog.SegmentBytesMin
@@ -54,5 +54,5 @@ func NewFields(b []byte) *Fields { return filelog.NewFields(b) }
 // AppendText appends s to b with a length prefix.
 func AppendText(b []byte, s string) []byte { return filelog.AppendText(b, s) }
 
-// Size returns the size on disk of a record of n bytes.
+// Size returns the size on disk of a batch with an n-byte body.
 func Size(n int) int64 { return filelog.Size(n) }

@@ -8,7 +8,7 @@ import "github.com/warifu/warifu/internal/filelog/disk"
 // FS is the file system that a log uses.
 type FS = disk.FS
 
-// File is an open file.
+// File is a file that is open for writing.
 type File = disk.File
 
 // ErrLocked reports that another process uses the directory.
