@@ -127,13 +127,13 @@ func activityGuard(e *activityEnv) {
 // guard value, and only the winner's row may appear.
 func activityRace(e *activityEnv) {
 	const writers, steps = 4, 30
-	winners, faults := make([][]activity.Row, writers), make([]error, writers)
+	winners, errs := make([][]activity.Row, writers), make([]error, writers)
 	var wg sync.WaitGroup
 	for w := range writers {
-		wg.Go(func() { winners[w], faults[w] = countTo(e.Context(), e.Activity, steps, strconv.Itoa(w)) })
+		wg.Go(func() { winners[w], errs[w] = countTo(e.Context(), e.Activity, steps, strconv.Itoa(w)) })
 	}
 	wg.Wait()
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		e.Fatalf("%v", err)
 	}
 	want := make([]activity.Row, steps)

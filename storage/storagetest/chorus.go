@@ -24,17 +24,17 @@ type Backend struct {
 	ForwardOnly bool
 }
 
-// chorus is a store that asks the model and every backend the same, demands
+// differentialStore is a store that asks the model and every backend the same, demands
 // the same answers, and gives the model's.
-type chorus struct {
+type differentialStore struct {
 	t     T
 	clock *Clock
 	grace time.Duration
 	*Model
-	voices []*voice
+	backends []*openBackend
 }
 
-type voice struct {
+type openBackend struct {
 	name string
 	Backend
 	store storage.Store
@@ -42,20 +42,20 @@ type voice struct {
 	fences map[claim.Key]map[claim.Fence]claim.Fence
 }
 
-func newChorus(t T, backends map[string]Backend, clock *Clock, grace time.Duration) *chorus {
-	c := &chorus{t: t, clock: clock, grace: grace, Model: NewModel(clock.Now, grace)}
+func newDifferentialStore(t T, backends map[string]Backend, clock *Clock, grace time.Duration) *differentialStore {
+	c := &differentialStore{t: t, clock: clock, grace: grace, Model: NewModel(clock.Now, grace)}
 	for _, name := range slices.Sorted(maps.Keys(backends)) {
 		b := backends[name]
-		c.voices = append(c.voices, &voice{
+		c.backends = append(c.backends, &openBackend{
 			name: name, Backend: b, store: b.Open(t, clock, grace), fences: map[claim.Key]map[claim.Fence]claim.Fence{},
 		})
 	}
 	return c
 }
 
-func (c *chorus) reopen() {
+func (c *differentialStore) reopen() {
 	c.Model = c.Model.Reopen()
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		if v.Reopen != nil {
 			v.store = v.Reopen(c.t, v.store, c.clock, c.grace)
 		}
@@ -63,62 +63,62 @@ func (c *chorus) reopen() {
 }
 
 // InsertOrGet implements storage.Store.
-func (c *chorus) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+func (c *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	want, err := c.Model.InsertOrGet(ctx, reqs)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		got, gotErr := v.store.InsertOrGet(ctx, reqs)
-		c.same(v, "InsertOrGet", want, err, got, gotErr)
+		c.wantSame(v, "InsertOrGet", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Get implements storage.Store.
-func (c *chorus) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+func (c *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	want, err := c.Model.Get(ctx, keys)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		got, gotErr := v.store.Get(ctx, keys)
-		c.same(v, "Get", want, err, got, gotErr)
+		c.wantSame(v, "Get", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Transition implements storage.Store.
-func (c *chorus) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+func (c *differentialStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	want, err := c.Model.Transition(ctx, ts)
-	for _, v := range c.voices {
-		mine := slices.Clone(ts)
-		for i := range mine {
-			mine[i].Fence = v.fence(mine[i].Key, mine[i].Fence)
+	for _, v := range c.backends {
+		translated := slices.Clone(ts)
+		for i := range translated {
+			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
 		}
-		got, gotErr := v.store.Transition(ctx, mine)
-		c.same(v, "Transition", want, err, got, gotErr)
+		got, gotErr := v.store.Transition(ctx, translated)
+		c.wantSame(v, "Transition", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Replace implements storage.Store.
-func (c *chorus) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (c *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	want, err := c.Model.Replace(ctx, swaps)
-	for _, v := range c.voices {
-		mine := slices.Clone(swaps)
-		for i := range mine {
-			mine[i].Fence = v.fence(mine[i].Key, mine[i].Fence)
+	for _, v := range c.backends {
+		translated := slices.Clone(swaps)
+		for i := range translated {
+			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
 		}
-		got, gotErr := v.store.Replace(ctx, mine)
-		c.same(v, "Replace", want, err, got, gotErr)
+		got, gotErr := v.store.Replace(ctx, translated)
+		c.wantSame(v, "Replace", want, err, got, gotErr)
 	}
 	return want, err
 }
 
-// same demands that a store answered as the model did.
-func (c *chorus) same(v *voice, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
+// wantSame demands that a store answered as the model did.
+func (c *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
 	c.t.Helper()
 	if wantErr != nil || gotErr != nil || len(want) != len(got) {
 		c.t.Fatalf("%s of %s: %d items, error %v; the model %d items, error %v", method, v.name, len(got), gotErr, len(want), wantErr)
 	}
 	for i := range want {
 		g, w := got[i], want[i]
-		g.Record = c.normal(v, g.Record, w.Record)
+		g.Record = c.normalizeFence(v, g.Record, w.Record)
 		if g.Err != nil || g.Applied != w.Applied || g.Now != w.Now || !SameRecord(g.Record, w.Record) {
 			c.t.Fatalf("%s of %s, item %d\nthe store applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
 				method, v.name, i, g.Applied, g.Now.Std(), g.Err, show(g.Record), w.Applied, w.Now.Std(), show(w.Record))
@@ -126,27 +126,27 @@ func (c *chorus) same(v *voice, method string, want []storage.Found, wantErr err
 	}
 }
 
-// normal gives a record of a store whose fences float the fence of the
+// normalizeFence gives a record of a store whose fences float the fence of the
 // model's, if it has kept their order so far.
-func (c *chorus) normal(v *voice, got, want claim.Record) claim.Record {
+func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
 	c.t.Helper()
 	if !v.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
 		return got
 	}
-	of := v.fences[want.Key]
-	if of == nil {
-		of = map[claim.Fence]claim.Fence{}
-		v.fences[want.Key] = of
+	fences := v.fences[want.Key]
+	if fences == nil {
+		fences = map[claim.Fence]claim.Fence{}
+		v.fences[want.Key] = fences
 	}
-	known, ok := of[want.Fence]
+	known, ok := fences[want.Fence]
 	switch {
 	case !ok:
-		for _, earlier := range of {
+		for _, earlier := range fences {
 			if got.Fence <= earlier {
 				c.t.Fatalf("%s: fence %d of a new grant follows %d", v.name, got.Fence, earlier)
 			}
 		}
-		of[want.Fence] = got.Fence
+		fences[want.Fence] = got.Fence
 	case known != got.Fence:
 		return got
 	}
@@ -158,22 +158,22 @@ func (c *chorus) normal(v *voice, got, want claim.Record) claim.Record {
 const noFence claim.Fence = -1
 
 // fence translates a fence of the model.
-func (v *voice) fence(k claim.Key, f claim.Fence) claim.Fence {
+func (v *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
 	if !v.FencesFloat {
 		return f
 	}
-	if mine, ok := v.fences[k][f]; ok {
-		return mine
+	if translated, ok := v.fences[k][f]; ok {
+		return translated
 	}
 	return noFence
 }
 
 // sweepAll sweeps the model and every store to the end. All must delete the
 // same number of records; which ones, every later answer shows.
-func (c *chorus) sweepAll() int {
+func (c *differentialStore) sweepAll() int {
 	c.t.Helper()
 	want := c.sweepOne("the model", c.Model)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		if got := c.sweepOne(v.name, v.store); got != want {
 			c.t.Fatalf("%s swept %d records, the model %d", v.name, got, want)
 		}
@@ -181,10 +181,10 @@ func (c *chorus) sweepAll() int {
 	return want
 }
 
-// chorusSweepLimit makes sweeps of a handful of keys take several steps.
-const chorusSweepLimit = 2
+// differentialSweepLimit makes sweeps of a handful of keys take several steps.
+const differentialSweepLimit = 2
 
-func (c *chorus) sweepOne(name string, store storage.Store) int {
+func (c *differentialStore) sweepOne(name string, store storage.Store) int {
 	c.t.Helper()
 	ctx := c.t.Context()
 	stats, err := store.Stats(ctx)
@@ -193,7 +193,7 @@ func (c *chorus) sweepOne(name string, store storage.Store) int {
 	}
 	deleted := 0
 	for shard := range stats.Shards {
-		s := storage.Sweep{Shard: shard, Limit: chorusSweepLimit}
+		s := storage.Sweep{Shard: shard, Limit: differentialSweepLimit}
 		for step := 0; ; step++ {
 			swept, err := store.Sweep(ctx, s)
 			if err != nil || step > sweepStepsMax {
@@ -210,16 +210,16 @@ func (c *chorus) sweepOne(name string, store storage.Store) int {
 
 // lapsedAll demands that every store finds the same records overdue, and returns
 // them as the model has them.
-func (c *chorus) lapsedAll(step storage.LapseStep) []claim.Record {
+func (c *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	c.t.Helper()
 	want := c.lapsedOne("the model", c.Model, step)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		got := c.lapsedOne(v.name, v.store, step)
 		if len(got) != len(want) {
 			c.t.Fatalf("Lapsed of %s finds %d records, the model %d: %+v", v.name, len(got), len(want), step)
 		}
 		for i := range want {
-			if rec := c.normal(v, got[i], want[i]); !SameRecord(rec, want[i]) {
+			if rec := c.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
 				c.t.Fatalf("Lapsed of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
 			}
 		}
@@ -228,7 +228,7 @@ func (c *chorus) lapsedAll(step storage.LapseStep) []claim.Record {
 }
 
 // lapsedOne is of all shards, in the order of keys: shards are the store's own.
-func (c *chorus) lapsedOne(name string, store storage.Store, step storage.LapseStep) (all []claim.Record) {
+func (c *differentialStore) lapsedOne(name string, store storage.Store, step storage.LapseStep) (all []claim.Record) {
 	c.t.Helper()
 	stats, err := store.Stats(c.t.Context())
 	if err != nil {
@@ -249,23 +249,23 @@ func (c *chorus) lapsedOne(name string, store storage.Store, step storage.LapseS
 }
 
 // listAll reads all pages of l from the model and every store.
-func (c *chorus) listAll(l storage.List) {
+func (c *differentialStore) listAll(l storage.List) {
 	c.t.Helper()
 	want := c.listOne("the model", c.Model, l)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		got := c.listOne(v.name, v.store, l)
 		if len(got) != len(want) {
 			c.t.Fatalf("List of %s has %d records, the model %d: %+v", v.name, len(got), len(want), l)
 		}
 		for i := range want {
-			if rec := c.normal(v, got[i], want[i]); !SameRecord(rec, want[i]) {
+			if rec := c.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
 				c.t.Fatalf("List of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
 			}
 		}
 	}
 }
 
-func (c *chorus) listOne(name string, store storage.Store, l storage.List) []claim.Record {
+func (c *differentialStore) listOne(name string, store storage.Store, l storage.List) []claim.Record {
 	c.t.Helper()
 	var all []claim.Record
 	for range pagesMax {
@@ -283,17 +283,17 @@ func (c *chorus) listOne(name string, store storage.Store, l storage.List) []cla
 }
 
 // scanAll demands the same keys of every store.
-func (c *chorus) scanAll() {
+func (c *differentialStore) scanAll() {
 	c.t.Helper()
 	want := c.scanOne("the model", c.Model)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		if got := c.scanOne(v.name, v.store); !maps.Equal(got, want) {
 			c.t.Fatalf("Scan of %s\ngot  %v\nwant %v", v.name, got, want)
 		}
 	}
 }
 
-func (c *chorus) scanOne(name string, store storage.Store) map[claim.Key]bool {
+func (c *differentialStore) scanOne(name string, store storage.Store) map[claim.Key]bool {
 	c.t.Helper()
 	seen := map[claim.Key]bool{}
 	if err := store.Scan(c.t.Context(), func(k claim.Key) error { seen[k] = true; return nil }); err != nil {
@@ -303,17 +303,17 @@ func (c *chorus) scanOne(name string, store storage.Store) map[claim.Key]bool {
 }
 
 // tallyAll demands the same counts of every store.
-func (c *chorus) tallyAll(step storage.TenantStep) {
+func (c *differentialStore) tallyAll(step storage.TenantStep) {
 	c.t.Helper()
 	want := c.tallyOne("the model", c.Model, step)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		if got := c.tallyOne(v.name, v.store, step); !maps.Equal(got, want) {
 			c.t.Fatalf("Tally of %s, %+v\ngot  %+v\nwant %+v", v.name, step, got, want)
 		}
 	}
 }
 
-func (c *chorus) tallyOne(name string, store storage.Store, step storage.TenantStep) map[string]storage.Counts {
+func (c *differentialStore) tallyOne(name string, store storage.Store, step storage.TenantStep) map[string]storage.Counts {
 	c.t.Helper()
 	sum := map[string]storage.Counts{}
 	for range pagesMax {
@@ -334,10 +334,10 @@ func (c *chorus) tallyOne(name string, store storage.Store, step storage.TenantS
 
 // purgeAll purges a tenant from the model and every store. All must delete the
 // same number of records.
-func (c *chorus) purgeAll(step storage.TenantStep) int {
+func (c *differentialStore) purgeAll(step storage.TenantStep) int {
 	c.t.Helper()
 	want := c.purgeOne("the model", c.Model, step)
-	for _, v := range c.voices {
+	for _, v := range c.backends {
 		if got := c.purgeOne(v.name, v.store, step); got != want {
 			c.t.Fatalf("%s purged %d records, the model %d", v.name, got, want)
 		}
@@ -345,7 +345,7 @@ func (c *chorus) purgeAll(step storage.TenantStep) int {
 	return want
 }
 
-func (c *chorus) purgeOne(name string, store storage.Store, step storage.TenantStep) (deleted int) {
+func (c *differentialStore) purgeOne(name string, store storage.Store, step storage.TenantStep) (deleted int) {
 	c.t.Helper()
 	for range pagesMax {
 		purged, err := store.Purge(c.t.Context(), step)
@@ -362,7 +362,7 @@ func (c *chorus) purgeOne(name string, store storage.Store, step storage.TenantS
 }
 
 // peek reads records from the model alone.
-func (c *chorus) peek(keys ...claim.Key) []claim.Record {
+func (c *differentialStore) peek(keys ...claim.Key) []claim.Record {
 	c.t.Helper()
 	found, err := c.Model.Get(c.t.Context(), keys)
 	if err != nil {

@@ -10,12 +10,12 @@ func Share(n int) int {
 	if !RaceDetector {
 		return n
 	}
-	return max(1, n/raceShare)
+	return max(1, n/raceDivisor)
 }
 
 // Chosen is whether a test runs a case: each, or with the race detector one in
 // raceShare by chance.
-func Chosen(rng *rand.Rand) bool { return !RaceDetector || rng.IntN(raceShare) == 0 }
+func Chosen(rng *rand.Rand) bool { return !RaceDetector || rng.IntN(raceDivisor) == 0 }
 
-// raceShare is one in how many cases is run with the race detector.
-const raceShare = 6
+// raceDivisor is one in how many cases is run with the race detector.
+const raceDivisor = 6

@@ -51,7 +51,7 @@ func drawKeys(t *rapid.T) []claim.Key {
 // record is interesting.
 func (h *script) pick(t *rapid.T, interesting func(*claim.Record) bool) claim.Key {
 	var stored, preferred []claim.Key
-	for _, rec := range h.chorus.peek(historyKeys()...) {
+	for _, rec := range h.stores.peek(historyKeys()...) {
 		if rec.State == claim.Absent {
 			continue
 		}
@@ -130,13 +130,13 @@ func drawResult(t *rapid.T) *claim.Completion {
 	return historyResults[rapid.IntRange(0, len(historyResults)-1).Draw(t, "result")]
 }
 
-func drawTransition(t *rapid.T, who claim.Record) claim.Transition {
+func drawTransition(t *rapid.T, owner claim.Record) claim.Transition {
 	switch rapid.SampledFrom([]claim.TransitionKind{claim.Complete, claim.Extend, claim.Release}).Draw(t, "kind") {
 	case claim.Extend:
-		return extend(who, rapid.SampledFrom([]time.Duration{time.Second, 20 * time.Second, time.Hour}).Draw(t, "extend by"))
+		return extend(owner, rapid.SampledFrom([]time.Duration{time.Second, 20 * time.Second, time.Hour}).Draw(t, "extend by"))
 	case claim.Release:
-		return release(who)
+		return release(owner)
 	case claim.Complete:
 	}
-	return complete(who, drawResult(t))
+	return complete(owner, drawResult(t))
 }

@@ -143,8 +143,8 @@ func (e *env) granted(req claim.Request) claim.Record {
 	return found.Record
 }
 
-// must applies transitions and swaps that the rules allow.
-func (e *env) must(found []storage.Found) claim.Record {
+// mustApply applies transitions and swaps that the rules allow.
+func (e *env) mustApply(found []storage.Found) claim.Record {
 	e.Helper()
 	for i := range found {
 		if !found[i].Applied {

@@ -65,7 +65,7 @@ func FaultAt(m Method, index int, fault Fault) Hook {
 	}
 }
 
-func (f *Faulty) ask(ctx context.Context, m Method, keys []claim.Key) Fault {
+func (f *Faulty) nextFault(ctx context.Context, m Method, keys []claim.Key) Fault {
 	f.mu.Lock()
 	index := f.mu.calls[m]
 	f.mu.calls[m]++
@@ -100,19 +100,19 @@ func faultyBatch[I any](ctx context.Context, f *Faulty, m Method, items []I, key
 	for i := range items {
 		keys[i] = key(&items[i])
 	}
-	fault := f.ask(ctx, m, keys)
+	fault := f.nextFault(ctx, m, keys)
 	if fault.Before != nil {
 		return nil, fault.Before
 	}
 	var sent []I
-	var places []int
+	var indexes []int
 	out := make([]storage.Found, len(items))
 	for i := range items {
 		if err := fault.Withhold[i]; err != nil {
 			out[i] = storage.Found{Err: err}
 			continue
 		}
-		sent, places = append(sent, items[i]), append(places, i)
+		sent, indexes = append(sent, items[i]), append(indexes, i)
 	}
 	found, err := call(ctx, sent)
 	if fault.Then != nil {
@@ -125,18 +125,18 @@ func faultyBatch[I any](ctx context.Context, f *Faulty, m Method, items []I, key
 		return nil, fault.After
 	}
 	for i := range found {
-		out[places[i]] = found[i]
-		if err := fault.Lose[places[i]]; err != nil {
-			out[places[i]] = storage.Found{Err: err}
+		out[indexes[i]] = found[i]
+		if err := fault.Lose[indexes[i]]; err != nil {
+			out[indexes[i]] = storage.Found{Err: err}
 		}
 	}
 	return out, nil
 }
 
-// whole makes a call that has no items.
-func whole[R any](ctx context.Context, f *Faulty, m Method, call func() (R, error)) (R, error) {
+// faultyCall makes a call that has no items.
+func faultyCall[R any](ctx context.Context, f *Faulty, m Method, call func() (R, error)) (R, error) {
 	var none R
-	fault := f.ask(ctx, m, nil)
+	fault := f.nextFault(ctx, m, nil)
 	if fault.Before != nil {
 		return none, fault.Before
 	}
@@ -152,31 +152,31 @@ func whole[R any](ctx context.Context, f *Faulty, m Method, call func() (R, erro
 
 // Sweep implements storage.Store.
 func (f *Faulty) Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, error) {
-	return whole(ctx, f, SweepStep, func() (storage.Swept, error) { return f.Store.Sweep(ctx, s) })
+	return faultyCall(ctx, f, SweepStep, func() (storage.Swept, error) { return f.Store.Sweep(ctx, s) })
 }
 
 // Lapsed implements storage.Store.
 func (f *Faulty) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
-	return whole(ctx, f, LapsedStep, func() (storage.Lapses, error) { return f.Store.Lapsed(ctx, step) })
+	return faultyCall(ctx, f, LapsedStep, func() (storage.Lapses, error) { return f.Store.Lapsed(ctx, step) })
 }
 
 // List implements storage.Store.
 func (f *Faulty) List(ctx context.Context, l storage.List) (storage.Page, error) {
-	return whole(ctx, f, ListPage, func() (storage.Page, error) { return f.Store.List(ctx, l) })
+	return faultyCall(ctx, f, ListPage, func() (storage.Page, error) { return f.Store.List(ctx, l) })
 }
 
 // Tally implements storage.Store.
 func (f *Faulty) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
-	return whole(ctx, f, TallyStep, func() (storage.Tallied, error) { return f.Store.Tally(ctx, step) })
+	return faultyCall(ctx, f, TallyStep, func() (storage.Tallied, error) { return f.Store.Tally(ctx, step) })
 }
 
 // Purge implements storage.Store.
 func (f *Faulty) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
-	return whole(ctx, f, PurgeStep, func() (storage.Purged, error) { return f.Store.Purge(ctx, step) })
+	return faultyCall(ctx, f, PurgeStep, func() (storage.Purged, error) { return f.Store.Purge(ctx, step) })
 }
 
 // Scan implements storage.Store.
 func (f *Faulty) Scan(ctx context.Context, each func(claim.Key) error) error {
-	_, err := whole(ctx, f, Scan, func() (struct{}, error) { return struct{}{}, f.Store.Scan(ctx, each) })
+	_, err := faultyCall(ctx, f, Scan, func() (struct{}, error) { return struct{}{}, f.Store.Scan(ctx, each) })
 	return err
 }

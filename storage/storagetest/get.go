@@ -22,12 +22,12 @@ var getCases = []testCase{
 		}
 	}},
 	{"get/expired-is-still-there", func(e *env) {
-		rec := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.goTo(rec.ExpiresAt + 100*claim.Time(testRetention.Microseconds()))
 		e.wantStored(rec)
 	}},
 	{"get/repeated-key", func(e *env) {
-		refused(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
+		wantError(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
 			return e.store.Get(e.Context(), []claim.Key{key("a"), key("b"), key("a")})
 		})
 	}},
@@ -36,7 +36,7 @@ var getCases = []testCase{
 		for i := range keys {
 			keys[i] = key(fmt.Sprint(i))
 		}
-		refused(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Get(e.Context(), keys) })
+		wantError(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Get(e.Context(), keys) })
 		e.wantAbsent(keys[:claim.BatchItemsMax]...)
 	}},
 	{"get/empty-batch", func(e *env) { e.get() }},

@@ -14,9 +14,9 @@ import (
 // sweeps happen among everything else.
 const historyGrace = 20 * time.Second
 
-// historyChapters makes a history as many times as long as -rapid.steps says:
+// historyRounds makes a history as many times as long as -rapid.steps says:
 // a life needs more steps than rapid's default to become interesting.
-const historyChapters = 4
+const historyRounds = 4
 
 // Histories runs random scripts of claims, transitions, admin verbs, bare
 // swaps, clock moves to exact boundaries, sweeps, reads and restarts on the
@@ -32,12 +32,12 @@ func Histories(t *testing.T, backends map[string]Backend) {
 	rapid.Check(t, func(rt *rapid.T) {
 		clock := NewClock(Start)
 		h := &script{T: rt, clock: clock}
-		h.chorus = newChorus(rapidT{T: rt, outer: t}, backends, clock, historyGrace)
+		h.stores = newDifferentialStore(rapidT{T: rt, outer: t}, backends, clock, historyGrace)
 		actions := h.actions()
 		if forwardOnly {
 			delete(actions, "clock goes back")
 		}
-		for range historyChapters {
+		for range historyRounds {
 			rt.Repeat(actions)
 		}
 		h.readAll()
@@ -45,7 +45,7 @@ func Histories(t *testing.T, backends map[string]Backend) {
 			rt.Fatalf("%v", err)
 		}
 		h.purge(rt)
-		for _, v := range h.chorus.voices {
+		for _, v := range h.stores.backends {
 			if err := v.store.Close(); err != nil {
 				rt.Fatalf("Close of %s: %v", v.name, err)
 			}
@@ -56,8 +56,8 @@ func Histories(t *testing.T, backends map[string]Backend) {
 func (h *script) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"claim": h.claim, "claim again": h.claim, "transition": h.transition, "transition again": h.transition,
-		"verb": h.verb, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain,
-		"advance": h.advance, "to a boundary": h.boundary, "to another boundary": h.boundary, "clock goes back": h.back,
+		"verb": h.operatorAction, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain,
+		"advance": h.advance, "to a boundary": h.boundary, "to another boundary": h.boundary, "clock goes back": h.rewindClock,
 		"sweep": h.sweep, "lapsed": h.lapsed, "read": h.read, "tally": h.tally, "reopen": h.reopen,
 	}
 }
@@ -75,14 +75,14 @@ func (t rapidT) TempDir() string { return t.outer.TempDir() }
 type script struct {
 	*rapid.T
 	clock   *Clock
-	chorus  *chorus
+	stores  *differentialStore
 	history []Event
 }
 
 func (h *script) now() claim.Time {
-	h.chorus.mu.Lock()
-	defer h.chorus.mu.Unlock()
-	return max(h.chorus.mu.high, claim.FromTime(h.clock.Now()))
+	h.stores.mu.Lock()
+	defer h.stores.mu.Unlock()
+	return max(h.stores.mu.high, claim.FromTime(h.clock.Now()))
 }
 
 // claim asks for one to four keys at once, through the decide loop.
@@ -91,12 +91,12 @@ func (h *script) claim(t *rapid.T) {
 	for _, k := range drawKeys(t) {
 		reqs = append(reqs, h.drawRequest(t, k))
 	}
-	before := h.chorus.peek(keysOf(reqs)...)
-	answers, err := Claim(t.Context(), h.chorus, reqs)
+	before := h.stores.peek(keysOf(reqs)...)
+	answers, err := Claim(t.Context(), h.stores, reqs)
 	if err != nil {
 		t.Fatalf("claim: %v", err)
 	}
-	after := h.chorus.peek(keysOf(reqs)...)
+	after := h.stores.peek(keysOf(reqs)...)
 	for i := range reqs {
 		h.history = append(h.history, Event{
 			Now: h.now(), Before: before[i], After: after[i], Request: &reqs[i], Answer: answers[i],
@@ -121,23 +121,23 @@ func (h *script) transition(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "several") == 3 {
 		keys = drawKeys(t)
 	}
-	before := h.chorus.peek(keys...)
+	before := h.stores.peek(keys...)
 	for i, k := range keys {
-		who := before[i]
-		who.Key = k
-		if who.State == claim.Absent || rapid.IntRange(0, 9).Draw(t, "stranger") == 0 {
-			who.AttemptID = drawAttempt(t)
+		owner := before[i]
+		owner.Key = k
+		if owner.State == claim.Absent || rapid.IntRange(0, 9).Draw(t, "stranger") == 0 {
+			owner.AttemptID = drawAttempt(t)
 		}
 		if rapid.IntRange(0, 9).Draw(t, "other fence") == 0 {
-			who.Fence += rapid.SampledFrom([]claim.Fence{-1, 1}).Draw(t, "fence")
+			owner.Fence += rapid.SampledFrom([]claim.Fence{-1, 1}).Draw(t, "fence")
 		}
-		ts = append(ts, drawTransition(t, who))
+		ts = append(ts, drawTransition(t, owner))
 	}
-	replies, err := Move(t.Context(), h.chorus, ts)
+	replies, err := Move(t.Context(), h.stores, ts)
 	if err != nil {
 		t.Fatalf("transition: %v", err)
 	}
-	after := h.chorus.peek(keys...)
+	after := h.stores.peek(keys...)
 	for i := range ts {
 		h.history = append(h.history, Event{
 			Now: h.now(), Before: before[i], After: after[i], Transition: &ts[i], Reply: replies[i],
@@ -146,10 +146,10 @@ func (h *script) transition(t *rapid.T) {
 	}
 }
 
-// verb is an operator's, who may have seen an older state.
-func (h *script) verb(t *rapid.T) {
+// operatorAction is an operator's, who may have seen an older state.
+func (h *script) operatorAction(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Effective(h.now()) == claim.InDoubt })
-	rec := h.chorus.peek(k)[0]
+	rec := h.stores.peek(k)[0]
 	v := claim.Verb{
 		Actor: "operator", Reason: "checked",
 		Kind: rapid.SampledFrom([]claim.SwapKind{claim.ResolveComplete, claim.ResolveRetry, claim.Forget}).Draw(t, "kind"),
@@ -171,7 +171,7 @@ func (h *script) verb(t *rapid.T) {
 // monitor puts in doubt what it takes for lapsed.
 func (h *script) monitor(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && (rec.Policy.Hold || rec.AtCap()) })
-	s := swapOf(claim.PutInDoubt, h.chorus.peek(k)[0], nil)
+	s := swapOf(claim.PutInDoubt, h.stores.peek(k)[0], nil)
 	s.Key = k
 	h.replace(t, &s, true)
 }
@@ -183,7 +183,7 @@ func (h *script) swap(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool {
 		return rec.State == claim.Released || rec.Lapsed(h.now()) || rec.Expired(h.now())
 	})
-	rec := h.chorus.peek(k)[0]
+	rec := h.stores.peek(k)[0]
 	req := h.drawRequest(t, k)
 	s := swapOf(rapid.SampledFrom([]claim.SwapKind{claim.BeginAnew, claim.TakeOver, claim.Renew}).Draw(t, "kind"), rec, &req)
 	s.Key = k
@@ -208,7 +208,7 @@ func (h *script) swap(t *rapid.T) {
 // read.
 func (h *script) slide(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.Completed })
-	s := swapOf(claim.Slide, h.chorus.peek(k)[0], nil)
+	s := swapOf(claim.Slide, h.stores.peek(k)[0], nil)
 	s.Key = k
 	s.Version -= rapid.Int64Range(0, 1).Draw(t, "version behind")
 	h.replace(t, &s, true)
@@ -218,15 +218,15 @@ func (h *script) slide(t *rapid.T) {
 func (h *script) retain(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return !rec.Expired(h.now()) })
 	p := rapid.SampledFrom(historyPolicies).Draw(t, "policy")
-	s := claim.NewRetain(ptr(h.chorus.peek(k)[0]), p.Window, p.Retention)
+	s := claim.NewRetain(ptr(h.stores.peek(k)[0]), p.Window, p.Retention)
 	s.Key = k
 	s.Version -= rapid.Int64Range(0, 1).Draw(t, "version behind")
 	h.replace(t, &s, true)
 }
 
 func (h *script) replace(t *rapid.T, s *claim.Swap, record bool) claim.Record {
-	before := h.chorus.peek(s.Key)[0]
-	found, err := h.chorus.Replace(t.Context(), []claim.Swap{*s})
+	before := h.stores.peek(s.Key)[0]
+	found, err := h.stores.Replace(t.Context(), []claim.Swap{*s})
 	if err != nil {
 		t.Fatalf("replace: %v", err)
 	}
@@ -247,7 +247,7 @@ func (h *script) advance(t *rapid.T) {
 
 // boundary goes to where a guard changes its mind, or one microsecond beside.
 func (h *script) boundary(t *rapid.T) {
-	rec := h.chorus.peek(h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress }))[0]
+	rec := h.stores.peek(h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress }))[0]
 	if rec.State == claim.Absent {
 		return
 	}
@@ -262,9 +262,9 @@ func (h *script) boundary(t *rapid.T) {
 	t.Logf("clock to %v", at.Std())
 }
 
-// back is seen by stores that have all seen where the clock stood.
-func (h *script) back(t *rapid.T) {
-	if _, err := h.chorus.Get(t.Context(), historyKeys()[:1]); err != nil {
+// rewindClock is seen by stores that have all seen where the clock stood.
+func (h *script) rewindClock(t *rapid.T) {
+	if _, err := h.stores.Get(t.Context(), historyKeys()[:1]); err != nil {
 		t.Fatalf("get: %v", err)
 	}
 	d := rapid.SampledFrom([]time.Duration{time.Microsecond, time.Second, time.Minute}).Draw(t, "by")
@@ -272,7 +272,7 @@ func (h *script) back(t *rapid.T) {
 	t.Logf("clock back by %v", d)
 }
 
-func (h *script) sweep(t *rapid.T) { t.Logf("swept %d", h.chorus.sweepAll()) }
+func (h *script) sweep(t *rapid.T) { t.Logf("swept %d", h.stores.sweepAll()) }
 
 // lapsed looks for what is overdue, and puts some of it in doubt.
 func (h *script) lapsed(t *rapid.T) {
@@ -280,7 +280,7 @@ func (h *script) lapsed(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "goes on") == 0 {
 		step.After = h.now().Add(-rapid.SampledFrom([]time.Duration{0, time.Second, time.Minute}).Draw(t, "after"))
 	}
-	found := h.chorus.lapsedAll(step)
+	found := h.stores.lapsedAll(step)
 	t.Logf("lapsed %+v: %d", step, len(found))
 	if len(found) > 0 && rapid.Bool().Draw(t, "put in doubt") {
 		s := swapOf(claim.PutInDoubt, found[0], nil)
@@ -301,19 +301,19 @@ func (h *script) read(t *rapid.T) {
 		l.States = []claim.State{claim.State(rapid.IntRange(1, 5).Draw(t, "state"))}
 	}
 	t.Logf("list %+v", l)
-	h.chorus.listAll(l)
+	h.stores.listAll(l)
 }
 
 func (h *script) tally(t *rapid.T) {
 	step := drawTenantStep(t)
 	t.Logf("tally %+v", step)
-	h.chorus.tallyAll(step)
+	h.stores.tallyAll(step)
 }
 
 // purge ends a history: the ID of a tenant that was purged is never used again.
 func (h *script) purge(t *rapid.T) {
 	step := drawTenantStep(t)
-	t.Logf("purge %+v: %d records", step, h.chorus.purgeAll(step))
+	t.Logf("purge %+v: %d records", step, h.stores.purgeAll(step))
 	h.readAll()
 	h.reopen(t)
 }
@@ -323,19 +323,19 @@ func (h *script) purge(t *rapid.T) {
 func (h *script) reopen(t *rapid.T) {
 	h.clock.Set(h.now().Std())
 	t.Logf("close and open again at %v", h.clock.Now())
-	h.chorus.reopen()
+	h.stores.reopen()
 	h.readAll()
 }
 
 // readAll compares everything that can be read.
 func (h *script) readAll() {
-	if _, err := h.chorus.Get(h.Context(), historyKeys()); err != nil {
+	if _, err := h.stores.Get(h.Context(), historyKeys()); err != nil {
 		h.Fatalf("get: %v", err)
 	}
-	h.chorus.scanAll()
-	h.chorus.lapsedAll(storage.LapseStep{Limit: storage.LapseLimitMax})
+	h.stores.scanAll()
+	h.stores.lapsedAll(storage.LapseStep{Limit: storage.LapseLimitMax})
 	for _, tenant := range historyTenants {
-		h.chorus.listAll(storage.List{Tenant: tenant, Limit: 3})
-		h.chorus.tallyAll(storage.TenantStep{Tenant: tenant, Limit: storage.TenantStepMax})
+		h.stores.listAll(storage.List{Tenant: tenant, Limit: 3})
+		h.stores.tallyAll(storage.TenantStep{Tenant: tenant, Limit: storage.TenantStepMax})
 	}
 }

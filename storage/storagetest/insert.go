@@ -47,7 +47,7 @@ var insertCases = []testCase{
 	{"insert/order-of-the-batch", insertOrder},
 	{"insert/repeated-key", func(e *env) {
 		reqs := []claim.Request{request("a", 1), request("b", 1), request("a", 2)}
-		refused(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) { return e.store.InsertOrGet(e.Context(), reqs) })
+		wantError(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) { return e.store.InsertOrGet(e.Context(), reqs) })
 		e.wantAbsent(key("a"), key("b"))
 	}},
 	{"insert/largest-batch", func(e *env) {
@@ -60,7 +60,7 @@ var insertCases = []testCase{
 	}},
 	{"insert/batch-too-large", func(e *env) {
 		reqs := manyRequests(claim.BatchItemsMax + 1)
-		refused(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.InsertOrGet(e.Context(), reqs) })
+		wantError(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.InsertOrGet(e.Context(), reqs) })
 		e.wantAbsent(reqs[0].Key, reqs[claim.BatchItemsMax].Key)
 	}},
 	{"insert/empty-batch", func(e *env) { e.insert() }},
@@ -74,8 +74,8 @@ func manyRequests(n int) []claim.Request {
 	return reqs
 }
 
-// refused demands that a whole call fails with the sentinel.
-func refused(e *env, sentinel error, call func() ([]storage.Found, error)) {
+// wantError demands that a whole call fails with the sentinel.
+func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
 	e.Helper()
 	found, err := call()
 	if !errors.Is(err, sentinel) {

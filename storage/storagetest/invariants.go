@@ -45,7 +45,7 @@ func CheckInvariants(history []Event) error {
 			k = &keyHistory{}
 			keys[ev.key()] = k
 		}
-		if err := k.take(ev); err != nil {
+		if err := k.check(ev); err != nil {
 			return fmt.Errorf("event %d of %d, key %+v, at %v: %w\nbefore %s\nafter  %s",
 				i, len(history), ev.key(), ev.Now.Std(), err, show(ev.Before), show(ev.After))
 		}
@@ -63,36 +63,36 @@ type keyHistory struct {
 	expires claim.Time        // until when done is remembered
 }
 
-func (k *keyHistory) take(ev *Event) error {
+func (k *keyHistory) check(ev *Event) error {
 	after := &ev.After
 	if !SameRecord(ev.Before, *after) && after.ExpiresAt < max(ev.Now, after.LeaseUntil).Add(after.Policy.Window) {
 		return fmt.Errorf("written, but expires within a window, at %v", after.ExpiresAt.Std())
 	}
 	switch {
 	case ev.Request != nil:
-		return k.claimed(ev)
+		return k.checkClaim(ev)
 	case ev.Transition != nil:
-		return k.moved(ev)
+		return k.checkTransition(ev)
 	}
-	return k.swapped(ev)
+	return k.checkSwap(ev)
 }
 
-func (k *keyHistory) claimed(ev *Event) error {
+func (k *keyHistory) checkClaim(ev *Event) error {
 	r, a := ev.Request, &ev.Answer
 	if k.done != nil && ev.Now < k.expires {
-		if err := k.replayed(r, a); err != nil {
+		if err := k.checkReplay(r, a); err != nil {
 			return err
 		}
 	}
 	changed := !SameRecord(ev.Before, ev.After)
 	switch a.Decision {
 	case claim.Granted:
-		return k.granted(ev, changed)
+		return k.checkGrant(ev, changed)
 	case claim.Doubtful: // the attempt cap may have been written
 		k.until = 0
 	case claim.Duplicate:
 		if changed {
-			return k.slid(ev, r.Sliding && a.ExpiresAt == ev.After.ExpiresAt)
+			return k.checkSlide(ev, r.Sliding && a.ExpiresAt == ev.After.ExpiresAt)
 		}
 	case claim.HeldByOther, claim.Mismatch, claim.TooOld, claim.AttemptEnded:
 		if changed {
@@ -104,8 +104,8 @@ func (k *keyHistory) claimed(ev *Event) error {
 	return nil
 }
 
-// replayed is I3.
-func (k *keyHistory) replayed(r *claim.Request, a *claim.Answer) error {
+// checkReplay is I3.
+func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	switch {
 	case a.Decision == claim.Mismatch:
 		return nil
@@ -119,11 +119,11 @@ func (k *keyHistory) replayed(r *claim.Request, a *claim.Answer) error {
 	return nil
 }
 
-// slid is the one change that a duplicate may make.
-func (k *keyHistory) slid(ev *Event, asked bool) error {
+// checkSlide is the one change that a duplicate may make.
+func (k *keyHistory) checkSlide(ev *Event, allowed bool) error {
 	before, same := ev.Before, ev.After
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt
-	if !asked || before.State != claim.Completed || ev.Now >= before.ExpiresAt ||
+	if !allowed || before.State != claim.Completed || ev.Now >= before.ExpiresAt ||
 		!SameRecord(before, same) || ev.After.ExpiresAt < before.ExpiresAt {
 		return fmt.Errorf("I4: a duplicate changed more than the expiry of a consumer that slides, or answers another")
 	}
@@ -133,7 +133,7 @@ func (k *keyHistory) slid(ev *Event, asked bool) error {
 
 // retained: an administrator had the record follow another policy. A shorter one is
 // the audited exception to I3; a lease is not touched, and nothing else is.
-func (k *keyHistory) retained(ev *Event) error {
+func (k *keyHistory) checkRetain(ev *Event) error {
 	before, same := ev.Before, ev.After
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt
 	same.Policy.Window, same.Policy.Retention = before.Policy.Window, before.Policy.Retention
@@ -153,7 +153,7 @@ func (k *keyHistory) retained(ev *Event) error {
 	return nil
 }
 
-func (k *keyHistory) granted(ev *Event, changed bool) error {
+func (k *keyHistory) checkGrant(ev *Event, changed bool) error {
 	r, a := ev.Request, &ev.Answer
 	if a.Fence == k.fence {
 		if r.Attempt != k.attempt {
@@ -180,7 +180,7 @@ func (k *keyHistory) granted(ev *Event, changed bool) error {
 	return nil
 }
 
-func (k *keyHistory) moved(ev *Event) error {
+func (k *keyHistory) checkTransition(ev *Event) error {
 	t, changed := ev.Transition, !SameRecord(ev.Before, ev.After)
 	if !ev.Before.Owner(t.Attempt, t.Fence) && (changed || ev.Reply.Status == claim.OK) {
 		return fmt.Errorf("I4: not the owner, but answered %s, changed %t", ev.Reply.Status, changed)
@@ -211,15 +211,15 @@ func (k *keyHistory) moved(ev *Event) error {
 	return nil
 }
 
-func (k *keyHistory) swapped(ev *Event) error {
+func (k *keyHistory) checkSwap(ev *Event) error {
 	if SameRecord(ev.Before, ev.After) {
 		return nil
 	}
 	switch ev.Swap.Kind {
 	case claim.Slide:
-		return k.slid(ev, true)
+		return k.checkSlide(ev, true)
 	case claim.Retain:
-		return k.retained(ev)
+		return k.checkRetain(ev)
 	case claim.PutInDoubt:
 		if ev.Now < k.until {
 			return fmt.Errorf("I2: a live lease was put in doubt")

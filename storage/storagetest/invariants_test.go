@@ -80,8 +80,8 @@ func TestHistoriesMeetEverything(t *testing.T) {
 	met := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		h := &script{T: rt, clock: NewClock(Start)}
-		h.chorus = newChorus(rapidT{T: rt, outer: t}, nil, h.clock, historyGrace)
-		for range historyChapters {
+		h.stores = newDifferentialStore(rapidT{T: rt, outer: t}, nil, h.clock, historyGrace)
+		for range historyRounds {
 			rt.Repeat(h.actions())
 		}
 		for i := range h.history {
@@ -110,8 +110,8 @@ func TestHistoriesMeetEverything(t *testing.T) {
 
 func TestFloatingFences(t *testing.T) {
 	t.Parallel()
-	c := &chorus{t: t}
-	v := &voice{name: "float", Backend: Backend{FencesFloat: true}, fences: map[claim.Key]map[claim.Fence]claim.Fence{}}
+	c := &differentialStore{t: t}
+	v := &openBackend{name: "float", Backend: Backend{FencesFloat: true}, fences: map[claim.Key]map[claim.Fence]claim.Fence{}}
 	record := func(fence claim.Fence) claim.Record {
 		req := request("a", 1)
 		rec := claim.Fresh(&req, 1, 0)
@@ -119,11 +119,11 @@ func TestFloatingFences(t *testing.T) {
 		return rec
 	}
 	for _, pair := range [][2]claim.Fence{{100, 10}, {100, 10}, {101, 11}} {
-		if got := c.normal(v, record(pair[0]), record(pair[1])); got.Fence != pair[1] {
+		if got := c.normalizeFence(v, record(pair[0]), record(pair[1])); got.Fence != pair[1] {
 			t.Errorf("fence %d became %d, want %d", pair[0], got.Fence, pair[1])
 		}
 	}
-	if got := c.normal(v, record(105), record(11)); got.Fence == 11 {
+	if got := c.normalizeFence(v, record(105), record(11)); got.Fence == 11 {
 		t.Error("a grant changed its fence unnoticed")
 	}
 	if v.fence(key("a"), 11) != 101 || v.fence(key("a"), 12) != noFence || v.fence(key("b"), 11) != noFence {

@@ -54,7 +54,7 @@ func differentKeys(e *env, keys []claim.Key) {
 		e.wantRecord(f.Record, recs[i])
 	}
 	for i := range recs {
-		recs[i] = e.must(e.transition(complete(recs[i], result(recs[i].Key.EventID))))
+		recs[i] = e.mustApply(e.transition(complete(recs[i], result(recs[i].Key.EventID))))
 	}
 	for i, f := range e.get(keys...) {
 		e.wantRecord(f.Record, recs[i])

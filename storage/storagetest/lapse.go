@@ -41,7 +41,7 @@ var lapseCases = []testCase{
 		e.goTo(first.LeaseUntil)
 		e.wantOverdue()
 		next := requestFor(req.Key, 2)
-		last := e.must(e.replace(swapOf(claim.TakeOver, first, &next)))
+		last := e.mustApply(e.replace(swapOf(claim.TakeOver, first, &next)))
 		e.goTo(last.LeaseUntil - 1)
 		e.wantOverdue()
 		e.goTo(last.LeaseUntil)
@@ -54,7 +54,7 @@ var lapseCases = []testCase{
 		e.wantSwept(1)
 		e.wantOverdue()
 	}},
-	{"lapsed/whatever-happens-to-the-record", lapseMoves},
+	{"lapsed/whatever-happens-to-the-record", lapsedAfterWrites},
 	{"lapsed/put-in-doubt", func(e *env) {
 		recs := e.insert(heldRequests(20)...)
 		e.goTo(recs[0].Record.LeaseUntil)
@@ -63,13 +63,13 @@ var lapseCases = []testCase{
 		for i := range found {
 			swaps[i] = swapOf(claim.PutInDoubt, found[i], nil)
 		}
-		e.must(e.replace(swaps...))
+		e.mustApply(e.replace(swaps...))
 		if len(found) != len(recs) {
 			e.Fatalf("%d found of %d", len(found), len(recs))
 		}
 		e.wantOverdue()
 	}},
-	{"lapsed/moved-on-before-it-is-put-in-doubt", lapseRaces},
+	{"lapsed/moved-on-before-it-is-put-in-doubt", lapsedStaleSwap},
 	{"lapsed/race-with-owners", lapseRace},
 	{"lapsed/limit-cursor-and-order", lapseSteps},
 	{"lapsed/after", lapseAfter},
@@ -105,7 +105,7 @@ var lapseCases = []testCase{
 		}
 		found := e.lapsed(storage.LapseStep{Limit: 3}, func() {
 			if i := 2*n + 1; i < len(recs) {
-				e.must(e.transition(complete(recs[i].Record, result("late"))))
+				e.mustApply(e.transition(complete(recs[i].Record, result("late"))))
 			}
 			n++
 			e.granted(heldRequest(fmt.Sprint("new ", n), 1))
@@ -151,11 +151,11 @@ func heldRequests(n int) []claim.Request {
 
 // lapsed walks every shard to its end, between steps calling meanwhile, and
 // returns what was found.
-func (e *env) lapsed(step storage.LapseStep, meanwhile func()) (all []claim.Record) {
+func (e *env) lapsed(step storage.LapseStep, betweenSteps func()) (all []claim.Record) {
 	e.Helper()
 	for step.Shard = range e.shards() {
 		var last claim.Time
-		for step.Cursor = nil; ; meanwhile() {
+		for step.Cursor = nil; ; betweenSteps() {
 			lapses := e.lapsedStep(step)
 			for i := range lapses.Records {
 				if until := lapses.Records[i].LeaseUntil; until >= last {

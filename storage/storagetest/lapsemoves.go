@@ -13,32 +13,34 @@ import (
 
 // lapseMoves: a lease is found at its end as it is last, and no longer when it is
 // no more.
-func lapseMoves(e *env) {
+func lapsedAfterWrites(e *env) {
 	for _, c := range []struct {
 		name  string
 		after bool // the lease is over by then
 		move  func(rec claim.Record) claim.Record
 	}{
-		{"extended", false, func(rec claim.Record) claim.Record { return e.must(e.transition(extend(rec, time.Hour))) }},
-		{"completed", false, func(rec claim.Record) claim.Record { return e.must(e.transition(complete(rec, result("one")))) }},
-		{"completed late", true, func(rec claim.Record) claim.Record { return e.must(e.transition(complete(rec, result("one")))) }},
-		{"released late", true, func(rec claim.Record) claim.Record { return e.must(e.transition(release(rec))) }},
-		{"retried", true, func(rec claim.Record) claim.Record { return e.must(e.replace(swapOf(claim.ResolveRetry, rec, nil))) }},
+		{"extended", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(extend(rec, time.Hour))) }},
+		{"completed", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
+		{"completed late", true, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
+		{"released late", true, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(release(rec))) }},
+		{"retried", true, func(rec claim.Record) claim.Record {
+			return e.mustApply(e.replace(swapOf(claim.ResolveRetry, rec, nil)))
+		}},
 		{"released and taken over", false, func(rec claim.Record) claim.Record {
-			free := e.must(e.transition(release(rec)))
+			free := e.mustApply(e.transition(release(rec)))
 			e.clock.Advance(testLease / 2)
 			req := requestFor(rec.Key, 2)
-			return e.must(e.replace(swapOf(claim.TakeOver, free, &req)))
+			return e.mustApply(e.replace(swapOf(claim.TakeOver, free, &req)))
 		}},
 		{"forgotten and begun anew", true, func(rec claim.Record) claim.Record {
-			gone := e.must(e.replace(swapOf(claim.Forget, rec, nil)))
+			gone := e.mustApply(e.replace(swapOf(claim.Forget, rec, nil)))
 			req := heldRequest(rec.Key.EventID, 2)
-			return e.must(e.replace(swapOf(claim.BeginAnew, gone, &req)))
+			return e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &req)))
 		}},
 		{"begun anew without HOLD", true, func(rec claim.Record) claim.Record {
-			gone := e.must(e.replace(swapOf(claim.Forget, rec, nil)))
+			gone := e.mustApply(e.replace(swapOf(claim.Forget, rec, nil)))
 			req := requestFor(rec.Key, 2)
-			return e.must(e.replace(swapOf(claim.BeginAnew, gone, &req)))
+			return e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &req)))
 		}},
 	} {
 		rec := e.granted(heldRequest(c.name, 1))
@@ -55,26 +57,26 @@ func lapseMoves(e *env) {
 			continue
 		}
 		e.wantOverdue(moved)
-		e.must(e.replace(swapOf(claim.PutInDoubt, moved, nil)))
+		e.mustApply(e.replace(swapOf(claim.PutInDoubt, moved, nil)))
 		e.wantOverdue()
 	}
 }
 
 // lapseRaces: between finding a record and putting it in doubt somebody else
 // writes. He wins, and nothing is found any more.
-func lapseRaces(e *env) {
+func lapsedStaleSwap(e *env) {
 	for _, c := range []struct {
 		name string
 		act  func(rec claim.Record) claim.Record
 	}{
-		{"completed", func(rec claim.Record) claim.Record { return e.must(e.transition(complete(rec, result("one")))) }},
-		{"released", func(rec claim.Record) claim.Record { return e.must(e.transition(release(rec))) }},
+		{"completed", func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
+		{"released", func(rec claim.Record) claim.Record { return e.mustApply(e.transition(release(rec))) }},
 		{"renewed", func(rec claim.Record) claim.Record {
 			req := requestFor(rec.Key, 1)
-			return e.must(e.replace(swapOf(claim.Renew, rec, &req)))
+			return e.mustApply(e.replace(swapOf(claim.Renew, rec, &req)))
 		}},
 		{"put in doubt by another", func(rec claim.Record) claim.Record {
-			return e.must(e.replace(swapOf(claim.PutInDoubt, rec, nil)))
+			return e.mustApply(e.replace(swapOf(claim.PutInDoubt, rec, nil)))
 		}},
 	} {
 		req := request(c.name, 1)
@@ -92,7 +94,7 @@ func lapseRaces(e *env) {
 		e.wantStored(moved)
 		e.wantOverdue()
 		if moved.State == claim.InProgress {
-			e.must(e.transition(complete(moved, result("one"))))
+			e.mustApply(e.transition(complete(moved, result("one"))))
 		}
 	}
 }

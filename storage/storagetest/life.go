@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-var lifeCases = []testCase{
+var lifecycleCases = []testCase{
 	{"life/stats-and-ready", func(e *env) {
 		stats, err := e.store.Stats(e.Context())
 		switch {

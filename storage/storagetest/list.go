@@ -39,14 +39,14 @@ var listCases = []testCase{
 	{"list/consumer-and-prefix", listPrefixes},
 	{"list/states", listStates},
 	{"list/expired-until-swept", func(e *env) {
-		rec := e.must(e.transition(release(e.granted(request("a", 1)))))
+		rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 		e.goTo(rec.ExpiresAt.Add(e.grace))
 		e.wantList(storage.List{Tenant: testTenant}, rec.Key)
 		e.wantSwept(1)
 		e.wantList(storage.List{Tenant: testTenant})
 	}},
 	{"list/no-bodies", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		page := e.page(storage.List{Tenant: testTenant, Limit: 10})
 		if len(page.Records) != 1 {
 			e.Fatalf("%d records, want 1", len(page.Records))
@@ -94,7 +94,7 @@ func (e *env) page(l storage.List) storage.Page {
 const pagesMax = 10_000
 
 // list reads all pages of l, between pages calling meanwhile.
-func (e *env) list(l storage.List, meanwhile func()) []claim.Record {
+func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 	e.Helper()
 	var all []claim.Record
 	for range pagesMax {
@@ -104,7 +104,7 @@ func (e *env) list(l storage.List, meanwhile func()) []claim.Record {
 			return all
 		}
 		l.Cursor = page.Cursor
-		meanwhile()
+		betweenSteps()
 	}
 	e.Fatalf("List %+v does not end within %d pages", l, pagesMax)
 	return nil

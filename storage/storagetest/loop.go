@@ -74,17 +74,17 @@ func round(ctx context.Context, store storage.Store, reqs []claim.Request, inser
 	}
 	if len(swaps) > 0 {
 		var send []claim.Swap
-		var places []int
+		var indexes []int
 		for i := range reqs {
 			if s, ok := swaps[i]; ok {
-				send, places = append(send, s), append(places, i)
+				send, indexes = append(send, s), append(indexes, i)
 			}
 		}
 		found, err := store.Replace(ctx, send)
 		if err != nil {
 			return nil, fmt.Errorf("claim: %w", err)
 		}
-		for j, i := range places {
+		for j, i := range indexes {
 			out[i] = found[j]
 		}
 	}

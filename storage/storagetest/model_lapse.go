@@ -23,13 +23,13 @@ func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	if err := step.Check(modelShards); err != nil {
 		return storage.Lapses{}, err
 	}
-	behind, err := decodeLapse(step.Cursor)
+	after, err := decodeLapse(step.Cursor)
 	if err != nil {
 		return storage.Lapses{}, err
 	}
 	var due []claim.Record
 	for key, rec := range m.mu.records {
-		passed := len(step.Cursor) > 0 && compareLapses(rec, behind) <= 0
+		passed := len(step.Cursor) > 0 && compareLapses(rec, after) <= 0
 		if shardOf(key) == step.Shard && rec.Overdue(now) && rec.LeaseUntil >= step.After && !passed {
 			due = append(due, rec)
 		}

@@ -85,7 +85,7 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 	if !begins && after.Tenant != step.Tenant {
 		return nil, 0, storage.ErrCursor
 	}
-	looked := 0
+	scanned := 0
 	for _, key := range m.sorted() {
 		if key.Tenant != step.Tenant || (!begins && compareKeys(key, after) <= 0) {
 			continue
@@ -93,10 +93,10 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 		if action == "tally" && step.Unfinished && m.mu.records[key].State == claim.Completed {
 			continue
 		}
-		if looked == step.Limit {
+		if scanned == step.Limit {
 			return encodeCursor(after), now, nil
 		}
-		looked++
+		scanned++
 		after, begins = key, false
 		do(m.mu.records[key], now)
 	}

@@ -21,14 +21,14 @@ var purgeCases = []testCase{
 		for i, k := range keys {
 			e.granted(requestFor(k, i+1))
 		}
-		others := bystanders(e)
+		others := otherTenantRecords(e)
 		e.wantPurged(storage.TenantStep{Tenant: testTenant, Limit: 7}, len(keys))
 		e.wantGone(keys)
 		e.wantScan(keysOfRecords(others)...)
 	}},
 	{"purge/results-go-too", func(e *env) {
 		// A record of the same key afterwards has its own result or none.
-		rec := e.must(e.transition(complete(e.granted(request("a", 1)), ptr(claim.Completion{
+		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), ptr(claim.Completion{
 			Outcome: claim.Succeeded, Body: pattern(50_000, 1),
 		}.Summed()))))
 		e.wantPurged(storage.TenantStep{Tenant: testTenant, Limit: 10}, 1)
@@ -37,7 +37,7 @@ var purgeCases = []testCase{
 		if again.Fence <= rec.Fence {
 			e.Fatalf("fence %d follows %d over a purge", again.Fence, rec.Fence)
 		}
-		e.wantStored(e.must(e.transition(complete(again, ptr(claim.Completion{
+		e.wantStored(e.mustApply(e.transition(complete(again, ptr(claim.Completion{
 			Outcome: claim.Succeeded, Body: pattern(40_000, 2),
 		}.Summed())))))
 	}},
@@ -68,12 +68,12 @@ var purgeCases = []testCase{
 		e.wantGone(keys)
 	}},
 	{"purge/bad-steps-are-refused", func(e *env) {
-		e.refusesBadSteps(func(step storage.TenantStep) (cursor []byte, err error) {
+		e.wantBadStepsRejected(func(step storage.TenantStep) (cursor []byte, err error) {
 			purged, err := e.store.Purge(e.Context(), step)
 			return purged.Cursor, err
 		})
 	}},
-	{"purge/beside-claims-of-others", purgeBesideClaims},
+	{"purge/beside-claims-of-others", purgeDuringClaims},
 }
 
 func (e *env) purgeStep(step storage.TenantStep) storage.Purged {
@@ -90,7 +90,7 @@ func (e *env) purgeStep(step storage.TenantStep) storage.Purged {
 
 // purge runs all steps, between steps calling meanwhile, and returns how many
 // records went.
-func (e *env) purge(step storage.TenantStep, meanwhile func()) (deleted int) {
+func (e *env) purge(step storage.TenantStep, betweenSteps func()) (deleted int) {
 	e.Helper()
 	for range pagesMax {
 		purged := e.purgeStep(step)
@@ -98,7 +98,7 @@ func (e *env) purge(step storage.TenantStep, meanwhile func()) (deleted int) {
 		if step.Cursor = purged.Cursor; step.Cursor == nil {
 			return deleted
 		}
-		meanwhile()
+		betweenSteps()
 	}
 	e.Fatalf("Purge %+v does not end within %d steps", step, pagesMax)
 	return 0
@@ -132,8 +132,8 @@ func (e *env) wantGone(keys []claim.Key) {
 	}
 }
 
-// bystanders are records of other tenants, with the same consumer and events.
-func bystanders(e *env) []claim.Record {
+// otherTenantRecords are records of other tenants, with the same consumer and events.
+func otherTenantRecords(e *env) []claim.Record {
 	e.Helper()
 	var recs []claim.Record
 	for _, tenant := range otherTenants {
@@ -141,7 +141,7 @@ func bystanders(e *env) []claim.Record {
 			k := claim.Key{Tenant: tenant, Consumer: "inventory", EventID: fmt.Sprintf("completed-%d", i)}
 			rec := e.granted(requestFor(k, i+1))
 			if i%2 == 0 {
-				rec = e.must(e.transition(complete(rec, ptr(claim.Completion{
+				rec = e.mustApply(e.transition(complete(rec, ptr(claim.Completion{
 					Outcome: claim.Succeeded, Body: pattern(i*3000, i),
 				}.Summed()))))
 			}
@@ -172,7 +172,7 @@ func purgeKeys(e *env, n int) []claim.Key {
 // purgeStates: whatever the state, also what no sweep ever deletes; and nothing
 // of others.
 func purgeStates(e *env, limit int) {
-	others := bystanders(e)
+	others := otherTenantRecords(e)
 	var keys []claim.Key
 	for _, recs := range statesOf(e, 2) {
 		keys = append(keys, keysOfRecords(recs)...)
@@ -187,7 +187,7 @@ func purgeStates(e *env, limit int) {
 
 // purgeBesideClaims: others are answered as if nothing happened, and keep all
 // they were granted.
-func purgeBesideClaims(e *env) {
+func purgeDuringClaims(e *env) {
 	const rounds = 30
 	keys := purgeKeys(e, 100)
 	type answer struct {

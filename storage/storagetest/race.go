@@ -22,7 +22,7 @@ var raceCases = []testCase{
 		}
 	}},
 	{"race/resends-of-one-attempt", func(e *env) {
-		found := together(e, 16, func(int) ([]storage.Found, error) {
+		found := callConcurrently(e, 16, func(int) ([]storage.Found, error) {
 			return e.store.InsertOrGet(e.Context(), []claim.Request{request("a", 1)})
 		})
 		stored := e.get(key("a"))[0].Record
@@ -36,8 +36,8 @@ var raceCases = []testCase{
 	{"race/key-after-key", raceKeyAfterKey},
 	{"race/overlapping-batches", raceOverlapping},
 	{"race/one-swap", func(e *env) {
-		rec := e.must(e.transition(release(e.granted(request("a", 1)))))
-		found := together(e, 32, func(i int) ([]storage.Found, error) {
+		rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
+		found := callConcurrently(e, 32, func(i int) ([]storage.Found, error) {
 			req := request("a", i+2)
 			return e.store.Replace(e.Context(), []claim.Swap{swapOf(claim.TakeOver, rec, &req)})
 		})
@@ -45,7 +45,7 @@ var raceCases = []testCase{
 	}},
 	{"race/one-completion", func(e *env) {
 		rec := e.granted(request("a", 1))
-		found := together(e, 32, func(i int) ([]storage.Found, error) {
+		found := callConcurrently(e, 32, func(i int) ([]storage.Found, error) {
 			return e.store.Transition(e.Context(), []claim.Transition{complete(rec, result(fmt.Sprint(i)))})
 		})
 		oneApplied(e, found, func(i int, rec claim.Record) bool { return rec.Completion.Same(result(fmt.Sprint(i))) })
@@ -53,9 +53,9 @@ var raceCases = []testCase{
 	{"race/completion-against-takeover", raceCompletionAgainstTakeover},
 }
 
-// together calls n goroutines at once, waits for all, and returns what each
+// callConcurrently calls n goroutines at once, waits for all, and returns what each
 // was answered.
-func together(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
+func callConcurrently(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
 	e.Helper()
 	found, errs := make([][]storage.Found, n), make([]error, n)
 	begin := make(chan struct{})
@@ -83,7 +83,7 @@ func together(e *env, n int, call func(i int) ([]storage.Found, error)) [][]stor
 
 func raceForOne(e *env, event string, n int) {
 	e.Helper()
-	found := together(e, n, func(i int) ([]storage.Found, error) {
+	found := callConcurrently(e, n, func(i int) ([]storage.Found, error) {
 		return e.store.InsertOrGet(e.Context(), []claim.Request{request(event, i)})
 	})
 	stored, winners := e.get(key(event))[0].Record, 0
@@ -103,7 +103,7 @@ func raceForOne(e *env, event string, n int) {
 func raceKeyAfterKey(e *env) {
 	const claimants, keys = 8, 200
 	var arrived atomic.Int64
-	found := together(e, claimants, func(i int) ([]storage.Found, error) {
+	found := callConcurrently(e, claimants, func(i int) ([]storage.Found, error) {
 		var all []storage.Found
 		var failed error
 		for n := range keys {
@@ -130,7 +130,7 @@ func raceOverlapping(e *env) {
 	const claimants, keys, rounds = 8, 40, 4
 	seed := testseed.New(e)
 	for round := range rounds {
-		found := together(e, claimants, func(i int) ([]storage.Found, error) {
+		found := callConcurrently(e, claimants, func(i int) ([]storage.Found, error) {
 			rng := rand.New(rand.NewPCG(seed, uint64(round*claimants+i)))
 			reqs := make([]claim.Request, keys)
 			for j, n := range rng.Perm(keys) {
@@ -183,7 +183,7 @@ func raceCompletionAgainstTakeover(e *env) {
 	}
 	e.goTo(recs[0].LeaseUntil)
 	for _, rec := range recs {
-		found := together(e, 2, func(i int) ([]storage.Found, error) {
+		found := callConcurrently(e, 2, func(i int) ([]storage.Found, error) {
 			if i == 0 {
 				return e.store.Transition(e.Context(), []claim.Transition{complete(rec, result("late"))})
 			}

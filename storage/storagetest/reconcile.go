@@ -11,7 +11,7 @@ var reconcileCases = []testCase{
 	{"reconcile/every-state", func(e *env) { reconcileStates(e, 0) }},
 	{"reconcile/every-state-expired", func(e *env) { reconcileStates(e, testRetention) }},
 	{"reconcile/absent-and-too-old", reconcileAbsent},
-	{"reconcile/one-of-many", reconcileTogether},
+	{"reconcile/one-of-many", reconcileConcurrently},
 }
 
 // unprotected is a run of that attempt that finished, and left nothing known.
@@ -21,8 +21,8 @@ func unprotected(key claim.Key, n int, at claim.Time) claim.Run {
 	return claim.Run{Claim: req, Evidence: claim.Ran}
 }
 
-// reckon looks, has the rules decide, and makes the write that they ask for.
-func reckon(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
+// reconcileRun looks, has the rules decide, and makes the write that they ask for.
+func reconcileRun(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
 	e.Helper()
 	found := e.get(run.Claim.Key)[0]
 	step := run.Reconcile(&found.Record, found.Now)
@@ -67,13 +67,13 @@ func reconcileOne(e *env, rec claim.Record, run *claim.Run) {
 	case step.Swap.Kind != claim.NoSwap:
 		want, applied = step.Swap.Apply(&rec, e.now(), 0)
 	}
-	settlement, found := reckon(e, run)
+	settlement, found := reconcileRun(e, run)
 	if settlement != step.Settlement || !applied || step.Writes() != found.Applied || step.Writes() && !run.Applied(&found.Record) {
 		e.Fatalf("%s: %v (applied %v), want %v", rec.Key.EventID, settlement, found.Applied, step.Settlement)
 	}
 	e.wantGrant(found.Record, want)
 	stored := found.Record
-	if again, _ := reckon(e, run); again != step.Settlement && again != claim.RunUnchanged || step.Writes() && again != claim.RunUnchanged {
+	if again, _ := reconcileRun(e, run); again != step.Settlement && again != claim.RunUnchanged || step.Writes() && again != claim.RunUnchanged {
 		e.Fatalf("%s: %v, and then %v", rec.Key.EventID, settlement, again)
 	}
 	e.wantStored(stored)
@@ -84,7 +84,7 @@ func reconcileOne(e *env, rec claim.Record, run *claim.Run) {
 func reconcileAbsent(e *env) {
 	run := unprotected(request("a", 1).Key, 1, e.now())
 	run.Claim.InsertBefore = e.now()
-	if s, _ := reckon(e, &run); s != claim.CannotTell {
+	if s, _ := reconcileRun(e, &run); s != claim.CannotTell {
 		e.Fatalf("too old: %v", s)
 	}
 	if f := e.insert(run.Claim)[0]; f.Record.State != claim.Absent { // it became so after the look
@@ -92,12 +92,12 @@ func reconcileAbsent(e *env) {
 	}
 	e.wantAbsent(run.Claim.Key)
 	run.Claim.InsertBefore = e.now() + 1
-	s, found := reckon(e, &run)
+	s, found := reconcileRun(e, &run)
 	if s != claim.RunRecorded || !run.Applied(&found.Record) {
 		e.Fatalf("%v: %+v", s, found.Record)
 	}
 	e.wantGrant(found.Record, claim.Fresh(&run.Claim, e.now(), 0))
-	if s, _ := reckon(e, &run); s != claim.RunUnchanged {
+	if s, _ := reconcileRun(e, &run); s != claim.RunUnchanged {
 		e.Fatalf("again: %v", s)
 	}
 	claimed := request("a", 2)
@@ -108,9 +108,9 @@ func reconcileAbsent(e *env) {
 }
 
 // reconcileTogether: of many that ran the same event exactly one is recorded.
-func reconcileTogether(e *env) {
+func reconcileConcurrently(e *env) {
 	const many = 16
-	found := together(e, many, func(n int) ([]storage.Found, error) {
+	found := callConcurrently(e, many, func(n int) ([]storage.Found, error) {
 		run := unprotected(request("a", 1).Key, n+1, e.now())
 		return e.store.InsertOrGet(e.Context(), []claim.Request{run.Claim})
 	})
@@ -120,7 +120,7 @@ func reconcileTogether(e *env) {
 	recorded := 0
 	for n := range many {
 		run := unprotected(request("a", 1).Key, n+1, e.now())
-		switch s, _ := reckon(e, &run); s {
+		switch s, _ := reconcileRun(e, &run); s {
 		case claim.RunUnchanged:
 			recorded++
 		case claim.RanTwice:

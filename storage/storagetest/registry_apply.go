@@ -23,7 +23,7 @@ func sortChanges(c *registry.Changes) {
 
 var registryApplyCases = []registryCase{
 	{"apply/nothing-yet", func(e *registryEnv) {
-		same(e, e.load(0), registry.Changes{Full: true})
+		wantEqual(e, e.load(0), registry.Changes{Full: true})
 	}},
 	{"apply/rows-come-back-whole", registryRoundTrip},
 	{"apply/rows-survive-a-restart", func(e *registryEnv) {
@@ -31,9 +31,9 @@ var registryApplyCases = []registryCase{
 		if _, _, err := e.Lease(e.Context(), "sweep/0", "me", time.Minute); err != nil {
 			e.Fatalf("%v", err)
 		}
-		want, last := e.everything(), e.load(0).Revision
+		want, last := e.snapshot(), e.load(0).Revision
 		e.Registry = e.Reopen(e.T)
-		same(e, e.everything(), want)
+		wantEqual(e, e.snapshot(), want)
 		if l, err := e.Leases(e.Context()); err != nil || len(l.Leases) != 1 {
 			e.Fatalf("leases after a restart: %+v, %v", l, err)
 		}
@@ -54,7 +54,7 @@ var registryApplyCases = []registryCase{
 			want := t
 			want.Version, want.Revision, want.Change, want.Updated = t.Version+1, t.Revision+1, c.ID, a.At
 			t = e.load(0).Tenants[0]
-			same(e, t, want)
+			wantEqual(e, t, want)
 		}
 		if t.Created != first.Created || t.Version != first.Version+3 {
 			e.Fatalf("%+v", t)
@@ -67,12 +67,12 @@ var registryApplyCases = []registryCase{
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(t)}
 		e.apply(c)
 		got := e.load(0).Tenants[0]
-		same(e, got.Unknown, t.Unknown)
+		wantEqual(e, got.Unknown, t.Unknown)
 		got.Note = "written by a version that does not know the field"
 		c = e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(got)}
 		e.apply(c)
-		same(e, e.load(0).Tenants[0].Unknown, t.Unknown)
+		wantEqual(e, e.load(0).Tenants[0].Unknown, t.Unknown)
 	}},
 	{"apply/time-does-not-run-backwards", func(e *registryEnv) {
 		a := e.apply(e.change())
@@ -94,14 +94,14 @@ var registryApplyCases = []registryCase{
 		want := e.apply(c)
 		e.clock.Advance(time.Minute)
 		e.tombstone("a") // what was changed since does not matter
-		before := e.everything()
+		before := e.snapshot()
 		for range 2 {
 			got, err := e.Apply(e.Context(), c)
 			if err != nil || got != want {
 				e.Fatalf("sent again: %+v, %v; want %+v", got, err, want)
 			}
 		}
-		same(e, e.everything(), before)
+		wantEqual(e, e.snapshot(), before)
 		e.Registry = e.Reopen(e.T)
 		if got, err := e.Apply(e.Context(), c); err != nil || got != want {
 			e.Fatalf("sent again after a restart: %+v, %v; want %+v", got, err, want)
@@ -119,7 +119,7 @@ var registryApplyCases = []registryCase{
 		}
 		d := c
 		d.ID = id(999)
-		e.refused(d, &registry.Ref{Kind: registry.KindJob, Name: id(1).String()})
+		e.wantRejected(d, &registry.Ref{Kind: registry.KindJob, Name: id(1).String()})
 	}},
 	{"apply/shares-no-memory", func(e *registryEnv) {
 		e.tenant()
@@ -131,7 +131,7 @@ var registryApplyCases = []registryCase{
 		e.apply(c)
 		copy(f.Details, `{"n":2}`)
 		copy(c.Audit[0].After, `{"n":2}`)
-		got := e.everything()
+		got := e.snapshot()
 		if string(got.Findings[0].Details) != `{"n":1}` || string(got.Audit[0].After) != `{"n":1}` {
 			e.Fatalf("%s %s", got.Findings[0].Details, got.Audit[0].After)
 		}
@@ -190,7 +190,7 @@ func registryRoundTrip(e *registryEnv) {
 	head := registry.Head{Version: 1, Revision: done.Revision, Change: c.ID, Created: done.At, Updated: done.At}
 	t.Head, v.Head, k.Head, f.Head, j.Head = head, head, head, head, head
 	a.Change, a.Revision, a.At = c.ID, done.Revision, done.At
-	same(e, e.everything(), everything{
+	wantEqual(e, e.snapshot(), registrySnapshot{
 		Changes: registry.Changes{
 			Revision: done.Revision, Full: true, LastTenant: 7,
 			Tenants: []registry.Tenant{t}, Consumers: []registry.Consumer{v}, Keys: []registry.Key{k},
@@ -212,7 +212,7 @@ var registryGuardCases = []registryCase{
 				}
 				c := e.change()
 				c.Consumers = []registry.Write[registry.Consumer]{write}
-				e.refused(c, &ref)
+				e.wantRejected(c, &ref)
 			}
 		}
 		absent := registry.ConsumerRef(7, "b")
@@ -222,7 +222,7 @@ var registryGuardCases = []registryCase{
 		} {
 			c := e.change()
 			c.Consumers = []registry.Write[registry.Consumer]{write}
-			e.refused(c, &absent)
+			e.wantRejected(c, &absent)
 		}
 	}},
 	{"guard/all-or-nothing", func(e *registryEnv) {
@@ -234,7 +234,7 @@ var registryGuardCases = []registryCase{
 		c.Keys = []registry.Write[registry.Key]{registry.Put(aKey("k"))}
 		c.Findings = []registry.Write[registry.Finding]{registry.Put(aFinding(1))}
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 	}},
 	{"guard/a-name-that-comes-back-counts-on", func(e *registryEnv) {
 		e.tenant()
@@ -247,7 +247,7 @@ var registryGuardCases = []registryCase{
 		ref := registry.ConsumerRef(7, "a")
 		c := e.change()
 		c.Consumers = []registry.Write[registry.Consumer]{registry.Put(old)}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 	}},
 	{"guard/key-ids-are-unique-over-tenants", func(e *registryEnv) {
 		e.tenant()
@@ -262,16 +262,16 @@ var registryGuardCases = []registryCase{
 			k.Tenant, k.Version, f.Tenant, f.Version = 8, version, 8, version
 			c := e.change()
 			c.Keys = []registry.Write[registry.Key]{registry.Put(k)}
-			e.refused(c, &ref)
+			e.wantRejected(c, &ref)
 			c = e.change()
 			c.Findings = []registry.Write[registry.Finding]{registry.Put(f)}
-			e.refused(c, &finding)
+			e.wantRejected(c, &finding)
 		}
 		k := aKey("k")
 		k.Tenant, k.Version = 8, 1
 		c = e.change()
 		c.Keys = []registry.Write[registry.Key]{registry.Delete(k)}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 	}},
 	{"guard/what-no-store-takes", registryInvalid},
 }
@@ -279,7 +279,7 @@ var registryGuardCases = []registryCase{
 // registryInvalid breaks each rule once.
 func registryInvalid(e *registryEnv) {
 	e.tenant()
-	for name, spoil := range map[string]func(*registry.Change){
+	for name, invalidate := range map[string]func(*registry.Change){
 		"no ID": func(c *registry.Change) { c.ID = registry.ID{} },
 		"empty": func(c *registry.Change) { c.Audit = nil },
 		"no audit": func(c *registry.Change) {
@@ -344,7 +344,7 @@ func registryInvalid(e *registryEnv) {
 		},
 	} {
 		c := e.change()
-		spoil(&c)
+		invalidate(&c)
 		if _, err := e.Apply(e.Context(), c); !errors.Is(err, registry.ErrInvalid) {
 			e.Errorf("%s: error %v, want %v", name, err, registry.ErrInvalid)
 		}

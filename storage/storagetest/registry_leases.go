@@ -37,7 +37,7 @@ var registryLeaseCases = []registryCase{
 		if mine.Name != "sweep/1" || mine.Owner != "me" || mine.Until != e.now().Add(time.Minute) || mine.Fence < claim.Fence(e.now()) {
 			e.Fatalf("%+v", mine)
 		}
-		same(e, e.lease("sweep/1", "you", time.Minute, false), mine)
+		wantEqual(e, e.lease("sweep/1", "you", time.Minute, false), mine)
 		e.lease("sweep/2", "you", time.Minute, true)
 		e.clock.Advance(time.Minute - time.Microsecond)
 		e.lease("sweep/1", "you", time.Minute, false)
@@ -130,13 +130,13 @@ var registryLeaseCases = []registryCase{
 			e.Fatalf("%+v, %v", got, err)
 		}
 		a.Owner, a.Until = "", e.now()
-		same(e, got.Leases, []registry.Lease{b, a})
+		wantEqual(e, got.Leases, []registry.Lease{b, a})
 		e.Registry = e.Reopen(e.T)
 		got, err = e.Leases(e.Context())
 		if err != nil {
 			e.Fatalf("Leases: %v", err)
 		}
-		same(e, got.Leases, []registry.Lease{b, a})
+		wantEqual(e, got.Leases, []registry.Lease{b, a})
 	}},
 	{"lease/what-no-store-takes", func(e *registryEnv) {
 		long := strings.Repeat("n", registry.NameCharsMax+1)

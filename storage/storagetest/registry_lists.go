@@ -95,7 +95,7 @@ var registryListCases = []registryCase{
 					}
 				}
 				for _, limit := range pageLimits {
-					same(e, e.findings(registry.FindingQuery{Scope: scope, States: states, Limit: limit}), want)
+					wantEqual(e, e.findings(registry.FindingQuery{Scope: scope, States: states, Limit: limit}), want)
 				}
 			}
 		}
@@ -140,7 +140,7 @@ var registryListCases = []registryCase{
 			for _, j := range e.jobs(registry.JobQuery{Scope: registry.Of(8), States: []registry.JobState{registry.JobRunning, registry.JobFailed}, Limit: limit}) {
 				got = append(got, int(j.ID[15]))
 			}
-			same(e, got, []int{4, 2})
+			wantEqual(e, got, []int{4, 2})
 			if n := len(e.jobs(registry.JobQuery{Scope: registry.Platform(), Limit: limit})); n != 6 {
 				e.Fatalf("%d jobs of 6", n)
 			}
@@ -203,7 +203,7 @@ func registryAudit(e *registryEnv) {
 				}
 			}
 			for _, limit := range pageLimits {
-				same(e, e.audit(registry.AuditQuery{Scope: scope, From: span[0], Until: span[1], Limit: limit}), want)
+				wantEqual(e, e.audit(registry.AuditQuery{Scope: scope, From: span[0], Until: span[1], Limit: limit}), want)
 			}
 		}
 	}

@@ -12,20 +12,20 @@ var registryLoadCases = []registryCase{
 	{"load/what-changed-since", func(e *registryEnv) {
 		e.tenant()
 		start := e.load(0)
-		if got := e.load(start.Revision); got.Full || got.Revision != start.Revision || got.LastTenant != 7 || size(got) != 0 {
+		if got := e.load(start.Revision); got.Full || got.Revision != start.Revision || got.LastTenant != 7 || rowCount(got) != 0 {
 			e.Fatalf("nothing has changed, and got %+v", got)
 		}
 		a, b := e.consumer("a"), e.consumer("b")
 		got := e.load(start.Revision)
-		if got.Full || got.Revision != start.Revision+2 || len(got.Consumers) != 2 || size(got) != 2 {
+		if got.Full || got.Revision != start.Revision+2 || len(got.Consumers) != 2 || rowCount(got) != 2 {
 			e.Fatalf("%+v", got)
 		}
-		same(e, got.Consumers, []registry.Consumer{a, b})
+		wantEqual(e, got.Consumers, []registry.Consumer{a, b})
 		a.Note = "changed"
 		c := e.change()
 		c.Consumers = []registry.Write[registry.Consumer]{registry.Put(a)}
 		e.apply(c)
-		if got := e.load(b.Revision); size(got) != 1 || got.Consumers[0].Note != "changed" {
+		if got := e.load(b.Revision); rowCount(got) != 1 || got.Consumers[0].Note != "changed" {
 			e.Fatalf("%+v", got)
 		}
 	}},
@@ -41,7 +41,7 @@ var registryLoadCases = []registryCase{
 		c.Keys = []registry.Write[registry.Key]{registry.Delete(k)}
 		e.apply(c)
 		got := e.load(k.Revision)
-		if size(got) != 2 || len(got.Consumers) != 1 || len(got.Keys) != 1 {
+		if rowCount(got) != 2 || len(got.Consumers) != 1 || len(got.Keys) != 1 {
 			e.Fatalf("%+v", got)
 		}
 		gone, key := got.Consumers[0], got.Keys[0]
@@ -51,21 +51,21 @@ var registryLoadCases = []registryCase{
 		if !key.Deleted || key.ID != "k" || key.Tenant != 7 || key.Secret != (registry.Hash{}) {
 			e.Fatalf("%+v", key)
 		}
-		if got := e.load(0); !got.Full || size(got) != 1 {
+		if got := e.load(0); !got.Full || rowCount(got) != 1 {
 			e.Fatalf("a full load has tombstones: %+v", got)
 		}
 		before := got.Revision
 		e.dropTenant()
-		if got := e.load(before); len(got.Tenants) != 1 || !got.Tenants[0].Deleted || got.Tenants[0].ID != 7 || size(got) != 1 {
+		if got := e.load(before); len(got.Tenants) != 1 || !got.Tenants[0].Deleted || got.Tenants[0].ID != 7 || rowCount(got) != 1 {
 			e.Fatalf("%+v", got)
 		}
 	}},
 	{"load/from-ahead-is-full", func(e *registryEnv) {
 		e.tenant()
 		want := e.load(0)
-		same(e, e.load(want.Revision+1), want)
-		same(e, e.load(1<<60), want)
-		same(e, e.load(-1), want)
+		wantEqual(e, e.load(want.Revision+1), want)
+		wantEqual(e, e.load(1<<60), want)
+		wantEqual(e, e.load(-1), want)
 	}},
 	{"load/a-row-leads-to-its-audit-entry", func(e *registryEnv) {
 		e.tenant()
@@ -87,7 +87,7 @@ var registryLoadCases = []registryCase{
 		c.Findings = []registry.Write[registry.Finding]{registry.Put(aFinding(1))}
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
 		e.apply(c)
-		if got := e.load(start.Revision); got.Revision != start.Revision+1 || size(got) != 0 {
+		if got := e.load(start.Revision); got.Revision != start.Revision+1 || rowCount(got) != 0 {
 			e.Fatalf("%+v", got)
 		}
 	}},
@@ -96,7 +96,7 @@ var registryLoadCases = []registryCase{
 		c := e.change()
 		c.Keys = []registry.Write[registry.Key]{registry.Put(aKey("k")), registry.Put(aKey("l"))}
 		e.apply(c)
-		before, t0 := e.everything(), e.now()
+		before, t0 := e.snapshot(), e.now()
 		see := func(key string, at, want claim.Time) {
 			e.Helper()
 			if err := e.Seen(e.Context(), map[string]claim.Time{key: at, "unknown": at, "\x00": at, "\xff": at}); err != nil {
@@ -113,7 +113,7 @@ var registryLoadCases = []registryCase{
 		see("k", t0.Add(registry.SeenGrain), t0.Add(registry.SeenGrain))
 		see("k", t0, t0.Add(registry.SeenGrain))
 		see("l", e.now().Add(time.Hour), e.now()) // not in the future
-		same(e, e.everything(), before)
+		wantEqual(e, e.snapshot(), before)
 		if err := e.Seen(e.Context(), nil); err != nil {
 			e.Fatalf("Seen of nothing: %v", err)
 		}
@@ -124,5 +124,5 @@ var registryLoadCases = []registryCase{
 	}},
 }
 
-// size counts rows.
-func size(c registry.Changes) int { return len(c.Tenants) + len(c.Consumers) + len(c.Keys) }
+// rowCount counts rows.
+func rowCount(c registry.Changes) int { return len(c.Tenants) + len(c.Consumers) + len(c.Keys) }

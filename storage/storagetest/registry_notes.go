@@ -25,7 +25,7 @@ func (e *registryEnv) wantNotes(prefix string, want ...registry.Note) {
 	if err != nil || got.Now != e.now() {
 		e.Fatalf("Notes: %v, at %v; it is %v", err, got.Now, e.now())
 	}
-	same(e, got.Notes, want)
+	wantEqual(e, got.Notes, want)
 }
 
 func (e *registryEnv) renewNote(name string, ttl time.Duration, want *registry.Note) {
@@ -35,7 +35,7 @@ func (e *registryEnv) renewNote(name string, ttl time.Duration, want *registry.N
 		e.Fatalf("RenewNote: %v, %v", live, err)
 	}
 	if want != nil {
-		same(e, got, *want)
+		wantEqual(e, got, *want)
 	}
 }
 

@@ -14,8 +14,8 @@ const (
 	raceWriters = 4
 )
 
-// atOnce runs n functions at once and waits for all.
-func atOnce(n int, f func(i int)) {
+// runConcurrently runs n functions at once and waits for all.
+func runConcurrently(n int, f func(i int)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})
 	for i := range n {
@@ -37,7 +37,7 @@ var registryRaceCases = []registryCase{
 				changes[i] = e.change()
 				changes[i].Consumers = []registry.Write[registry.Consumer]{registry.Put(w)}
 			}
-			atOnce(raceWriters, func(i int) { _, errs[i] = e.Apply(e.Context(), changes[i]) })
+			runConcurrently(raceWriters, func(i int) { _, errs[i] = e.Apply(e.Context(), changes[i]) })
 			got := e.load(0).Consumers[0]
 			won := 0
 			for i, err := range errs {
@@ -63,7 +63,7 @@ var registryRaceCases = []registryCase{
 			c := e.change()
 			c.Findings = []registry.Write[registry.Finding]{registry.Put(aFinding(e.changes))}
 			answers, errs := make([]registry.Applied, raceWriters), make([]error, raceWriters)
-			atOnce(raceWriters, func(i int) { answers[i], errs[i] = e.Apply(e.Context(), c) })
+			runConcurrently(raceWriters, func(i int) { answers[i], errs[i] = e.Apply(e.Context(), c) })
 			for i := range errs {
 				if errs[i] != nil || answers[i] != answers[0] {
 					e.Fatalf("%+v and %+v, %v", answers[i], answers[0], errs[i])
@@ -77,7 +77,7 @@ var registryRaceCases = []registryCase{
 		for round := range raceRounds {
 			name, held := "sweep/1", make([]bool, raceWriters)
 			leases, errs := make([]registry.Lease, raceWriters), make([]error, raceWriters)
-			atOnce(raceWriters, func(i int) {
+			runConcurrently(raceWriters, func(i int) {
 				leases[i], held[i], errs[i] = e.Lease(e.Context(), name, fmt.Sprintf("owner-%d-%d", round, i), time.Minute)
 			})
 			won := -1
@@ -122,7 +122,7 @@ func registryReader(e *registryEnv) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		atOnce(raceWriters, func(i int) {
+		runConcurrently(raceWriters, func(i int) {
 			for _, c := range changes[i] {
 				a, err := e.Apply(e.Context(), c)
 				mu.Lock()

@@ -80,7 +80,7 @@ func runSerially(ctx context.Context, w io.Writer, suite string, cases []testCas
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		p, verdict := runPlain(ctx, c, noStore), "PASS"
+		p, verdict := runStandalone(ctx, c, noStore), "PASS"
 		if p.failed {
 			verdict = "FAIL"
 			failed++
@@ -132,11 +132,11 @@ func (e *registryEnv) apply(c registry.Change) registry.Applied {
 	return a
 }
 
-// refused demands that c is refused with a conflict over ref, or as invalid
+// wantRejected demands that c is refused with a conflict over ref, or as invalid
 // where ref is nil, and that nothing is changed by it.
-func (e *registryEnv) refused(c registry.Change, ref *registry.Ref) {
+func (e *registryEnv) wantRejected(c registry.Change, ref *registry.Ref) {
 	e.Helper()
-	before := e.everything()
+	before := e.snapshot()
 	_, err := e.Apply(e.Context(), c)
 	var conflict *registry.ConflictError
 	var invalid *registry.InvalidError
@@ -148,22 +148,22 @@ func (e *registryEnv) refused(c registry.Change, ref *registry.Ref) {
 	case ref != nil && conflict.Ref != *ref:
 		e.Fatalf("Apply: conflict over %s, want %s", conflict.Ref, ref)
 	}
-	if after := e.everything(); !alike(before, after) {
+	if after := e.snapshot(); !deepEqual(before, after) {
 		e.Fatalf("a rejected change modified the registry:\n%s\n%s", asJSON(before), asJSON(after))
 	}
 }
 
-// everything is what a registry shows.
-type everything struct {
+// registrySnapshot is what a registry shows.
+type registrySnapshot struct {
 	Changes  registry.Changes
 	Audit    []registry.AuditEntry
 	Findings []registry.Finding
 	Jobs     []registry.Job
 }
 
-func (e *registryEnv) everything() everything {
+func (e *registryEnv) snapshot() registrySnapshot {
 	e.Helper()
-	return everything{
+	return registrySnapshot{
 		Changes: e.load(0), Audit: e.audit(registry.AuditQuery{Scope: registry.Platform(), Limit: 100}),
 		Findings: e.findings(registry.FindingQuery{Scope: registry.Platform(), Limit: 100}),
 		Jobs:     e.jobs(registry.JobQuery{Scope: registry.Platform(), Limit: 100}),
@@ -229,13 +229,13 @@ func asJSON(v any) string {
 	return string(b)
 }
 
-// alike compares all fields, errors in them included: they are of one make.
-func alike[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
+// deepEqual compares all fields, errors in them included: they are of one make.
+func deepEqual[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
 
-// same demands that two rows are the same in all fields.
-func same[R any](e *registryEnv, got, want R) {
+// wantEqual demands that two rows are the same in all fields.
+func wantEqual[R any](e *registryEnv, got, want R) {
 	e.Helper()
-	if !alike(got, want) {
+	if !deepEqual(got, want) {
 		e.Fatalf("got  %+v\nwant %+v", got, want)
 	}
 }

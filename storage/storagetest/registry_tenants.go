@@ -12,7 +12,7 @@ var registryTenantCases = []registryCase{
 			ref := registry.TenantRef(n)
 			c := e.change()
 			c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(n, "other"))}
-			e.refused(c, &ref)
+			e.wantRejected(c, &ref)
 		}
 		e.dropTenant()
 		if got := e.load(0); got.LastTenant != 7 || len(got.Tenants) != 0 {
@@ -21,9 +21,9 @@ var registryTenantCases = []registryCase{
 		ref := registry.TenantRef(7)
 		c := e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(7, "seven"))}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 		e.Registry = e.Reopen(e.T)
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, "seven"))} // the name is free
 		e.apply(c)
 	}},
@@ -32,10 +32,10 @@ var registryTenantCases = []registryCase{
 		ref := registry.TenantRef(7)
 		c := e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, "seven"))}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 		for _, s := range []registry.TenantState{registry.TenantSuspended, registry.TenantDeleting} {
 			t = e.toState(t, s)
-			e.refused(c, &ref)
+			e.wantRejected(c, &ref)
 		}
 		e.toState(t, registry.TenantDeleted)
 		e.apply(c)
@@ -57,7 +57,7 @@ var registryTenantCases = []registryCase{
 		ref := registry.TenantRef(8)
 		c = e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(9, "was-seven"))}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 		c.Tenants[0].Row.Name = "nine"
 		e.apply(c)
 	}},
@@ -68,28 +68,28 @@ var registryTenantCases = []registryCase{
 			back.State = s
 			c := e.change()
 			c.Tenants = []registry.Write[registry.Tenant]{registry.Put(back)}
-			e.refused(c, nil)
+			e.wantRejected(c, nil)
 		}
 		c := e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Delete(t)} // too early
-		e.refused(c, nil)
+		e.wantRejected(c, nil)
 		t = e.toState(t, registry.TenantDeleted)
 		c = e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(t)}
-		e.refused(c, nil)
+		e.wantRejected(c, nil)
 	}},
 	{"tenants/nothing-is-made-for-one-that-is-gone", func(e *registryEnv) {
-		e.wantNothingMade(registry.TenantRef(7))
+		e.wantCreatesRejected(registry.TenantRef(7))
 		t := e.tenant()
 		v := e.consumer("a")
 		t = e.toState(t, registry.TenantDeleting)
 		e.consumer("b") // not yet
 		e.toState(t, registry.TenantDeleted)
-		e.wantNothingMade(registry.TenantRef(7))
+		e.wantCreatesRejected(registry.TenantRef(7))
 		ref := registry.TenantRef(7)
 		c := e.change()
 		c.Consumers = []registry.Write[registry.Consumer]{registry.Put(v)}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 		c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(v)} // the purge may
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
 		e.apply(c)
@@ -106,7 +106,7 @@ var registryTenantCases = []registryCase{
 		c = e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(t)}
 		c.Keys = []registry.Write[registry.Key]{registry.Put(aKey("k2"))}
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 	}},
 }
 
@@ -135,8 +135,8 @@ func (e *registryEnv) dropTenant() {
 	e.apply(c)
 }
 
-// wantNothingMade tries to make something for tenant 7.
-func (e *registryEnv) wantNothingMade(ref registry.Ref) {
+// wantCreatesRejected tries to make something for tenant 7.
+func (e *registryEnv) wantCreatesRejected(ref registry.Ref) {
 	e.Helper()
 	for _, fill := range []func(*registry.Change){
 		func(c *registry.Change) {
@@ -147,6 +147,6 @@ func (e *registryEnv) wantNothingMade(ref registry.Ref) {
 	} {
 		c := e.change()
 		fill(&c)
-		e.refused(c, &ref)
+		e.wantRejected(c, &ref)
 	}
 }

@@ -47,8 +47,8 @@ var badDocs = []string{
 	``, `{`, `null`, `[]`, `{"tenant":7}`, newerConsumer, `{"tenant":7,"name":"b"}`, `{"tenant":8,"name":"a"}`, `{"tenant":7,"name":"a"}x`, "\xff\x00",
 }
 
-// peopled has tenant 7 with the consumers a and b and the keys k and l.
-func (e *registryEnv) peopled() (before registry.Revision) {
+// populate has tenant 7 with the consumers a and b and the keys k and l.
+func (e *registryEnv) populate() (before registry.Revision) {
 	e.Helper()
 	e.tenant()
 	before = e.load(0).Revision
@@ -60,8 +60,8 @@ func (e *registryEnv) peopled() (before registry.Revision) {
 	return before
 }
 
-// faulty demands that of what is loaded since a revision exactly ref is unreadable.
-func (e *registryEnv) faulty(since registry.Revision, ref registry.Ref) registry.Changes {
+// wantUnreadable demands that of what is loaded since a revision exactly ref is unreadable.
+func (e *registryEnv) wantUnreadable(since registry.Revision, ref registry.Ref) registry.Changes {
 	e.Helper()
 	c := e.load(since)
 	if len(c.Unreadable) != 1 || c.Unreadable[0].Ref != ref || !errors.Is(c.Unreadable[0].Err, registry.ErrDocument) || c.Unreadable[0].Doc != nil {
@@ -71,38 +71,38 @@ func (e *registryEnv) faulty(since registry.Revision, ref registry.Ref) registry
 }
 
 func unreadableLoad(e *registryEnv, s Scribbler) {
-	before, ref := e.peopled(), registry.ConsumerRef(7, "a")
+	before, ref := e.populate(), registry.ConsumerRef(7, "a")
 	want := e.load(0)
 	for _, doc := range badDocs {
 		s.Row(e.T, ref, doc)
-		got := e.faulty(0, ref)
+		got := e.wantUnreadable(0, ref)
 		if f := got.Unreadable[0]; f.Tenant != 7 || f.Head.Version != want.Consumers[0].Version || f.Revision != want.Consumers[0].Revision {
 			e.Fatalf("%q: %+v", doc, f)
 		}
-		same(e, got.Consumers, want.Consumers[1:])
-		same(e, got.Tenants, want.Tenants)
-		same(e, got.Keys, want.Keys)
-		if part := e.faulty(before, ref); part.Full || len(part.Consumers) != 1 || len(part.Keys) != 2 {
+		wantEqual(e, got.Consumers, want.Consumers[1:])
+		wantEqual(e, got.Tenants, want.Tenants)
+		wantEqual(e, got.Keys, want.Keys)
+		if part := e.wantUnreadable(before, ref); part.Full || len(part.Consumers) != 1 || len(part.Keys) != 2 {
 			e.Fatalf("%q: %+v", doc, part)
 		}
-		if part := e.load(want.Revision); size(part) != 0 || len(part.Unreadable) != 0 {
+		if part := e.load(want.Revision); rowCount(part) != 0 || len(part.Unreadable) != 0 {
 			e.Fatalf("%q is reported again: %+v", doc, part)
 		}
 	}
 	e.Registry = e.Reopen(e.T)
-	e.faulty(0, ref)
+	e.wantUnreadable(0, ref)
 	s.Row(e.T, registry.TenantRef(7), `{"id":7,"name":7}`)
 	s.Row(e.T, registry.Ref{Kind: registry.KindKey, Name: "k"}, `{"id":"k","tenant":7,"secret":"00"}`)
-	if got := e.load(0); size(got) != 2 || len(got.Unreadable) != 3 || got.LastTenant != 7 {
+	if got := e.load(0); rowCount(got) != 2 || len(got.Unreadable) != 3 || got.LastTenant != 7 {
 		e.Fatalf("%+v", got)
 	}
 }
 
 func unreadableRecovers(e *registryEnv, s Scribbler) {
-	e.peopled()
+	e.populate()
 	ref := registry.ConsumerRef(7, "a")
 	s.Row(e.T, ref, newerConsumer)
-	e.faulty(0, ref)
+	e.wantUnreadable(0, ref)
 	s.Row(e.T, ref, `{"tenant":7,"name":"a","window_ns":3600000000000,"hold":true}`)
 	if got := e.load(0); len(got.Unreadable) != 0 || len(got.Consumers) != 2 || !got.Consumers[0].Hold || got.Consumers[0].Window != time.Hour {
 		e.Fatalf("%+v", got)
@@ -111,7 +111,7 @@ func unreadableRecovers(e *registryEnv, s Scribbler) {
 
 // unreadableStays: with whatever version, it is refused; its neighbours are not.
 func unreadableStays(e *registryEnv, s Scribbler) {
-	e.peopled()
+	e.populate()
 	rows := e.load(0)
 	s.Row(e.T, registry.ConsumerRef(7, "a"), newerConsumer)
 	s.Row(e.T, registry.Ref{Kind: registry.KindKey, Name: "k"}, `{`)
@@ -124,7 +124,7 @@ func unreadableStays(e *registryEnv, s Scribbler) {
 			{Consumers: []registry.Write[registry.Consumer]{registry.Put(a), registry.Put(rows.Consumers[1])}},
 		} {
 			c.ID, c.Audit = e.change().ID, e.change().Audit
-			e.refused(c, nil)
+			e.wantRejected(c, nil)
 		}
 	}
 	c := e.change()
@@ -137,12 +137,12 @@ func unreadableStays(e *registryEnv, s Scribbler) {
 }
 
 func unreadableDeleted(e *registryEnv, s Scribbler) {
-	e.peopled()
+	e.populate()
 	s.Row(e.T, registry.ConsumerRef(7, "a"), newerConsumer)
-	fault := e.faulty(0, registry.ConsumerRef(7, "a")).Unreadable[0]
+	fault := e.wantUnreadable(0, registry.ConsumerRef(7, "a")).Unreadable[0]
 	c := e.change()
 	c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(registry.Consumer{Head: registry.Head{Version: fault.Head.Version + 1}, Tenant: 7, Name: "a"})}
-	e.refused(c, &fault.Ref)
+	e.wantRejected(c, &fault.Ref)
 	c = e.change()
 	c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(registry.Consumer{Head: fault.Head, Tenant: 7, Name: "a"})}
 	e.apply(c)
@@ -155,11 +155,11 @@ func unreadableDeleted(e *registryEnv, s Scribbler) {
 	// A tenant is deleted by its state.
 	s.Row(e.T, registry.TenantRef(7), `{`)
 	row := aTenant(7, "seven")
-	row.Head = e.faulty(0, registry.TenantRef(7)).Unreadable[0].Head
+	row.Head = e.wantUnreadable(0, registry.TenantRef(7)).Unreadable[0].Head
 	for _, row.State = range []registry.TenantState{registry.TenantActive, registry.TenantSuspended} {
 		c := e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(row)}
-		e.refused(c, nil)
+		e.wantRejected(c, nil)
 	}
 	row.State = registry.TenantDeleting
 	c = e.change()
@@ -201,7 +201,7 @@ func unreadableListed(e *registryEnv, s Scribbler) {
 		if !errors.Is(after[1].Err, registry.ErrDocument) {
 			e.Fatalf("%+v", after[1])
 		}
-		same(e, after[1], want)
-		same(e, slices.Delete(slices.Clone(after), 1, 2), slices.Delete(slices.Clone(before), 1, 2))
+		wantEqual(e, after[1], want)
+		wantEqual(e, slices.Delete(slices.Clone(after), 1, 2), slices.Delete(slices.Clone(before), 1, 2))
 	}
 }

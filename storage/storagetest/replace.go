@@ -29,7 +29,7 @@ var replaceCases = []testCase{
 			e.Fatalf("a live lease was taken over: %s", show(f.Record))
 		}
 		e.goTo(rec.LeaseUntil)
-		second := e.must(e.replace(swapOf(claim.TakeOver, rec, &req)))
+		second := e.mustApply(e.replace(swapOf(claim.TakeOver, rec, &req)))
 		if second.Fence <= rec.Fence || second.Attempt != 2 || second.Takeover != claim.LeaseLapsed {
 			e.Fatalf("taken over as %s", show(second))
 		}
@@ -42,7 +42,7 @@ var replaceCases = []testCase{
 		req := request("b", 1)
 		req.Lease = 2 * claim.LeaseMax
 		want := e.granted(req)
-		got := e.must(e.replace(swapOf(claim.Redate, want, nil)))
+		got := e.mustApply(e.replace(swapOf(claim.Redate, want, nil)))
 		end := e.now().Add(claim.LeaseMax)
 		want.Version, want.LeaseUntil, want.HoldUntil = want.Version+1, end, end
 		e.wantRecord(got, want)
@@ -50,7 +50,7 @@ var replaceCases = []testCase{
 	}},
 	{"replace/stale-version", func(e *env) {
 		rec := e.granted(request("a", 1))
-		longer := e.must(e.transition(extend(rec, time.Minute)))
+		longer := e.mustApply(e.transition(extend(rec, time.Minute)))
 		e.goTo(longer.LeaseUntil)
 		req := request("a", 2)
 		f := e.replace(swapOf(claim.TakeOver, rec, &req))[0] // the fence is current, the version is not
@@ -66,8 +66,8 @@ var replaceCases = []testCase{
 		rec := e.granted(request("a", 1))
 		for i := range 20 {
 			req := request("a", i+2)
-			released := e.must(e.transition(release(rec)))
-			next := e.must(e.replace(swapOf(claim.TakeOver, released, &req)))
+			released := e.mustApply(e.transition(release(rec)))
+			next := e.mustApply(e.replace(swapOf(claim.TakeOver, released, &req)))
 			if next.Fence <= rec.Fence {
 				e.Fatalf("fence %d follows %d", next.Fence, rec.Fence)
 			}
@@ -76,8 +76,8 @@ var replaceCases = []testCase{
 		e.wantStored(rec)
 	}},
 	{"replace/forgotten-keeps-its-owner-and-drops-the-rest", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("secret"))))
-		gone := e.must(e.replace(swapOf(claim.Forget, done, nil)))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("secret"))))
+		gone := e.mustApply(e.replace(swapOf(claim.Forget, done, nil)))
 		if gone.Completion != nil || gone.Digests != nil || gone.Fence != done.Fence || gone.AttemptID != done.AttemptID {
 			e.Fatalf("forgotten as %s", show(gone))
 		}
@@ -102,7 +102,7 @@ var replaceCases = []testCase{
 	}},
 	{"replace/repeated-key", func(e *env) {
 		rec := e.granted(request("a", 1))
-		refused(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
+		wantError(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
 			return e.store.Replace(e.Context(), []claim.Swap{swapOf(claim.ResolveRetry, rec, nil), swapOf(claim.Forget, rec, nil)})
 		})
 		e.wantStored(rec)
@@ -112,7 +112,7 @@ var replaceCases = []testCase{
 		for i := range swaps {
 			swaps[i] = claim.Swap{Kind: claim.Forget, Key: key(fmt.Sprint(i)), Fence: 1, Version: 1}
 		}
-		refused(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Replace(e.Context(), swaps) })
+		wantError(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Replace(e.Context(), swaps) })
 	}},
 	{"replace/empty-batch", func(e *env) { e.replace() }},
 }
@@ -129,25 +129,25 @@ var swapKinds = []claim.SwapKind{
 func replaceMatrix(e *env) {
 	var ops []build[claim.Swap]
 	for _, kind := range swapKinds {
-		asks := other
+		editRequest := otherAttempt
 		switch kind {
 		case claim.RecordOwn: // always comes with an outcome
-			asks = ownShot
+			editRequest = ownOneShot
 		case claim.Retain:
-			asks = shorter
+			editRequest = shorter
 		default:
 		}
-		for _, seen := range []func(*claim.Record){
+		for _, editRecord := range []func(*claim.Record){
 			func(*claim.Record) {},
 			func(rec *claim.Record) { rec.Fence-- },
 			func(rec *claim.Record) { rec.Fence++ },
 			func(rec *claim.Record) { rec.Version-- },
 			func(rec *claim.Record) { rec.Version++ },
 		} {
-			ops = append(ops, swapBy(kind, seen, asks))
+			ops = append(ops, swapBy(kind, editRecord, editRequest))
 		}
-		for _, asks := range askers[kind] {
-			ops = append(ops, swapBy(kind, func(*claim.Record) {}, asks))
+		for _, editRequest := range requestVariants[kind] {
+			ops = append(ops, swapBy(kind, func(*claim.Record) {}, editRequest))
 		}
 	}
 	matrix(e, ops, e.replace,
@@ -156,23 +156,26 @@ func replaceMatrix(e *env) {
 		})
 }
 
-// asker changes a request for a record at an instant.
-type asker func(r *claim.Request, rec *claim.Record, at claim.Time)
+// requestEdit changes a request for a record at an instant.
+type requestEdit func(r *claim.Request, rec *claim.Record, at claim.Time)
 
-// askers are who else asks for a swap of each kind.
-var askers = map[claim.SwapKind][]asker{
-	claim.BeginAnew: {own, shot, ownShot, justTooOld, soonTooOld},
-	claim.TakeOver:  {own, shot, ownShot},
-	claim.Renew:     {own, shot, ownShot},
-	claim.RecordOwn: {shot},
-	claim.Retain:    {other, longer, windowOnly},
+// requestVariants are who else asks for a swap of each kind.
+var requestVariants = map[claim.SwapKind][]requestEdit{
+	claim.BeginAnew: {ownAttempt, oneShot, ownOneShot, justTooOld, soonTooOld},
+	claim.TakeOver:  {ownAttempt, oneShot, ownOneShot},
+	claim.Renew:     {ownAttempt, oneShot, ownOneShot},
+	claim.RecordOwn: {oneShot},
+	claim.Retain:    {otherAttempt, longer, windowOnly},
 }
 
-func other(*claim.Request, *claim.Record, claim.Time)             {}
-func own(r *claim.Request, rec *claim.Record, _ claim.Time)       { r.Attempt = rec.AttemptID }
-func justTooOld(r *claim.Request, _ *claim.Record, at claim.Time) { r.InsertBefore = at }
-func soonTooOld(r *claim.Request, _ *claim.Record, at claim.Time) { r.InsertBefore = at + 1 }
-func ownShot(r *claim.Request, rec *claim.Record, at claim.Time)  { own(r, rec, at); shot(r, rec, at) }
+func otherAttempt(*claim.Request, *claim.Record, claim.Time)       {}
+func ownAttempt(r *claim.Request, rec *claim.Record, _ claim.Time) { r.Attempt = rec.AttemptID }
+func justTooOld(r *claim.Request, _ *claim.Record, at claim.Time)  { r.InsertBefore = at }
+func soonTooOld(r *claim.Request, _ *claim.Record, at claim.Time)  { r.InsertBefore = at + 1 }
+func ownOneShot(r *claim.Request, rec *claim.Record, at claim.Time) {
+	ownAttempt(r, rec, at)
+	oneShot(r, rec, at)
+}
 func shorter(r *claim.Request, _ *claim.Record, _ claim.Time) {
 	r.Policy.Window, r.Policy.Retention = testWindow/4, testWindow/2
 }
@@ -180,16 +183,16 @@ func longer(r *claim.Request, _ *claim.Record, _ claim.Time) {
 	r.Policy.Window, r.Policy.Retention = 2*testWindow, 3*testRetention
 }
 func windowOnly(r *claim.Request, _ *claim.Record, _ claim.Time) { r.Policy.Window = testRetention }
-func shot(r *claim.Request, _ *claim.Record, _ claim.Time) {
+func oneShot(r *claim.Request, _ *claim.Record, _ claim.Time) {
 	r.Record = result("one shot")
 	r.Digests = append(r.Digests, claim.Digest{Scheme: "second", Value: []byte("2")})
 }
 
-func swapBy(kind claim.SwapKind, seen func(*claim.Record), asks asker) build[claim.Swap] {
+func swapBy(kind claim.SwapKind, editRecord func(*claim.Record), editRequest requestEdit) build[claim.Swap] {
 	return func(rec claim.Record, at claim.Time) claim.Swap {
 		req := requestFor(rec.Key, 3)
-		asks(&req, &rec, at)
-		seen(&rec)
+		editRequest(&req, &rec, at)
+		editRecord(&rec)
 		s := swapOf(kind, rec, &req)
 		if kind == claim.ResolveComplete {
 			s.Result = result("resolved")

@@ -16,13 +16,13 @@ var retainCases = []testCase{
 	{"retain/keeps-all-but-policy-and-expiry", func(e *env) {
 		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(20<<10, 1)}.Summed()
 		for i, c := range []*claim.Completion{result("inline"), &large, large.Without(claim.TooLarge)} {
-			done := e.must(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
-			longer := e.must(e.replace(claim.NewRetain(&done, moreWindow, moreRetention)))
+			done := e.mustApply(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
+			longer := e.mustApply(e.replace(claim.NewRetain(&done, moreWindow, moreRetention)))
 			done.Version, done.ExpiresAt = done.Version+1, done.ExpiresAt.Add(moreRetention-testRetention)
 			done.Policy.Window, done.Policy.Retention = moreWindow, moreRetention
 			e.wantRecord(longer, done)
 			e.wantStored(done)
-			shorter := e.must(e.replace(claim.NewRetain(&done, lessWindow, lessRetention)))
+			shorter := e.mustApply(e.replace(claim.NewRetain(&done, lessWindow, lessRetention)))
 			done.Version, done.ExpiresAt = done.Version+1, done.ExpiresAt.Add(lessRetention-moreRetention)
 			done.Policy.Window, done.Policy.Retention = lessWindow, lessRetention
 			e.wantRecord(shorter, done)
@@ -30,9 +30,9 @@ var retainCases = []testCase{
 		}
 	}},
 	{"retain/the-sweep-follows-what-was-shortened", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.granted(request("b", 1))
-		shorter := e.must(e.replace(claim.NewRetain(&done, lessWindow, lessRetention)))
+		shorter := e.mustApply(e.replace(claim.NewRetain(&done, lessWindow, lessRetention)))
 		e.goTo(shorter.ExpiresAt.Add(e.grace) - 1)
 		e.wantSwept(0)
 		e.goTo(shorter.ExpiresAt.Add(e.grace))
@@ -40,24 +40,24 @@ var retainCases = []testCase{
 		e.wantAbsent(shorter.Key)
 	}},
 	{"retain/the-sweep-waits-for-what-was-lengthened", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
-		longer := e.must(e.replace(claim.NewRetain(&done, moreWindow, moreRetention)))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		longer := e.mustApply(e.replace(claim.NewRetain(&done, moreWindow, moreRetention)))
 		e.goTo(done.ExpiresAt.Add(e.grace))
 		e.wantSwept(0)
 		e.wantStored(longer)
 	}},
 	{"retain/a-slide-stays-added", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.clock.Advance(time.Hour)
-		slid := e.must(e.replace(swapOf(claim.Slide, done, nil)))
-		shorter := e.must(e.replace(claim.NewRetain(&slid, lessWindow, lessRetention)))
+		slid := e.mustApply(e.replace(swapOf(claim.Slide, done, nil)))
+		shorter := e.mustApply(e.replace(claim.NewRetain(&slid, lessWindow, lessRetention)))
 		if want := e.now().Add(lessRetention); shorter.ExpiresAt != want {
 			e.Fatalf("expires at %v, want %v", shorter.ExpiresAt.Std(), want.Std())
 		}
 	}},
 	{"retain/one-of-many-writes", func(e *env) {
 		rec := e.granted(request("a", 1))
-		found := together(e, 16, func(int) ([]storage.Found, error) {
+		found := callConcurrently(e, 16, func(int) ([]storage.Found, error) {
 			return e.store.Replace(e.Context(), []claim.Swap{claim.NewRetain(&rec, lessWindow, lessRetention)})
 		})
 		applied := 0

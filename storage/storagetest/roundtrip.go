@@ -24,7 +24,7 @@ var roundTripCases = []testCase{
 	{"round-trip/every-completion", func(e *env) {
 		for i, c := range fullCompletions() {
 			rec := e.granted(request(fmt.Sprint(i), 1))
-			done := e.must(e.transition(complete(rec, c)))
+			done := e.mustApply(e.transition(complete(rec, c)))
 			if !done.Completion.Same(c) || done.Completion.Omitted != c.Omitted || !bytes.Equal(done.Completion.Body, c.Body) {
 				e.Fatalf("completed as %s", show(done))
 			}
@@ -38,7 +38,7 @@ var roundTripCases = []testCase{
 		for i := range n {
 			c := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/octet-stream", Body: pattern(claim.ResultBytesMax, i)}.Summed()
 			rec := e.granted(request(fmt.Sprint(i), 1))
-			want = append(want, e.must(e.transition(complete(rec, &c))))
+			want = append(want, e.mustApply(e.transition(complete(rec, &c))))
 			keys = append(keys, rec.Key)
 		}
 		for i, f := range e.get(keys...) {
@@ -50,16 +50,16 @@ var roundTripCases = []testCase{
 	}},
 	{"round-trip/a-result-belongs-to-its-grant", func(e *env) {
 		// A body of an earlier life must not come back in a later one.
-		old := e.must(e.transition(complete(e.granted(request("a", 1)), result("old"))))
+		old := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("old"))))
 		e.goTo(old.ExpiresAt)
 		req := request("a", 2)
-		anew := e.must(e.replace(swapOf(claim.BeginAnew, old, &req)))
-		if anew.Completion != nil {
-			e.Fatalf("recreated as %s", show(anew))
+		recreated := e.mustApply(e.replace(swapOf(claim.BeginAnew, old, &req)))
+		if recreated.Completion != nil {
+			e.Fatalf("recreated as %s", show(recreated))
 		}
-		e.wantStored(anew)
+		e.wantStored(recreated)
 		empty := claim.Completion{Outcome: claim.Rejected}.Summed()
-		e.wantStored(e.must(e.transition(complete(anew, &empty))))
+		e.wantStored(e.mustApply(e.transition(complete(recreated, &empty))))
 	}},
 }
 

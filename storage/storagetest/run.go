@@ -58,7 +58,7 @@ func allCases() []testCase {
 	var all []testCase
 	for _, subject := range [][]testCase{
 		insertCases, keyCases, raceCases, getCases, transitionCases, replaceCases,
-		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, roundTripCases, lifeCases,
+		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, roundTripCases, lifecycleCases,
 	} {
 		all = append(all, subject...)
 	}
@@ -127,7 +127,7 @@ func RunCases(ctx context.Context, w io.Writer, open Opener, opts ...Option) err
 			}
 			continue
 		}
-		p := runPlain(ctx, c, open)
+		p := runStandalone(ctx, c, open)
 		verdict := "PASS"
 		if p.failed {
 			verdict = "FAIL"
@@ -143,9 +143,9 @@ func RunCases(ctx context.Context, w io.Writer, open Opener, opts ...Option) err
 	return nil
 }
 
-// plain is the T of RunCases. The suite reports from the goroutine of the case
+// standaloneT is the T of RunCases. The suite reports from the goroutine of the case
 // only, so nothing here is locked.
-type plain struct {
+type standaloneT struct {
 	ctx     context.Context //nolint:containedctx // what Context returns
 	name    string
 	log     strings.Builder
@@ -153,10 +153,10 @@ type plain struct {
 	cleanup []func()
 }
 
-func runPlain(ctx context.Context, c testCase, open Opener) *plain {
+func runStandalone(ctx context.Context, c testCase, open Opener) *standaloneT {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := &plain{ctx: ctx, name: c.name}
+	p := &standaloneT{ctx: ctx, name: c.name}
 	p.guarded(func() { c.run(newEnv(p, open)) })
 	for len(p.cleanup) > 0 {
 		last := p.cleanup[len(p.cleanup)-1]
@@ -167,7 +167,7 @@ func runPlain(ctx context.Context, c testCase, open Opener) *plain {
 }
 
 // guarded runs f so that Fatalf can end it, and a panic fails the case only.
-func (p *plain) guarded(f func()) {
+func (p *standaloneT) guarded(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -181,27 +181,27 @@ func (p *plain) guarded(f func()) {
 	<-done
 }
 
-func (p *plain) Helper()                  {}
-func (p *plain) Name() string             { return p.name }
-func (p *plain) Context() context.Context { return p.ctx }
-func (p *plain) Failed() bool             { return p.failed }
-func (p *plain) Cleanup(f func())         { p.cleanup = append(p.cleanup, f) }
+func (p *standaloneT) Helper()                  {}
+func (p *standaloneT) Name() string             { return p.name }
+func (p *standaloneT) Context() context.Context { return p.ctx }
+func (p *standaloneT) Failed() bool             { return p.failed }
+func (p *standaloneT) Cleanup(f func())         { p.cleanup = append(p.cleanup, f) }
 
-func (p *plain) Logf(format string, args ...any) {
+func (p *standaloneT) Logf(format string, args ...any) {
 	fmt.Fprintf(&p.log, "    "+format+"\n", args...)
 }
 
-func (p *plain) Errorf(format string, args ...any) {
+func (p *standaloneT) Errorf(format string, args ...any) {
 	p.failed = true
 	p.Logf(format, args...)
 }
 
-func (p *plain) Fatalf(format string, args ...any) {
+func (p *standaloneT) Fatalf(format string, args ...any) {
 	p.Errorf(format, args...)
 	runtime.Goexit()
 }
 
-func (p *plain) TempDir() string {
+func (p *standaloneT) TempDir() string {
 	dir, err := os.MkdirTemp("", "conformance-")
 	if err != nil {
 		p.Fatalf("temporary directory: %v", err)

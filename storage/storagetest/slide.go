@@ -11,10 +11,10 @@ var slideCases = []testCase{
 	{"slide/keeps-all-but-the-expiry", func(e *env) {
 		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(20<<10, 1)}.Summed()
 		for i, c := range []*claim.Completion{result("inline"), &large, large.Without(claim.TooLarge)} {
-			done := e.must(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
+			done := e.mustApply(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
 			for range 2 { // what was slid can be slid
 				e.clock.Advance(time.Hour)
-				slid := e.must(e.replace(swapOf(claim.Slide, done, nil)))
+				slid := e.mustApply(e.replace(swapOf(claim.Slide, done, nil)))
 				done.Version, done.ExpiresAt = done.Version+1, e.now().Add(testRetention)
 				e.wantRecord(slid, done)
 				e.wantStored(done)
@@ -22,9 +22,9 @@ var slideCases = []testCase{
 		}
 	}},
 	{"slide/the-sweep-follows", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.goTo(done.ExpiresAt - 1)
-		slid := e.must(e.replace(swapOf(claim.Slide, done, nil)))
+		slid := e.mustApply(e.replace(swapOf(claim.Slide, done, nil)))
 		e.goTo(done.ExpiresAt.Add(e.grace))
 		e.wantSwept(0)
 		e.wantStored(slid)
@@ -33,9 +33,9 @@ var slideCases = []testCase{
 		e.wantAbsent(slid.Key)
 	}},
 	{"slide/one-of-many-writes", func(e *env) {
-		done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.clock.Advance(time.Hour)
-		found := together(e, 16, func(int) ([]storage.Found, error) {
+		found := callConcurrently(e, 16, func(int) ([]storage.Found, error) {
 			return e.store.Replace(e.Context(), []claim.Swap{swapOf(claim.Slide, done, nil)})
 		})
 		done.Version, done.ExpiresAt = done.Version+1, e.now().Add(testRetention)
@@ -50,15 +50,15 @@ var slideCases = []testCase{
 			e.Fatalf("%d slides were applied, want 1", applied)
 		}
 	}},
-	{"slide/as-long-as-duplicates-come", slideOn},
+	{"slide/as-long-as-duplicates-come", slideWithDuplicates},
 }
 
 // slideOn: duplicates that keep coming keep an event for three times its
 // retention, with few writes; once they stop, it is forgotten.
-func slideOn(e *env) {
+func slideWithDuplicates(e *env) {
 	const each, retentions = 20, 3 // duplicates in a retention: fewer would be a write each
-	done := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
-	fixed := e.must(e.transition(complete(e.granted(request("fixed", 1)), result("two"))))
+	done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+	fixed := e.mustApply(e.transition(complete(e.granted(request("fixed", 1)), result("two"))))
 	again, plain := request("a", 2), request("fixed", 2)
 	again.Sliding = true
 	for range each*retentions - 1 {

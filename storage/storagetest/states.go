@@ -83,7 +83,7 @@ func inBatches[I any](e *env, recs []claim.Record, send func(...I) []storage.Fou
 			items[i] = item(chunk[i])
 		}
 		found := send(items...)
-		e.must(found)
+		e.mustApply(found)
 		for i := range found {
 			out = append(out, found[i].Record)
 		}

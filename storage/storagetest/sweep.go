@@ -12,7 +12,7 @@ import (
 
 var sweepCases = []testCase{
 	{"sweep/grace-is-half-open", func(e *env) {
-		rec := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.goTo(rec.ExpiresAt.Add(e.grace) - 1)
 		e.wantSwept(0)
 		e.wantStored(rec)
@@ -30,12 +30,12 @@ var sweepCases = []testCase{
 		rec := e.granted(req)
 		e.goTo(rec.ExpiresAt.Add(e.grace))
 		e.wantSwept(0)
-		doubt := e.must(e.replace(swapOf(claim.PutInDoubt, rec, nil)))
+		doubt := e.mustApply(e.replace(swapOf(claim.PutInDoubt, rec, nil)))
 		e.goTo(doubt.ExpiresAt.Add(10 * testRetention))
 		e.wantSwept(0)
 		s := swapOf(claim.ResolveComplete, doubt, nil)
 		s.Result = result("resolved")
-		done := e.must(e.replace(s))
+		done := e.mustApply(e.replace(s))
 		e.wantSwept(0)
 		e.goTo(done.ExpiresAt.Add(e.grace))
 		e.wantSwept(1)
@@ -48,7 +48,7 @@ var sweepCases = []testCase{
 		for range 3 {
 			e.goTo(rec.ExpiresAt.Add(e.grace / 2))
 			req := request("a", 1)
-			rec = e.must(e.replace(swapOf(claim.Renew, rec, &req)))
+			rec = e.mustApply(e.replace(swapOf(claim.Renew, rec, &req)))
 		}
 		e.goTo(rec.ExpiresAt.Add(e.grace))
 		e.wantSwept(1)
@@ -59,10 +59,10 @@ var sweepCases = []testCase{
 		// far ahead: its new expiry must be indexed, not the old one.
 		req := request("a", 1)
 		req.Policy.Retention = 100 * testRetention
-		gone := e.must(e.replace(swapOf(claim.Forget, e.must(e.transition(release(e.granted(req)))), nil)))
+		gone := e.mustApply(e.replace(swapOf(claim.Forget, e.mustApply(e.transition(release(e.granted(req)))), nil)))
 		next := request("a", 2)
 		next.Policy.Retention, next.Policy.Window = time.Minute, time.Second
-		rec := e.must(e.replace(swapOf(claim.BeginAnew, gone, &next)))
+		rec := e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &next)))
 		if rec.ExpiresAt >= gone.ExpiresAt {
 			e.Fatalf("recreated as %s", show(rec))
 		}
@@ -94,10 +94,10 @@ var sweepCases = []testCase{
 	{"sweep/after-skips-earlier-expiries", sweepAfter},
 	{"sweep/dry-run-counts-and-deletes-nothing", sweepDry},
 	{"sweep/oldest-expired", func(e *env) {
-		rec := e.must(e.transition(release(e.granted(request("a", 1)))))
+		rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 		e.goTo(rec.ExpiresAt + 1)
 		for shard := range e.shards() {
-			s := e.step(storage.Sweep{Shard: shard, Limit: 10})
+			s := e.sweepStep(storage.Sweep{Shard: shard, Limit: 10})
 			if s.OldestExpired != 0 && s.OldestExpired != rec.ExpiresAt {
 				e.Errorf("oldest expired is %v, want none or %v", s.OldestExpired.Std(), rec.ExpiresAt.Std())
 			}
@@ -135,8 +135,8 @@ func (e *env) shards() int {
 	return stats.Shards
 }
 
-// step is one Sweep that must not fail.
-func (e *env) step(s storage.Sweep) storage.Swept {
+// sweepStep is one Sweep that must not fail.
+func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	e.Helper()
 	swept, err := e.store.Sweep(e.Context(), s)
 	switch {
@@ -155,15 +155,15 @@ const sweepStepsMax = 20_000
 
 // sweepAll sweeps every shard to its end, between steps calling meanwhile, and
 // returns how many records were deleted.
-func (e *env) sweepAll(limit int, meanwhile func()) int {
+func (e *env) sweepAll(limit int, betweenSteps func()) int {
 	e.Helper()
 	deleted, steps := 0, 0
 	for shard := range e.shards() {
 		var cursor []byte
 		for {
-			s := e.step(storage.Sweep{Shard: shard, Cursor: cursor, Limit: limit})
+			s := e.sweepStep(storage.Sweep{Shard: shard, Cursor: cursor, Limit: limit})
 			deleted += s.Deleted
-			meanwhile()
+			betweenSteps()
 			if s.Cursor == nil {
 				break
 			}
@@ -224,16 +224,16 @@ func sweepMoved(e *env) {
 		move func(rec claim.Record) claim.Record
 	}{
 		{"completed late", func(rec claim.Record) claim.Record {
-			return e.must(e.transition(complete(rec, result("late"))))
+			return e.mustApply(e.transition(complete(rec, result("late"))))
 		}},
-		{"released late", func(rec claim.Record) claim.Record { return e.must(e.transition(release(rec))) }},
+		{"released late", func(rec claim.Record) claim.Record { return e.mustApply(e.transition(release(rec))) }},
 		{"begun anew", func(rec claim.Record) claim.Record {
 			req := requestFor(rec.Key, 2)
-			return e.must(e.replace(swapOf(claim.BeginAnew, rec, &req)))
+			return e.mustApply(e.replace(swapOf(claim.BeginAnew, rec, &req)))
 		}},
 		{"renewed", func(rec claim.Record) claim.Record {
 			req := requestFor(rec.Key, 1)
-			return e.must(e.replace(swapOf(claim.Renew, rec, &req)))
+			return e.mustApply(e.replace(swapOf(claim.Renew, rec, &req)))
 		}},
 	} {
 		rec := e.granted(request(c.name, 1))
@@ -260,12 +260,12 @@ func sweepDry(e *env) {
 	const n = 50
 	recs := e.insert(manyRequests(n)...)
 	e.goTo(recs[0].Record.ExpiresAt.Add(e.grace) - 1)
-	young := e.must(e.transition(complete(e.granted(request("young", 1)), result("one"))))
+	young := e.mustApply(e.transition(complete(e.granted(request("young", 1)), result("one"))))
 	dry := func(limit int) (due int) {
 		for shard := range e.shards() {
 			step := storage.Sweep{Shard: shard, Limit: limit, DryRun: true}
 			for n := 0; n == 0 || step.Cursor != nil; n++ {
-				swept := e.step(step)
+				swept := e.sweepStep(step)
 				if swept.Deleted != 0 || swept.Due > swept.Looked || (swept.Due > 0) != (swept.OldestDue != 0) {
 					e.Fatalf("a dry run: %+v", swept)
 				}
@@ -304,19 +304,19 @@ func sweepAfter(e *env) {
 	e.goTo(e.now().Add(time.Minute))
 	after := e.insert(manyRequests(n)...)[0].Record.ExpiresAt
 	e.goTo(after.Add(e.grace))
-	looked, deleted := 0, 0
+	scanned, deleted := 0, 0
 	for shard := range e.shards() {
 		step := storage.Sweep{Shard: shard, Limit: 2, After: after}
 		for i := 0; i == 0 || step.Cursor != nil; i++ {
-			swept := e.step(step)
-			looked, deleted, step.Cursor = looked+swept.Looked, deleted+swept.Deleted, swept.Cursor
+			swept := e.sweepStep(step)
+			scanned, deleted, step.Cursor = scanned+swept.Looked, deleted+swept.Deleted, swept.Cursor
 			if i > sweepStepsMax {
 				e.Fatalf("shard %d does not end", shard)
 			}
 		}
 	}
-	if looked != n || deleted != n {
-		e.Fatalf("looked at %d records and deleted %d, want %d", looked, deleted, n)
+	if scanned != n || deleted != n {
+		e.Fatalf("looked at %d records and deleted %d, want %d", scanned, deleted, n)
 	}
 	e.wantStored(old)
 	e.wantSwept(1)

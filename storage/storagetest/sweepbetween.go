@@ -19,7 +19,7 @@ func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do fu
 		t.Run(from.name, func(t *testing.T) {
 			t.Parallel()
 			e := newEnv(t, open)
-			for _, act := range betweenActs {
+			for _, act := range betweenActions {
 				for late := claim.Time(-1); late <= 1; late++ {
 					b := &betweenCase{env: e, late: late, what: fmt.Sprintf("%s, %+d µs", act.name, late)}
 					b.run(from.make, act.do, between)
@@ -36,16 +36,16 @@ var betweenStates = []struct {
 }{
 	{"in progress", func(_ *env, rec claim.Record) claim.Record { return rec }},
 	{"completed", func(e *env, rec claim.Record) claim.Record {
-		return e.must(e.transition(complete(rec, result("done"))))
+		return e.mustApply(e.transition(complete(rec, result("done"))))
 	}},
-	{"released", func(e *env, rec claim.Record) claim.Record { return e.must(e.transition(release(rec))) }},
+	{"released", func(e *env, rec claim.Record) claim.Record { return e.mustApply(e.transition(release(rec))) }},
 	{"forgotten", func(e *env, rec claim.Record) claim.Record {
-		return e.must(e.replace(swapOf(claim.Forget, e.must(e.transition(complete(rec, result("done")))), nil)))
+		return e.mustApply(e.replace(swapOf(claim.Forget, e.mustApply(e.transition(complete(rec, result("done")))), nil)))
 	}},
 }
 
-// betweenActs are what may happen. Whether the rules let it happen is theirs.
-var betweenActs = []struct {
+// betweenActions are what may happen. Whether the rules let it happen is theirs.
+var betweenActions = []struct {
 	name string
 	do   func(e *env, rec claim.Record)
 }{

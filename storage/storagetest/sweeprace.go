@@ -103,8 +103,8 @@ func wantRevived(e *env, recs []claim.Record, revived []map[claim.Key]claim.Reco
 	}
 }
 
-// reviver is an attempt that none of the records has.
-const reviver = 10_000
+// reviveAttempt is an attempt that none of the records has.
+const reviveAttempt = 10_000
 
 // revive writes to records that are being swept, from the last to the first,
 // and returns what each write that found its record, or inserted one, stored.
@@ -112,7 +112,7 @@ func revive(ctx context.Context, store storage.Store, recs []claim.Record) (map[
 	revived := map[claim.Key]claim.Record{}
 	for i := range recs {
 		rec := recs[len(recs)-1-i]
-		req := requestFor(rec.Key, reviver)
+		req := requestFor(rec.Key, reviveAttempt)
 		var found []storage.Found
 		var err error
 		switch i % 3 {
@@ -130,7 +130,7 @@ func revive(ctx context.Context, store storage.Store, recs []claim.Record) (map[
 		if f.Err != nil {
 			return nil, fmt.Errorf("write against sweeps: %w", f.Err)
 		}
-		if f.Applied || f.Record.AttemptID == attempt(reviver) {
+		if f.Applied || f.Record.AttemptID == attempt(reviveAttempt) {
 			revived[rec.Key] = f.Record
 		}
 	}

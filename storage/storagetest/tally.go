@@ -36,7 +36,7 @@ var tallyCases = []testCase{
 		e.wantOne(storage.Counts{InDoubt: 1})
 	}},
 	{"tally/completed-until-expired", func(e *env) {
-		rec := e.must(e.transition(complete(e.granted(request("a", 1)), result("one"))))
+		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.goTo(rec.ExpiresAt - 1)
 		e.wantOne(storage.Counts{Completed: 1})
 		e.goTo(rec.ExpiresAt)
@@ -44,7 +44,7 @@ var tallyCases = []testCase{
 	}},
 	{"tally/unfinished-skips-completed-records", func(e *env) {
 		for i := range 20 {
-			e.must(e.transition(complete(e.granted(request(fmt.Sprint("a", i), 1)), result("one"))))
+			e.mustApply(e.transition(complete(e.granted(request(fmt.Sprint("a", i), 1)), result("one"))))
 		}
 		rec, steps := e.granted(request("b", 1)), 1
 		got := e.tally(storage.TenantStep{Tenant: testTenant, Limit: 2, Unfinished: true}, func() { steps++ })
@@ -67,7 +67,7 @@ var tallyCases = []testCase{
 	}},
 	{"tally/tenants-are-apart", tallyTenants},
 	{"tally/bad-steps-are-refused", func(e *env) {
-		e.refusesBadSteps(func(step storage.TenantStep) (cursor []byte, err error) {
+		e.wantBadStepsRejected(func(step storage.TenantStep) (cursor []byte, err error) {
 			tallied, err := e.store.Tally(e.Context(), step)
 			return tallied.Cursor, err
 		})
@@ -92,7 +92,7 @@ var tallyCases = []testCase{
 }
 
 // tally sums all steps, between steps calling meanwhile.
-func (e *env) tally(step storage.TenantStep, meanwhile func()) map[string]storage.Counts {
+func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]storage.Counts {
 	e.Helper()
 	sum := map[string]storage.Counts{}
 	for range pagesMax {
@@ -103,19 +103,19 @@ func (e *env) tally(step storage.TenantStep, meanwhile func()) map[string]storag
 		if tallied.Now != e.now() {
 			e.Fatalf("Tally: store time is %v, want %v", tallied.Now.Std(), e.clock.Now())
 		}
-		looked := int64(0)
+		scanned := int64(0)
 		for consumer, c := range tallied.Counts {
 			sum[consumer] = sum[consumer].Plus(c)
-			looked += c.Keys
+			scanned += c.Keys
 		}
 		e.wantRecords(step, &tallied)
-		if looked > int64(step.Limit) {
-			e.Fatalf("Tally of %d counted %d records", step.Limit, looked)
+		if scanned > int64(step.Limit) {
+			e.Fatalf("Tally of %d counted %d records", step.Limit, scanned)
 		}
 		if step.Cursor = tallied.Cursor; step.Cursor == nil {
 			return sum
 		}
-		meanwhile()
+		betweenSteps()
 	}
 	e.Fatalf("Tally %+v does not end within %d steps", step, pagesMax)
 	return nil
@@ -214,7 +214,7 @@ func tallyBytes(e *env) {
 		return e.granted(req)
 	}
 	done := func(consumer string, c claim.Completion) {
-		e.must(e.transition(complete(grant(consumer), ptr(c.Summed()))))
+		e.mustApply(e.transition(complete(grant(consumer), ptr(c.Summed()))))
 	}
 	grant("none")
 	grant("two", claim.Digest{Scheme: "abc", Value: []byte("12345")}, claim.Digest{Scheme: "d", Value: []byte("1")})
@@ -223,11 +223,11 @@ func tallyBytes(e *env) {
 		Outcome: claim.Succeeded, ContentType: "text/plain", Metadata: []claim.Pair{{Name: "ab", Value: "c"}}, Body: []byte("result"),
 	})
 	done("aside", claim.Completion{Outcome: claim.Succeeded, Body: pattern(50_000, 1)})
-	e.must(e.transition(complete(grant("omitted"), claim.Completion{Outcome: claim.Succeeded, Body: pattern(50_000, 2)}.Summed().Without(claim.TooLarge))))
-	forgotten := e.must(e.transition(complete(grant("forgotten", claim.Digest{Scheme: "s", Value: []byte("v")}), ptr(claim.Completion{
+	e.mustApply(e.transition(complete(grant("omitted"), claim.Completion{Outcome: claim.Succeeded, Body: pattern(50_000, 2)}.Summed().Without(claim.TooLarge))))
+	forgotten := e.mustApply(e.transition(complete(grant("forgotten", claim.Digest{Scheme: "s", Value: []byte("v")}), ptr(claim.Completion{
 		Outcome: claim.Succeeded, ContentType: "x", Body: pattern(50_000, 3),
 	}.Summed()))))
-	e.must(e.replace(swapOf(claim.Forget, forgotten, nil)))
+	e.mustApply(e.replace(swapOf(claim.Forget, forgotten, nil)))
 
 	const completed = 1 // metadata says how much there is of it
 	want := map[string]storage.Counts{
@@ -264,7 +264,7 @@ func tallyTenants(e *env) {
 
 // refusesBadSteps: limits out of bounds, and cursors that are none or another
 // tenant's.
-func (e *env) refusesBadSteps(call func(storage.TenantStep) (cursor []byte, err error)) {
+func (e *env) wantBadStepsRejected(call func(storage.TenantStep) (cursor []byte, err error)) {
 	e.Helper()
 	for i := range 3 {
 		for _, tenant := range []claim.TenantID{1, 2} {

@@ -23,7 +23,7 @@ var transitionCases = []testCase{
 	{"transition/late-completion-beats-a-rerun", func(e *env) {
 		rec := e.granted(request("a", 1))
 		e.goTo(rec.ExpiresAt + 1)
-		done := e.must(e.transition(complete(rec, result("late"))))
+		done := e.mustApply(e.transition(complete(rec, result("late"))))
 		if done.State != claim.Completed || done.ExpiresAt != e.now().Add(testWindow) {
 			e.Fatalf("late completion stored %s", show(done))
 		}
@@ -35,7 +35,7 @@ var transitionCases = []testCase{
 	}},
 	{"transition/resent-changes-nothing", func(e *env) {
 		rec := e.granted(request("a", 1))
-		done := e.must(e.transition(complete(rec, result("one"))))
+		done := e.mustApply(e.transition(complete(rec, result("one"))))
 		e.clock.Advance(time.Second)
 		for _, again := range []claim.Transition{complete(rec, result("one")), complete(rec, result("two"))} {
 			f := e.transition(again)[0]
@@ -50,7 +50,7 @@ var transitionCases = []testCase{
 		first := e.granted(request("a", 1))
 		e.goTo(first.LeaseUntil)
 		req := request("a", 2)
-		second := e.must(e.replace(swapOf(claim.TakeOver, first, &req)))
+		second := e.mustApply(e.replace(swapOf(claim.TakeOver, first, &req)))
 		mixed := first
 		mixed.AttemptID = second.AttemptID // its attempt, but the earlier fence
 		other := second
@@ -82,7 +82,7 @@ var transitionCases = []testCase{
 	}},
 	{"transition/repeated-key", func(e *env) {
 		rec := e.granted(request("a", 1))
-		refused(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
+		wantError(e, storage.ErrRepeatedKey, func() ([]storage.Found, error) {
 			return e.store.Transition(e.Context(), []claim.Transition{extend(rec, time.Hour), release(rec)})
 		})
 		e.wantStored(rec)
@@ -92,7 +92,7 @@ var transitionCases = []testCase{
 		for i := range ts {
 			ts[i] = claim.Transition{Kind: claim.Release, Key: key(fmt.Sprint(i)), Attempt: attempt(1), Fence: 1}
 		}
-		refused(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Transition(e.Context(), ts) })
+		wantError(e, storage.ErrBatchTooLarge, func() ([]storage.Found, error) { return e.store.Transition(e.Context(), ts) })
 	}},
 	{"transition/empty-batch", func(e *env) { e.transition() }},
 }
@@ -103,13 +103,13 @@ func ptr[V any](v V) *V { return &v }
 // and by the attempt with another fence.
 func transitionMatrix(e *env) {
 	var ops []build[claim.Transition]
-	for _, who := range []func(*claim.Record){
+	for _, owner := range []func(*claim.Record){
 		func(*claim.Record) {},
 		func(rec *claim.Record) { rec.AttemptID = attempt(9) },
 		func(rec *claim.Record) { rec.Fence-- },
 		func(rec *claim.Record) { rec.Fence++ },
 	} {
-		for _, does := range []func(claim.Record) claim.Transition{
+		for _, makeTransition := range []func(claim.Record) claim.Transition{
 			// The first is what is stored already, where the record is completed.
 			func(rec claim.Record) claim.Transition { return complete(rec, result("of "+rec.Key.EventID)) },
 			func(rec claim.Record) claim.Transition { return complete(rec, result("another")) },
@@ -119,8 +119,8 @@ func transitionMatrix(e *env) {
 			release,
 		} {
 			ops = append(ops, func(rec claim.Record, _ claim.Time) claim.Transition {
-				who(&rec)
-				return does(rec)
+				owner(&rec)
+				return makeTransition(rec)
 			})
 		}
 	}

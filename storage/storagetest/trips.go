@@ -43,21 +43,21 @@ type tripRow struct {
 	name    string
 	first   func(*claim.Request) // nil: nothing is stored
 	prepare func(e *env, rec claim.Record)
-	by      int
-	ask     func(*claim.Request)
+	attempt int
+	edit    func(*claim.Request)
 	want    claim.Decision
 	trips   int
 }
 
 func unchanged(*claim.Request) {}
 
-func lapse(e *env, rec claim.Record)  { e.goTo(rec.LeaseUntil) }
-func expire(e *env, rec claim.Record) { e.goTo(rec.ExpiresAt) }
-func free(e *env, rec claim.Record)   { e.must(e.transition(release(rec))) }
-func finish(e *env, rec claim.Record) { e.must(e.transition(complete(rec, result("one")))) }
-func shoot(r *claim.Request)          { r.Record = result("shot") }
-func slide(r *claim.Request)          { r.Sliding = true }
-func slideShot(r *claim.Request)      { slide(r); shoot(r) }
+func lapse(e *env, rec claim.Record)   { e.goTo(rec.LeaseUntil) }
+func expire(e *env, rec claim.Record)  { e.goTo(rec.ExpiresAt) }
+func free(e *env, rec claim.Record)    { e.mustApply(e.transition(release(rec))) }
+func finish(e *env, rec claim.Record)  { e.mustApply(e.transition(complete(rec, result("one")))) }
+func withResult(r *claim.Request)      { r.Record = result("shot") }
+func slide(r *claim.Request)           { r.Sliding = true }
+func slideWithResult(r *claim.Request) { slide(r); withResult(r) }
 
 func finishLongAgo(e *env, rec claim.Record) {
 	finish(e, rec)
@@ -65,29 +65,29 @@ func finishLongAgo(e *env, rec claim.Record) {
 }
 
 var tripRows = []tripRow{
-	{name: "new", by: 2, want: claim.Granted, trips: 1},
-	{name: "new, recorded at once", by: 2, ask: shoot, want: claim.Granted, trips: 1},
-	{name: "too old", by: 2, ask: func(r *claim.Request) { r.InsertBefore = 0 }, want: claim.TooOld, trips: 1},
-	{name: "live in progress", first: unchanged, by: 2, want: claim.HeldByOther, trips: 1},
-	{name: "resend of a live grant", first: unchanged, by: 1, want: claim.Granted, trips: 1},
-	{name: "recorded on its own live grant", first: unchanged, by: 1, ask: shoot, want: claim.Granted, trips: 2},
-	{name: "resend of a recorded claim", first: shoot, by: 1, ask: shoot, want: claim.Granted, trips: 1},
-	{name: "duplicate", first: unchanged, prepare: finish, by: 2, want: claim.Duplicate, trips: 1},
-	{name: "duplicate that slides", first: unchanged, prepare: finishLongAgo, by: 2, ask: slide, want: claim.Duplicate, trips: 2},
-	{name: "duplicate that slid just now", first: unchanged, prepare: finish, by: 2, ask: slide, want: claim.Duplicate, trips: 1},
-	{name: "recorded before, slides", first: unchanged, prepare: finishLongAgo, by: 2, ask: slideShot, want: claim.Duplicate, trips: 2},
-	{name: "mismatch", first: unchanged, by: 2, ask: func(r *claim.Request) { r.Digests[0].Value = []byte("x") }, want: claim.Mismatch, trips: 1},
-	{name: "in doubt", first: hold, prepare: lapse, by: 2, want: claim.Doubtful, trips: 1},
-	{name: "own attempt was released", first: unchanged, prepare: free, by: 1, want: claim.AttemptEnded, trips: 1},
-	{name: "takeover", first: unchanged, prepare: lapse, by: 2, want: claim.Granted, trips: 2},
-	{name: "renewed", first: unchanged, prepare: lapse, by: 1, want: claim.Granted, trips: 2},
-	{name: "at the attempt cap", first: capped, prepare: lapse, by: 2, want: claim.Doubtful, trips: 2},
-	{name: "released", first: unchanged, prepare: free, by: 2, want: claim.Granted, trips: 2},
-	{name: "expired, unswept", first: unchanged, prepare: expire, by: 2, want: claim.Granted, trips: 2},
+	{name: "new", attempt: 2, want: claim.Granted, trips: 1},
+	{name: "new, recorded at once", attempt: 2, edit: withResult, want: claim.Granted, trips: 1},
+	{name: "too old", attempt: 2, edit: func(r *claim.Request) { r.InsertBefore = 0 }, want: claim.TooOld, trips: 1},
+	{name: "live in progress", first: unchanged, attempt: 2, want: claim.HeldByOther, trips: 1},
+	{name: "resend of a live grant", first: unchanged, attempt: 1, want: claim.Granted, trips: 1},
+	{name: "recorded on its own live grant", first: unchanged, attempt: 1, edit: withResult, want: claim.Granted, trips: 2},
+	{name: "resend of a recorded claim", first: withResult, attempt: 1, edit: withResult, want: claim.Granted, trips: 1},
+	{name: "duplicate", first: unchanged, prepare: finish, attempt: 2, want: claim.Duplicate, trips: 1},
+	{name: "duplicate that slides", first: unchanged, prepare: finishLongAgo, attempt: 2, edit: slide, want: claim.Duplicate, trips: 2},
+	{name: "duplicate that slid just now", first: unchanged, prepare: finish, attempt: 2, edit: slide, want: claim.Duplicate, trips: 1},
+	{name: "recorded before, slides", first: unchanged, prepare: finishLongAgo, attempt: 2, edit: slideWithResult, want: claim.Duplicate, trips: 2},
+	{name: "mismatch", first: unchanged, attempt: 2, edit: func(r *claim.Request) { r.Digests[0].Value = []byte("x") }, want: claim.Mismatch, trips: 1},
+	{name: "in doubt", first: hold, prepare: lapse, attempt: 2, want: claim.Doubtful, trips: 1},
+	{name: "own attempt was released", first: unchanged, prepare: free, attempt: 1, want: claim.AttemptEnded, trips: 1},
+	{name: "takeover", first: unchanged, prepare: lapse, attempt: 2, want: claim.Granted, trips: 2},
+	{name: "renewed", first: unchanged, prepare: lapse, attempt: 1, want: claim.Granted, trips: 2},
+	{name: "at the attempt cap", first: capped, prepare: lapse, attempt: 2, want: claim.Doubtful, trips: 2},
+	{name: "released", first: unchanged, prepare: free, attempt: 2, want: claim.Granted, trips: 2},
+	{name: "expired, unswept", first: unchanged, prepare: expire, attempt: 2, want: claim.Granted, trips: 2},
 	{name: "forgotten", first: unchanged, prepare: func(e *env, rec claim.Record) {
-		e.must(e.transition(release(rec)))
-		e.must(e.replace(swapOf(claim.Forget, e.get(rec.Key)[0].Record, nil)))
-	}, by: 2, want: claim.Granted, trips: 2},
+		e.mustApply(e.transition(release(rec)))
+		e.mustApply(e.replace(swapOf(claim.Forget, e.get(rec.Key)[0].Record, nil)))
+	}, attempt: 2, want: claim.Granted, trips: 2},
 }
 
 // Trips tests that a loop takes the trips to the store that are budgeted, and
@@ -107,9 +107,9 @@ func Trips(t *testing.T, newCaller func(T, storage.Store) Caller) {
 					row.prepare(e, rec)
 				}
 			}
-			req := request("a", row.by)
-			if row.ask != nil {
-				row.ask(&req)
+			req := request("a", row.attempt)
+			if row.edit != nil {
+				row.edit(&req)
 			}
 			countClaim(e, newCaller, e.store, req, row.want, row.trips)
 		})
@@ -137,7 +137,7 @@ func countClaim(e *env, newCaller func(T, storage.Store) Caller, store storage.S
 // tripsLostRace: between its two trips somebody else is granted the released
 // key. What the second trip returns is enough to answer.
 func tripsLostRace(e *env, newCaller func(T, storage.Store) Caller) {
-	rec := e.must(e.transition(release(e.granted(request("a", 1)))))
+	rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 	racing := NewFaulty(e.store, func(_ context.Context, c Call) Fault {
 		if c.Method == Replace && c.Index == 0 {
 			winner := request("a", 2)

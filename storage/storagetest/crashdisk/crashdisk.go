@@ -12,7 +12,7 @@ import (
 // two stops everybody for good. Here neither is under way while a clone is made.
 type Disk struct {
 	*vfs.MemFS
-	twice sync.RWMutex // held by what takes MemFS's lock twice; a clone excludes it
+	cloneMu sync.RWMutex // held by what takes MemFS's lock twice; a clone excludes it
 }
 
 // New makes an empty disk.
@@ -21,21 +21,21 @@ func New() *Disk { return &Disk{MemFS: vfs.NewCrashableMem()} }
 // CrashClone returns what a loss of power could leave of the disk: all that was
 // synced, and of the rest as much as the configuration says.
 func (d *Disk) CrashClone(cfg vfs.CrashCloneCfg) *Disk {
-	d.twice.Lock()
-	defer d.twice.Unlock()
+	d.cloneMu.Lock()
+	defer d.cloneMu.Unlock()
 	return &Disk{MemFS: d.MemFS.CrashClone(cfg)}
 }
 
 // Link implements vfs.FS.
 func (d *Disk) Link(from, to string) error {
-	d.twice.RLock()
-	defer d.twice.RUnlock()
+	d.cloneMu.RLock()
+	defer d.cloneMu.RUnlock()
 	return d.MemFS.Link(from, to)
 }
 
 // ReuseForWrite implements vfs.FS.
 func (d *Disk) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	d.twice.RLock()
-	defer d.twice.RUnlock()
+	d.cloneMu.RLock()
+	defer d.cloneMu.RUnlock()
 	return d.MemFS.ReuseForWrite(from, to, category)
 }
