@@ -27,9 +27,8 @@ type ActivityHandle struct {
 	Activity activity.Store
 }
 
-// ActivityOpener opens an empty store whose time is clock's, and cleans up with
-// the test. reopen ends the store, as a crash where the driver can simulate one,
-// and opens what it has made durable.
+// ActivityOpener opens an empty store that uses clock, and registers its cleanup with t. reopen
+// restarts the store, simulating a crash if the driver can.
 type ActivityOpener func(t T, clock *Clock) (h ActivityHandle, reopen func() ActivityHandle)
 
 // RunActivity runs the conformance suite of activity.Store and
@@ -123,8 +122,8 @@ func activityGuard(e *activityEnv) {
 	e.wantRows(testTenant, activityRow("b", "y"), activityRow("g", "2"))
 }
 
-// activityRace has writers increment one counter. Those that race propose the same
-// guard value, and only the winner's row may appear.
+// activityRace has several writers increment one counter. Racing writers propose the same guard
+// value, and only the winner's row may appear.
 func activityRace(e *activityEnv) {
 	const writers, steps = 4, 30
 	winners, errs := make([][]activity.Row, writers), make([]error, writers)

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// SetChecks makes each rapid property run n cases, unless WARIFU_SOAK or
-// -rapid.checks is set. Call it from TestMain. It cancels the reduction that
-// rapid applies under -short, because that is the only tier that runs all n.
+// SetChecks makes each rapid property test run n cases, unless WARIFU_SOAK or a rapid flag
+// overrides it. Call it from TestMain. It compensates for rapid's reduction under -short, because
+// the short tests are the only ones that run all n cases.
 func SetChecks(n int) {
 	flag.Parse()
 	given := os.Getenv("WARIFU_SOAK") != ""

@@ -13,19 +13,17 @@ import (
 // Backend is a store that takes part in random histories.
 type Backend struct {
 	Open Opener
-	// Reopen ends a store that Open returned, as a restart of its process
-	// does, and opens it again. Nil: the store is never restarted.
+	// Reopen restarts a store that Open returned. If it is nil, the store is never restarted.
 	Reopen func(t T, store storage.Store, clock *Clock, grace time.Duration) storage.Store
-	// FencesFloat: the store may grant larger fences than the model, because it
-	// knows a floor. Their order is compared instead of their numbers.
+	// FencesFloat allows the store to issue larger fencing tokens than the model, as after a
+	// restart. Only the order of the tokens is then compared.
 	FencesFloat bool
-	// ForwardOnly: the store cannot be shown a clock that goes back; then no
-	// history of the run does. Say why where you set it.
+	// ForwardOnly disables backward clock moves for the whole run. Document why if you set it.
 	ForwardOnly bool
 }
 
-// differentialStore is a store that asks the model and every backend the same, demands
-// the same answers, and gives the model's.
+// differentialStore sends each call to the model and to every backend, and fails the test if their
+// results differ. It returns the model's result.
 type differentialStore struct {
 	t     T
 	clock *Clock
@@ -38,7 +36,7 @@ type openBackend struct {
 	name string
 	Backend
 	store storage.Store
-	// fences maps the model's fences to the store's, where they float.
+	// fences maps the model's fencing tokens to the store's, if FencesFloat is set.
 	fences map[claim.Key]map[claim.Fence]claim.Fence
 }
 
@@ -110,7 +108,7 @@ func (c *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]
 	return want, err
 }
 
-// wantSame demands that a store answered as the model did.
+// wantSame checks that a backend's result matches the model's.
 func (c *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
 	c.t.Helper()
 	if wantErr != nil || gotErr != nil || len(want) != len(got) {
@@ -126,8 +124,8 @@ func (c *differentialStore) wantSame(v *openBackend, method string, want []stora
 	}
 }
 
-// normalizeFence gives a record of a store whose fences float the fence of the
-// model's, if it has kept their order so far.
+// normalizeFence implements FencesFloat. It checks that got's fencing token is consistent with the
+// key's earlier ones, and replaces it with the model's.
 func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
 	c.t.Helper()
 	if !v.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
@@ -154,10 +152,10 @@ func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Recor
 	return got
 }
 
-// noFence is no fence of any grant.
+// noFence matches no grant.
 const noFence claim.Fence = -1
 
-// fence translates a fence of the model.
+// fence translates a fencing token from the model's to the backend's.
 func (v *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
 	if !v.FencesFloat {
 		return f
@@ -168,8 +166,8 @@ func (v *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
 	return noFence
 }
 
-// sweepAll sweeps the model and every store to the end. All must delete the
-// same number of records; which ones, every later answer shows.
+// sweepAll runs a full sweep on every store and compares the numbers of deleted records. Later
+// reads reveal whether they deleted the same ones.
 func (c *differentialStore) sweepAll() int {
 	c.t.Helper()
 	want := c.sweepOne("the model", c.Model)
@@ -208,8 +206,7 @@ func (c *differentialStore) sweepOne(name string, store storage.Store) int {
 	return deleted
 }
 
-// lapsedAll demands that every store finds the same records overdue, and returns
-// them as the model has them.
+// lapsedAll checks that all stores find the same overdue records, and returns the model's.
 func (c *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	c.t.Helper()
 	want := c.lapsedOne("the model", c.Model, step)
@@ -227,7 +224,8 @@ func (c *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	return want
 }
 
-// lapsedOne is of all shards, in the order of keys: shards are the store's own.
+// lapsedOne returns the overdue records of all shards, sorted by key because sharding differs
+// between stores.
 func (c *differentialStore) lapsedOne(name string, store storage.Store, step storage.LapseStep) (all []claim.Record) {
 	c.t.Helper()
 	stats, err := store.Stats(c.t.Context())
@@ -248,7 +246,7 @@ func (c *differentialStore) lapsedOne(name string, store storage.Store, step sto
 	return all
 }
 
-// listAll reads all pages of l from the model and every store.
+// listAll checks that all stores list the same records.
 func (c *differentialStore) listAll(l storage.List) {
 	c.t.Helper()
 	want := c.listOne("the model", c.Model, l)
@@ -282,7 +280,7 @@ func (c *differentialStore) listOne(name string, store storage.Store, l storage.
 	return nil
 }
 
-// scanAll demands the same keys of every store.
+// scanAll checks that all stores have the same keys.
 func (c *differentialStore) scanAll() {
 	c.t.Helper()
 	want := c.scanOne("the model", c.Model)
@@ -302,7 +300,7 @@ func (c *differentialStore) scanOne(name string, store storage.Store) map[claim.
 	return seen
 }
 
-// tallyAll demands the same counts of every store.
+// tallyAll checks that all stores return the same counts.
 func (c *differentialStore) tallyAll(step storage.TenantStep) {
 	c.t.Helper()
 	want := c.tallyOne("the model", c.Model, step)

@@ -5,13 +5,12 @@ import (
 	"time"
 )
 
-// Start is where clocks of the suite begin: a date that no test depends on,
-// far enough from zero for every retention to fit before it.
+// Start is the initial time of the suite's clocks. It is arbitrary, but late enough that
+// subtracting any retention period gives a positive time.
 var Start = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-// Clock is a clock that moves only when it is told to. It is safe for
-// concurrent use. It hands out microseconds, the precision that stores keep,
-// and readings without a monotonic part.
+// Clock is a manual clock that is safe for concurrent use. Like store time, its readings have
+// microsecond precision and no monotonic part.
 type Clock struct {
 	mu struct {
 		sync.Mutex
@@ -19,14 +18,14 @@ type Clock struct {
 	}
 }
 
-// NewClock returns a clock that stands at start.
+// NewClock returns a clock set to start.
 func NewClock(start time.Time) *Clock {
 	c := &Clock{}
 	c.Set(start)
 	return c
 }
 
-// Now returns where the clock stands.
+// Now returns the clock's time.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -40,7 +39,7 @@ func (c *Clock) Advance(d time.Duration) {
 	c.mu.now = c.mu.now.Add(d).Truncate(time.Microsecond)
 }
 
-// Set moves the clock to t, which may lie in its past.
+// Set moves the clock forward or back to t.
 func (c *Clock) Set(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// claimFor stores that many records for each consumer.
+// claimFor inserts the given number of records for each consumer.
 func (e *activityEnv) claimFor(tenant claim.TenantID, records int, consumers ...string) {
 	e.Helper()
 	var reqs []claim.Request

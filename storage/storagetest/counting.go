@@ -11,7 +11,7 @@ import (
 // Method names a method of storage.Store.
 type Method string
 
-// The methods that decorators count and fail.
+// The methods that Counting and Faulty intercept.
 const (
 	InsertOrGet Method = "InsertOrGet"
 	Get         Method = "Get"
@@ -25,8 +25,7 @@ const (
 	LapsedStep  Method = "Lapsed"
 )
 
-// Counting counts the calls that reach a store, and their items. The budgets
-// of trips are tests on it.
+// Counting is a store decorator that counts calls and items, for tests of round-trip budgets.
 type Counting struct {
 	storage.Store
 
@@ -36,14 +35,14 @@ type Counting struct {
 	}
 }
 
-// NewCounting returns a decorator of store that has counted nothing.
+// NewCounting wraps store.
 func NewCounting(store storage.Store) *Counting {
 	c := &Counting{Store: store}
 	c.Reset()
 	return c
 }
 
-// Reset forgets what was counted.
+// Reset sets all counts to zero.
 func (c *Counting) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,15 +56,14 @@ func (c *Counting) Calls(m Method) int {
 	return c.mu.calls[m]
 }
 
-// Items returns how many items all calls of m had together.
+// Items returns the total number of items in calls of m.
 func (c *Counting) Items(m Method) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.items[m]
 }
 
-// Trips returns how many calls of the data path were made: InsertOrGet, Get,
-// Transition and Replace.
+// Trips returns the total number of InsertOrGet, Get, Transition and Replace calls.
 func (c *Counting) Trips() int {
 	return c.Calls(InsertOrGet) + c.Calls(Get) + c.Calls(Transition) + c.Calls(Replace)
 }
@@ -101,28 +99,28 @@ func (c *Counting) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.F
 	return c.Store.Replace(ctx, swaps)
 }
 
-// Sweep implements storage.Store; its items are the candidates looked at.
+// Sweep implements storage.Store. It counts scanned candidates as items.
 func (c *Counting) Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, error) {
 	swept, err := c.Store.Sweep(ctx, s)
 	c.count(SweepStep, swept.Looked)
 	return swept, err
 }
 
-// Lapsed implements storage.Store; its items are the candidates looked at.
+// Lapsed implements storage.Store. It counts scanned candidates as items.
 func (c *Counting) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	lapses, err := c.Store.Lapsed(ctx, step)
 	c.count(LapsedStep, lapses.Looked)
 	return lapses, err
 }
 
-// List implements storage.Store; its items are the records of the page.
+// List implements storage.Store. It counts returned records as items.
 func (c *Counting) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	page, err := c.Store.List(ctx, l)
 	c.count(ListPage, len(page.Records))
 	return page, err
 }
 
-// Tally implements storage.Store; its items are the records counted.
+// Tally implements storage.Store. It counts tallied records as items.
 func (c *Counting) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	tallied, err := c.Store.Tally(ctx, step)
 	keys := 0
@@ -133,14 +131,14 @@ func (c *Counting) Tally(ctx context.Context, step storage.TenantStep) (storage.
 	return tallied, err
 }
 
-// Purge implements storage.Store; its items are the records looked at.
+// Purge implements storage.Store. It counts scanned records as items.
 func (c *Counting) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
 	purged, err := c.Store.Purge(ctx, step)
 	c.count(PurgeStep, purged.Looked)
 	return purged, err
 }
 
-// Scan implements storage.Store; its items are the keys it was called with.
+// Scan implements storage.Store. It counts visited keys as items.
 func (c *Counting) Scan(ctx context.Context, each func(claim.Key) error) error {
 	keys := 0
 	err := c.Store.Scan(ctx, func(k claim.Key) error {

@@ -2,10 +2,9 @@ package storagetest
 
 import "math/rand/v2"
 
-// Share is how much of the work that costs n a test does: all of it, or with the
-// race detector a part of it, at least one. It is for tests that are one goroutine
-// and go through many cases: the detector makes those ten to twenty times as dear
-// and sees nothing in them. `make test` runs all cases, without the detector.
+// Share returns how many of n cases to run: all, or a fraction under the race detector. Use it in
+// single-goroutine tests, which the detector slows 10 to 20 times and cannot find races in. `make
+// test` runs all cases without the detector.
 func Share(n int) int {
 	if !RaceDetector {
 		return n
@@ -13,9 +12,8 @@ func Share(n int) int {
 	return max(1, n/raceDivisor)
 }
 
-// Chosen is whether a test runs a case: each, or with the race detector one in
-// raceShare by chance.
+// Chosen reports whether to run a case. It samples cases at random, at the same rate as Share.
 func Chosen(rng *rand.Rand) bool { return !RaceDetector || rng.IntN(raceDivisor) == 0 }
 
-// raceDivisor is one in how many cases is run with the race detector.
+// Under the race detector, one in raceDivisor cases runs.
 const raceDivisor = 6

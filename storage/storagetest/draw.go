@@ -9,8 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Histories have few keys and few attempts: what is interesting happens where
-// they meet.
+// Random histories use few keys and attempts, so that operations often conflict.
 var (
 	historyTenants   = []claim.TenantID{1, 256}
 	historyConsumers = []string{"c", "c/e"}
@@ -31,7 +30,7 @@ func historyKeys() []claim.Key {
 	return keys
 }
 
-// drawKey prefers the first keys, so that most of a history is about a few.
+// drawKey draws a key, with a bias toward the first two.
 func drawKey(t *rapid.T) claim.Key {
 	keys := historyKeys()
 	if rapid.IntRange(0, 3).Draw(t, "far") < 3 {
@@ -47,8 +46,7 @@ func drawKeys(t *rapid.T) []claim.Key {
 	return rapid.SliceOfNDistinct(rapid.SampledFrom(historyKeys()), 1, 4, rapid.ID).Draw(t, "keys")
 }
 
-// pick draws a key that is stored, where there is one, and mostly one whose
-// record is interesting.
+// pick draws a stored key if there is one, preferring records that satisfy interesting.
 func (h *script) pick(t *rapid.T, interesting func(*claim.Record) bool) claim.Key {
 	var stored, preferred []claim.Key
 	for _, rec := range h.stores.peek(historyKeys()...) {

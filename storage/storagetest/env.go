@@ -10,8 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The grace and the policy of the suite. They differ from the defaults, so
-// that a driver that uses a default where it was told something is noticed.
+// The suite's settings differ from the defaults, to catch a driver that ignores them.
 const (
 	testGrace     = 7 * time.Minute
 	testLease     = 40 * time.Second
@@ -20,8 +19,8 @@ const (
 	testTenant    = claim.TenantID(7)
 )
 
-// env is one case with its store: what is asked through it must be answered,
-// for the right keys, in the right order, at the store's time.
+// env is the fixture of one test case. Its methods call the store, and fail the test on an error or
+// a malformed result.
 type env struct {
 	T
 	clock *Clock
@@ -38,17 +37,16 @@ func newEnv(t T, open Opener) *env {
 
 func (e *env) now() claim.Time { return claim.FromTime(e.clock.Now()) }
 
-// goTo sets the clock to the instant at.
 func (e *env) goTo(at claim.Time) { e.clock.Set(at.Std()) }
 
-// testPolicy is the policy of requests that no case cares about.
+// testPolicy returns the default policy of test requests.
 func testPolicy() claim.Policy {
 	return claim.Policy{
 		Window: testWindow, Retention: testRetention, HoldMax: 3 * time.Hour, ResultBytesMax: 64 << 10,
 	}
 }
 
-// attempt returns the n-th of many attempt IDs.
+// attempt returns a distinct attempt ID for each n.
 func attempt(n int) claim.AttemptID {
 	var a claim.AttemptID
 	a[0] = 0xa7
@@ -73,7 +71,7 @@ func requestFor(k claim.Key, n int) claim.Request {
 	}
 }
 
-// result returns a small completion that names itself.
+// result returns a small completion whose body and metadata contain name.
 func result(name string) *claim.Completion {
 	c := claim.Completion{
 		Outcome: claim.Succeeded, ContentType: "text/plain",
@@ -106,8 +104,8 @@ func (e *env) replace(swaps ...claim.Swap) []storage.Found {
 	return checked(e, "Replace", swaps, func(s *claim.Swap) claim.Key { return s.Key }, found, err)
 }
 
-// checked demands what every answer owes, whatever the call: one item for each
-// asked, of its key, at the store's time, without an error.
+// checked verifies the rules common to all batch calls. There must be one result per item, with the
+// right key, the current store time and no error.
 func checked[I any](e *env, method string, items []I, key func(*I) claim.Key, found []storage.Found, err error) []storage.Found {
 	e.Helper()
 	if err != nil {
@@ -134,8 +132,7 @@ func checked[I any](e *env, method string, items []I, key func(*I) claim.Key, fo
 	return found
 }
 
-// granted inserts a request that must be stored as fresh, and returns the
-// record.
+// granted inserts req, checks that it created a new record, and returns that record.
 func (e *env) granted(req claim.Request) claim.Record {
 	e.Helper()
 	found := e.insert(req)[0]
@@ -143,7 +140,7 @@ func (e *env) granted(req claim.Request) claim.Record {
 	return found.Record
 }
 
-// mustApply applies transitions and swaps that the rules allow.
+// mustApply checks that every item was applied, and returns the first record.
 func (e *env) mustApply(found []storage.Found) claim.Record {
 	e.Helper()
 	for i := range found {
@@ -154,7 +151,6 @@ func (e *env) mustApply(found []storage.Found) claim.Record {
 	return found[0].Record
 }
 
-// wantRecord demands exactly want.
 func (e *env) wantRecord(got, want claim.Record) {
 	e.Helper()
 	if !SameRecord(got, want) {
@@ -162,7 +158,7 @@ func (e *env) wantRecord(got, want claim.Record) {
 	}
 }
 
-// wantGrant demands want, but takes a larger fence: stores may know a floor.
+// wantGrant is like wantRecord, but allows a larger fencing token, as a store may have a minimum.
 func (e *env) wantGrant(got, want claim.Record) {
 	e.Helper()
 	if got.Fence < want.Fence {
@@ -172,7 +168,7 @@ func (e *env) wantGrant(got, want claim.Record) {
 	e.wantRecord(got, want)
 }
 
-// wantStored demands that the store holds exactly want of its key.
+// wantStored checks that the stored record for want.Key equals want.
 func (e *env) wantStored(want claim.Record) {
 	e.Helper()
 	e.wantRecord(e.get(want.Key)[0].Record, want)
@@ -203,8 +199,7 @@ func swapOf(kind claim.SwapKind, rec claim.Record, req *claim.Request) claim.Swa
 	return claim.NewSwap(kind, &rec, req)
 }
 
-// SameRecord reports whether two records are the same in every field. No bytes
-// and an empty slice of them are the same.
+// SameRecord reports whether two records are equal, treating nil and empty slices as the same.
 func SameRecord(a, b claim.Record) bool {
 	return reflect.DeepEqual(canonical(a), canonical(b))
 }
@@ -224,7 +219,7 @@ func canonical(r claim.Record) claim.Record {
 	return r
 }
 
-// show prints a record without drowning the reader in its body.
+// show formats a record without its result body.
 func show(r claim.Record) string {
 	if r.State == claim.Absent {
 		return "ABSENT"

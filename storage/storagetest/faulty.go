@@ -8,35 +8,31 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Call is a call that is about to be made on a faulty store.
+// Call describes a pending call of a Faulty store.
 type Call struct {
 	Method Method
 	Index  int // how many calls of this method came before
 	Keys   []claim.Key
 }
 
-// Fault is what happens to one call. The zero Fault lets it pass.
+// Fault describes the failure to inject into one call. The zero value injects none.
 type Fault struct {
-	// Before fails the call without making it. Use a sentinel that says so:
-	// storage.ErrUnavailable, ErrFull, ErrClockSuspect.
+	// Before fails the call before it reaches the store. Use an error that means "not applied":
+	// storage.ErrUnavailable, ErrFull or ErrClockSuspect.
 	Before error
-	// After fails the call once it is made: its reply is lost. Use
-	// storage.ErrUnknown.
+	// After fails the call after the store has run it, like a lost reply. Use storage.ErrUnknown.
 	After error
-	// Withhold fails items, by their place in the batch, that are not sent;
-	// Lose fails items that are.
+	// Withhold and Lose are like Before and After for single items, by index in the batch.
 	Withhold, Lose map[int]error
-	// Then is called between the call and its answer: to wait, or to let
-	// somebody else write.
+	// Then runs after the store call and before its return, to add a delay or a competing write.
 	Then func()
 }
 
-// Hook decides what happens to a call. It may wait: it is called before the
-// call, without a lock, by the goroutine that calls.
+// Hook chooses the fault for a call. It runs on the caller's goroutine without a lock, and may
+// block.
 type Hook func(ctx context.Context, c Call) Fault
 
-// Faulty is a store whose calls fail as a hook says. Close, Stats and Ready
-// always pass.
+// Faulty is a store decorator that injects faults into all methods but Close, Stats and Ready.
 type Faulty struct {
 	storage.Store
 	hook Hook
@@ -47,15 +43,14 @@ type Faulty struct {
 	}
 }
 
-// NewFaulty returns a decorator of store that asks hook about every call.
+// NewFaulty wraps store, and calls hook before every call.
 func NewFaulty(store storage.Store, hook Hook) *Faulty {
 	f := &Faulty{Store: store, hook: hook}
 	f.mu.calls = map[Method]int{}
 	return f
 }
 
-// FaultAt returns a hook that lets one call of m fail, the one with the given
-// index.
+// FaultAt returns a hook that injects fault into the call of m with the given zero-based index.
 func FaultAt(m Method, index int, fault Fault) Hook {
 	return func(_ context.Context, c Call) Fault {
 		if c.Method == m && c.Index == index {
@@ -133,7 +128,7 @@ func faultyBatch[I any](ctx context.Context, f *Faulty, m Method, items []I, key
 	return out, nil
 }
 
-// faultyCall makes a call that has no items.
+// faultyCall injects a fault into a call that is not a batch.
 func faultyCall[R any](ctx context.Context, f *Faulty, m Method, call func() (R, error)) (R, error) {
 	var none R
 	fault := f.nextFault(ctx, m, nil)

@@ -10,19 +10,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// historyGrace is short beside the leases and retentions of histories, so that
-// sweeps happen among everything else.
+// historyGrace is short, so that sweeps delete records in the middle of a history.
 const historyGrace = 20 * time.Second
 
-// historyRounds makes a history as many times as long as -rapid.steps says:
-// a life needs more steps than rapid's default to become interesting.
+// historyRounds multiplies -rapid.steps, whose default is too small to reach most record states.
 const historyRounds = 4
 
-// Histories runs random scripts of claims, transitions, admin verbs, bare
-// swaps, clock moves to exact boundaries, sweeps, reads and restarts on the
-// model and on every backend. All answers must be equal, and the invariants
-// must hold. A failure prints the shortest script that rapid could find and
-// the seed; -rapid.checks and -rapid.steps make runs longer.
+// Histories runs random sequences of claims, transitions, operator actions, swaps, clock moves,
+// sweeps, reads and restarts on the model and on every backend. All results must be equal, and the
+// invariants must hold. A failure prints a minimized sequence and its seed. Use -rapid.checks and
+// -rapid.steps for longer runs.
 func Histories(t *testing.T, backends map[string]Backend) {
 	t.Helper()
 	forwardOnly := false
@@ -62,7 +59,7 @@ func (h *script) actions() map[string]func(*rapid.T) {
 	}
 }
 
-// rapidT is rapid's T with the temporary folders of the test around it.
+// rapidT adds the enclosing test's TempDir to rapid.T.
 type rapidT struct {
 	*rapid.T
 	outer T
@@ -71,7 +68,7 @@ type rapidT struct {
 // TempDir implements T.
 func (t rapidT) TempDir() string { return t.outer.TempDir() }
 
-// script is one history while it is made.
+// script generates and records one history.
 type script struct {
 	*rapid.T
 	clock   *Clock
@@ -85,7 +82,7 @@ func (h *script) now() claim.Time {
 	return max(h.stores.mu.high, claim.FromTime(h.clock.Now()))
 }
 
-// claim asks for one to four keys at once, through the decide loop.
+// claim claims one to four keys in a batch.
 func (h *script) claim(t *rapid.T) {
 	var reqs []claim.Request
 	for _, k := range drawKeys(t) {
@@ -113,8 +110,7 @@ func keysOf(reqs []claim.Request) []claim.Key {
 	return keys
 }
 
-// transition comes from the owner, or from one whose attempt or fence is
-// another's.
+// transition sends transitions, sometimes with the wrong attempt ID or fencing token.
 func (h *script) transition(t *rapid.T) {
 	var ts []claim.Transition
 	keys := []claim.Key{h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress })}
@@ -146,7 +142,7 @@ func (h *script) transition(t *rapid.T) {
 	}
 }
 
-// operatorAction is an operator's, who may have seen an older state.
+// operatorAction resolves or forgets a claim, sometimes based on a stale read.
 func (h *script) operatorAction(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Effective(h.now()) == claim.InDoubt })
 	rec := h.stores.peek(k)[0]
@@ -168,7 +164,7 @@ func (h *script) operatorAction(t *rapid.T) {
 	}
 }
 
-// monitor puts in doubt what it takes for lapsed.
+// monitor tries to put a record in doubt, as the lease monitor does.
 func (h *script) monitor(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && (rec.Policy.Hold || rec.AtCap()) })
 	s := swapOf(claim.PutInDoubt, h.stores.peek(k)[0], nil)
@@ -176,9 +172,8 @@ func (h *script) monitor(t *rapid.T) {
 	h.replace(t, &s, true)
 }
 
-// swap sends a swap that no rule has asked for: its guard alone decides. What
-// claims do this way is not a history of answers, so a grant made here is
-// looked up by its attempt right away.
+// swap sends a swap that claim.Decide did not request, to test the store's guard. If the swap
+// applies, it is recorded as a granted claim, so that the invariant checker knows the new grant.
 func (h *script) swap(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool {
 		return rec.State == claim.Released || rec.Lapsed(h.now()) || rec.Expired(h.now())
@@ -204,8 +199,7 @@ func (h *script) swap(t *rapid.T) {
 	})
 }
 
-// slide extends what nobody has asked for, or what has changed since it was
-// read.
+// slide tries to extend a record's expiry, sometimes with a stale version.
 func (h *script) slide(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.Completed })
 	s := swapOf(claim.Slide, h.stores.peek(k)[0], nil)
@@ -214,7 +208,7 @@ func (h *script) slide(t *rapid.T) {
 	h.replace(t, &s, true)
 }
 
-// retain has a record follow the window and retention of some policy.
+// retain tries to apply another policy's window and retention to a record.
 func (h *script) retain(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return !rec.Expired(h.now()) })
 	p := rapid.SampledFrom(historyPolicies).Draw(t, "policy")
@@ -245,7 +239,7 @@ func (h *script) advance(t *rapid.T) {
 	t.Logf("advance by %v", d)
 }
 
-// boundary goes to where a guard changes its mind, or one microsecond beside.
+// boundary moves the clock to within one microsecond of one of a record's deadlines.
 func (h *script) boundary(t *rapid.T) {
 	rec := h.stores.peek(h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress }))[0]
 	if rec.State == claim.Absent {
@@ -262,7 +256,7 @@ func (h *script) boundary(t *rapid.T) {
 	t.Logf("clock to %v", at.Std())
 }
 
-// rewindClock is seen by stores that have all seen where the clock stood.
+// rewindClock moves the clock back. It reads first, so that all stores have seen the later time.
 func (h *script) rewindClock(t *rapid.T) {
 	if _, err := h.stores.Get(t.Context(), historyKeys()[:1]); err != nil {
 		t.Fatalf("get: %v", err)
@@ -274,7 +268,7 @@ func (h *script) rewindClock(t *rapid.T) {
 
 func (h *script) sweep(t *rapid.T) { t.Logf("swept %d", h.stores.sweepAll()) }
 
-// lapsed looks for what is overdue, and puts some of it in doubt.
+// lapsed compares the overdue records, and sometimes puts one in doubt.
 func (h *script) lapsed(t *rapid.T) {
 	step := storage.LapseStep{Limit: rapid.SampledFrom([]int{1, 2, 40}).Draw(t, "limit")}
 	if rapid.IntRange(0, 3).Draw(t, "goes on") == 0 {
@@ -310,7 +304,7 @@ func (h *script) tally(t *rapid.T) {
 	h.stores.tallyAll(step)
 }
 
-// purge ends a history: the ID of a tenant that was purged is never used again.
+// purge must be the last action, because a purged tenant's ID is never used again.
 func (h *script) purge(t *rapid.T) {
 	step := drawTenantStep(t)
 	t.Logf("purge %+v: %d records", step, h.stores.purgeAll(step))
@@ -318,8 +312,8 @@ func (h *script) purge(t *rapid.T) {
 	h.reopen(t)
 }
 
-// reopen restarts the stores on a clock that is not behind what they have seen:
-// what only a read has seen need not be remembered.
+// reopen restarts the stores. It first undoes any clock rewind, because a store need not persist a
+// time that only a read observed.
 func (h *script) reopen(t *rapid.T) {
 	h.clock.Set(h.now().Std())
 	t.Logf("close and open again at %v", h.clock.Now())

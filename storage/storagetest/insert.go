@@ -74,7 +74,7 @@ func manyRequests(n int) []claim.Request {
 	return reqs
 }
 
-// wantError demands that a whole call fails with the sentinel.
+// wantError checks that the whole call fails with sentinel.
 func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
 	e.Helper()
 	found, err := call()
@@ -83,8 +83,7 @@ func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
 	}
 }
 
-// insertTakenInEveryState: whatever is stored, expired or not, an insert never
-// overwrites it.
+// insertTakenInEveryState checks that an insert never overwrites a record, even an expired one.
 func insertTakenInEveryState(e *env) {
 	recs := oneOfEach(e)
 	for _, at := range []claim.Time{e.now(), recs[0].ExpiresAt + 10*claim.Time(testRetention.Microseconds())} {
@@ -120,7 +119,7 @@ func insertTooOld(e *env) {
 			e.Errorf("insert before %s: %t is stored, want %t", c.event, stored, c.stored)
 		}
 	}
-	// The instant comes while the same request is resent.
+	// The deadline passes between building the request and sending it.
 	req := request("resent", 1)
 	req.InsertBefore = now + 5
 	e.goTo(now + 5)

@@ -7,9 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Event is one answered operation of a history in which operations follow one
-// another, with the record of its key right before and right after. Exactly
-// one of Request, Transition and Swap is set.
+// Event is one operation in a sequential history, with its result and the record before and after
+// it. Exactly one of Request, Transition and Swap is set.
 type Event struct {
 	Now           claim.Time
 	Before, After claim.Record
@@ -20,7 +19,7 @@ type Event struct {
 	Transition *claim.Transition
 	Reply      claim.Reply
 
-	Swap *claim.Swap // by the lease monitor or an operator; took effect where Before and After differ
+	Swap *claim.Swap // from the lease monitor or an operator; applied if Before and After differ
 }
 
 func (ev *Event) key() claim.Key {
@@ -33,9 +32,9 @@ func (ev *Event) key() claim.Key {
 	return ev.Swap.Key
 }
 
-// CheckInvariants checks I1 to I5 of the contract over a history. It knows only
-// what was answered, not how: that is what makes it worth having beside the
-// model. Sweeps need no event; they must not be visible.
+// CheckInvariants checks a history against the ownership, durability and resend invariants (I1 to
+// I5 in docs/guarantees.md). It uses only observed results, so it can also find bugs in the model.
+// Sweeps have no events, because they must not affect any decision.
 func CheckInvariants(history []Event) error {
 	keys := map[claim.Key]*keyHistory{}
 	for i := range history {
@@ -53,14 +52,14 @@ func CheckInvariants(history []Event) error {
 	return nil
 }
 
-// keyHistory is what the answers so far have promised about one key.
+// keyHistory tracks the guarantees that earlier responses gave for one key.
 type keyHistory struct {
-	fence   claim.Fence     // of the last grant
-	attempt claim.AttemptID // of the last grant
-	until   claim.Time      // the lease of the last grant; 0 once it ended
+	fence   claim.Fence     // the last grant's fencing token
+	attempt claim.AttemptID // the last grant's attempt
+	until   claim.Time      // the last grant's lease expiry; 0 if the grant has ended
 
-	done    *claim.Completion // acknowledged
-	expires claim.Time        // until when done is remembered
+	done    *claim.Completion // the acknowledged result
+	expires claim.Time        // done must be replayed until this time
 }
 
 func (k *keyHistory) check(ev *Event) error {
@@ -88,7 +87,7 @@ func (k *keyHistory) checkClaim(ev *Event) error {
 	switch a.Decision {
 	case claim.Granted:
 		return k.checkGrant(ev, changed)
-	case claim.Doubtful: // the attempt cap may have been written
+	case claim.Doubtful: // the claim may have put the record in doubt at the attempt cap
 		k.until = 0
 	case claim.Duplicate:
 		if changed {
@@ -104,13 +103,13 @@ func (k *keyHistory) checkClaim(ev *Event) error {
 	return nil
 }
 
-// checkReplay is I3.
+// checkReplay checks that a claim of a completed event returns the acknowledged result.
 func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	switch {
 	case a.Decision == claim.Mismatch:
 		return nil
 	case a.Decision == claim.Granted && a.Recorded && r.Attempt == k.attempt && r.Record.Same(k.done):
-		return nil // its own one-shot claim, whose reply was lost
+		return nil // a resend of the one-shot claim that stored the result
 	case a.Decision != claim.Duplicate:
 		return fmt.Errorf("I3: completed, but a claim is answered %s", a.Decision)
 	case a.Completion == nil || !a.Completion.Same(k.done) || !bytes.Equal(a.Completion.Body, k.done.Body):
@@ -119,7 +118,7 @@ func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	return nil
 }
 
-// checkSlide is the one change that a duplicate may make.
+// checkSlide checks that sliding retention only extended a completed record's expiry.
 func (k *keyHistory) checkSlide(ev *Event, allowed bool) error {
 	before, same := ev.Before, ev.After
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt
@@ -131,8 +130,8 @@ func (k *keyHistory) checkSlide(ev *Event, allowed bool) error {
 	return nil
 }
 
-// retained: an administrator had the record follow another policy. A shorter one is
-// the audited exception to I3; a lease is not touched, and nothing else is.
+// checkRetain checks that a policy change altered only the window, retention and expiry. An
+// administrator may shorten the time for which a result is replayed.
 func (k *keyHistory) checkRetain(ev *Event) error {
 	before, same := ev.Before, ev.After
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt

@@ -18,14 +18,14 @@ var keyCases = []testCase{
 	}},
 }
 
-// oddKeys are valid keys that a careless encoding, collation, pattern or
-// length would take for one another.
+// oddKeys returns distinct valid keys that a faulty encoding, collation, pattern match or
+// truncation would confuse.
 func oddKeys() []claim.Key {
 	pairs := [][2]string{
 		{"a", "b/c"}, {"a/b", "c"}, {"a", "b"}, {"ab", "c"}, {"a", "bc"}, {"ab", "ab"}, {"aba", "b"},
-		{"C", "e"}, {"c", "e"}, {"c", "E"}, // case
-		{"c", "e "}, {"c", " e"}, {"c", "e\t"}, {"c", "e\n"}, {"c", " "}, // space
-		{"c", "é"}, {"c", "e\u0301"}, // the same letter, composed and not
+		{"C", "e"}, {"c", "e"}, {"c", "E"}, // letter case
+		{"c", "e "}, {"c", " e"}, {"c", "e\t"}, {"c", "e\n"}, {"c", " "}, // whitespace
+		{"c", "é"}, {"c", "e\u0301"}, // composed and decomposed Unicode
 		{"c", "ß"}, {"c", "ss"}, {"c", "ﬀ"}, {"c", "ff"}, {"c", "İ"}, {"c", "i̇"},
 		{"c", "\u0001"}, {"c", "\u0001\u0001"}, {"c", "\u00ff"}, {"c", "\uffff"}, {"c", "\U0010ffff"}, {"c", "\ufeff"},
 		{"c", "'"}, {"c", "''"}, {"c", `"`}, {"c", `\`}, {"c", `\\`}, {"c", "%"}, {"c", "_"}, {"c", "$1"}, {"c", "--"},
@@ -43,8 +43,7 @@ func oddKeys() []claim.Key {
 	return keys
 }
 
-// differentKeys: each key has a record of its own, reads it back byte for
-// byte, and what happens to one leaves the others alone.
+// differentKeys checks that each key has an independent record and is read back unchanged.
 func differentKeys(e *env, keys []claim.Key) {
 	recs := make([]claim.Record, len(keys))
 	for i, k := range keys {

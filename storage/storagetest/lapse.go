@@ -18,7 +18,7 @@ var lapseCases = []testCase{
 		e.wantOverdue()
 		e.goTo(rec.LeaseUntil)
 		e.wantOverdue(rec)
-		e.goTo(rec.ExpiresAt.Add(100 * testRetention)) // under HOLD nothing expires unresolved
+		e.goTo(rec.ExpiresAt.Add(100 * testRetention)) // under HOLD, an unresolved record never expires
 		e.wantOverdue(rec)
 	}},
 	{"lapsed/what-is-found-and-what-not", func(e *env) {
@@ -28,11 +28,11 @@ var lapseCases = []testCase{
 				keys = append(keys, recs[i].Key)
 			}
 		}
-		e.wantOverdueOf(6, keys) // lapsing-hold and lapsing-capped
+		e.wantOverdueOf(6, keys) // the stateSpecs lapsing-hold and lapsing-capped
 		e.clock.Advance(testLease)
 		e.wantOverdueOf(12, keys) // live-hold and live-capped as well
 		e.clock.Advance(100 * testRetention)
-		e.wantOverdueOf(6, keys) // at the cap they are expired
+		e.wantOverdueOf(6, keys) // the records at the attempt cap have expired
 	}},
 	{"lapsed/at-the-cap-until-it-expires", func(e *env) {
 		req := request("a", 1)
@@ -149,8 +149,7 @@ func heldRequests(n int) []claim.Request {
 	return reqs
 }
 
-// lapsed walks every shard to its end, between steps calling meanwhile, and
-// returns what was found.
+// lapsed returns the overdue records of all shards.
 func (e *env) lapsed(step storage.LapseStep, betweenSteps func()) (all []claim.Record) {
 	e.Helper()
 	for step.Shard = range e.shards() {
@@ -176,7 +175,7 @@ func (e *env) lapsed(step storage.LapseStep, betweenSteps func()) (all []claim.R
 	return all
 }
 
-// lapsedStep is one step that must not fail.
+// lapsedStep calls Lapsed once and validates the result.
 func (e *env) lapsedStep(step storage.LapseStep) storage.Lapses {
 	e.Helper()
 	lapses, err := e.store.Lapsed(e.Context(), step)
@@ -193,7 +192,7 @@ func (e *env) lapsedStep(step storage.LapseStep) storage.Lapses {
 	return lapses
 }
 
-// wantOverdue demands that exactly these records are found, whatever the steps.
+// wantOverdue checks that Lapsed returns exactly these records.
 func (e *env) wantOverdue(want ...claim.Record) {
 	e.Helper()
 	limits := []int{1}
@@ -213,8 +212,7 @@ func (e *env) wantOverdue(want ...claim.Record) {
 	}
 }
 
-// wantOverdueOf demands what the rules call overdue of some keys, and that these
-// are n.
+// wantOverdueOf checks that n of the keys are overdue, and that Lapsed returns exactly those.
 func (e *env) wantOverdueOf(n int, keys []claim.Key) {
 	e.Helper()
 	var want []claim.Record

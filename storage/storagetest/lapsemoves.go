@@ -11,12 +11,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lapseMoves: a lease is found at its end as it is last, and no longer when it is
-// no more.
+// lapsedAfterWrites checks that Lapsed reflects every write that moves or ends a lease.
 func lapsedAfterWrites(e *env) {
 	for _, c := range []struct {
 		name  string
-		after bool // the lease is over by then
+		after bool // write after the lease has expired
 		move  func(rec claim.Record) claim.Record
 	}{
 		{"extended", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(extend(rec, time.Hour))) }},
@@ -62,8 +61,7 @@ func lapsedAfterWrites(e *env) {
 	}
 }
 
-// lapseRaces: between finding a record and putting it in doubt somebody else
-// writes. He wins, and nothing is found any more.
+// lapsedStaleSwap checks that a write between Lapsed and PutInDoubt makes PutInDoubt fail.
 func lapsedStaleSwap(e *env) {
 	for _, c := range []struct {
 		name string
@@ -99,8 +97,7 @@ func lapsedStaleSwap(e *env) {
 	}
 }
 
-// lapseSteps: each record comes once, by the end of its lease, also where many
-// end at the same instant.
+// lapseSteps checks that paging returns each record once, in order of lease expiry, even with ties.
 func lapseSteps(e *env) {
 	const n = 90
 	reqs := heldRequests(n)
@@ -143,9 +140,8 @@ func lapseAfter(e *env) {
 	}
 }
 
-// lapseRace: two monitors and the owners of what has lapsed side by side. A late
-// completion is taken whether the monitor was faster or not; what nobody completed
-// is in doubt in the end.
+// lapseRace races two lease monitors against workers that complete late. Every completion must be
+// accepted, and every other record must end up in doubt.
 func lapseRace(e *env) {
 	const n, monitors, owners = 200, 2, 4
 	recs := e.insert(heldRequests(n)...)
@@ -161,7 +157,7 @@ func lapseRace(e *env) {
 	for i := range owners {
 		owning.Go(func() {
 			<-begin
-			for j := i; j < n && errs[monitors+i] == nil; j += 2 * owners { // the others complete nothing
+			for j := i; j < n && errs[monitors+i] == nil; j += 2 * owners { // completes half of the records
 				found, err := e.store.Transition(ctx, []claim.Transition{complete(recs[j].Record, result("late"))})
 				if err == nil && !found[0].Applied {
 					err = fmt.Errorf("the completion of %s was refused", show(found[0].Record))
@@ -201,7 +197,7 @@ func monitorUntil(ctx context.Context, store storage.Store, shards int) error {
 	return nil
 }
 
-// monitorOnce puts all that is overdue in doubt.
+// monitorOnce puts every overdue record in doubt.
 func monitorOnce(ctx context.Context, store storage.Store, shards int) error {
 	for shard := range shards {
 		for step := (storage.LapseStep{Shard: shard, Limit: 10}); ; {

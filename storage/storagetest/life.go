@@ -44,7 +44,7 @@ var lifecycleCases = []testCase{
 		cancel()
 		for name, call := range everyMethod(e.store, rec) {
 			if name == "Stats" || name == "Ready" {
-				continue // may answer from memory
+				continue // these need no I/O and may ignore the context
 			}
 			if err := call(ctx); !errors.Is(err, context.Canceled) && !errors.Is(err, storage.ErrUnavailable) {
 				e.Errorf("%s after its context ended: error %v", name, err)
@@ -69,7 +69,7 @@ var lifecycleCases = []testCase{
 	}},
 }
 
-// everyMethod is one call of each method, by its name.
+// everyMethod returns a sample call for each of the main store methods, by name.
 func everyMethod(s storage.Store, rec claim.Record) map[string]func(context.Context) error {
 	other := requestFor(rec.Key, 2)
 	return map[string]func(context.Context) error{
@@ -108,8 +108,7 @@ func everyMethod(s storage.Store, rec claim.Record) map[string]func(context.Cont
 	}
 }
 
-// closedWhileCalled: calls under way finish or fail with a sentinel; nothing
-// hangs and nothing is half done.
+// closedWhileCalled checks that calls in flight during Close succeed or return a storage error.
 func closedWhileCalled(e *env) {
 	const callers, calls = 8, 50
 	errs := make([]error, callers)

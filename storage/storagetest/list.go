@@ -21,9 +21,8 @@ var listCases = []testCase{
 		e.wantList(storage.List{Tenant: testTenant}, keys...)
 	}},
 	{"list/order-spelt-out", func(e *env) {
-		// As above, but without a comparison that could be wrong itself: upper
-		// case before lower, a prefix before what it begins, bytes before any
-		// language's alphabet, the consumer before the event.
+		// Like the previous case, but with a literal order in case compareKeys is wrong. Keys sort
+		// bytewise, by consumer and then by event ID.
 		var keys []claim.Key
 		for _, p := range [][2]string{
 			{"B", "z"}, {"a", "B"}, {"a", "a"}, {"a", "a "}, {"a", "a-"}, {"a", "aa"}, {"a", "z"},
@@ -75,7 +74,7 @@ var listCases = []testCase{
 	}},
 }
 
-// page is one List that must not fail.
+// page calls List once and validates the result.
 func (e *env) page(l storage.List) storage.Page {
 	e.Helper()
 	page, err := e.store.List(e.Context(), l)
@@ -90,10 +89,10 @@ func (e *env) page(l storage.List) storage.Page {
 	return page
 }
 
-// pagesMax ends a list whose cursor makes no progress.
+// pagesMax stops a test whose cursor makes no progress.
 const pagesMax = 10_000
 
-// list reads all pages of l, between pages calling meanwhile.
+// list reads all pages of l.
 func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 	e.Helper()
 	var all []claim.Record
@@ -110,8 +109,7 @@ func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 	return nil
 }
 
-// wantList demands exactly keys, in this order, in pages of every size that
-// matters.
+// wantList checks that l returns exactly keys, in order, at several page sizes.
 func (e *env) wantList(l storage.List, keys ...claim.Key) {
 	e.Helper()
 	for _, limit := range []int{1, 2, 3, max(1, len(keys)-1), max(1, len(keys)), len(keys) + 1, listLimitMax} {
@@ -152,8 +150,8 @@ func listPrefixes(e *env) {
 	}
 }
 
-// listStates: the states that are asked for are those that decisions see. What
-// lapsed under HOLD is in doubt, whatever is written.
+// listStates checks that List filters by effective state. For example, an expired lease under HOLD
+// is in doubt, although it is stored as in progress.
 func listStates(e *env) {
 	recs := oneOfEach(e)
 	slices.SortFunc(recs, func(a, b claim.Record) int { return compareKeys(a.Key, b.Key) })
@@ -179,7 +177,7 @@ func listStates(e *env) {
 	}
 }
 
-// listTenants: not even a cursor of another tenant shows anything of it.
+// listTenants checks that List never returns another tenant's records, even with its cursor.
 func listTenants(e *env) {
 	tenants := []claim.TenantID{1, 2, 256}
 	want := map[claim.TenantID][]claim.Key{}

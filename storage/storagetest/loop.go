@@ -9,17 +9,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// claimRoundsMax bounds how often one claim looks again. Alone, two rounds are
-// enough for every decision.
+// claimRoundsMax bounds the rounds of one claim. Without contention, two are enough.
 const claimRoundsMax = 8
 
 var errUndecided = errors.New("claim: undecided; others keep changing the record")
 
-// Claim is the loop that answers claims, in its plainest form: insert or get,
-// decide, and where a swap is needed, replace and decide again, unless the answer
-// stood and what was stored is not what it was to become. server/arbiter
-// does the same for many callers at once; this one is for tests of stores. The
-// keys of reqs are distinct.
+// Claim is a minimal version of server/arbiter's claim loop, for store tests. It calls InsertOrGet
+// and decides. If the decision needs a swap, it calls Replace and decides again, except that a
+// failed Slide keeps the earlier decision. The keys of reqs must be distinct.
 func Claim(ctx context.Context, store storage.Store, reqs []claim.Request) ([]claim.Answer, error) {
 	answers := make([]claim.Answer, len(reqs))
 	insert, swaps := make([]int, 0, len(reqs)), map[int]claim.Swap{}
@@ -55,8 +52,7 @@ func Claim(ctx context.Context, store storage.Store, reqs []claim.Request) ([]cl
 	return nil, errUndecided
 }
 
-// round makes the trips that are due: at most one insert and one replace. It
-// returns what was found for each request that had one.
+// round sends at most one InsertOrGet and one Replace, and returns the results by request index.
 func round(ctx context.Context, store storage.Store, reqs []claim.Request, insert []int, swaps map[int]claim.Swap) (map[int]storage.Found, error) {
 	out := map[int]storage.Found{}
 	if len(insert) > 0 {
@@ -91,8 +87,7 @@ func round(ctx context.Context, store storage.Store, reqs []claim.Request, inser
 	return out, nil
 }
 
-// Move sends transitions and explains what the store did. The keys of ts are
-// distinct.
+// Move applies transitions and converts the results to replies. The keys must be distinct.
 func Move(ctx context.Context, store storage.Store, ts []claim.Transition) ([]claim.Reply, error) {
 	found, err := store.Transition(ctx, ts)
 	if err != nil {

@@ -1,9 +1,8 @@
-// Package storagetest is what every store is measured against: a model that is
-// obviously right, a conformance suite, random histories that run the same
-// script on several stores, and decorators that count calls and inject faults.
+// Package storagetest tests storage drivers. It has an in-memory reference model, a conformance
+// suite, random histories that compare stores with the model, and decorators that count calls and
+// inject faults.
 //
-// It is an ordinary package, not a test: `warifu conformance` ships the suite
-// to users.
+// The suite is not in _test files, because `warifu conformance` runs it too.
 package storagetest
 
 import (
@@ -22,15 +21,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// modelShards is more than one so that callers that forget to sweep all shards
-// are noticed.
+// modelShards exceeds one, to catch callers that sweep only the first shard.
 const modelShards = 3
 
 // listLimitMax bounds one page; see storage.List.
 const listLimitMax = 500
 
-// Model is the oracle: a map behind one mutex, and the pure rules. It prefers
-// being obviously right to being fast, and keeps nothing when it is dropped.
+// Model is the in-memory reference store. It applies the rules of package claim to a map under one
+// mutex, and favors simplicity over speed.
 type Model struct {
 	clock func() time.Time
 	grace time.Duration
@@ -38,23 +36,21 @@ type Model struct {
 	mu struct {
 		sync.Mutex
 		records map[claim.Key]claim.Record
-		high    claim.Time // store time never runs backwards
+		high    claim.Time // latest store time, which never decreases
 		closed  bool
 	}
 }
 
 var _ storage.Store = (*Model)(nil)
 
-// NewModel returns an empty model whose store time is that of clock, and which
-// keeps expired records for grace before it sweeps them.
+// NewModel returns an empty model that uses clock. Sweeps keep expired records for grace.
 func NewModel(clock func() time.Time, grace time.Duration) *Model {
 	m := &Model{clock: clock, grace: grace}
 	m.mu.records = map[claim.Key]claim.Record{}
 	return m
 }
 
-// Reopen closes m and returns a model that holds what m held, as a durable
-// store does after a restart.
+// Reopen simulates a restart. It closes m and returns a new model with the same contents.
 func (m *Model) Reopen() *Model {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,9 +105,8 @@ func (m *Model) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// perKey is every batch call: it refuses what no driver takes, reads the time
-// once, and shows each item the record of its key. do returns what is stored
-// afterwards, and whether that is what the call itself has written.
+// perKey implements a batch call. It validates the batch, reads the time once and calls do with
+// each item's record. do returns the resulting record and the value for Found.Applied.
 func perKey[I any](ctx context.Context, m *Model, items []I, key func(*I) claim.Key,
 	do func(*I, claim.Record, claim.Time) (claim.Record, bool),
 ) ([]storage.Found, error) {
@@ -132,8 +127,7 @@ func perKey[I any](ctx context.Context, m *Model, items []I, key func(*I) claim.
 	return out, nil
 }
 
-// begin refuses calls that must not be answered, and reads the store's time.
-// The mutex is held.
+// begin returns store time, or an error if ctx is done or the model is closed. m.mu is held.
 func (m *Model) begin(ctx context.Context) (claim.Time, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -193,9 +187,8 @@ func (m *Model) Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, erro
 	return out, nil
 }
 
-// List implements storage.Store. It selects by the state as decisions see it: a
-// lease that lapsed under HOLD is listed as in doubt before the lease monitor
-// has written so.
+// List implements storage.Store. It filters by effective state, so an expired lease under HOLD is
+// listed as in doubt even before the lease monitor updates it.
 func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -239,8 +232,7 @@ func selects(l *storage.List, rec *claim.Record, now claim.Time) bool {
 		(len(l.States) == 0 || slices.Contains(l.States, rec.Effective(now)))
 }
 
-// WithoutBody is rec as List shows it: the completion keeps everything but its
-// body.
+// WithoutBody returns rec without its result body, as List does.
 func WithoutBody(rec claim.Record) claim.Record {
 	if rec.Completion != nil && rec.Completion.Body != nil {
 		c := *rec.Completion
@@ -327,8 +319,7 @@ func encodeCursor(k claim.Key) []byte {
 	return fmt.Appendf(nil, "%s%d %q %q", cursorTag, k.Tenant, k.Consumer, k.EventID)
 }
 
-// decodeCursor refuses everything that encodeCursor did not make. No bytes are
-// the beginning.
+// decodeCursor is the strict inverse of encodeCursor. An empty cursor starts at the beginning.
 func decodeCursor(cursor []byte) (claim.Key, error) {
 	var k claim.Key
 	if len(cursor) == 0 {

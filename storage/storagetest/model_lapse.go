@@ -11,8 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Lapsed implements storage.Store. Its candidates are the overdue records of the
-// shard, by the ends of their leases.
+// Lapsed implements storage.Store. It returns the shard's overdue records by lease expiry.
 func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -52,7 +51,7 @@ func encodeLapse(rec claim.Record) []byte {
 	return append(fmt.Appendf(nil, "%d ", rec.LeaseUntil), encodeCursor(rec.Key)...)
 }
 
-// decodeLapse returns a record that is where the cursor is.
+// decodeLapse decodes a cursor into the Key and LeaseUntil of a record.
 func decodeLapse(cursor []byte) (rec claim.Record, err error) {
 	if len(cursor) == 0 {
 		return rec, nil

@@ -45,7 +45,7 @@ func (m *Model) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	return out, nil
 }
 
-// recordBytes is the size of a record that has its body.
+// recordBytes returns the size that Tally counts for rec, whose body must be loaded.
 func recordBytes(rec *claim.Record) int64 {
 	var body int64
 	if rec.Completion != nil {

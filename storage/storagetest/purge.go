@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// otherTenants lie around testTenant in every order of keys.
+// otherTenants sort on both sides of testTenant, to catch wrong range bounds.
 var otherTenants = []claim.TenantID{testTenant - 1, testTenant + 1, testTenant << 8, 1 << 40}
 
 var purgeCases = []testCase{
@@ -27,7 +27,7 @@ var purgeCases = []testCase{
 		e.wantScan(keysOfRecords(others)...)
 	}},
 	{"purge/results-go-too", func(e *env) {
-		// A record of the same key afterwards has its own result or none.
+		// A new record with the same key must not inherit the purged result.
 		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), ptr(claim.Completion{
 			Outcome: claim.Succeeded, Body: pattern(50_000, 1),
 		}.Summed()))))
@@ -46,7 +46,7 @@ var purgeCases = []testCase{
 		step := storage.TenantStep{Tenant: testTenant, Limit: 3}
 		for range 4 {
 			purged := e.purgeStep(step)
-			e.purgeStep(step) // its answer was lost
+			e.purgeStep(step) // a retry, as after a lost response
 			if step.Cursor = purged.Cursor; step.Cursor == nil {
 				e.Fatalf("%d records were purged in steps of %d", len(keys), step.Limit)
 			}
@@ -88,8 +88,7 @@ func (e *env) purgeStep(step storage.TenantStep) storage.Purged {
 	return purged
 }
 
-// purge runs all steps, between steps calling meanwhile, and returns how many
-// records went.
+// purge runs a purge to its end and returns the number of deleted records.
 func (e *env) purge(step storage.TenantStep, betweenSteps func()) (deleted int) {
 	e.Helper()
 	for range pagesMax {
@@ -111,7 +110,7 @@ func (e *env) wantPurged(step storage.TenantStep, want int) {
 	}
 }
 
-// wantGone: nothing of the tenant is found in any way.
+// wantGone checks that Get, List, Tally and Scan find no record of testTenant.
 func (e *env) wantGone(keys []claim.Key) {
 	e.Helper()
 	for len(keys) > 0 {
@@ -132,7 +131,7 @@ func (e *env) wantGone(keys []claim.Key) {
 	}
 }
 
-// otherTenantRecords are records of other tenants, with the same consumer and events.
+// otherTenantRecords inserts records for other tenants, with testTenant's consumer and event IDs.
 func otherTenantRecords(e *env) []claim.Record {
 	e.Helper()
 	var recs []claim.Record
@@ -169,8 +168,7 @@ func purgeKeys(e *env, n int) []claim.Key {
 	return keys
 }
 
-// purgeStates: whatever the state, also what no sweep ever deletes; and nothing
-// of others.
+// purgeStates checks that a purge deletes records in every state, and only those of its tenant.
 func purgeStates(e *env, limit int) {
 	others := otherTenantRecords(e)
 	var keys []claim.Key
@@ -185,8 +183,7 @@ func purgeStates(e *env, limit int) {
 	e.wantScan(keysOfRecords(others)...)
 }
 
-// purgeBesideClaims: others are answered as if nothing happened, and keep all
-// they were granted.
+// purgeDuringClaims checks that a purge does not affect other tenants' concurrent claims.
 func purgeDuringClaims(e *env) {
 	const rounds = 30
 	keys := purgeKeys(e, 100)

@@ -53,8 +53,7 @@ var raceCases = []testCase{
 	{"race/completion-against-takeover", raceCompletionAgainstTakeover},
 }
 
-// callConcurrently calls n goroutines at once, waits for all, and returns what each
-// was answered.
+// callConcurrently runs call on n goroutines and returns their results. Any error fails the test.
 func callConcurrently(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
 	e.Helper()
 	found, errs := make([][]storage.Found, n), make([]error, n)
@@ -98,8 +97,7 @@ func raceForOne(e *env, event string, n int) {
 	}
 }
 
-// raceKeyAfterKey: claimants walk over the same keys in step, so that they
-// meet at each, however fast the store is.
+// raceKeyAfterKey synchronizes the claimants before each key, so they race even on a fast store.
 func raceKeyAfterKey(e *env) {
 	const claimants, keys = 8, 200
 	var arrived atomic.Int64
@@ -109,7 +107,7 @@ func raceKeyAfterKey(e *env) {
 		for n := range keys {
 			arrived.Add(1)
 			for arrived.Load() < int64(claimants*(n+1)) {
-				runtime.Gosched() // whoever failed arrives all the same
+				runtime.Gosched() // cannot hang, because claimants continue after an error
 			}
 			f, err := e.store.InsertOrGet(e.Context(), []claim.Request{request(fmt.Sprint(n), i)})
 			all, failed = append(all, f...), errors.Join(failed, err)
@@ -124,8 +122,8 @@ func raceKeyAfterKey(e *env) {
 	}
 }
 
-// raceOverlapping: batches over the same keys in different orders neither wait
-// for each other for ever nor give a key two owners.
+// raceOverlapping checks that batches with the same keys in different orders neither deadlock nor
+// grant a key twice.
 func raceOverlapping(e *env) {
 	const claimants, keys, rounds = 8, 40, 4
 	seed := testseed.New(e)
@@ -153,8 +151,7 @@ func raceOverlapping(e *env) {
 	}
 }
 
-// oneApplied demands that exactly one of the calls has written, and that what
-// it wrote is what all others were shown.
+// oneApplied checks that exactly one call was applied, and that all calls returned its record.
 func oneApplied(e *env, found [][]storage.Found, mine func(i int, rec claim.Record) bool) {
 	e.Helper()
 	applied := 0
@@ -173,8 +170,7 @@ func oneApplied(e *env, found [][]storage.Found, mine func(i int, rec claim.Reco
 	}
 }
 
-// raceCompletionAgainstTakeover: at a lapsed lease the owner completes while
-// another takes over. Whoever is second must miss.
+// raceCompletionAgainstTakeover races a late completion against a takeover. Exactly one must win.
 func raceCompletionAgainstTakeover(e *env) {
 	const rounds = 20
 	recs := make([]claim.Record, rounds)

@@ -14,14 +14,14 @@ var reconcileCases = []testCase{
 	{"reconcile/one-of-many", reconcileConcurrently},
 }
 
-// unprotected is a run of that attempt that finished, and left nothing known.
+// unprotected returns a successful unprotected run by attempt n, without a result body.
 func unprotected(key claim.Key, n int, at claim.Time) claim.Run {
 	req := requestFor(key, n)
 	req.Record = claim.Completion{Outcome: claim.Succeeded, Omitted: claim.RanUnprotected}.RanAlone(at)
 	return claim.Run{Claim: req, Evidence: claim.Ran}
 }
 
-// reconcileRun looks, has the rules decide, and makes the write that they ask for.
+// reconcileRun reads the run's record, calls run.Reconcile and performs the resulting write.
 func reconcileRun(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
 	e.Helper()
 	found := e.get(run.Claim.Key)[0]
@@ -37,10 +37,10 @@ func reconcileRun(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
 	return step.Settlement, found
 }
 
-// reconcileStates settles runs of the record's own attempt and of another one with
-// every state that a store can hold, and demands what the rules make of it.
+// reconcileStates reconciles runs against records in every state, and compares the store's results
+// with the rules in package claim.
 func reconcileStates(e *env, age time.Duration) {
-	const runs = 4 // own and other, each with both kinds of evidence
+	const runs = 4 // same or other attempt, each with Ran and MayHaveRun
 	all := statesOf(e, runs)
 	e.clock.Advance(age)
 	for i := range all {
@@ -79,15 +79,14 @@ func reconcileOne(e *env, rec claim.Record, run *claim.Run) {
 	e.wantStored(stored)
 }
 
-// reconcileAbsent: of a key that nothing is known of a run is recorded, unless it
-// lies at or before the horizon when the store writes.
+// reconcileAbsent checks that a run without a record is stored, unless InsertBefore has passed.
 func reconcileAbsent(e *env) {
 	run := unprotected(request("a", 1).Key, 1, e.now())
 	run.Claim.InsertBefore = e.now()
 	if s, _ := reconcileRun(e, &run); s != claim.CannotTell {
 		e.Fatalf("too old: %v", s)
 	}
-	if f := e.insert(run.Claim)[0]; f.Record.State != claim.Absent { // it became so after the look
+	if f := e.insert(run.Claim)[0]; f.Record.State != claim.Absent { // the store must enforce the deadline too
 		e.Fatalf("too old, and stored: %+v", f.Record)
 	}
 	e.wantAbsent(run.Claim.Key)
@@ -107,7 +106,7 @@ func reconcileAbsent(e *env) {
 	}
 }
 
-// reconcileTogether: of many that ran the same event exactly one is recorded.
+// reconcileConcurrently checks that exactly one of many runs of an event is recorded.
 func reconcileConcurrently(e *env) {
 	const many = 16
 	found := callConcurrently(e, many, func(n int) ([]storage.Found, error) {

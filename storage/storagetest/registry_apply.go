@@ -83,7 +83,7 @@ var registryApplyCases = []registryCase{
 				e.Fatalf("%+v follows %+v, %v", b, a, err)
 			}
 			a = b
-			e.Registry = e.Reopen(e.T) // as another replica, which has not seen the time
+			e.Registry = e.Reopen(e.T) // like another server, which never saw the later time
 		}
 	}},
 	{"apply/sent-again-it-is-made-once", func(e *registryEnv) {
@@ -93,7 +93,7 @@ var registryApplyCases = []registryCase{
 		c.Findings = []registry.Write[registry.Finding]{registry.Put(aFinding(1))}
 		want := e.apply(c)
 		e.clock.Advance(time.Minute)
-		e.tombstone("a") // what was changed since does not matter
+		e.tombstone("a") // a later change must not affect the retry
 		before := e.snapshot()
 		for range 2 {
 			got, err := e.Apply(e.Context(), c)
@@ -276,7 +276,7 @@ var registryGuardCases = []registryCase{
 	{"guard/what-no-store-takes", registryInvalid},
 }
 
-// registryInvalid breaks each rule once.
+// registryInvalid violates each validation rule once.
 func registryInvalid(e *registryEnv) {
 	e.tenant()
 	for name, invalidate := range map[string]func(*registry.Change){

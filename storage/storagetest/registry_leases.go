@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// lease is a Lease call that must not fail.
+// lease calls Lease, and checks whether owner then holds the lease.
 func (e *registryEnv) lease(name, owner string, ttl time.Duration, want bool) registry.Lease {
 	e.Helper()
 	l, held, err := e.Lease(e.Context(), name, owner, ttl)
@@ -51,7 +51,7 @@ var registryLeaseCases = []registryCase{
 		}
 		e.lease("sweep/1", "me", time.Minute, false)
 		e.clock.Advance(2 * time.Minute)
-		again := e.lease("sweep/1", "you", time.Minute, true) // lapsed, and nobody else came
+		again := e.lease("sweep/1", "you", time.Minute, true) // the same owner reacquires its expired lease
 		if again.Fence <= yours.Fence {
 			e.Fatalf("%+v follows %+v", again, yours)
 		}
@@ -87,7 +87,7 @@ var registryLeaseCases = []registryCase{
 		e.save("sweep/1", mine.Fence-1, "no", false)
 		e.save("sweep/2", mine.Fence, "no", false)
 		e.clock.Advance(time.Hour)
-		e.save("sweep/1", mine.Fence, "second", true) // nobody took over
+		e.save("sweep/1", mine.Fence, "second", true) // expired, but not taken over
 		yours := e.lease("sweep/1", "you", time.Minute, true)
 		if string(yours.Cursor) != "second" {
 			e.Fatalf("cursor %q was handed over", yours.Cursor)

@@ -68,7 +68,7 @@ var registryListCases = []registryCase{
 		e.twoTenants()
 		var all []registry.Finding
 		for n := range 9 {
-			f := aFinding(9 - n) // IDs against the order of time
+			f := aFinding(9 - n) // later findings get smaller IDs
 			f.Tenant = claim.TenantID([]int{7, 8, 0}[n%3])
 			f.State = registry.FindingState(1 + n/3)
 			all = append(all, f)
@@ -179,7 +179,7 @@ func registryAudit(e *registryEnv) {
 			})
 		}
 		e.apply(c)
-		if n%2 == 1 { // two changes have one time
+		if n%2 == 1 { // pairs of changes share a timestamp
 			e.clock.Advance(time.Second)
 		}
 	}

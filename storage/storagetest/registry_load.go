@@ -112,7 +112,7 @@ var registryLoadCases = []registryCase{
 		see("k", t0.Add(registry.SeenGrain-time.Microsecond), t0)
 		see("k", t0.Add(registry.SeenGrain), t0.Add(registry.SeenGrain))
 		see("k", t0, t0.Add(registry.SeenGrain))
-		see("l", e.now().Add(time.Hour), e.now()) // not in the future
+		see("l", e.now().Add(time.Hour), e.now()) // a future time is clamped to now
 		wantEqual(e, e.snapshot(), before)
 		if err := e.Seen(e.Context(), nil); err != nil {
 			e.Fatalf("Seen of nothing: %v", err)
@@ -124,5 +124,4 @@ var registryLoadCases = []registryCase{
 	}},
 }
 
-// rowCount counts rows.
 func rowCount(c registry.Changes) int { return len(c.Tenants) + len(c.Consumers) + len(c.Keys) }

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// RegistryModel is the oracle of registries: maps behind one mutex.
+// RegistryModel is the in-memory reference implementation of registry.Registry.
 type RegistryModel struct {
 	clock func() time.Time
 
@@ -32,7 +32,7 @@ type RegistryModel struct {
 
 var _ registry.Registry = (*RegistryModel)(nil)
 
-// NewRegistryModel returns an empty model whose time is that of clock.
+// NewRegistryModel returns an empty model that uses clock.
 func NewRegistryModel(clock func() time.Time) *RegistryModel {
 	m := &RegistryModel{clock: clock}
 	m.mu.rows, m.mu.seen = map[registry.Ref]registry.Stored{}, map[string]claim.Time{}
@@ -105,7 +105,7 @@ func (m *RegistryModel) world(change registry.ID) *registry.World {
 	return w
 }
 
-// Backup returns what puts everything back as it is now.
+// Backup takes a snapshot of everything but the notes, and returns a function that restores it.
 func (m *RegistryModel) Backup() (restore func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -119,7 +119,7 @@ func (m *RegistryModel) Backup() (restore func()) {
 	}
 }
 
-// Scribble replaces the document of a row, and leaves what stands beside it.
+// Scribble overwrites a row's document but not its metadata, to simulate an unreadable row.
 func (m *RegistryModel) Scribble(ref registry.Ref, doc string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// putNote is a PutNote that must not fail; what it wrote.
+// putNote calls PutNote and returns the note that should now be stored.
 func (e *registryEnv) putNote(name, doc string, ttl time.Duration) registry.Note {
 	e.Helper()
 	if err := e.PutNote(e.Context(), name, []byte(doc), ttl); err != nil {
@@ -67,9 +67,9 @@ var registryNoteCases = []registryCase{
 	}},
 	{"note/takes-the-place-of-another", func(e *registryEnv) {
 		e.putNote("a/1", "one", time.Hour)
-		e.wantNotes("a/1", e.putNote("a/1", "two", time.Minute)) // it may end earlier
+		e.wantNotes("a/1", e.putNote("a/1", "two", time.Minute)) // a replacement may expire earlier
 		e.clock.Advance(time.Hour)
-		e.wantNotes("a/1", e.putNote("a/1", "three", time.Minute)) // over, or deleted: the name is free
+		e.wantNotes("a/1", e.putNote("a/1", "three", time.Minute)) // an expired note's name can be reused
 	}},
 	{"note/lives-on", func(e *registryEnv) {
 		n := e.putNote("a/1", "one", time.Minute)
@@ -85,15 +85,15 @@ var registryNoteCases = []registryCase{
 		other := e.putNote("a/2", "one", time.Hour)
 		two := e.swapNote("a/1", "one", "two", 2*time.Minute, true)
 		e.wantNotes("a/", two, other)
-		e.swapNote("a/1", "two", "two", time.Second, true) // it lasts longer than that
+		e.swapNote("a/1", "two", "two", time.Second, true) // a swap never shortens the TTL
 		e.wantNotes("a/", two, other)
 		e.swapNote("a/1", "one", "three", time.Hour, false)
 		e.swapNote("a/3", "one", "two", time.Hour, false)
 		e.wantNotes("a/", two, other)
 		e.clock.Advance(time.Second)
-		e.wantNotes("a/", e.swapNote("a/1", "one", "two", 2*time.Minute, true), other) // asked again
+		e.wantNotes("a/", e.swapNote("a/1", "one", "two", 2*time.Minute, true), other) // a retry succeeds
 		e.clock.Advance(2 * time.Minute)
-		e.swapNote("a/1", "two", "three", time.Hour, false) // it is over
+		e.swapNote("a/1", "two", "three", time.Hour, false) // the note has expired
 		e.dropNote("a/2")
 		e.swapNote("a/2", "one", "two", time.Hour, false)
 		e.wantNotes("a/")

@@ -14,7 +14,7 @@ const (
 	raceWriters = 4
 )
 
-// runConcurrently runs n functions at once and waits for all.
+// runConcurrently runs f on n goroutines and waits for them.
 func runConcurrently(n int, f func(i int)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})
@@ -100,8 +100,8 @@ var registryRaceCases = []registryCase{
 	}},
 }
 
-// registryReader lets writers write while a reader follows. Each change writes
-// two rows with one note: the reader must never see one without the other.
+// registryReader polls Load during concurrent writes. Each change writes two rows, and the reader
+// must never see one without the other.
 func registryReader(e *registryEnv) {
 	e.tenant()
 	start := e.load(0).Revision

@@ -16,19 +16,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// RegistryHandle is an open registry and the way to open it again.
+// RegistryHandle is an open registry that a test can restart.
 type RegistryHandle struct {
 	registry.Registry
-	// Reopen ends the registry, as a crash where the driver can simulate one,
-	// and opens what it has made durable.
+	// Reopen restarts the registry, simulating a crash if the driver can.
 	Reopen func(t T) registry.Registry
 }
 
-// RegistryOpener opens a fresh, empty registry whose time is clock's. It ends
-// the test where it cannot, and cleans up with it.
+// RegistryOpener opens an empty registry that uses clock, or fails the test. It registers its
+// cleanup with t.
 type RegistryOpener func(t T, clock *Clock) RegistryHandle
 
-// registryCase is one rule of a registry, or a few that share their setting.
 type registryCase struct {
 	name string
 	run  func(*registryEnv)
@@ -45,8 +43,7 @@ func allRegistryCases() []registryCase {
 	return all
 }
 
-// RunRegistry runs the conformance suite of registries, each case in parallel on
-// a registry of its own.
+// RunRegistry runs the registry conformance suite. Cases run in parallel on separate registries.
 func RunRegistry(t *testing.T, open RegistryOpener) {
 	t.Helper()
 	for _, c := range allRegistryCases() {
@@ -73,7 +70,7 @@ func RunRegistryCases(ctx context.Context, w io.Writer, open RegistryOpener) err
 // noStore is the Opener of cases that open their own store.
 func noStore(T, *Clock, time.Duration) storage.Store { return nil }
 
-// runSerially runs such cases and writes a line for each.
+// runSerially runs cases that open their own store, and writes a PASS or FAIL line for each.
 func runSerially(ctx context.Context, w io.Writer, suite string, cases []testCase) error {
 	failed := 0
 	for _, c := range cases {
@@ -95,7 +92,7 @@ func runSerially(ctx context.Context, w io.Writer, suite string, cases []testCas
 	return nil
 }
 
-// registryEnv is one case with its registry.
+// registryEnv is the fixture of one registry test case.
 type registryEnv struct {
 	T
 	RegistryHandle
@@ -105,7 +102,7 @@ type registryEnv struct {
 
 func (e *registryEnv) now() claim.Time { return claim.FromTime(e.clock.Now()) }
 
-// id returns the n-th of many IDs.
+// id returns a distinct ID for each n.
 func id(n int) registry.ID {
 	var i registry.ID
 	i[0] = 0xd1
@@ -113,13 +110,13 @@ func id(n int) registry.ID {
 	return i
 }
 
-// change is a fresh, audited change.
+// change returns a change with a new ID and one audit entry.
 func (e *registryEnv) change() registry.Change {
 	e.changes++
 	return registry.Change{ID: id(e.changes), Audit: []registry.AuditEntry{{Actor: "key-1", Action: "test", Tenant: 7}}}
 }
 
-// apply is an Apply that must be made.
+// apply calls Apply, which must succeed.
 func (e *registryEnv) apply(c registry.Change) registry.Applied {
 	e.Helper()
 	a, err := e.Apply(e.Context(), c)
@@ -132,8 +129,8 @@ func (e *registryEnv) apply(c registry.Change) registry.Applied {
 	return a
 }
 
-// wantRejected demands that c is refused with a conflict over ref, or as invalid
-// where ref is nil, and that nothing is changed by it.
+// wantRejected checks that c changes nothing, and fails with a conflict on ref or, if ref is nil,
+// with a validation error.
 func (e *registryEnv) wantRejected(c registry.Change, ref *registry.Ref) {
 	e.Helper()
 	before := e.snapshot()
@@ -153,7 +150,6 @@ func (e *registryEnv) wantRejected(c registry.Change, ref *registry.Ref) {
 	}
 }
 
-// registrySnapshot is what a registry shows.
 type registrySnapshot struct {
 	Changes  registry.Changes
 	Audit    []registry.AuditEntry
@@ -170,7 +166,7 @@ func (e *registryEnv) snapshot() registrySnapshot {
 	}
 }
 
-// load is a Load that must not fail, in a fixed order.
+// load calls Load, which must succeed, and sorts the rows.
 func (e *registryEnv) load(since registry.Revision) registry.Changes {
 	e.Helper()
 	c, err := e.Load(e.Context(), since)
@@ -181,7 +177,7 @@ func (e *registryEnv) load(since registry.Revision) registry.Changes {
 	return c
 }
 
-// tenant makes tenant 7 and returns it as it was read.
+// tenant creates tenant 7 and returns its stored row.
 func (e *registryEnv) tenant() registry.Tenant {
 	e.Helper()
 	c := e.change()
@@ -190,7 +186,7 @@ func (e *registryEnv) tenant() registry.Tenant {
 	return e.load(0).Tenants[0]
 }
 
-// consumer makes a consumer of tenant 7 and returns it as it was read.
+// consumer creates a consumer of tenant 7 and returns its stored row.
 func (e *registryEnv) consumer(name string) registry.Consumer {
 	e.Helper()
 	c := e.change()
@@ -229,10 +225,9 @@ func asJSON(v any) string {
 	return string(b)
 }
 
-// deepEqual compares all fields, errors in them included: they are of one make.
+// deepEqual also compares error fields structurally, which is safe as the same code creates them.
 func deepEqual[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
 
-// wantEqual demands that two rows are the same in all fields.
 func wantEqual[R any](e *registryEnv, got, want R) {
 	e.Helper()
 	if !deepEqual(got, want) {

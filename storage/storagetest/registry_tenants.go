@@ -24,7 +24,7 @@ var registryTenantCases = []registryCase{
 		e.wantRejected(c, &ref)
 		e.Registry = e.Reopen(e.T)
 		e.wantRejected(c, &ref)
-		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, "seven"))} // the name is free
+		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, "seven"))} // the name can be reused, unlike the ID
 		e.apply(c)
 	}},
 	{"tenants/names-are-unique-while-they-live", func(e *registryEnv) {
@@ -71,7 +71,7 @@ var registryTenantCases = []registryCase{
 			e.wantRejected(c, nil)
 		}
 		c := e.change()
-		c.Tenants = []registry.Write[registry.Tenant]{registry.Delete(t)} // too early
+		c.Tenants = []registry.Write[registry.Tenant]{registry.Delete(t)} // requires the state TenantDeleted
 		e.wantRejected(c, nil)
 		t = e.toState(t, registry.TenantDeleted)
 		c = e.change()
@@ -83,14 +83,14 @@ var registryTenantCases = []registryCase{
 		t := e.tenant()
 		v := e.consumer("a")
 		t = e.toState(t, registry.TenantDeleting)
-		e.consumer("b") // not yet
+		e.consumer("b") // still allowed in TenantDeleting
 		e.toState(t, registry.TenantDeleted)
 		e.wantCreatesRejected(registry.TenantRef(7))
 		ref := registry.TenantRef(7)
 		c := e.change()
 		c.Consumers = []registry.Write[registry.Consumer]{registry.Put(v)}
 		e.wantRejected(c, &ref)
-		c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(v)} // the purge may
+		c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(v)} // the purge job must still be able to delete rows
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
 		e.apply(c)
 	}},
@@ -110,7 +110,7 @@ var registryTenantCases = []registryCase{
 	}},
 }
 
-// toState writes the tenant with another state and returns it as it was read.
+// toState sets the tenant's state and returns its stored row.
 func (e *registryEnv) toState(t registry.Tenant, s registry.TenantState) registry.Tenant {
 	e.Helper()
 	t.State = s
@@ -126,7 +126,7 @@ func (e *registryEnv) toState(t registry.Tenant, s registry.TenantState) registr
 	return t
 }
 
-// dropTenant takes tenant 7 to its end.
+// dropTenant marks tenant 7 as deleted and then deletes its row.
 func (e *registryEnv) dropTenant() {
 	e.Helper()
 	t := e.toState(e.load(0).Tenants[0], registry.TenantDeleted)
@@ -135,7 +135,7 @@ func (e *registryEnv) dropTenant() {
 	e.apply(c)
 }
 
-// wantCreatesRejected tries to make something for tenant 7.
+// wantCreatesRejected checks that no consumer, key or finding can be created for tenant 7.
 func (e *registryEnv) wantCreatesRejected(ref registry.Ref) {
 	e.Helper()
 	for _, fill := range []func(*registry.Change){

@@ -9,17 +9,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Scribbler is an open registry in which documents can be replaced by what this
-// version cannot read, as another version or a hand in the database would: what
-// stands beside them stays.
+// Scribbler is an open registry whose stored documents a test can overwrite, to simulate a newer
+// version or a manual edit. Row and Audit must leave the metadata unchanged.
 type Scribbler struct {
 	RegistryHandle
 	Row   func(t T, ref registry.Ref, doc string)
 	Audit func(t T, e registry.AuditEntry, doc string)
 }
 
-// RunRegistryUnreadable demands that a row which cannot be read stops nobody but
-// its owner: whatever reads rows has the others, and names it.
+// RunRegistryUnreadable checks that reads report an undecodable row and still return the others.
 func RunRegistryUnreadable(t *testing.T, open func(t T, clock *Clock) Scribbler) {
 	t.Helper()
 	for _, c := range []struct {
@@ -39,15 +37,16 @@ func RunRegistryUnreadable(t *testing.T, open func(t T, clock *Clock) Scribbler)
 	}
 }
 
-// newerConsumer is what a later version might write: a length of time as text.
+// newerConsumer imitates a later version that stores a duration as a string.
 const newerConsumer = `{"tenant":7,"name":"a","window_ns":"1h"}`
 
-// badDocs are documents that no row has.
+// badDocs are invalid documents for consumer "a" of tenant 7.
 var badDocs = []string{
 	``, `{`, `null`, `[]`, `{"tenant":7}`, newerConsumer, `{"tenant":7,"name":"b"}`, `{"tenant":8,"name":"a"}`, `{"tenant":7,"name":"a"}x`, "\xff\x00",
 }
 
-// populate has tenant 7 with the consumers a and b and the keys k and l.
+// populate creates tenant 7 with consumers a and b and keys k and l. It returns the revision at
+// which only the tenant existed.
 func (e *registryEnv) populate() (before registry.Revision) {
 	e.Helper()
 	e.tenant()
@@ -60,7 +59,7 @@ func (e *registryEnv) populate() (before registry.Revision) {
 	return before
 }
 
-// wantUnreadable demands that of what is loaded since a revision exactly ref is unreadable.
+// wantUnreadable checks that Load(since) reports ref as the only unreadable row.
 func (e *registryEnv) wantUnreadable(since registry.Revision, ref registry.Ref) registry.Changes {
 	e.Helper()
 	c := e.load(since)
@@ -109,7 +108,7 @@ func unreadableRecovers(e *registryEnv, s Scribbler) {
 	}
 }
 
-// unreadableStays: with whatever version, it is refused; its neighbours are not.
+// unreadableStays checks that an unreadable row cannot be overwritten, while other rows can.
 func unreadableStays(e *registryEnv, s Scribbler) {
 	e.populate()
 	rows := e.load(0)
@@ -152,7 +151,7 @@ func unreadableDeleted(e *registryEnv, s Scribbler) {
 	if again := e.consumer("a"); again.Version != fault.Head.Version+2 {
 		e.Fatalf("%+v", again)
 	}
-	// A tenant is deleted by its state.
+	// An unreadable tenant can be overwritten only to start its deletion.
 	s.Row(e.T, registry.TenantRef(7), `{`)
 	row := aTenant(7, "seven")
 	row.Head = e.wantUnreadable(0, registry.TenantRef(7)).Unreadable[0].Head

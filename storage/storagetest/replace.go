@@ -38,7 +38,7 @@ var replaceCases = []testCase{
 		if f := e.replace(swapOf(claim.Redate, e.granted(request("a", 1)), nil))[0]; f.Applied {
 			e.Fatalf("an ordinary lease was redated: %s", show(f.Record))
 		}
-		// A server grants such a lease only under a clock that is ahead.
+		// A lease this long occurs only if the clock was ahead when it was granted.
 		req := request("b", 1)
 		req.Lease = 2 * claim.LeaseMax
 		want := e.granted(req)
@@ -61,8 +61,7 @@ var replaceCases = []testCase{
 		e.wantStored(longer)
 	}},
 	{"replace/fences-grow-without-time", func(e *env) {
-		// Grants within one microsecond of each other: the fence must not wait
-		// for the clock.
+		// Fencing tokens must increase even if the clock does not advance.
 		rec := e.granted(request("a", 1))
 		for i := range 20 {
 			req := request("a", i+2)
@@ -87,7 +86,7 @@ var replaceCases = []testCase{
 		a, b := e.granted(request("a", 1)), e.granted(request("b", 1))
 		reqB := request("b", 2)
 		found := e.replace(
-			swapOf(claim.TakeOver, b, &reqB), // live
+			swapOf(claim.TakeOver, b, &reqB), // the lease is still live
 			swapOf(claim.ResolveRetry, a, nil),
 			swapOf(claim.Forget, claim.Fresh(ptr(request("c", 1)), e.now(), 0), nil), // absent
 		)
@@ -123,15 +122,14 @@ var swapKinds = []claim.SwapKind{
 	claim.Retain,
 }
 
-// replaceMatrix: each kind with fence and version current, behind and ahead;
-// for another attempt and for the record's own, with and without an outcome;
-// and with an insert-before that has just come or is about to.
+// replaceMatrix tests each swap kind with a current, lower and higher fencing token and version,
+// and with each of its requestVariants.
 func replaceMatrix(e *env) {
 	var ops []build[claim.Swap]
 	for _, kind := range swapKinds {
 		editRequest := otherAttempt
 		switch kind {
-		case claim.RecordOwn: // always comes with an outcome
+		case claim.RecordOwn: // this kind requires a result
 			editRequest = ownOneShot
 		case claim.Retain:
 			editRequest = shorter
@@ -156,10 +154,10 @@ func replaceMatrix(e *env) {
 		})
 }
 
-// requestEdit changes a request for a record at an instant.
+// requestEdit adjusts a request that is sent for rec at the given time.
 type requestEdit func(r *claim.Request, rec *claim.Record, at claim.Time)
 
-// requestVariants are who else asks for a swap of each kind.
+// requestVariants lists the additional requests to test for each swap kind.
 var requestVariants = map[claim.SwapKind][]requestEdit{
 	claim.BeginAnew: {ownAttempt, oneShot, ownOneShot, justTooOld, soonTooOld},
 	claim.TakeOver:  {ownAttempt, oneShot, ownOneShot},
@@ -197,7 +195,7 @@ func swapBy(kind claim.SwapKind, editRecord func(*claim.Record), editRequest req
 		if kind == claim.ResolveComplete {
 			s.Result = result("resolved")
 		}
-		s.Window, s.Retention = req.Policy.Window, req.Policy.Retention // of Retain
+		s.Window, s.Retention = req.Policy.Window, req.Policy.Retention // used only by Retain
 		return s
 	}
 }

@@ -49,7 +49,7 @@ var roundTripCases = []testCase{
 		}
 	}},
 	{"round-trip/a-result-belongs-to-its-grant", func(e *env) {
-		// A body of an earlier life must not come back in a later one.
+		// A recreated record must not inherit the expired record's body.
 		old := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("old"))))
 		e.goTo(old.ExpiresAt)
 		req := request("a", 2)
@@ -63,8 +63,7 @@ var roundTripCases = []testCase{
 	}},
 }
 
-// pattern is n bytes that no compression makes small and no offset error
-// leaves the same.
+// pattern returns n pseudorandom bytes, which do not compress and which expose offset errors.
 func pattern(n, seed int) []byte {
 	out := make([]byte, n)
 	x := uint32(seed)*2654435761 + 1
@@ -77,7 +76,7 @@ func pattern(n, seed int) []byte {
 	return out
 }
 
-// fullRequests are requests at the ends of every field's range.
+// fullRequests returns requests with boundary values in every field.
 func fullRequests() []claim.Request {
 	least := request("least", 1)
 	least.Digests, least.Policy = nil, claim.Policy{Window: claim.WindowMin, Retention: claim.WindowMin, HoldMax: claim.LeaseMin}
@@ -108,7 +107,7 @@ func fullRequests() []claim.Request {
 	return []claim.Request{least, most, unordered}
 }
 
-// fullCompletions are completions at the ends of every field's range.
+// fullCompletions returns completions with boundary values in every field.
 func fullCompletions() []*claim.Completion {
 	empty := claim.Completion{Outcome: claim.Succeeded}.Summed()
 	rejected := claim.Completion{Outcome: claim.Rejected, ContentType: strings.Repeat("t", claim.ContentTypeMax), Body: []byte{0}}.Summed()

@@ -29,10 +29,9 @@ type T interface {
 	TempDir() string
 }
 
-// Opener opens a fresh, empty store whose time is clock's, jumps included, and
-// which sweeps nothing within grace of its expiry. It ends the test where it
-// cannot, and registers the store's end with t.Cleanup: Close twice must do no
-// harm.
+// Opener opens an empty store, or fails the test. The store must follow clock even if it jumps, and
+// use grace as its sweep grace period. Opener closes it in t.Cleanup, and must tolerate a store
+// that the test has already closed.
 type Opener func(t T, clock *Clock, grace time.Duration) storage.Store
 
 // Option changes a run of the suite.
@@ -40,15 +39,12 @@ type Option func(*options)
 
 type options struct{ except map[string]string }
 
-// Except leaves out the named case. The reason is printed: an exception is
-// part of what a driver says about itself. A name that no case has fails the
-// run.
+// Except skips the named case and prints the reason. An unknown name fails the run.
 func Except(name, reason string) Option {
 	return func(o *options) { o.except[name] = reason }
 }
 
-// testCase is one rule, or a few that share their setting. It gets a store of
-// its own.
+// testCase is one conformance test. Each gets a new store.
 type testCase struct {
 	name string
 	run  func(*env)
@@ -143,10 +139,10 @@ func RunCases(ctx context.Context, w io.Writer, open Opener, opts ...Option) err
 	return nil
 }
 
-// standaloneT is the T of RunCases. The suite reports from the goroutine of the case
-// only, so nothing here is locked.
+// standaloneT implements T for RunCases. It has no lock, so a case should report from one goroutine
+// at a time.
 type standaloneT struct {
-	ctx     context.Context //nolint:containedctx // what Context returns
+	ctx     context.Context //nolint:containedctx // returned by Context
 	name    string
 	log     strings.Builder
 	failed  bool
@@ -166,7 +162,7 @@ func runStandalone(ctx context.Context, c testCase, open Opener) *standaloneT {
 	return p
 }
 
-// guarded runs f so that Fatalf can end it, and a panic fails the case only.
+// guarded runs f on a separate goroutine, so that Fatalf or a panic ends only f.
 func (p *standaloneT) guarded(f func()) {
 	done := make(chan struct{})
 	go func() {

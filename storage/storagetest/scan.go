@@ -91,7 +91,7 @@ var scanCases = []testCase{
 				return fmt.Errorf("insert during a scan: %+v", found)
 			}
 			if len(seen) > 2*len(reqs) {
-				return errStop // new keys may be seen, without end
+				return errStop // the scan may keep finding the new keys
 			}
 			return nil
 		})
@@ -106,7 +106,7 @@ var scanCases = []testCase{
 	}},
 }
 
-// wantScan demands that a scan calls with exactly these keys.
+// wantScan checks that Scan visits exactly these keys.
 func (e *env) wantScan(keys ...claim.Key) {
 	e.Helper()
 	seen := map[claim.Key]bool{}

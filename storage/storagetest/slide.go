@@ -12,7 +12,7 @@ var slideCases = []testCase{
 		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(20<<10, 1)}.Summed()
 		for i, c := range []*claim.Completion{result("inline"), &large, large.Without(claim.TooLarge)} {
 			done := e.mustApply(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
-			for range 2 { // what was slid can be slid
+			for range 2 { // an expiry can slide repeatedly
 				e.clock.Advance(time.Hour)
 				slid := e.mustApply(e.replace(swapOf(claim.Slide, done, nil)))
 				done.Version, done.ExpiresAt = done.Version+1, e.now().Add(testRetention)
@@ -53,10 +53,10 @@ var slideCases = []testCase{
 	{"slide/as-long-as-duplicates-come", slideWithDuplicates},
 }
 
-// slideOn: duplicates that keep coming keep an event for three times its
-// retention, with few writes; once they stop, it is forgotten.
+// slideWithDuplicates checks that regular duplicates keep a record alive for three retention
+// periods with few writes, and that it expires once they stop.
 func slideWithDuplicates(e *env) {
-	const each, retentions = 20, 3 // duplicates in a retention: fewer would be a write each
+	const each, retentions = 20, 3 // enough duplicates per period that not all of them cause a write
 	done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 	fixed := e.mustApply(e.transition(complete(e.granted(request("fixed", 1)), result("two"))))
 	again, plain := request("a", 2), request("fixed", 2)

@@ -11,11 +11,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// shortLease lapses while the leases of the other states live.
+// shortLease expires while leases of testLease are still live.
 const shortLease = 2 * time.Second
 
-// stateSpec says how a key gets into a state: a first claim, what follows at
-// once, and what follows when shortLease is over.
+// stateSpec is a recipe for a record state. claim edits the first request, the steps in then run
+// immediately, and the steps in later run after shortLease has expired.
 type stateSpec struct {
 	name  string
 	claim func(*claim.Request)
@@ -23,7 +23,7 @@ type stateSpec struct {
 	later []step
 }
 
-// step does the same to many records of distinct keys.
+// step applies one write to each record and returns the updated records.
 type step func(e *env, recs []claim.Record) []claim.Record
 
 var stateSpecs = []stateSpec{
@@ -59,8 +59,7 @@ func completeAll(e *env, recs []claim.Record) []claim.Record {
 	})
 }
 
-// swapAll grants to the second attempt where the kind takes over, and to the
-// record's own where it renews.
+// swapAll returns a step that applies a swap as attempt 2, or as the record's owner for Renew.
 func swapAll(kind claim.SwapKind) step {
 	return func(e *env, recs []claim.Record) []claim.Record {
 		return inBatches(e, recs, e.replace, func(rec claim.Record) claim.Swap {
@@ -91,9 +90,8 @@ func inBatches[I any](e *env, recs []claim.Record, send func(...I) []storage.Fou
 	return out
 }
 
-// statesOf brings copies keys into each state that a store can hold, and
-// returns the records as stored, state by state. It moves the clock by
-// shortLease.
+// statesOf creates copies records for each of stateSpecs, and returns them grouped by spec. It
+// advances the clock by shortLease.
 func statesOf(e *env, copies int) [][]claim.Record {
 	e.Helper()
 	all := make([][]claim.Record, len(stateSpecs))
@@ -130,16 +128,14 @@ func oneOfEach(e *env) []claim.Record {
 	return slices.Concat(statesOf(e, 1)...)
 }
 
-// cell is one operation on a record in one state at one instant, on a key of
-// its own.
+// cell is one combination of time, record state and operation. Each cell has a separate key.
 type cell[O any] struct {
 	at  claim.Time
 	rec claim.Record
 	op  O
 }
 
-// instantsOf are where the guards on a record change their minds; those in
-// the past are left out.
+// instantsOf returns the current time, and the future times at and around rec's deadlines.
 func instantsOf(e *env, rec claim.Record) []claim.Time {
 	all := []claim.Time{
 		e.now(), rec.LeaseUntil - 1, rec.LeaseUntil, rec.LeaseUntil + 1, rec.HoldUntil,
@@ -148,15 +144,14 @@ func instantsOf(e *env, rec claim.Record) []claim.Time {
 	return slices.DeleteFunc(all, func(at claim.Time) bool { return at < e.now() })
 }
 
-// instantsMax is how many instants a record has at most.
+// instantsMax is the maximum length of instantsOf's result.
 const instantsMax = 9
 
-// build makes an operation for a record in its state, to be run at an instant.
+// build creates the operation to run on rec at the given time.
 type build[O any] func(rec claim.Record, at claim.Time) O
 
-// matrix runs every operation on every state at every instant, in batches in
-// the order of time, and compares what the store did with the pure rule. With the
-// race detector it is a share of the operations.
+// matrix runs every operation on every state at every instant, in time order, and compares the
+// store's results with rule. Under the race detector it samples the operations.
 func matrix[O any](e *env, ops []build[O], send func(...O) []storage.Found,
 	rule func(op *O, cur *claim.Record, now claim.Time) (claim.Record, bool),
 ) {
@@ -202,7 +197,7 @@ func runCells[O any](e *env, cells []cell[O], send func(...O) []storage.Found,
 		if !applied {
 			want = c.rec
 		} else if want.Fence > c.rec.Fence && found[i].Record.Fence > want.Fence {
-			want.Fence = found[i].Record.Fence // a store may know a floor
+			want.Fence = found[i].Record.Fence // a store may issue a larger token
 		}
 		if found[i].Applied != applied || !SameRecord(found[i].Record, want) || !SameRecord(stored[i].Record, want) {
 			e.Fatalf("%s, %+v, lease %+v, expiry %+v from now\napplied %t, want %t\nanswer %s\nstored %s\nwant   %s",

@@ -43,7 +43,7 @@ var sweepCases = []testCase{
 	}},
 	{"sweep/expiry-that-moved-is-found-again", sweepMoved},
 	{"sweep/expiry-that-moved-counts-once", func(e *env) {
-		// Nobody swept when the first expiry was due: both are now.
+		// No sweep runs in between, so all of the record's past expiries are due at once.
 		rec := e.granted(request("a", 1))
 		for range 3 {
 			e.goTo(rec.ExpiresAt.Add(e.grace / 2))
@@ -55,8 +55,8 @@ var sweepCases = []testCase{
 		e.wantAbsent(rec.Key)
 	}},
 	{"sweep/expiry-that-came-nearer-is-found", func(e *env) {
-		// Begun anew under a much shorter retention while the old expiry lies
-		// far ahead: its new expiry must be indexed, not the old one.
+		// Recreate the record with a much shorter retention. The sweep must use the new, earlier
+		// expiry.
 		req := request("a", 1)
 		req.Policy.Retention = 100 * testRetention
 		gone := e.mustApply(e.replace(swapOf(claim.Forget, e.mustApply(e.transition(release(e.granted(req)))), nil)))
@@ -121,7 +121,7 @@ var sweepCases = []testCase{
 	}},
 }
 
-// garbageCursors are cursors that no store hands out.
+// garbageCursors returns cursors that every store must reject.
 func garbageCursors() [][]byte {
 	return [][]byte{[]byte("x"), []byte("garbage"), {0}, {0xff}, slices.Repeat([]byte{0xff}, 64), slices.Repeat([]byte("a"), 4096)}
 }
@@ -135,7 +135,7 @@ func (e *env) shards() int {
 	return stats.Shards
 }
 
-// sweepStep is one Sweep that must not fail.
+// sweepStep calls Sweep once and validates the result.
 func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	e.Helper()
 	swept, err := e.store.Sweep(e.Context(), s)
@@ -150,11 +150,10 @@ func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	return swept
 }
 
-// sweepStepsMax ends a sweep whose cursor makes no progress.
+// sweepStepsMax stops a test whose cursor makes no progress.
 const sweepStepsMax = 20_000
 
-// sweepAll sweeps every shard to its end, between steps calling meanwhile, and
-// returns how many records were deleted.
+// sweepAll sweeps every shard to its end, and returns the number of deleted records.
 func (e *env) sweepAll(limit int, betweenSteps func()) int {
 	e.Helper()
 	deleted, steps := 0, 0
@@ -176,8 +175,7 @@ func (e *env) sweepAll(limit int, betweenSteps func()) int {
 	return deleted
 }
 
-// wantSwept demands that a whole sweep deletes exactly n records, and that
-// there is nothing left to sweep then.
+// wantSwept checks that a full sweep deletes n records, and that a second one deletes none.
 func (e *env) wantSwept(n int) {
 	e.Helper()
 	if got := e.sweepAll(storage.SweepLimitMax, func() {}); got != n {
@@ -188,8 +186,8 @@ func (e *env) wantSwept(n int) {
 	}
 }
 
-// sweepStates: at the end of each record's grace it goes, or, in doubt, stays
-// for ever; a moment earlier nothing goes.
+// sweepStates checks that each record is deleted exactly when its grace period ends, unless it is
+// in doubt.
 func sweepStates(e *env) {
 	recs := oneOfEach(e)
 	slices.SortFunc(recs, func(a, b claim.Record) int { return int(a.ExpiresAt - b.ExpiresAt) })
@@ -216,8 +214,7 @@ func sweepStates(e *env) {
 	}
 }
 
-// sweepMoved: what was written late is kept for as long as its new expiry
-// says, and found then.
+// sweepMoved checks that a record whose expiry was extended is swept at the new time only.
 func sweepMoved(e *env) {
 	for _, c := range []struct {
 		name string
@@ -254,8 +251,7 @@ func sweepMoved(e *env) {
 	}
 }
 
-// sweepDry: a dry run finds what a sweep then deletes, step by step too, and
-// leaves it as it is; what is not due it leaves out.
+// sweepDry checks that a dry run counts exactly the due records and deletes none.
 func sweepDry(e *env) {
 	const n = 50
 	recs := e.insert(manyRequests(n)...)
@@ -296,8 +292,7 @@ func sweepDry(e *env) {
 	e.wantStored(young)
 }
 
-// sweepAfter: a pass deletes what expires at After or later. What expired well
-// before is not looked at, and stays for a pass from the head.
+// sweepAfter checks that a sweep skips records that expired well before Sweep.After.
 func sweepAfter(e *env) {
 	const n = 40
 	old := e.granted(request("old", 1))

@@ -8,11 +8,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// SweepBetween runs what may happen to a record between the moment at which a
-// sweep finds it and the moment at which it deletes it, at and around the instant
-// from which it may go. The model, which does both at once, says what is stored
-// then. between has do called once, by the next sweep of s that has found
-// something that is due; do calls s itself. Nil takes that back.
+// SweepBetween tests writes that occur after a sweep finds a record and before it deletes it. It
+// runs them around the time at which the record becomes due, and compares the result with the
+// model.
+//
+// between must install a hook, so that the next sweep of s that finds a due record calls do once
+// before deleting. do calls s itself. A nil do removes the hook.
 func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do func())) {
 	t.Helper()
 	for _, from := range betweenStates {
@@ -29,7 +30,7 @@ func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do fu
 	}
 }
 
-// betweenStates are what may be found.
+// betweenStates are the states in which the sweep finds the record.
 var betweenStates = []struct {
 	name string
 	make func(e *env, rec claim.Record) claim.Record
@@ -44,7 +45,7 @@ var betweenStates = []struct {
 	}},
 }
 
-// betweenActions are what may happen. Whether the rules let it happen is theirs.
+// betweenActions are the interleaved operations. Some are rejected in some states.
 var betweenActions = []struct {
 	name string
 	do   func(e *env, rec claim.Record)
@@ -66,7 +67,7 @@ var betweenActions = []struct {
 	}},
 }
 
-// claimAs is a claim as it is decided: insert, decide, and replace what may be.
+// claimAs runs one claim: it inserts, decides, and applies the swap if there is one.
 func (e *env) claimAs(req claim.Request) {
 	e.Helper()
 	f := e.insert(req)[0]
@@ -77,11 +78,11 @@ func (e *env) claimAs(req claim.Request) {
 
 type betweenCase struct {
 	*env
-	late claim.Time // the sweep, after the first instant at which it is due
+	late claim.Time // time of the sweep, relative to when the record becomes due
 	what string
 }
 
-// run does the same on the store, between the halves of a sweep, and on a model.
+// run performs act in the middle of the store's sweep and before the model's, and compares them.
 func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(*env, claim.Record), between func(storage.Store, func())) {
 	b.Helper()
 	model := &env{T: b.T, clock: b.clock, grace: b.grace, store: NewModel(b.clock.Now, b.grace)}
@@ -96,7 +97,7 @@ func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(
 	do := func() { done = true; act(b.env, recs[0]) }
 	between(b.store, do)
 	b.sweepAll(storage.SweepLimitMax, func() {})
-	if !done { // it was found by no sweep: so be it, a moment before it is due
+	if !done { // allowed only if the record was not due yet
 		if b.late >= 0 {
 			b.Fatalf("%s: nothing was found", b.what)
 		}
@@ -106,13 +107,13 @@ func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(
 	act(model, recs[1])
 	model.sweepAll(storage.SweepLimitMax, func() {})
 	b.compare(model, recs[0])
-	// Whatever there is goes in its time, and nothing is left for the next case.
+	// Expire and sweep any remaining record, so that the next case starts empty.
 	b.goTo(b.now().Add(100 * testRetention))
 	b.sweepAll(storage.SweepLimitMax, func() {})
 	b.wantAbsent(key("a"))
 }
 
-// compare demands that the store has what the model has, by other fences.
+// compare checks that the store matches the model. Fencing tokens only have to increase.
 func (b *betweenCase) compare(model *env, was claim.Record) {
 	b.Helper()
 	got, want := b.get(key("a"))[0].Record, model.get(key("a"))[0].Record

@@ -16,8 +16,7 @@ var sweepRaceCases = []testCase{
 	{"sweep/race-with-writers", sweepRace},
 }
 
-// sweepRevived: between two steps records that were candidates are completed,
-// begun anew or deleted. What was written in the meantime stays.
+// sweepRevived checks that expired records survive if they are rewritten between sweep steps.
 func sweepRevived(e *env) {
 	const n = 60
 	recs := e.insert(manyRequests(n)...)
@@ -27,7 +26,7 @@ func sweepRevived(e *env) {
 		if next >= n {
 			return
 		}
-		rec := recs[n-1-next].Record // the order of candidates is the store's own
+		rec := recs[n-1-next].Record // may already be deleted, because the sweep order depends on the store
 		var f storage.Found
 		if next++; next%2 == 0 {
 			f = e.transition(complete(rec, result("late")))[0]
@@ -42,14 +41,14 @@ func sweepRevived(e *env) {
 	for _, want := range revived {
 		e.wantStored(want)
 	}
-	// What is found by the next sweep was behind the cursor; nothing else is left.
+	// A second sweep deletes any records that the first one passed over.
 	deleted += e.sweepAll(storage.SweepLimitMax, func() {})
 	if deleted+len(revived) != n {
 		e.Fatalf("%d deleted and %d revived of %d", deleted, len(revived), n)
 	}
 }
 
-// sweepRace: the same while sweepers and writers run side by side.
+// sweepRace is like sweepRevived, with concurrent sweepers and writers.
 func sweepRace(e *env) {
 	const rounds, n, sweepers, writers = 2, 200, 2, 4
 	shards := e.shards()
@@ -86,7 +85,7 @@ func sweepRace(e *env) {
 	}
 }
 
-// wantRevived: what a writer was told is stored, and nothing else is.
+// wantRevived checks that exactly the rewritten records survive a full sweep.
 func wantRevived(e *env, recs []claim.Record, revived []map[claim.Key]claim.Record) {
 	e.Helper()
 	e.sweepAll(storage.SweepLimitMax, func() {})
@@ -106,8 +105,7 @@ func wantRevived(e *env, recs []claim.Record, revived []map[claim.Key]claim.Reco
 // reviveAttempt is an attempt that none of the records has.
 const reviveAttempt = 10_000
 
-// revive writes to records that are being swept, from the last to the first,
-// and returns what each write that found its record, or inserted one, stored.
+// revive rewrites recs in reverse order during a sweep, and returns the records that it stored.
 func revive(ctx context.Context, store storage.Store, recs []claim.Record) (map[claim.Key]claim.Record, error) {
 	revived := map[claim.Key]claim.Record{}
 	for i := range recs {
@@ -120,7 +118,7 @@ func revive(ctx context.Context, store storage.Store, recs []claim.Record) (map[
 			found, err = store.Transition(ctx, []claim.Transition{complete(rec, result("late"))})
 		case 1:
 			found, err = store.Replace(ctx, []claim.Swap{swapOf(claim.BeginAnew, rec, &req)})
-		default: // stored, unless the expired record is in the way still
+		default: // succeeds only if the record has already been swept
 			found, err = store.InsertOrGet(ctx, []claim.Request{req})
 		}
 		if err != nil {

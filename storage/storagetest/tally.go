@@ -80,7 +80,7 @@ var tallyCases = []testCase{
 		added := 0
 		got := e.tally(storage.TenantStep{Tenant: testTenant, Limit: 3}, func() {
 			if added++; added > 2*n {
-				return // what is added may be counted, without end
+				return // stop adding, or the tally might never finish
 			}
 			e.granted(requestFor(claim.Key{Tenant: testTenant, Consumer: "r", EventID: fmt.Sprint(added)}, 1))
 			e.granted(requestFor(claim.Key{Tenant: testTenant, Consumer: "z", EventID: fmt.Sprint(added)}, 1))
@@ -91,7 +91,7 @@ var tallyCases = []testCase{
 	}},
 }
 
-// tally sums all steps, between steps calling meanwhile.
+// tally runs a tally to its end and sums the counts.
 func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]storage.Counts {
 	e.Helper()
 	sum := map[string]storage.Counts{}
@@ -121,7 +121,7 @@ func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]sto
 	return nil
 }
 
-// wantRecords demands that the records of a step add up to its counts.
+// wantRecords checks that the records of a step add up to its counts.
 func (e *env) wantRecords(step storage.TenantStep, tallied *storage.Tallied) {
 	e.Helper()
 	sum := map[string]storage.Counts{}
@@ -133,7 +133,7 @@ func (e *env) wantRecords(step storage.TenantStep, tallied *storage.Tallied) {
 	}
 }
 
-// wantTally demands these counts in steps of every size that matters.
+// wantTally checks the tenant's counts at several step sizes.
 func (e *env) wantTally(tenant claim.TenantID, want map[string]storage.Counts) {
 	e.Helper()
 	n, unfinished := 0, map[string]storage.Counts{}
@@ -156,7 +156,7 @@ func (e *env) wantTally(tenant claim.TenantID, want map[string]storage.Counts) {
 	}
 }
 
-// wantOne demands that the only record is counted as want says.
+// wantOne checks the counts of a store whose only record is event "a".
 func (e *env) wantOne(want storage.Counts) {
 	e.Helper()
 	rec := e.get(key("a"))[0].Record
@@ -172,7 +172,7 @@ func (e *env) wantOne(want storage.Counts) {
 	}
 }
 
-// tallyStates: what decisions see, not what is written.
+// tallyStates checks that Tally counts by effective state rather than stored state.
 func tallyStates(e *env) {
 	want := map[string]storage.Counts{}
 	later := map[string]storage.Counts{}
@@ -201,12 +201,12 @@ func tallyStates(e *env) {
 		}
 	}
 	e.wantTally(testTenant, want)
-	e.clock.Advance(100 * testRetention) // only what is in doubt does not expire
+	e.clock.Advance(100 * testRetention) // all records expire, except those in doubt
 	e.wantTally(testTenant, later)
 }
 
-// tallyBytes spells the unit out: 200, the key, digests with a byte for their
-// number and for each length, the same of metadata, and the body as it is kept.
+// tallyBytes pins the size formula: 200 bytes plus the key, digests, content type, metadata and
+// stored body. Digests and metadata add one byte for their count and one for each length.
 func tallyBytes(e *env) {
 	grant := func(consumer string, ds ...claim.Digest) claim.Record {
 		req := requestFor(claim.Key{Tenant: testTenant, Consumer: consumer, EventID: "0123456789"}, 1)
@@ -229,7 +229,7 @@ func tallyBytes(e *env) {
 	}.Summed()))))
 	e.mustApply(e.replace(swapOf(claim.Forget, forgotten, nil)))
 
-	const completed = 1 // metadata says how much there is of it
+	const completed = 1 // the byte for the metadata count
 	want := map[string]storage.Counts{
 		"none":      {Live: 1, Bytes: 200 + 4 + 10},
 		"two":       {Live: 1, Bytes: 200 + 3 + 10 + 1 + (1 + 3 + 1 + 5) + (1 + 1 + 1 + 1)},
@@ -262,8 +262,8 @@ func tallyTenants(e *env) {
 	e.wantTally(3, nil)
 }
 
-// refusesBadSteps: limits out of bounds, and cursors that are none or another
-// tenant's.
+// wantBadStepsRejected checks that call rejects invalid limits, malformed cursors and another
+// tenant's cursor.
 func (e *env) wantBadStepsRejected(call func(storage.TenantStep) (cursor []byte, err error)) {
 	e.Helper()
 	for i := range 3 {

@@ -52,9 +52,9 @@ var transitionCases = []testCase{
 		req := request("a", 2)
 		second := e.mustApply(e.replace(swapOf(claim.TakeOver, first, &req)))
 		mixed := first
-		mixed.AttemptID = second.AttemptID // its attempt, but the earlier fence
+		mixed.AttemptID = second.AttemptID // current attempt, stale fencing token
 		other := second
-		other.AttemptID = first.AttemptID // its fence, but the earlier attempt
+		other.AttemptID = first.AttemptID // current fencing token, stale attempt
 		for _, stale := range []claim.Record{first, mixed, other} {
 			for _, t := range []claim.Transition{complete(stale, result("stale")), extend(stale, time.Hour), release(stale)} {
 				f := e.transition(t)[0]
@@ -99,8 +99,8 @@ var transitionCases = []testCase{
 
 func ptr[V any](v V) *V { return &v }
 
-// transitionMatrix: each kind by the owner, by another attempt with the fence,
-// and by the attempt with another fence.
+// transitionMatrix sends each transition as the owner, with a wrong attempt ID, and with a wrong
+// fencing token.
 func transitionMatrix(e *env) {
 	var ops []build[claim.Transition]
 	for _, owner := range []func(*claim.Record){
@@ -110,7 +110,7 @@ func transitionMatrix(e *env) {
 		func(rec *claim.Record) { rec.Fence++ },
 	} {
 		for _, makeTransition := range []func(claim.Record) claim.Transition{
-			// The first is what is stored already, where the record is completed.
+			// For a completed record, this first result equals the stored one.
 			func(rec claim.Record) claim.Transition { return complete(rec, result("of "+rec.Key.EventID)) },
 			func(rec claim.Record) claim.Transition { return complete(rec, result("another")) },
 			func(rec claim.Record) claim.Transition { return extend(rec, time.Second) },

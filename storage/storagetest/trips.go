@@ -10,14 +10,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Caller is a loop whose trips are counted: one claim and one transition,
-// alone, through whatever batches them.
+// Caller is the claim loop that Trips tests. Each function sends a single request.
 type Caller struct {
 	Claim      func(context.Context, claim.Request) (claim.Answer, error)
 	Transition func(context.Context, claim.Transition) (claim.Reply, error)
 }
 
-// PlainCaller is the loop of this package.
+// PlainCaller returns a Caller that uses this package's Claim and Move.
 func PlainCaller(_ T, store storage.Store) Caller {
 	return Caller{
 		Claim: func(ctx context.Context, r claim.Request) (claim.Answer, error) {
@@ -37,11 +36,11 @@ func PlainCaller(_ T, store storage.Store) Caller {
 	}
 }
 
-// tripRow is one budget: on a record that was granted to attempt 1 at Start
-// and then prepared, the claim of attempt by takes trips.
+// tripRow is the round-trip budget of one scenario. Attempt 1 claims the event, prepare runs, and
+// then the measured claim must return want in exactly trips store calls.
 type tripRow struct {
 	name    string
-	first   func(*claim.Request) // nil: nothing is stored
+	first   func(*claim.Request) // edits the first claim; nil skips it
 	prepare func(e *env, rec claim.Record)
 	attempt int
 	edit    func(*claim.Request)
@@ -90,9 +89,8 @@ var tripRows = []tripRow{
 	}, attempt: 2, want: claim.Granted, trips: 2},
 }
 
-// Trips tests that a loop takes the trips to the store that are budgeted, and
-// no more. newCaller makes the loop on a store; it registers the loop's end
-// with t.Cleanup.
+// Trips checks the number of store round trips that a claim loop uses for each decision. newCaller
+// starts the loop on a store, and stops it in t.Cleanup.
 func Trips(t *testing.T, newCaller func(T, storage.Store) Caller) {
 	t.Helper()
 	for _, row := range tripRows {
@@ -134,8 +132,8 @@ func countClaim(e *env, newCaller func(T, storage.Store) Caller, store storage.S
 	}
 }
 
-// tripsLostRace: between its two trips somebody else is granted the released
-// key. What the second trip returns is enough to answer.
+// tripsLostRace has another attempt take the key between a claim's two round trips. The claim must
+// not need a third.
 func tripsLostRace(e *env, newCaller func(T, storage.Store) Caller) {
 	rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 	racing := NewFaulty(e.store, func(_ context.Context, c Call) Fault {

@@ -1,4 +1,4 @@
-// Package crashdisk is a file system in memory whose machine can lose power.
+// Package crashdisk provides an in-memory file system that simulates power failures.
 package crashdisk
 
 import (
@@ -7,19 +7,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Disk is vfs.MemFS with one fault mended. Link and ReuseForWrite of v2.1.7 take
-// the lock that CrashClone waits for twice: a CrashClone that comes between the
-// two stops everybody for good. Here neither is under way while a clone is made.
+// Disk is vfs.MemFS with a workaround for a deadlock in Pebble v2.1.7. Link and ReuseForWrite take
+// a read lock twice, and deadlock if CrashClone requests the write lock in between.
 type Disk struct {
 	*vfs.MemFS
-	cloneMu sync.RWMutex // held by what takes MemFS's lock twice; a clone excludes it
+	cloneMu sync.RWMutex // keeps CrashClone from overlapping Link or ReuseForWrite
 }
 
-// New makes an empty disk.
+// New returns an empty disk.
 func New() *Disk { return &Disk{MemFS: vfs.NewCrashableMem()} }
 
-// CrashClone returns what a loss of power could leave of the disk: all that was
-// synced, and of the rest as much as the configuration says.
+// CrashClone returns the disk's state after a power failure. It has all synced data, and the
+// fraction of unsynced data that cfg specifies.
 func (d *Disk) CrashClone(cfg vfs.CrashCloneCfg) *Disk {
 	d.cloneMu.Lock()
 	defer d.cloneMu.Unlock()
