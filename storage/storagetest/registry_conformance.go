@@ -5,13 +5,11 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"reflect"
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -65,31 +63,6 @@ func RunRegistryCases(ctx context.Context, w io.Writer, open RegistryOpener) err
 		}})
 	}
 	return runSerially(ctx, w, "registry", cases)
-}
-
-// noStore is the Opener of cases that open their own store.
-func noStore(T, *Clock, time.Duration) storage.Store { return nil }
-
-// runSerially runs cases that open their own store, and writes a PASS or FAIL line for each.
-func runSerially(ctx context.Context, w io.Writer, suite string, cases []testCase) error {
-	failed := 0
-	for _, c := range cases {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		p, verdict := runStandalone(ctx, c, noStore), "PASS"
-		if p.failed {
-			verdict = "FAIL"
-			failed++
-		}
-		if _, err := fmt.Fprintf(w, "%s %s\n%s", verdict, c.name, p.log.String()); err != nil {
-			return err
-		}
-	}
-	if failed > 0 {
-		return fmt.Errorf("%w: %d of %d %s cases failed", ErrFailed, failed, len(cases), suite)
-	}
-	return nil
 }
 
 // registryEnv is the fixture of one registry test case.
