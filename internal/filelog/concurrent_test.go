@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/internal/filelog/disktest"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
@@ -161,4 +162,41 @@ func TestQueueBound(t *testing.T) {
 	if taken != 1+fit {
 		t.Errorf("%d taken, want %d", taken, 1+fit)
 	}
+}
+
+// afterRemoveFS calls hook after it has unlinked a file.
+type afterRemoveFS struct {
+	*disktest.FS
+	hook func()
+}
+
+func (f *afterRemoveFS) Remove(path string) error {
+	defer f.hook()
+	return f.FS.Remove(path)
+}
+
+func TestReadWhileFileIsUnlinked(t *testing.T) {
+	t.Parallel()
+	fsys := &afterRemoveFS{FS: disktest.New()}
+	l := openOn(t, fsys)
+	fill(t, l, 0, 1)
+	done := make(chan struct{})
+	fsys.hook = func() {
+		go func() {
+			defer close(done)
+			for _, err := range l.All(0) {
+				if err != nil {
+					t.Errorf("All during Remove: %v", err)
+				}
+			}
+		}()
+		select {
+		case <-done:
+		case <-time.After(100 * time.Millisecond): // the reader may wait for Remove
+		}
+	}
+	if err := l.Remove(1); err != nil {
+		t.Fatal(err)
+	}
+	<-done
 }

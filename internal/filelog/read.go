@@ -97,7 +97,11 @@ func (l *Log) read(seg *segment, after Cursor) ([]Found, error) {
 	return batches, nil
 }
 
+// hasSegment reports whether a file should exist. It waits for a running Remove, which unlinks
+// each file before it updates the list.
 func (l *Log) hasSegment(first Cursor) bool {
+	l.files.Lock()
+	defer l.files.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.mu.segments {
