@@ -333,7 +333,7 @@ func (y *syncer) syncFrame(group []*commit) {
 	}
 }
 
-// stop syncs what is queued and closes the log.
+// stop syncs the queued commits and closes the log.
 func (y *syncer) stop() error {
 	y.mu.Lock()
 	y.mu.stopped = true

@@ -18,18 +18,18 @@ import (
 )
 
 // keyFamily matches the declaration of a key prefix, or of a family below one.
-var keyFamily = regexp.MustCompile(`\b(\w+Prefix|admin\w+)(?:\s+byte)?\s*=\s*(?:byte\()?'.'|\{(\w+Prefix, '.')`)
+var keyFamily = regexp.MustCompile(`\b(\w+Prefix|tag\w+)(?:\s+byte)?\s*=\s*(?:byte\()?'.'|\{(\w+Prefix, '.')`)
 
 // A new kind of key must be added to Export and Import, or listed here as
 // something that a copy need not carry.
 func TestCopyKnowsEveryKeyPrefix(t *testing.T) {
 	t.Parallel()
-	copied := []string{"recordPrefix", "bodyPrefix", "adminPrefix", "adminMeta", "adminRow", "adminAudit", "adminSeen", "adminNote", "adminActivity"}
+	copied := []string{"recordPrefix", "bodyPrefix", "registryPrefix", "tagState", "tagRow", "tagAudit", "tagKeyUsed", "tagNote", "tagActivity"}
 	rebuilt := []string{
-		"indexPrefix", "metaPrefix", "metaPrefix, 'i'", "metaPrefix, 'u'",
-		"adminLabel", "adminByOwner", "adminByTime", "adminAll", "adminProof",
+		"expiryPrefix", "metaPrefix", "metaPrefix, 'i'", "metaPrefix, 'u'",
+		"tagLabel", "tagByOwner", "tagByTime", "tagAuditByTime", "tagProof",
 	}
-	dropped := []string{"adminLease"}
+	dropped := []string{"tagLease"}
 
 	files, err := filepath.Glob("*.go")
 	if err != nil {

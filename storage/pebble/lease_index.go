@@ -137,7 +137,7 @@ func (s *Store) loadLeases(ctx context.Context) error {
 	return nil
 }
 
-// loadLeases pauses for leasesRest after each leasesStep keys.
+// loadLeases pauses for leasesPause after each leasesStep keys.
 const (
 	leasesStep  = 64 * scanPauseEvery
 	leasesPause = 64 * pauseDuration

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestPace: tables that are written in the background rest once for restEvery bytes,
+// TestPace: tables that are written in the background rest once for pauseEvery bytes,
 // less often where compactions begin to be behind, and not at all where they are,
 // or memory fills fast or waits. Nothing else rests.
 func TestPace(t *testing.T) {
