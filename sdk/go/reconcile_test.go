@@ -378,3 +378,13 @@ func TestJournalOutlivesItsClient(t *testing.T) {
 		t.Errorf("%d of 3 ran: %v", ran, f.reconciled())
 	}
 }
+
+func TestLostRunsErrorNamesTheOptionAndTheFlag(t *testing.T) {
+	t.Parallel()
+	text := (&JournaledError{Entries: 2}).Error()
+	for _, want := range []string{"WithJournal", "warifu proxy --journal"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q does not mention %s", text, want)
+		}
+	}
+}

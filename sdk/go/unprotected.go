@@ -255,7 +255,7 @@ type JournaledError struct {
 
 // Error reports how many runs remain and where they are stored.
 func (e *JournaledError) Error() string {
-	where := "lost because the journal was in memory (see WithJournal)"
+	where := "lost because the journal was in memory (to keep it on disk, use WithJournal or warifu proxy --journal)"
 	if e.Path != "" {
 		where = "kept in " + e.Path + " and will be reconciled by the next client that opens it"
 	}
