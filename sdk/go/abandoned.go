@@ -75,7 +75,7 @@ func (t *abandonedTable) remove(e *Event, attempts ...*Grant) {
 func (c *Client) reclaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, answer *Claim) *Error {
 	first := s
 	first.wait = 0 // an abandoned attempt never finishes
-	if err := c.pending.claim(ctx, e, first, record, answer); err != nil || answer.Local {
+	if err := c.claimWithPending(ctx, e, first, record, answer); err != nil || answer.Local {
 		return err
 	}
 	decision := answer.Decision
@@ -93,7 +93,7 @@ func (c *Client) reclaim(ctx context.Context, e *Event, s claimSettings, record 
 		c.abandoned.remove(e, g)
 	}
 	s.known, *answer = true, Claim{}
-	return c.pending.claim(ctx, e, s, record, answer)
+	return c.claimWithPending(ctx, e, s, record, answer)
 }
 
 // releaseAbandoned releases g if it holds the event. Repeating its claim reveals the

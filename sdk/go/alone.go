@@ -7,8 +7,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// Claims that are made alone, and grants that find nobody.
-
 // returnOrphan gives back a grant whose caller left before it came. Nobody acted
 // under it, and nobody can ask for it again: its attempt ID was never told.
 // Left alone it would block the event for a lease, or put it in doubt.

@@ -61,6 +61,6 @@ func (c *Client) tripEnded(ctx context.Context, trip breaker.Trip, err *Error) {
 		trip.Left()
 	default:
 		trip.Answered()
-		c.reconciler.heard()
+		c.onResponse()
 	}
 }

@@ -68,6 +68,8 @@ type batcher[I, R any] struct {
 	send func(context.Context, []*call[I, R]) ([]R, error)
 	// failure is the error of one reply; nil when it has none.
 	failure func(R) *Error
+	// onResults reports each request to the retry budget before its callers wake.
+	onResults func(succeeded int, failed []*Error)
 	// orphan, if set, gets the calls that were answered after their callers left.
 	orphan func(*call[I, R])
 
@@ -88,7 +90,7 @@ func newBatcher[I any, R interface{ GetError() *warifuv1.ItemError }](
 ) *batcher[I, R] {
 	b := &batcher[I, R]{
 		op: op, client: c, itemsMax: cfg.batching.ItemsMax, senders: cfg.batching.Senders,
-		send: send, failure: failedReply[R](op),
+		send: send, failure: failedReply[R](op), onResults: c.budget.settle,
 	}
 	b.pool.New = func() any { return &call[I, R]{done: make(chan struct{}, 1)} }
 	return b
@@ -343,7 +345,7 @@ func (b *batcher[I, R]) exchange(batch []*call[I, R]) {
 		silent = failed[0]
 	}
 	b.client.tripEnded(context.Background(), trip, silent)
-	b.client.budget.settle(len(batch)-len(failed), failed)
+	b.onResults(len(batch)-len(failed), failed)
 	for _, c := range batch {
 		b.wake(c)
 	}

@@ -221,7 +221,7 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	if abandoned := c.abandoned.find(e); abandoned != nil {
 		err = c.reclaim(ctx, e, s, record, abandoned, answer)
 	} else {
-		err = c.pending.claim(ctx, e, s, record, answer)
+		err = c.claimWithPending(ctx, e, s, record, answer)
 	}
 	// After an error of another operation, the attempt may carry a pending completion.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.ours && record == nil {
@@ -246,9 +246,6 @@ func (c *Client) ask(ctx context.Context, e *Event, s claimSettings, record *war
 	*answer, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	call.item.forget()
 	c.claims.put(call)
-	if err == nil && answer.Stored.Omitted == BatchBudget {
-		*answer = c.fetch(ctx, e, s, record, *answer)
-	}
 	return err
 }
 

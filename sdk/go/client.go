@@ -62,6 +62,7 @@ type Client struct {
 	denied      *holding.Table // keys that the server recently declined to grant
 	unprotected *unprotected
 	reconciler  *reconciler
+	onResponse  func() // lets the transport notify the reconciler that the server is reachable
 
 	deadlines deadlines
 	keepers   sync.Pool // of *keeper whose timer never fired
@@ -123,6 +124,7 @@ func (c *Client) prepare(cfg *config) (err error) {
 		return err
 	}
 	c.reconciler = newReconciler(c, cfg.reconciled)
+	c.onResponse = c.reconciler.heard
 	if c.unprotected, err = newUnprotected(cfg); err != nil {
 		return err
 	}

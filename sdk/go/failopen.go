@@ -41,6 +41,9 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		s.closed = s.closed || c.knows(e, s.attemptID, policy) || c.barred(e, &s) || c.unprotected.closed.Load()
 	}
 	err := c.ask(ctx, e, s, record, answer)
+	if err == nil && s.wait == 0 && answer.Stored.Omitted == BatchBudget {
+		*answer = c.fetch(ctx, e, s, record, *answer)
+	}
 	if err != nil || answer.Decision == Unprotected {
 		*answer, err = c.unanswered(ctx, e, &s, record, c.policies.settled(ctx, k), err)
 		return err

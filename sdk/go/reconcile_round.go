@@ -12,8 +12,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// One request of the reconciler, and what its answers settle.
-
 // step is what a round did.
 type step struct {
 	more    bool // there may be runs left

@@ -96,21 +96,17 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	if len(all) > rejectionsMax {
 		return nil, badRejections(fmt.Sprintf("at most %d", rejectionsMax))
 	}
-	return all, checkNames(all)
+	for i := range all {
+		if err := checkText(opDo, "rejections", all[i].name); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
 }
 
 // ownTypes say what became of a call, which may be another event's.
 var ownTypes = map[reflect.Type]bool{
 	reflect.TypeFor[*Error](): true, reflect.TypeFor[*RejectedError](): true, reflect.TypeFor[*ResultError](): true,
-}
-
-func checkNames(all rejections) *Error {
-	for i := range all {
-		if err := checkText(opDo, "rejections", all[i].name); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func badRejections(limit string) *Error {

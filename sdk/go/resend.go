@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -139,33 +140,31 @@ func (r *resender) round(ctx context.Context, some []*pendingCompletion) *Error 
 		wg.Go(func() { errs[i] = r.deliver(ctx, p) })
 	}
 	wg.Wait()
-	for _, err := range errs {
-		if err == nil {
-			return nil
-		}
+	if slices.Contains(errs, nil) {
+		return nil
 	}
 	return errs[0]
 }
 
-// claim decides a claim without granting an event whose completion is pending.
-func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
-	p := r.find(e)
+// claimWithPending decides a claim without granting an event whose completion is pending.
+func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
+	p := c.pending.find(e)
 	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
-		err := r.client.decide(ctx, e, s, record, answer)
+		err := c.decide(ctx, e, s, record, answer)
 		if err != nil || answer.Decision != Granted || answer.Grant.Recorded {
 			return err
 		}
-		if p = r.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
+		if p = c.pending.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
 			return nil
 		}
 		// The lease expired while the claim was in flight. Only the new grant can
 		// record the finished work now.
 		p.grant, *answer = answer.Grant, Claim{}
-		r.keep(p)
+		c.pending.keep(p)
 	}
-	err := r.client.admit()
+	err := c.admit()
 	if err == nil {
-		err = r.deliver(ctx, p)
+		err = c.pending.deliver(ctx, p)
 	}
 	if err != nil {
 		if errors.Is(err.kind, ErrUnavailable) {
@@ -174,7 +173,7 @@ func (r *resender) claim(ctx context.Context, e *Event, s claimSettings, record 
 		return err
 	}
 	s.known = true
-	return r.client.decide(ctx, e, s, record, answer)
+	return c.decide(ctx, e, s, record, answer)
 }
 
 // close resends for at most bound and reports what remains.
