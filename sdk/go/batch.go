@@ -106,22 +106,6 @@ func (b *batcher[I, R]) put(c *call[I, R]) {
 	b.pool.Put(c)
 }
 
-// do sends the call until it is answered or there is no point in going on.
-func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
-	if c.bytes > batchBytesMax {
-		e := answered(b.op, ErrInvalid)
-		e.Message, e.Limit = "request is too large", "1 MiB"
-		return e
-	}
-	if b.client.tracer != nil {
-		c.span = trace.SpanContextFromContext(ctx)
-	}
-	return b.client.persist(ctx, func(last bool) *Error {
-		c.last = last
-		return b.once(ctx, c)
-	})
-}
-
 // once queues the call and waits for its turn. A caller whose context ends
 // leaves at once; its error says whether a sender had the call already.
 func (b *batcher[I, R]) once(ctx context.Context, c *call[I, R]) *Error {
@@ -371,15 +355,5 @@ func (b *batcher[I, R]) wake(c *call[I, R]) {
 		c.done <- struct{}{}
 	} else if b.orphan != nil {
 		b.orphan(c)
-	}
-}
-
-// failedReply is the error of one reply of a batch; nil when it has none.
-func failedReply[R interface{ GetError() *warifuv1.ItemError }](op string) func(R) *Error {
-	return func(r R) *Error {
-		if item := r.GetError(); item != nil {
-			return failedItem(op, item)
-		}
-		return nil
 	}
 }

@@ -1,7 +1,6 @@
 package warifu
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,7 +15,6 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/breaker"
 	"github.com/warifu/warifu/sdk/go/internal/holding"
-	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
 // protocolVersion is the only one this client speaks.
@@ -162,74 +160,6 @@ func (c *Client) Close() error {
 	return c.closed
 }
 
-func interceptors(cfg *config) []connect.ClientInterceptor {
-	if cfg.tracer == nil {
-		return []connect.ClientInterceptor{authorize(cfg.apiKey)}
-	}
-	return []connect.ClientInterceptor{authorize(cfg.apiKey), propagate}
-}
-
-// authorize sets the credential on every call.
-func authorize(apiKey string) connect.ClientInterceptor {
-	bearer := "Bearer " + apiKey
-	return func(next connect.ClientFunc) connect.ClientFunc {
-		if apiKey == "" {
-			return next
-		}
-		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-			ctx, header := requestHeader(ctx)
-			header.Set("Authorization", bearer)
-			return next(ctx, spec)
-		}
-	}
-}
-
-// requestHeader returns the header of the call that is about to be made.
-func requestHeader(ctx context.Context) (context.Context, *connect.Header) {
-	info, ok := connect.CallInfoForClientContext(ctx)
-	if !ok {
-		ctx, info = connect.NewClientContext(ctx)
-	}
-	return ctx, info.RequestHeader()
-}
-
-// single makes one call that is not batched, with tries like all others.
-func (c *Client) single(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
-	return c.persist(ctx, func(last bool) *Error {
-		if op == opClaim {
-			if err := c.admit(); err != nil {
-				return err
-			}
-		}
-		trip := c.tripOf(op, 1)
-		if trip.Refused() {
-			return away(awayRetryAfter)
-		}
-		try, cancel := context.WithTimeout(ctx, limited(c.timeout+extra, trip))
-		defer cancel()
-		err := call(liveness.WithWait(try, extra))
-		var e *Error
-		if err != nil {
-			e = failedCall(op, err)
-		}
-		if op == opLookup {
-			trip.Left() // reads say nothing: a server may answer them from memory
-		} else {
-			c.tripEnded(ctx, trip, e)
-		}
-		switch {
-		case err == nil:
-			c.budget.settle(1, nil)
-			return nil
-		case ctx.Err() != nil:
-			return ended(ctx, op, true)
-		}
-		e.again = e.again && !last
-		c.budget.settle(0, []*Error{e})
-		return e
-	})
-}
-
 // gate counts the calls under way and, once closed, lets no more begin.
 type gate struct {
 	state atomic.Int64 // twice the calls under way, plus 1 when closed
@@ -263,5 +193,3 @@ func (g *gate) close() {
 	}
 	<-g.empty
 }
-
-func closed(op string) *Error { return &Error{Op: op, kind: ErrClosed, NotApplied: true} }

@@ -17,6 +17,9 @@ const (
 	metadataBytesMax    = 4 << 10
 )
 
+// resultBytesMax is the contract's hard cap for a result.
+const resultBytesMax = 512 << 10
+
 // invalidKey is the metadata entry that names the invalid field of a completion
 // whose result was omitted for that reason.
 const invalidKey = "warifu-invalid"
@@ -84,4 +87,33 @@ func brokenLimit(done *Completion) (field, limit string) {
 		return "completion.metadata", "at most 16 named entries and 4096 bytes in total"
 	}
 	return "", ""
+}
+
+// message returns the completion for the wire.
+func (c *Completion) message(omit bool) *warifuv1.Completion {
+	m := &warifuv1.Completion{}
+	c.fill(m, omit)
+	return m
+}
+
+// fill makes m, which is empty, the completion for the wire, a copy: see claimItem.
+// Bodies above every limit, and those the server found too large, are left out;
+// their digest lets a resend be recognised.
+func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
+	m.Outcome, m.ContentType, m.Metadata = warifuv1.Outcome(c.stored().Outcome), c.ContentType, maps.Clone(c.Metadata)
+	if omit || len(c.Body) > resultBytesMax {
+		sum := sha256.Sum256(c.Body)
+		m.ResultSha256, m.ResultOmitted = sum[:], warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
+		return
+	}
+	m.Result = append(m.Result[:0], c.Body...)
+}
+
+// leaves is what a completion leaves whose body was left out for that reason, if any.
+func (c *Completion) leaves(omitted Omission) Stored {
+	s := c.stored()
+	if omitted != NotOmitted {
+		s.Body, s.Omitted = nil, omitted
+	}
+	return s
 }

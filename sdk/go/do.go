@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
-
-	"github.com/warifu/warifu/internal/backoff"
 )
 
 // Handler processes one event. Its context is canceled when the caller's context is
@@ -43,29 +40,6 @@ type Result struct {
 	// ExpiresAt is the record's current expiry time, on the store's clock. It is set
 	// with Accepted, unless the record never expires or the server was unavailable.
 	ExpiresAt time.Time
-}
-
-// Bounds of Do.
-const (
-	// releaseTimeout bounds giving a grant back.
-	releaseTimeout = 5 * time.Second
-	// completeTimeout bounds a completion whose lease is already over.
-	completeTimeout = 10 * time.Second
-	// completePause is the longest first pause between two rounds of a
-	// completion; each further one may be twice as long, up to completePauseMax
-	// and to half of what is left of the lease, so that its end is not missed.
-	completePause    = 2 * time.Second
-	completePauseMax = 8 * time.Second
-)
-
-// nextRound returns the pause before another round of a completion: a share of
-// its bound, spread in [0,1) and at least half, and what the server asked for;
-// false when the lease would be over. It is pure.
-func nextRound(round int, spread float64, asked, left time.Duration) (time.Duration, bool) {
-	bound := min(backoff.Exponential(completePause, completePauseMax, round), left/2)
-	bound = max(bound, completePause/2)
-	pause := max(asked, backoff.Jitter(bound/2, bound, spread))
-	return pause, pause < left
 }
 
 // Do claims the event, runs handler while renewing the lease, and stores the
@@ -114,30 +88,6 @@ func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...Claim
 	span.did(&result, err)
 	returned = true
 	return result, kinds.replay(err)
-}
-
-// rejectionsAmong is rejectionsOf for most calls, which have none and pay nothing.
-func rejectionsAmong(opts []ClaimOption) (rejections, *Error) {
-	for _, o := range opts {
-		if _, ok := o.(rejections); ok {
-			return rejectionsOf(opts)
-		}
-	}
-	return nil, nil
-}
-
-// over has the handler's errors of these kinds reject its event.
-func (r rejections) over(handler Handler) Handler {
-	if len(r) == 0 {
-		return handler
-	}
-	return func(ctx context.Context, g Grant) (Completion, error) {
-		done, err := handler(ctx, g)
-		if err != nil {
-			err = r.reject(err)
-		}
-		return done, err
-	}
 }
 
 func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSettings) (Result, error) {
@@ -220,15 +170,6 @@ func (c *Client) runAlone(ctx context.Context, g *Grant, handler Handler) (Resul
 	return result.accepted(left, invalid)
 }
 
-// draftOf is storable with a log entry, since Do may have another error to return.
-func (c *Client) draftOf(ctx context.Context, g *Grant, done *Completion) (draft, *Error) {
-	d, invalid := storable(done)
-	if invalid != nil {
-		c.log.WarnContext(ctx, "warifu: invalid completion; its result is omitted", "consumer", g.Consumer, "field", invalid.Field)
-	}
-	return d, invalid
-}
-
 // accepted is the result when its completion is stored, or journaled.
 func (r Result) accepted(left left, invalid *Error) (Result, error) {
 	r.Omitted, r.ExpiresAt, r.Accepted = left.omitted, left.expiresAt, true
@@ -239,89 +180,4 @@ func (r Result) accepted(left left, invalid *Error) (Result, error) {
 		return r, errors.Join(&RejectedError{Stored: r.Stored}, invalid)
 	}
 	return r, &RejectedError{Stored: r.Stored}
-}
-
-// finish completes, if need be until the lease is over: after the effect, a
-// completion that is lost costs a second effect or an operator. Only an answer
-// of the server ends it, not its bug and not what a proxy makes up. Resends
-// within a round are bounded by the retry policy and its budget; rounds follow
-// each other as awaitRound has it. After that the resender takes over.
-func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
-	deadline := time.Now().Add(completeTimeout)
-	if until.After(deadline) {
-		deadline = until
-	}
-	detached := c.deadlines.detach(ctx, deadline)
-	defer c.deadlines.release(detached)
-	ctx = detached
-	d, invalid := c.draftOf(ctx, g, done)
-	result := Result{Stored: d.stored(), Applied: true}
-	p := newPendingCompletion(g, &d)
-	p.grant.LeaseUntil = until
-	c.pending.track(p)
-	left, err := c.complete(ctx, g, &d)
-	unknown := false
-	round := 0
-	for err != nil && err.open() {
-		unknown = unknown || !err.NotApplied
-		if !c.awaitRound(ctx, err, &round, until) {
-			break
-		}
-		c.log.WarnContext(ctx, "warifu: retrying a completion", "consumer", g.Consumer, "fence", g.Fence, "error", err)
-		left, err = c.complete(ctx, g, &d)
-	}
-	if conclusive(err) {
-		c.pending.remove(p)
-	} else {
-		c.pending.keep(p)
-		unknown = true // it may still be applied
-	}
-	p.free()
-	if err != nil {
-		if unknown && err.State == StateUnknown { // an answer would have told the state
-			err.NotApplied = false
-		}
-		return result, err
-	}
-	return result.accepted(left, invalid)
-}
-
-// awaitRound waits until a completion may be sent in another round: after a
-// pause, and only when the budget pays for it, when something of this client has
-// succeeded since it failed, so that the server is back, or when the lease is
-// about to end. False when there will be none.
-func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, until time.Time) bool {
-	alive := c.budget.alive()
-	for {
-		pause, ok := nextRound(*round, rand.Float64(), failed.RetryAfter, time.Until(until))
-		if !ok || backoff.Sleep(ctx, pause) != nil {
-			return false
-		}
-		*round++
-		if time.Until(until) <= completePause/2 || c.budget.alive() != alive || c.budget.spend(failed) {
-			return true
-		}
-	}
-}
-
-// giveBack releases a grant under which nothing happened. A failed release is resent
-// only if the attempt ID is ours: a caller may run a handler under its own ID again.
-func (c *Client) giveBack(ctx context.Context, g *Grant, ours bool) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	err := c.release(ctx, g)
-	if err != nil {
-		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
-	}
-	if ours && !conclusive(err) {
-		c.abandoned.add(g)
-		c.releases.keep(&pendingCompletion{grant: *g})
-	}
-	return err.std()
-}
-
-// completion is what a refusal asks to be stored.
-func (e *RejectedError) completion() Completion {
-	s := &e.Stored
-	return Completion{Outcome: Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}
 }

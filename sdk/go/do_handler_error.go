@@ -94,3 +94,9 @@ func verdict[T error](err error) (mark T, found bool) {
 	}
 	return mark, found
 }
+
+// completion is what a refusal asks to be stored.
+func (e *RejectedError) completion() Completion {
+	s := &e.Stored
+	return Completion{Outcome: Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}
+}

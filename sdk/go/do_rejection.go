@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -163,3 +164,27 @@ type typedRejectionError struct {
 
 func (e *typedRejectionError) Error() string   { return e.refused.Error() + ": " + e.typed.Error() }
 func (e *typedRejectionError) Unwrap() []error { return []error{e.refused, e.typed} }
+
+// rejectionsAmong is rejectionsOf for most calls, which have none and pay nothing.
+func rejectionsAmong(opts []ClaimOption) (rejections, *Error) {
+	for _, o := range opts {
+		if _, ok := o.(rejections); ok {
+			return rejectionsOf(opts)
+		}
+	}
+	return nil, nil
+}
+
+// over has the handler's errors of these kinds reject its event.
+func (r rejections) over(handler Handler) Handler {
+	if len(r) == 0 {
+		return handler
+	}
+	return func(ctx context.Context, g Grant) (Completion, error) {
+		done, err := handler(ctx, g)
+		if err != nil {
+			err = r.reject(err)
+		}
+		return done, err
+	}
+}

@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -197,3 +198,21 @@ func (e *RejectedError) Error() string { return "warifu: " + ErrRejected.Error()
 
 // Unwrap returns ErrRejected.
 func (e *RejectedError) Unwrap() error { return ErrRejected }
+
+// ended is the error of a caller whose context ended. Only a deadline leaves
+// the question open; a caller that cancels does not want it answered.
+func ended(ctx context.Context, op string, sent bool) *Error {
+	e := &Error{Op: op, cause: context.Cause(ctx), NotApplied: !sent}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		e.kind = ErrUnavailable
+	}
+	return e
+}
+
+// answered is the error of an answer: the server was asked and changed nothing.
+func answered(op string, kind error) *Error { return &Error{Op: op, kind: kind, NotApplied: true} }
+
+// distrust refuses a reply.
+func distrust(op, why string) *Error { return &Error{Op: op, kind: ErrReply, Message: why} }
+
+func closed(op string) *Error { return &Error{Op: op, kind: ErrClosed, NotApplied: true} }

@@ -96,45 +96,6 @@ func (r *recent) find(e *Event, p *Policy) (*kept, memory.Found) {
 	return k, found
 }
 
-// inHand is what is kept beside the grant of an event whose consumer is FAIL_OPEN, or
-// may turn out to be, to be able to remember its completion. It does not change.
-type inHand struct {
-	consumer, eventID, attempt string
-	digests                    []memory.Digest
-	window, holdMax            time.Duration
-	resultMax                  int // 0: unknown
-}
-
-func newInHand(e *Event, attempt string, p *Policy) *inHand {
-	h := &inHand{
-		consumer: e.Consumer, eventID: e.ID, attempt: attempt, window: windowOf(p), holdMax: p.HoldMax, resultMax: p.ResultBytesMax,
-	}
-	setDefault(&h.holdMax, holdUnknown)
-	h.digests = memoryDigests(e.Digests)
-	for i := range h.digests { // nothing of them is the caller's memory
-		h.digests[i].Value = bytes.Clone(h.digests[i].Value)
-	}
-	return h
-}
-
-func (h *inHand) key() holding.Key { return keyOf(h.consumer, h.eventID) }
-
-func (h *inHand) run() runKey { return runKey{h.key(), h.attempt} }
-
-// grant is the grant of an unprotected run.
-func (h *inHand) grant() Grant {
-	return Grant{Consumer: h.consumer, EventID: h.eventID, AttemptID: h.attempt, Unprotected: true, held: h}
-}
-
-// done remembers the completion of a held event and lets go of it, in this order:
-// there is no moment at which it looks new. Without an outcome it only lets go.
-func (c *Client) done(h *inHand, s *Stored) {
-	if s != nil {
-		c.memory.put(h.key(), h.digests, h.window, 0, h.attempt, s)
-	}
-	c.holding.Drop(h.key(), h.attempt)
-}
-
 func keyOf(consumer, eventID string) holding.Key {
 	return holding.Key{Consumer: consumer, EventID: eventID}
 }

@@ -2,7 +2,6 @@ package warifu
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -70,32 +69,6 @@ func (t *abandonedTable) remove(e *Event, attempts ...*Grant) {
 	t.size.Store(int64(len(t.mu.events)))
 }
 
-// reclaim claims an event that has abandoned attempts. It releases them only after the
-// server has reported the event as held, so an outage sees no additional requests.
-func (c *Client) reclaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, answer *Claim) *Error {
-	first := s
-	first.wait = 0 // an abandoned attempt never finishes
-	if err := c.claimWithPending(ctx, e, first, record, answer); err != nil || answer.Local {
-		return err
-	}
-	decision := answer.Decision
-	if decision == Granted || decision == Duplicate {
-		c.abandoned.remove(e, abandoned...)
-	}
-	if decision != InProgress && decision != InDoubt {
-		return nil
-	}
-	for _, g := range abandoned {
-		if err := c.releaseAbandoned(ctx, e, s, *g, decision); err != nil && !errors.Is(err.kind, ErrStale) && !errors.Is(err.kind, ErrAttemptEnded) {
-			c.log.WarnContext(ctx, "warifu: failed to release an abandoned attempt", "consumer", e.Consumer, "error", err)
-			break
-		}
-		c.abandoned.remove(e, g)
-	}
-	s.known, *answer = true, Claim{}
-	return c.claimWithPending(ctx, e, s, record, answer)
-}
-
 // releaseAbandoned releases g if it holds the event. Repeating its claim reveals the
 // fencing token of a live lease. After that only Lookup does, which needs the read scope.
 func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings, g Grant, decision Decision) *Error {
@@ -122,4 +95,47 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 		return nil
 	}
 	return c.release(ctx, &g)
+}
+
+// returnOrphan gives back a grant whose caller left before it came. Nobody acted
+// under it, and nobody can ask for it again: its attempt ID was never told.
+// Left alone it would block the event for a lease, or put it in doubt.
+func (c *Client) returnOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
+	if call.err != nil || !call.item.ours {
+		return
+	}
+	answer, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	if err == nil && answer.Decision == Granted && !answer.Grant.Recorded {
+		c.senders.Go(func() { _ = c.giveBack(context.Background(), &answer.Grant, true) }) // logged there
+	}
+}
+
+// leave gives back what a lone claim that failed may have been granted without
+// anybody knowing.
+func (c *Client) leave(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
+	if s.ours && record == nil && !err.NotApplied && c.budget.spend(err) {
+		c.withdraw(e, s)
+	}
+}
+
+// withdraw finds out, behind the back of the caller, what became of a claim
+// without an answer, and gives back what was granted. Sending it again finds
+// out for certain, where a look-up could come too early: what it is granted
+// anew ends with the release, and the earlier send, should it still arrive, is
+// refused. It is a resend and has to be paid for: where the budget is spent, the
+// lease is left to end by itself.
+func (c *Client) withdraw(e *Event, s claimSettings) {
+	s.wait, s.closed = 0, true // nobody will run, and a server is not to journal that one may
+	call := c.claims.get()
+	call.item.fill(e, &s, nil)
+	call.bytes = sizeOfClaim(e, &s, nil)
+	c.senders.Go(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
+		defer cancel()
+		if err := c.claims.do(ctx, call); err != nil {
+			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
+			return
+		}
+		c.returnOrphan(call)
+	})
 }

@@ -1,32 +1,16 @@
 package warifu
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/memory"
 )
 
 // What becomes of a claim. The server answers it; where nobody can be asked and the
 // failure policy in force is FAIL_OPEN, this client does: from what it remembers,
 // from what it holds itself, or with a run that is journaled and nobody protects.
-
-// unasked reports whether an error is an outage: the server is unreachable, or it
-// reports that its store is. Only an outage fails open or opens the circuit breaker.
-// Every other reason is a refusal, including those that a newer server adds.
-func unasked(e *Error) bool {
-	return errors.Is(e.kind, ErrUnavailable) &&
-		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
-}
-
-// barred reports whether the client knows that the event must not run unprotected.
-func (c *Client) barred(e *Event, s *claimSettings) bool {
-	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
-	return denied || s.known || c.pending.find(e) != nil
-}
 
 // decide asks the server, or answers in its place.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
@@ -85,20 +69,6 @@ func (c *Client) unanswered(
 	return c.failClosed(e, *s, record, policy, why)
 }
 
-// failClosed says what holds beside an error.
-func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completion, policy *Policy, err *Error) (Claim, *Error) {
-	if errors.Is(err.kind, ErrUnavailable) && err.OnUnavailable == AsDeclared {
-		err.OnUnavailable = FailClosed
-		if unasked(err) {
-			err.OnUnavailable = policy.OnUnavailable
-		}
-	}
-	if s.wait != 0 {
-		c.leave(e, s, record, err)
-	}
-	return Claim{}, err
-}
-
 // failOpen answers a claim that nobody else could answer; why is how that was
 // found, and the error where there is no room to journal the run.
 //
@@ -143,75 +113,45 @@ func (c *Client) failOpen(
 	return Claim{Decision: Unprotected}, nil
 }
 
+// failClosed says what holds beside an error.
+func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completion, policy *Policy, err *Error) (Claim, *Error) {
+	if errors.Is(err.kind, ErrUnavailable) && err.OnUnavailable == AsDeclared {
+		err.OnUnavailable = FailClosed
+		if unasked(err) {
+			err.OnUnavailable = policy.OnUnavailable
+		}
+	}
+	if s.wait != 0 {
+		c.leave(e, s, record, err)
+	}
+	return Claim{}, err
+}
+
+// barred reports whether the client knows that the event must not run unprotected.
+func (c *Client) barred(e *Event, s *claimSettings) bool {
+	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
+	return denied || s.known || c.pending.find(e) != nil
+}
+
+// fetch asks alone for a duplicate whose body did not fit into a common reply.
+// When it cannot be had, the answer stands without it. When the record has
+// expired or was forgotten in between, the event is this attempt's to act on.
+func (c *Client) fetch(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, without Claim) Claim {
+	s.closed = true // it is done: no server is to say UNPROTECTED
+	full, err := c.claimAlone(ctx, e, s, record)
+	if err != nil {
+		c.leave(e, s, record, err)
+	}
+	if err != nil || full.Decision != Duplicate && full.Decision != Granted {
+		c.log.WarnContext(ctx, "warifu: failed to fetch a stored result", "consumer", e.Consumer, "error", err)
+		return without
+	}
+	return full
+}
+
 func join(message, more string) string {
 	if message == "" {
 		return more
 	}
 	return message + "; " + more
-}
-
-// recall answers from what this client knows by itself.
-func (c *Client) recall(e *Event, attempt string, policy *Policy) (Claim, bool) {
-	// A run is journaled and cached before its hold ends, so the hold is read first.
-	by, left, held := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
-	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
-	kept, found := c.memory.find(e, policy)
-	if finished && (run.Completion.Omitted == 0 || found != memory.Same) { // the cache may have an omitted body
-		return replayRun(&run, e, attempt, policy), true
-	}
-	switch found {
-	case memory.Same:
-		return Claim{
-			Decision: Duplicate, Accepted: true, Local: true, Stored: kept.stored.clone(), OwnAttempt: kept.attempt == attempt,
-		}, true
-	case memory.Other:
-		return Claim{Decision: Mismatch, Local: true}, true
-	case memory.None:
-	}
-	if !held || by == attempt {
-		return Claim{}, false
-	}
-	return Claim{Decision: InProgress, Local: true, RetryAfter: min(left, heldRetryAfter)}, true
-}
-
-// knows reports whether the event is cached as completed, or held by another attempt.
-func (c *Client) knows(e *Event, attempt string, policy *Policy) bool {
-	if _, found := c.memory.find(e, policy); found != memory.None {
-		return true
-	}
-	by, _, ok := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
-	return ok && by != attempt
-}
-
-// heldRetryAfter is when to come back for an event that this client is working on
-// itself, at most: most end long before their lease does.
-const heldRetryAfter = 5 * time.Second
-
-// note keeps what an answer tells of an event of a consumer that is FAIL_OPEN, or may
-// turn out to be.
-func (c *Client) note(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, answer *Claim) {
-	switch answer.Decision {
-	case Duplicate:
-		if !answer.OwnAttempt {
-			attempt = "" // another's, which nobody told
-		}
-		c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &answer.Stored)
-	case Granted:
-		c.denied.Drop(keyOf(e.Consumer, e.ID), "")
-		if answer.Grant.Recorded {
-			stored := storedOf(record)
-			c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
-			return
-		}
-		h := newInHand(e, attempt, policy)
-		answer.Grant.held = h
-		c.holding.Add(h.key(), attempt, answer.Grant.LeaseUntil)
-	case InProgress:
-		// The reply does not include the end of the lease, so assume a whole one.
-		lease := max(answer.RetryAfter, cmp.Or(policy.LeaseDefault, leaseUnknown))
-		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
-	case Mismatch, InDoubt, TooOld:
-		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(windowOf(policy)))
-	case Unprotected, Undecided:
-	}
 }

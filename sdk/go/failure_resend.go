@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/holding"
 )
@@ -144,36 +143,6 @@ func (r *resender) round(ctx context.Context, some []*pendingCompletion) *Error 
 		return nil
 	}
 	return errs[0]
-}
-
-// claimWithPending decides a claim without granting an event whose completion is pending.
-func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
-	p := c.pending.find(e)
-	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
-		err := c.decide(ctx, e, s, record, answer)
-		if err != nil || answer.Decision != Granted || answer.Grant.Recorded {
-			return err
-		}
-		if p = c.pending.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
-			return nil
-		}
-		// The lease expired while the claim was in flight. Only the new grant can
-		// record the finished work now.
-		p.grant, *answer = answer.Grant, Claim{}
-		c.pending.keep(p)
-	}
-	err := c.admit()
-	if err == nil {
-		err = c.pending.deliver(ctx, p)
-	}
-	if err != nil {
-		if errors.Is(err.kind, ErrUnavailable) {
-			err.OnUnavailable = FailClosed
-		}
-		return err
-	}
-	s.known = true
-	return c.decide(ctx, e, s, record, answer)
 }
 
 // close resends for at most bound and reports what remains.

@@ -5,20 +5,8 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
-
-// returnOrphan gives back a grant whose caller left before it came. Nobody acted
-// under it, and nobody can ask for it again: its attempt ID was never told.
-// Left alone it would block the event for a lease, or put it in doubt.
-func (c *Client) returnOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
-	if call.err != nil || !call.item.ours {
-		return
-	}
-	answer, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
-	if err == nil && answer.Decision == Granted && !answer.Grant.Recorded {
-		c.senders.Go(func() { _ = c.giveBack(context.Background(), &answer.Grant, true) }) // logged there
-	}
-}
 
 // claimAlone makes one claim by itself: those that wait would hold up others.
 // Whoever does nothing under its attempt after an error calls leave.
@@ -40,48 +28,60 @@ func (c *Client) claimAlone(ctx context.Context, e *Event, s claimSettings, reco
 	return readClaim(&item.request, reply, sentAt)
 }
 
-// leave gives back what a lone claim that failed may have been granted without
-// anybody knowing.
-func (c *Client) leave(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
-	if s.ours && record == nil && !err.NotApplied && c.budget.spend(err) {
-		c.withdraw(e, s)
+func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, *Error) {
+	var reply *warifuv1.LookupResponse
+	if err := checkText(opLookup, "consumer", consumer, "event_id", eventID); err != nil {
+		return Record{}, err
 	}
-}
-
-// withdraw finds out, behind the back of the caller, what became of a claim
-// without an answer, and gives back what was granted. Sending it again finds
-// out for certain, where a look-up could come too early: what it is granted
-// anew ends with the release, and the earlier send, should it still arrive, is
-// refused. It is a resend and has to be paid for: where the budget is spent, the
-// lease is left to end by itself.
-func (c *Client) withdraw(e *Event, s claimSettings) {
-	s.wait, s.closed = 0, true // nobody will run, and a server is not to journal that one may
-	call := c.claims.get()
-	call.item.fill(e, &s, nil)
-	call.bytes = sizeOfClaim(e, &s, nil)
-	c.senders.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
-		defer cancel()
-		if err := c.claims.do(ctx, call); err != nil {
-			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
-			return
-		}
-		c.returnOrphan(call)
+	ctx, span := c.begin(ctx, opLookup, consumer)
+	request := &warifuv1.LookupRequest{Consumer: consumer, EventId: eventID}
+	err := c.single(ctx, opLookup, 0, func(ctx context.Context) (err error) {
+		reply, err = hedge(ctx, c, c.hedging, func(ctx context.Context) (*warifuv1.LookupResponse, error) {
+			return c.rpc.Lookup(ctx, request)
+		})
+		return err
 	})
+	var record Record
+	if err == nil {
+		record, err = readLookup(consumer, eventID, reply)
+	}
+	span.ended(err)
+	return record, err
 }
 
-// fetch asks alone for a duplicate whose body did not fit into a common reply.
-// When it cannot be had, the answer stands without it. When the record has
-// expired or was forgotten in between, the event is this attempt's to act on.
-func (c *Client) fetch(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, without Claim) Claim {
-	s.closed = true // it is done: no server is to say UNPROTECTED
-	full, err := c.claimAlone(ctx, e, s, record)
-	if err != nil {
-		c.leave(e, s, record, err)
-	}
-	if err != nil || full.Decision != Duplicate && full.Decision != Granted {
-		c.log.WarnContext(ctx, "warifu: failed to fetch a stored result", "consumer", e.Consumer, "error", err)
-		return without
-	}
-	return full
+// single makes one call that is not batched, with tries like all others.
+func (c *Client) single(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
+	return c.persist(ctx, func(last bool) *Error {
+		if op == opClaim {
+			if err := c.admit(); err != nil {
+				return err
+			}
+		}
+		trip := c.tripOf(op, 1)
+		if trip.Refused() {
+			return away(awayRetryAfter)
+		}
+		try, cancel := context.WithTimeout(ctx, limited(c.timeout+extra, trip))
+		defer cancel()
+		err := call(liveness.WithWait(try, extra))
+		var e *Error
+		if err != nil {
+			e = failedCall(op, err)
+		}
+		if op == opLookup {
+			trip.Left() // reads say nothing: a server may answer them from memory
+		} else {
+			c.tripEnded(ctx, trip, e)
+		}
+		switch {
+		case err == nil:
+			c.budget.settle(1, nil)
+			return nil
+		case ctx.Err() != nil:
+			return ended(ctx, op, true)
+		}
+		e.again = e.again && !last
+		c.budget.settle(0, []*Error{e})
+		return e
+	})
 }

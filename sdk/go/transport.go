@@ -2,6 +2,7 @@ package warifu
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -111,4 +112,35 @@ func (t wholeRequests) RoundTrip(r *http.Request) (*http.Response, error) {
 	whole.Body = io.NopCloser(bytes.NewReader(body))
 	whole.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	return t.Transport.RoundTrip(&whole)
+}
+
+func interceptors(cfg *config) []connect.ClientInterceptor {
+	if cfg.tracer == nil {
+		return []connect.ClientInterceptor{authorize(cfg.apiKey)}
+	}
+	return []connect.ClientInterceptor{authorize(cfg.apiKey), propagate}
+}
+
+// authorize sets the credential on every call.
+func authorize(apiKey string) connect.ClientInterceptor {
+	bearer := "Bearer " + apiKey
+	return func(next connect.ClientFunc) connect.ClientFunc {
+		if apiKey == "" {
+			return next
+		}
+		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
+			ctx, header := requestHeader(ctx)
+			header.Set("Authorization", bearer)
+			return next(ctx, spec)
+		}
+	}
+}
+
+// requestHeader returns the header of the call that is about to be made.
+func requestHeader(ctx context.Context) (context.Context, *connect.Header) {
+	info, ok := connect.CallInfoForClientContext(ctx)
+	if !ok {
+		ctx, info = connect.NewClientContext(ctx)
+	}
+	return ctx, info.RequestHeader()
 }

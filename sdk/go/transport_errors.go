@@ -1,7 +1,6 @@
 package warifu
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -13,6 +12,16 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
+
+var errProtocol = errors.New("unsupported protocol version")
+
+// unasked reports whether an error is an outage: the server is unreachable, or it
+// reports that its store is. Only an outage fails open or opens the circuit breaker.
+// Every other reason is a refusal, including those that a newer server adds.
+func unasked(e *Error) bool {
+	return errors.Is(e.kind, ErrUnavailable) &&
+		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
+}
 
 // failedCall turns the error of an RPC, which may have carried many items,
 // into the Error of each.
@@ -154,19 +163,3 @@ func meaningOfCode(code connect.Code) (again bool, kind error) {
 	}
 	return false, ErrReply
 }
-
-// ended is the error of a caller whose context ended. Only a deadline leaves
-// the question open; a caller that cancels does not want it answered.
-func ended(ctx context.Context, op string, sent bool) *Error {
-	e := &Error{Op: op, cause: context.Cause(ctx), NotApplied: !sent}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		e.kind = ErrUnavailable
-	}
-	return e
-}
-
-// answered is the error of an answer: the server was asked and changed nothing.
-func answered(op string, kind error) *Error { return &Error{Op: op, kind: kind, NotApplied: true} }
-
-// distrust refuses a reply.
-func distrust(op, why string) *Error { return &Error{Op: op, kind: ErrReply, Message: why} }

@@ -230,3 +230,43 @@ func timeOf(t *timestamppb.Timestamp) time.Time {
 	}
 	return t.AsTime()
 }
+
+// refreshDefault is how long a policy is used when the server does not say;
+// refreshMin and refreshMax bound what it says.
+const (
+	refreshDefault = 30 * time.Second
+	refreshMin     = time.Second
+	refreshMax     = time.Hour
+)
+
+// readPolicy also returns how long the policy may be used.
+func readPolicy(consumer string, r *warifuv1.GetPolicyResponse) (Policy, time.Duration, *Error) {
+	if err := checkVersion(opPolicy, r.GetProtocolVersion()); err != nil {
+		return Policy{}, 0, err
+	}
+	switch {
+	case r.GetConsumer() != consumer:
+		return Policy{}, 0, distrust(opPolicy, "the response is for a different consumer")
+	case r.GetPolicy() == nil || r.GetVersion() == "":
+		return Policy{}, 0, distrust(opPolicy, "the response has no policy")
+	}
+	m := r.GetPolicy()
+	p := Policy{
+		Consumer: consumer, Version: r.GetVersion(), Declared: r.GetDeclared(),
+		// What this client does not know is taken for the stricter of what it does.
+		OnUnavailable: FailClosed,
+		Hold:          m.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT,
+		LeaseDefault:  m.GetLeaseDefault().AsDuration(), LeaseMax: m.GetLeaseMax().AsDuration(), HoldMax: m.GetHoldMax().AsDuration(),
+		Window: m.GetRedeliveryWindow().AsDuration(), Retention: m.GetRetention().AsDuration(), AttemptsMax: m.GetAttemptsMax(),
+		ResultBytesMax: int(m.GetResultBytesMax()), DigestRequired: m.GetDigestRequired(), AcceptNoCommonScheme: m.GetAcceptNoCommonScheme(),
+		Labels: r.GetLabels(),
+	}
+	if m.GetOnUnavailable() == warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN {
+		p.OnUnavailable = FailOpen
+	}
+	after := refreshDefault
+	if r.GetRefreshAfter() != nil {
+		after = min(max(r.GetRefreshAfter().AsDuration(), refreshMin), refreshMax)
+	}
+	return p, after, nil
+}

@@ -1,0 +1,82 @@
+package warifu
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+	"go.opentelemetry.io/otel/trace"
+)
+
+// ClaimOption configures a single claim.
+type ClaimOption interface{ applyClaim(*claimSettings) }
+
+type claimSettings struct {
+	attemptID string
+	worker    string
+	traceID   string
+	ours      bool // nobody else knows the attempt ID
+	lease     time.Duration
+	wait      time.Duration
+	closed    bool // this client is stricter than the consumer's policy, or has to be
+	known     bool // this client has run the event, so the claim must not fail open
+}
+
+type claimOptionFunc func(*claimSettings)
+
+func (f claimOptionFunc) applyClaim(s *claimSettings) { f(s) }
+
+// WithAttemptID sets the attempt's UUID. Use it to retry a claim yourself after
+// [ErrOutcomeUnknown] or a restart. The ID must be random and must not be shared
+// between attempts. By default, each call generates a new one.
+func WithAttemptID(id string) ClaimOption {
+	return claimOptionFunc(func(s *claimSettings) { s.attemptID = id })
+}
+
+// WithLease sets the lease duration, after which another attempt may take over. It
+// must be between 1 s and 24 h, and within the consumer's maximum. The default is the
+// consumer's default lease, normally 30 s. Do renews the lease while its handler runs.
+func WithLease(d time.Duration) ClaimOption {
+	return claimOptionFunc(func(s *claimSettings) { s.lease = d })
+}
+
+// WithWait makes the server wait up to d, at most 30 s, for another attempt to finish
+// before it returns InProgress. Claims that wait are not batched. The wait does not
+// count against the lease, which starts when it is granted.
+func WithWait(d time.Duration) ClaimOption {
+	return claimOptionFunc(func(s *claimSettings) { s.wait = d })
+}
+
+// WithTraceID sets the trace ID that appears in the event's history. The default is
+// the trace of the OpenTelemetry span in the call's context, if there is one. A zero
+// ID selects the default.
+func WithTraceID(id trace.TraceID) ClaimOption {
+	text := traceText(id)
+	return claimOptionFunc(func(s *claimSettings) { s.traceID = text })
+}
+
+func traceText(id trace.TraceID) string {
+	if !id.IsValid() {
+		return ""
+	}
+	return id.String()
+}
+
+func settings(opts []ClaimOption) claimSettings {
+	var s claimSettings
+	if len(opts) > 0 {
+		s = applied(opts)
+	}
+	if s.attemptID == "" {
+		s.attemptID, s.ours = uuid.NewString(), true
+	}
+	return s
+}
+
+// applied is apart from settings so that claims without options allocate none.
+func applied(opts []ClaimOption) claimSettings {
+	var s claimSettings
+	for _, o := range opts {
+		o.applyClaim(&s)
+	}
+	return s
+}

@@ -1,0 +1,109 @@
+package warifu
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+func (c *Client) complete(ctx context.Context, g *Grant, done *draft) (left, *Error) {
+	ctx, span := c.begin(ctx, opComplete, g.Consumer)
+	if g.Unprotected {
+		omitted, err := c.completeAlone(g, done)
+		span.ended(err)
+		return left{omitted: omitted}, err
+	}
+	l, err := c.completeOnce(ctx, g, done, false)
+	if tooLarge(err, &done.Completion) {
+		l, err = c.completeOnce(ctx, g, done, true)
+	}
+	switch {
+	case g.held == nil:
+	case err == nil:
+		stored := done.leaves(l.omitted)
+		c.done(g.held, &stored)
+	case errors.Is(err.kind, ErrStale), errors.Is(err.kind, ErrResultConflict):
+		c.done(g.held, nil)
+	}
+	span.ended(err)
+	return l, err
+}
+
+// tooLarge recognises the server's refusal of a body above the consumer's
+// limit, which only the server knows.
+func tooLarge(e *Error, done *Completion) bool {
+	return e != nil && errors.Is(e.kind, ErrInvalid) && len(done.Body) > 0 &&
+		(e.Field == "result" || strings.HasSuffix(e.Field, ".result"))
+}
+
+func (c *Client) extend(ctx context.Context, g *Grant, lease time.Duration) *Error {
+	if err := checkGrant(opExtend, g); err != nil {
+		return err
+	}
+	call := c.extends.get()
+	r := &call.item.request
+	r.Consumer, r.EventId, r.AttemptId, r.Fence, r.Lease = g.Consumer, g.EventID, g.AttemptID, g.Fence, nil
+	if lease != 0 {
+		r.Lease = setDuration(&call.item.lease, lease)
+	}
+	call.bytes = sizeOfGrant(g)
+	ctx, span := c.begin(ctx, opExtend, g.Consumer)
+	err := c.extends.do(ctx, call)
+	if err == nil {
+		err = readExtend(g, call.reply.GetExtend(), call.sentAt)
+		c.extends.put(call)
+	}
+	if err == nil && g.held != nil {
+		c.holding.Add(g.held.key(), g.AttemptID, g.LeaseUntil)
+	}
+	span.ended(err)
+	return err
+}
+
+func (c *Client) release(ctx context.Context, g *Grant) *Error {
+	if err := checkGrant(opRelease, g); err != nil {
+		return err
+	}
+	if g.Unprotected {
+		return c.releaseAlone(g)
+	}
+	var reply *warifuv1.ReleaseResponse
+	request := &warifuv1.ReleaseRequest{Consumer: g.Consumer, EventId: g.EventID, AttemptId: g.AttemptID, Fence: g.Fence}
+	ctx, span := c.begin(ctx, opRelease, g.Consumer)
+	err := c.single(ctx, opRelease, 0, func(ctx context.Context) (err error) {
+		reply, err = c.rpc.Release(ctx, request)
+		return err
+	})
+	if err == nil {
+		err = readRelease(g, reply)
+	}
+	if g.held != nil && err == nil {
+		c.denied.Drop(g.held.key(), "") // the lease that a redelivery saw was this one
+	}
+	if g.held != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
+		c.done(g.held, nil)
+	}
+	span.ended(err)
+	return err
+}
+
+const releaseTimeout = 5 * time.Second
+
+// giveBack releases a grant under which nothing happened. A failed release is resent
+// only if the attempt ID is ours: a caller may run a handler under its own ID again.
+func (c *Client) giveBack(ctx context.Context, g *Grant, ours bool) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	err := c.release(ctx, g)
+	if err != nil {
+		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+	}
+	if ours && !conclusive(err) {
+		c.abandoned.add(g)
+		c.releases.keep(&pendingCompletion{grant: *g})
+	}
+	return err.std()
+}

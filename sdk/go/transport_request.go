@@ -1,0 +1,177 @@
+package warifu
+
+import (
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+// claimItem is one claim's message and the parts it points to, kept together so
+// that a claim costs no allocation. Nothing of it is the caller's memory: the
+// caller may leave, and change that, while a sender still reads.
+type claimItem struct {
+	request warifuv1.ClaimRequest
+	ours    bool
+	time    timestamppb.Timestamp
+	lease   durationpb.Duration
+	wait    durationpb.Duration
+	digests []warifuv1.Digest
+	refs    []*warifuv1.Digest
+	values  []byte // of the digests
+	room    replyRoom
+}
+
+func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion) {
+	i.ours = s.ours
+	r := &i.request
+	r.Consumer, r.EventId, r.AttemptId, r.Record = e.Consumer, e.ID, s.attemptID, record
+	r.HistoryWorker, r.HistoryTraceId = s.worker, s.traceID
+	r.EventTime, r.Lease, r.Wait, r.Digests = nil, nil, nil, nil
+	r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED
+	if s.closed {
+		r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
+	}
+	if !e.Time.IsZero() {
+		i.time.Seconds, i.time.Nanos = e.Time.Unix(), int32(e.Time.Nanosecond()) //nolint:gosec // below 1e9
+		r.EventTime = &i.time
+	}
+	if s.lease != 0 {
+		r.Lease = setDuration(&i.lease, s.lease)
+	}
+	if s.wait != 0 {
+		r.Wait = setDuration(&i.wait, s.wait)
+	}
+	if len(e.Digests) > 0 {
+		r.Digests = i.fillDigests(e.Digests)
+	}
+}
+
+func (i *claimItem) fillDigests(ds []Digest) []*warifuv1.Digest {
+	if len(i.digests) < len(ds) {
+		i.digests, i.refs = make([]warifuv1.Digest, len(ds)), make([]*warifuv1.Digest, len(ds))
+	}
+	i.values = i.values[:0]
+	for n := range ds {
+		begin := len(i.values)
+		i.values = append(i.values, ds[n].Value...)
+		d := &i.digests[n]
+		d.Scheme, d.Value = ds[n].Scheme, i.values[begin:len(i.values):len(i.values)]
+		i.refs[n] = d
+	}
+	return i.refs[:len(ds)]
+}
+
+// forget lets go of what the message points to.
+func (i *claimItem) forget() {
+	r := &i.request
+	r.Consumer, r.EventId, r.AttemptId, r.HistoryTraceId, r.Record, r.Digests = "", "", "", "", nil, nil
+	for n := range i.digests {
+		i.digests[n].Scheme, i.digests[n].Value = "", nil
+	}
+	i.room = replyRoom{}
+}
+
+// completeItem is one completion's message and its parts, as claimItem.
+type completeItem struct {
+	request    warifuv1.CompleteRequest
+	completion warifuv1.Completion
+	room       completeRoom
+}
+
+func (i *completeItem) fill(g *Grant, done *draft, omit bool) {
+	r := &i.request
+	r.Consumer, r.EventId, r.AttemptId, r.Fence, r.Completion = g.Consumer, g.EventID, g.AttemptID, g.Fence, &i.completion
+	done.fill(&i.completion, omit)
+}
+
+// resultBufferMax is the largest result buffer that a recycled call keeps.
+const resultBufferMax = 4 << 10
+
+// forget drops what the message points to, except a small result buffer.
+func (i *completeItem) forget() {
+	buffer := i.completion.GetResult()
+	*i = completeItem{}
+	if cap(buffer) <= resultBufferMax {
+		i.completion.Result = buffer[:0]
+	}
+}
+
+type extendItem struct {
+	request warifuv1.ExtendItem
+	lease   durationpb.Duration
+}
+
+func setDuration(to *durationpb.Duration, d time.Duration) *durationpb.Duration {
+	to.Seconds, to.Nanos = int64(d/time.Second), int32(d%time.Second)
+	return to
+}
+
+// Limits that are checked before sending, because one message that cannot be
+// encoded would fail all that travel with it. All others are the server's.
+const notUTF8 = "valid UTF-8"
+
+func checkClaim(e *Event, s *claimSettings, record *warifuv1.Completion) *Error {
+	err := checkText(opClaim, "consumer", e.Consumer, "event_id", e.ID, "attempt_id", s.attemptID)
+	for i := range e.Digests {
+		if err == nil {
+			err = checkText(opClaim, "digests.scheme", e.Digests[i].Scheme)
+		}
+	}
+	if err == nil && record != nil {
+		err = checkCompletion(opClaim, record.GetContentType(), record.GetMetadata())
+	}
+	return err
+}
+
+func checkGrant(op string, g *Grant) *Error {
+	return checkText(op, "consumer", g.Consumer, "event_id", g.EventID, "attempt_id", g.AttemptID)
+}
+
+func checkCompletion(op, contentType string, metadata map[string]string) *Error {
+	err := checkText(op, "completion.content_type", contentType)
+	for k, v := range metadata {
+		if err == nil {
+			err = checkText(op, "completion.metadata", k, "completion.metadata", v)
+		}
+	}
+	return err
+}
+
+// checkText takes fields and their texts by turns.
+func checkText(op string, fields ...string) *Error {
+	for i := 0; i < len(fields); i += 2 {
+		if !utf8.ValidString(fields[i+1]) { //nolint:gosec // they come in pairs
+			e := answered(op, ErrInvalid)
+			e.Field, e.Limit = fields[i], notUTF8
+			return e
+		}
+	}
+	return nil
+}
+
+func sizeOfClaim(e *Event, s *claimSettings, record *warifuv1.Completion) int {
+	n := itemBytes + len(e.Consumer) + len(e.ID) + len(s.attemptID) + len(s.worker) + len(s.traceID)
+	for i := range e.Digests {
+		n += itemBytes + len(e.Digests[i].Scheme) + len(e.Digests[i].Value)
+	}
+	return n + sizeOfCompletion(record)
+}
+
+func sizeOfGrant(g *Grant) int {
+	return itemBytes + len(g.Consumer) + len(g.EventID) + len(g.AttemptID)
+}
+
+func sizeOfCompletion(m *warifuv1.Completion) int {
+	if m == nil {
+		return 0
+	}
+	n := itemBytes + len(m.GetResult()) + len(m.GetContentType())
+	for k, v := range m.GetMetadata() {
+		n += itemBytes + len(k) + len(v)
+	}
+	return n
+}
